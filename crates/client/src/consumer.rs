@@ -7,6 +7,7 @@
 pub(crate) mod records;
 mod session;
 mod tasks;
+mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,6 +40,8 @@ pub struct ConsumerOptions {
     /// The broker waits, for at most `max_wait`, until it has this many bytes to return (`fetch.min.bytes`).
     pub min_bytes: u32,
     /// Where to resume if the position is out of range (`auto.offset.reset`); `None` returns an error instead.
+    /// After a log truncation the consumer resumes at the divergent offset, or with `None` returns
+    /// [`ClientError::LogTruncation`].
     pub reset: Option<OffsetSpec>,
     /// Whether to skip records of open and aborted transactions.
     pub read_committed: bool,
@@ -62,6 +65,8 @@ pub struct ConsumerStats {
     pub fetch_time: Duration,
     /// Records fetched from followers.
     pub records_from_followers: u64,
+    /// Log truncations that the consumer has detected and resumed from (KIP-320).
+    pub truncations: u64,
 }
 
 impl Default for ConsumerOptions {
@@ -144,9 +149,16 @@ type PartitionKey = (Arc<str>, PartitionIndex);
 #[derive(Clone, Debug)]
 pub struct EndOffsets(BTreeMap<PartitionKey, Offset>);
 
+/// The next offset to read, with the leader epoch of the batch before it, if known.
+pub(crate) type OffsetAndEpoch = (Offset, Option<LeaderEpoch>);
+
 #[derive(Clone, Copy, Debug)]
 struct FetchPosition {
     next: Offset,
+    /// The leader epoch of the last consumed batch.
+    last_epoch: Option<LeaderEpoch>,
+    /// The leader epoch in which `next` is known to be valid. Fetches carry it, so a later leader rejects them.
+    validated_epoch: Option<LeaderEpoch>,
     high_watermark: Option<Offset>,
     state: FetchState,
     /// The replica that the leader told this consumer to fetch from (KIP-392), and when to return to the leader.
@@ -155,7 +167,14 @@ struct FetchPosition {
 
 impl FetchPosition {
     fn new(next: Offset, state: FetchState) -> Self {
-        Self { next, high_watermark: None, state, preferred_replica: None }
+        Self {
+            next,
+            last_epoch: None,
+            validated_epoch: None,
+            high_watermark: None,
+            state,
+            preferred_replica: None,
+        }
     }
 }
 
@@ -169,6 +188,8 @@ enum FetchState {
     AwaitingReset(OffsetSpec),
     /// The offset lookup is in progress.
     Resetting(OffsetSpec),
+    /// The leader has changed, and the new one is being asked whether its log still contains the position.
+    Validating,
 }
 
 /// Partitions that currently cannot be fetched.
@@ -202,8 +223,20 @@ impl Consumer {
 
     /// Assigns a partition, or changes its position; `next` is the next offset to read.
     pub fn assign(&mut self, topic: &str, partition: PartitionIndex, next: Offset) {
+        self.assign_with_epoch(topic, partition, next, None);
+    }
+
+    /// Like [`Self::assign`], with the leader epoch of the record before `next`
+    /// ([`ConsumedRecord::leader_epoch`]). The consumer then detects whether that record has since been truncated.
+    pub fn assign_with_epoch(
+        &mut self,
+        topic: &str,
+        partition: PartitionIndex,
+        next: Offset,
+        last_epoch: Option<LeaderEpoch>,
+    ) {
         self.cancel_tasks();
-        let position = FetchPosition::new(next, FetchState::Ready);
+        let position = FetchPosition { last_epoch, ..FetchPosition::new(next, FetchState::Ready) };
         self.topic_ids.remove(topic);
         self.positions.insert((Arc::from(topic), partition), position);
     }
@@ -261,11 +294,19 @@ impl Consumer {
 
     /// The next offset of each partition, if known.
     pub fn positions(&self) -> impl Iterator<Item = (&str, PartitionIndex, Offset)> {
+        self.positions_with_epochs().map(|(topic, index, (next, _))| (topic, index, next))
+    }
+
+    pub(crate) fn positions_with_epochs(
+        &self,
+    ) -> impl Iterator<Item = (&str, PartitionIndex, OffsetAndEpoch)> {
         let is_known = |position: &FetchPosition| {
-            matches!(position.state, FetchState::Ready | FetchState::AwaitingMetadata)
+            !matches!(position.state, FetchState::AwaitingReset(_) | FetchState::Resetting(_))
         };
         let known = self.positions.iter().filter(move |(_, position)| is_known(position));
-        known.map(|((topic, index), position)| (&**topic, *index, position.next))
+        known.map(|((topic, index), position)| {
+            (&**topic, *index, (position.next, position.last_epoch))
+        })
     }
 
     /// Returns the consumer's statistics.
@@ -342,9 +383,9 @@ impl Consumer {
     /// Cancelling the call loses no records.
     ///
     /// # Errors
-    /// Fails if no broker is reachable, a topic was deleted, or records are invalid. The consumer discovers new leaders
-    /// and waits for missing leaders by itself ([`Self::fetch_stall`]). After a retriable error, the next call resumes
-    /// at the same position.
+    /// Fails if no broker is reachable, a topic was deleted, records are invalid, or the position is no longer in the
+    /// log and there is no reset policy. The consumer discovers new leaders and waits for missing leaders by itself
+    /// ([`Self::fetch_stall`]). After a retriable error, the next call resumes at the same position.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
         let deadline = Instant::now() + timeout;
         loop {

@@ -2,7 +2,7 @@
 
 use ottla_codec::DecodeError;
 use ottla_net::{CallError, ConnectError};
-use ottla_types::{ErrorCode, HostPort, NodeId};
+use ottla_types::{ErrorCode, HostPort, NodeId, Offset, PartitionIndex};
 
 /// The error of a client call.
 #[derive(Debug, thiserror::Error)]
@@ -99,6 +99,23 @@ pub enum ClientError {
         #[source]
         last: Option<Box<Self>>,
     },
+    /// The leader no longer has records that this consumer has read, usually after an unclean leader election
+    /// (KIP-320). Returned only without a reset policy ([`ConsumerOptions::reset`](crate::ConsumerOptions::reset)).
+    #[error(
+        "log truncation detected for {topic}-{partition} at offset {position}{}",
+        divergent_offset.map(|it| format!(": the leader's log diverges at offset {it}")).unwrap_or_default()
+    )]
+    #[non_exhaustive]
+    LogTruncation {
+        /// The topic name.
+        topic: String,
+        /// The partition index.
+        partition: PartitionIndex,
+        /// The consumer's position.
+        position: Offset,
+        /// The first offset that is known to differ from what the consumer has read, if the leader can tell.
+        divergent_offset: Option<Offset>,
+    },
 }
 
 /// A broker's error for one item of a request.
@@ -159,6 +176,7 @@ impl ClientError {
             | Self::Malformed { .. }
             | Self::Login { .. }
             | Self::Records { .. }
+            | Self::LogTruncation { .. }
             | Self::Invalid(_) => None,
         }
     }
@@ -179,6 +197,7 @@ impl ClientError {
             | Self::Records { .. }
             | Self::Invalid(_)
             | Self::MustAbort(_)
+            | Self::LogTruncation { .. }
             | Self::TimedOut { .. } => false,
         }
     }
@@ -195,6 +214,7 @@ impl ClientError {
             | Self::Login { .. }
             | Self::Records { .. }
             | Self::MustAbort(_)
+            | Self::LogTruncation { .. }
             | Self::Invalid(_) => false,
         }
     }
@@ -346,6 +366,9 @@ impl ClientError {
             Self::Unsupported { theirs: None, .. } => {
                 Some("The broker does not implement this API.".to_owned())
             }
+            Self::LogTruncation { .. } => Some(
+                "Seek to the divergent offset, or set auto.offset.reset to resume there automatically.".to_owned(),
+            ),
             Self::Refused(rejection) => hint(rejection.code).map(str::to_owned),
             Self::TimedOut { last: Some(last), .. }
                 if last.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
@@ -389,6 +412,9 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::InvalidConfig => "`ottla config explain KEY` shows the valid values of a key.",
         ErrorCode::NonEmptyGroup | ErrorCode::GroupSubscribedToTopic => {
             "Stop the group's members first; `ottla group describe` lists them."
+        }
+        ErrorCode::FencedInstanceId | ErrorCode::UnreleasedInstanceId => {
+            "Another consumer in the group has the same group.instance.id; give each consumer its own."
         }
         ErrorCode::GroupIdNotFound => "`ottla group list` shows the existing groups.",
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {

@@ -7,6 +7,7 @@
 mod assign;
 mod classic;
 mod consumer_protocol;
+mod listener;
 mod member;
 mod sticky;
 mod tasks;
@@ -22,12 +23,14 @@ use crate::admin::OffsetSpec;
 use crate::client::{Client, CoordinatorType};
 use crate::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets};
 use crate::coordinator::Coordinator;
-use crate::error::ClientError;
+use crate::error::{BrokerError, ClientError};
 use crate::retry::{Retrier, RetryPolicy};
 use crate::waits::PendingOperation;
 use classic::MetadataSnapshot;
 use consumer_protocol::TopicIds;
 pub(crate) use consumer_protocol::new_member_id;
+use listener::Listener;
+pub use listener::RebalanceEvent;
 pub(crate) use member::group_offsets_by_topic;
 use member::{Member, Offsets, Partitions};
 use tasks::Tasks;
@@ -52,6 +55,7 @@ pub enum GroupProtocol {
 pub struct GroupPosition {
     pub(crate) group: Arc<str>,
     pub(crate) member_id: Str,
+    pub(crate) instance_id: Option<Str>,
     pub(crate) generation: i32,
     pub(crate) offsets: Offsets,
 }
@@ -72,6 +76,11 @@ pub struct GroupOptions {
     pub protocol: GroupProtocol,
     /// Also subscribes to all topics, including new ones, whose full name matches this regular expression.
     pub pattern: Option<String>,
+    /// Makes this a static member (`group.instance.id`, KIP-345): if it restarts within the session timeout, it gets its
+    /// partitions back without a rebalance. The id must be unique in the group.
+    pub instance_id: Option<String>,
+    /// The server-side assignor to ask for with [`GroupProtocol::Consumer`] (`group.remote.assignor`).
+    pub remote_assignor: Option<String>,
 }
 
 impl Default for GroupOptions {
@@ -83,6 +92,8 @@ impl Default for GroupOptions {
             commit_interval: Some(Duration::from_secs(5)),
             protocol: GroupProtocol::default(),
             pattern: None,
+            instance_id: None,
+            remote_assignor: None,
         }
     }
 }
@@ -106,6 +117,9 @@ pub struct GroupConsumer {
     topic_ids: TopicIds,
     rebalances: u64,
     tasks: Tasks,
+    listener: Listener,
+    /// Set once another member has taken over the instance id. Rejoining would fence that member in turn.
+    fenced_by: Option<BrokerError>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +155,23 @@ impl GroupConsumer {
             topic_ids: TopicIds::new(),
             rebalances: 0,
             tasks: Tasks::new(),
+            listener: Listener::default(),
+            fenced_by: None,
         }
+    }
+
+    /// Sets a callback for assignment changes. It runs inside this member's calls, such as [`Self::poll`], and learns of
+    /// a revocation before the coordinator does.
+    pub fn set_rebalance_listener(
+        &mut self,
+        listener: impl FnMut(RebalanceEvent) + Send + Sync + 'static,
+    ) {
+        self.listener = Listener(Some(Box::new(listener)));
+    }
+
+    /// The last offset that this member has committed or fetched for a partition that it owns.
+    pub fn committed_offset(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
+        self.committed.get(&(topic.to_owned(), partition)).map(|(offset, _)| *offset)
     }
 
     /// See [`Consumer::stats`].
@@ -165,6 +195,7 @@ impl GroupConsumer {
         GroupPosition {
             group: Arc::clone(&self.member.coordinator.key),
             member_id: self.member.membership().id.clone(),
+            instance_id: self.member.instance_id(),
             generation: self.generation,
             offsets: self.uncommitted_offsets(),
         }
@@ -230,9 +261,10 @@ impl GroupConsumer {
     /// # Errors
     /// Fails if the group rejects this member, the coordinator is not found in time
     /// ([`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout)), or [`Consumer::poll`] fails. The next call
-    /// starts over.
+    /// starts over, except after `FENCED_INSTANCE_ID`, which is permanent.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
         let deadline = Instant::now() + timeout;
+        self.check_not_fenced()?;
         let rebalances_before = self.rebalances;
         loop {
             while let Some(result) = self.tasks.try_next() {
@@ -271,6 +303,7 @@ impl GroupConsumer {
     /// # Errors
     /// Fails if the coordinator rejects the commit or does not respond in time. A rebalance is not an error.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
+        self.check_not_fenced()?;
         let member = Arc::clone(&self.member);
         let what = format!("committing the offsets of group {}", member.coordinator.key);
         let policy = RetryPolicy { missing_topic: false, outage: true };
@@ -314,6 +347,8 @@ impl GroupConsumer {
 
     /// Commits and leaves the group, so that the other members need not wait for the session timeout.
     ///
+    /// A static member keeps its partitions until its session expires, so that it can restart without a rebalance.
+    ///
     /// # Errors
     /// See [`Self::commit`].
     pub async fn leave(mut self) -> Result<(), ClientError> {
@@ -323,10 +358,13 @@ impl GroupConsumer {
         };
         // Stop the tasks first, so that none of them rejoins the group after the member has left.
         self.tasks.shutdown().await;
-        if committed.is_ok() && !self.member.membership().id.is_empty() {
+        self.listener.notify_removed(RebalanceEvent::Revoked, &self.owned);
+        if committed.is_ok() && self.fenced_by.is_none() && !self.member.membership().id.is_empty()
+        {
             let leave = async {
                 match self.member.options.protocol {
                     GroupProtocol::Consumer => consumer_protocol::leave(&self.member).await,
+                    _ if self.member.options.instance_id.is_some() => Ok(()),
                     _ => classic::leave(&self.member).await,
                 }
             };
@@ -336,6 +374,10 @@ impl GroupConsumer {
         committed
     }
 
+    fn check_not_fenced(&self) -> Result<(), BrokerError> {
+        self.fenced_by.clone().map_or(Ok(()), Err)
+    }
+
     /// Whether this client has joined the group and fetched the committed offsets of its partitions.
     fn is_consuming(&self) -> bool {
         self.state == MemberState::Stable && self.awaiting_offsets.is_empty()
@@ -343,8 +385,10 @@ impl GroupConsumer {
 
     /// Offsets that were consumed but not committed.
     fn uncommitted_offsets(&self) -> Offsets {
-        let positions =
-            self.consumer.positions().map(|(topic, index, next)| ((topic.to_owned(), index), next));
+        let positions = self
+            .consumer
+            .positions_with_epochs()
+            .map(|(topic, index, next)| ((topic.to_owned(), index), next));
         positions.filter(|(partition, next)| self.committed.get(partition) != Some(next)).collect()
     }
 }

@@ -43,7 +43,7 @@ pub use client::{Client, ClientOptions};
 pub use connection::{Connection, ConnectionOptions};
 pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets};
 pub use error::{BrokerError, ClientError, hint};
-pub use group::{GroupConsumer, GroupOptions, GroupPosition, GroupProtocol};
+pub use group::{GroupConsumer, GroupOptions, GroupPosition, GroupProtocol, RebalanceEvent};
 pub use login::{KerberosLogin, Login, LoginError};
 pub use metadata::{ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use ottla_types::{HostPort, InvalidAddress};

@@ -7,15 +7,15 @@ use ottla_protocol::fetch_response::PartitionData;
 use ottla_record::{Batch, Batches, DecompressLimits};
 use ottla_types::Offset;
 
-use super::{ConsumedRecord, PartitionKey};
+use super::{ConsumedRecord, FetchPosition, PartitionKey};
 use crate::aborted_transactions::AbortedTransactions;
 use crate::error::ClientError;
 
-/// Decodes the records at or after offset `next` into `records`, and advances `next` past the last valid batch.
+/// Decodes the records from `position` on into `records`, and advances `position` past the last valid batch.
 pub(super) fn read_partition(
     key: &PartitionKey,
     partition: PartitionData,
-    next: &mut Offset,
+    position: &mut FetchPosition,
     limits: &DecompressLimits,
     records: &mut Vec<ConsumedRecord>,
 ) -> Result<(), ClientError> {
@@ -28,12 +28,15 @@ pub(super) fn read_partition(
     for batch in Batches::new(bytes) {
         let batch = batch.map_err(|error| invalid(error.to_string()))?;
         let complete_len = records.len();
-        if let Err(reason) = read_batch(key, &batch, *next, &mut aborted, limits, records) {
+        if let Err(reason) = read_batch(key, &batch, position.next, &mut aborted, limits, records) {
             // Drop the records of the partially decoded batch; it will be fetched again.
             records.truncate(complete_len);
             return Err(invalid(reason));
         }
-        *next = (*next).max(batch.header().next_offset());
+        let header = batch.header();
+        if position.next < header.next_offset() {
+            (position.next, position.last_epoch) = (header.next_offset(), header.leader_epoch);
+        }
     }
     Ok(())
 }

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use ottla_codec::Str;
 use ottla_protocol::FetchRequest;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use ottla_types::Offset;
+use ottla_types::{LeaderEpoch, Offset};
 
 use super::{ConsumerOptions, PartitionKey};
 use crate::admin::duration_to_wire_ms;
 use crate::connection::Connection;
 
-/// The partitions of a fetch, with their fetch offsets.
-pub(super) type FetchOffsets = BTreeMap<PartitionKey, Offset>;
+/// The partitions of a fetch, with their fetch offsets and current leader epochs.
+pub(super) type FetchOffsets = BTreeMap<PartitionKey, (Offset, Option<LeaderEpoch>)>;
 
 #[derive(Debug, Default)]
 pub(super) struct FetchSession {
@@ -62,7 +62,8 @@ impl FetchSession {
             self.full_fetches += 1;
         }
         for run in changed.chunk_by(|one, other| one.0.0 == other.0.0) {
-            let partitions = run.iter().map(|((_, index), next)| FetchPartition {
+            let partitions = run.iter().map(|((_, index), (next, epoch))| FetchPartition {
+                current_leader_epoch: LeaderEpoch::option_to_wire(*epoch),
                 partition: index.to_wire(),
                 fetch_offset: next.to_wire(),
                 partition_max_bytes: bytes_to_wire(options.partition_max_bytes),
@@ -106,7 +107,7 @@ mod tests {
     fn next_request(session: &mut FetchSession, offsets: &[(u32, u64)]) -> String {
         let offsets = offsets
             .iter()
-            .map(|(index, next)| (("t".into(), PartitionIndex(*index)), Offset(*next)));
+            .map(|(index, next)| (("t".into(), PartitionIndex(*index)), (Offset(*next), None)));
         let request = session.build_request(offsets.collect(), &ConsumerOptions::default());
         let listed: Vec<_> =
             request.topics.iter().flat_map(|it| &it.partitions).map(|it| it.partition).collect();

@@ -1,4 +1,4 @@
-//! A consumer's background tasks: fetches, metadata refreshes and offset lookups.
+//! A consumer's background tasks: fetches, metadata refreshes, offset lookups and position validation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::records::read_partition;
 use super::session::FetchOffsets;
+use super::validation::Validation;
 use super::{
     BlockedPartitions, ConsumedRecord, Consumer, FetchPosition, FetchState, PartitionKey,
     look_up_offset_once,
@@ -37,6 +38,7 @@ pub(super) enum TaskResult {
         key: PartitionKey,
         result: Result<Offset, ClientError>,
     },
+    Validated(Validation),
 }
 
 impl Consumer {
@@ -54,6 +56,7 @@ impl Consumer {
             };
             self.reset_if_recreated(&topic, &metadata);
             self.assign_new_partitions(&topic, &metadata);
+            self.validate_positions(&topic, &metadata);
             if self.group_by_broker(&topic, &metadata, &mut by_leader)? || is_expired {
                 self.spawn_metadata_refresh(&topic);
             }
@@ -95,7 +98,10 @@ impl Consumer {
                         // Force a full fetch to learn the high watermark: an incremental one omits it if unchanged.
                         session.is_stale |= position.high_watermark.is_none()
                             && session.requested.contains_key(&key);
-                        by_leader.entry(node).or_default().insert(key, position.next);
+                        by_leader
+                            .entry(node)
+                            .or_default()
+                            .insert(key, (position.next, position.validated_epoch));
                     }
                 }
                 (FetchState::Ready, None) => {
@@ -106,7 +112,7 @@ impl Consumer {
                 }
                 (FetchState::AwaitingMetadata, _) => is_stale = true,
                 (FetchState::AwaitingReset(spec), _) => self.spawn_offset_lookup(key, spec),
-                (FetchState::Resetting(_), _) => {}
+                (FetchState::Resetting(_) | FetchState::Validating, _) => {}
             }
         }
         Ok(is_stale)
@@ -226,6 +232,7 @@ impl Consumer {
                 self.handle_metadata_result(&name, result)?;
                 Ok(None)
             }
+            TaskResult::Validated(validation) => self.handle_validation(validation).map(|()| None),
             TaskResult::Offset { key, result } => {
                 if let Some(position) = self.positions.get_mut(&key) {
                     match (&result, position.state) {
@@ -324,8 +331,9 @@ impl Consumer {
     ) -> Result<(), ClientError> {
         // Ignore stale data: the partition's position or state may have changed since this request was sent.
         let requested = self.sessions.get(&node).and_then(|session| session.requested.get(key));
-        let is_current =
-            |at: &FetchPosition| at.state == FetchState::Ready && Some(&at.next) == requested;
+        let is_current = |at: &FetchPosition| {
+            at.state == FetchState::Ready && Some(&(at.next, at.validated_epoch)) == requested
+        };
         if !self.positions.get(key).is_some_and(is_current)
             || !self.check_partition_error(key, &partition)?
         {
@@ -339,8 +347,7 @@ impl Consumer {
         }
         self.stats.bytes += partition.records.as_ref().map_or(0, |it| it.len() as u64);
         let before = records.len();
-        let read =
-            read_partition(key, partition, &mut position.next, &self.options.decompress, records);
+        let read = read_partition(key, partition, position, &self.options.decompress, records);
         if position.preferred_replica.is_some_and(|(preferred, _)| preferred == node) {
             self.stats.records_from_followers += (records.len() - before) as u64;
         }
@@ -381,7 +388,7 @@ impl Consumer {
 
     /// Stops fetching these partitions until their topics' metadata is refreshed. The refresh uses another broker,
     /// because the current one may be cut off from the cluster and have stale metadata.
-    fn block_partitions(&mut self, partitions: &[PartitionKey], error: &ClientError) {
+    pub(super) fn block_partitions(&mut self, partitions: &[PartitionKey], error: &ClientError) {
         for key in partitions {
             if let Some(position) = self.positions.get_mut(key)
                 && position.state == FetchState::Ready
@@ -430,14 +437,16 @@ impl Consumer {
         self.refreshing_topics.clear();
         self.hindered = None;
         for position in self.positions.values_mut() {
-            if let FetchState::Resetting(spec) = position.state {
-                position.state = FetchState::AwaitingReset(spec);
-            }
+            position.state = match position.state {
+                FetchState::Resetting(spec) => FetchState::AwaitingReset(spec),
+                FetchState::Validating => FetchState::Ready,
+                other => other,
+            };
         }
     }
 }
 
-fn partition_name((topic, index): &PartitionKey) -> String {
+pub(super) fn partition_name((topic, index): &PartitionKey) -> String {
     format!("{topic}-{index}")
 }
 

@@ -15,16 +15,16 @@ use super::member::Partitions;
 /// The partitions assigned to one member, by topic.
 pub(super) type MemberAssignment = BTreeMap<String, Vec<PartitionIndex>>;
 
-/// Kafka's `RangeAssignor` without rack awareness. The subscribers of each topic, sorted by id, get contiguous ranges
+/// Kafka's `RangeAssignor` without rack awareness. The subscribers of each topic, sorted by key, get contiguous ranges
 /// of partitions; if the partitions do not divide evenly, the first members get one more.
-pub(super) fn range_assign(
-    members: &BTreeMap<String, BTreeSet<String>>,
+pub(super) fn range_assign<K: Clone + Ord>(
+    members: &BTreeMap<K, BTreeSet<String>>,
     partitions: &BTreeMap<String, u32>,
-) -> BTreeMap<String, MemberAssignment> {
-    let mut assignments: BTreeMap<String, MemberAssignment> =
+) -> BTreeMap<K, MemberAssignment> {
+    let mut assignments: BTreeMap<K, MemberAssignment> =
         members.keys().map(|member| (member.clone(), MemberAssignment::new())).collect();
     for (topic, count) in partitions {
-        let subscribers: Vec<&String> = members
+        let subscribers: Vec<&K> = members
             .iter()
             .filter_map(|(member, topics)| topics.contains(topic).then_some(member))
             .collect();

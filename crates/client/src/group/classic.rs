@@ -116,6 +116,7 @@ async fn join_once(
         session_timeout_ms: duration_to_wire_ms(options.session_timeout),
         rebalance_timeout_ms: duration_to_wire_ms(options.rebalance_timeout),
         member_id: id,
+        group_instance_id: member.instance_id(),
         protocol_type: Str::from_static(PROTOCOL_TYPE),
         protocols: vec![JoinGroupRequestProtocol {
             name: assignor.clone(),
@@ -130,20 +131,20 @@ async fn join_once(
     }
     coordinator.check_error_code(joined.error_code, None)?;
     member.membership().generation = joined.generation_id;
-    let is_leader = joined.leader == joined.member_id && !joined.skip_assignment;
+    let is_leader = joined.leader == joined.member_id;
     let assignments =
         if is_leader { assign(member, &joined, &mut snapshot).await? } else { BTreeMap::new() };
     let request = SyncGroupRequest {
         group_id: member.group_id(),
         generation_id: joined.generation_id,
         member_id: joined.member_id,
+        group_instance_id: member.instance_id(),
         protocol_type: Some(Str::from_static(PROTOCOL_TYPE)),
         protocol_name: Some(assignor),
         assignments: assignments
             .into_iter()
             .map(|(member, assignment)| encode_assignment(&member, assignment))
             .collect(),
-        ..SyncGroupRequest::default()
     };
     let synced = connection.send_capped(&request, i16::MAX, timeout).await?;
     coordinator.check_error_code(synced.error_code, None)?;
@@ -172,11 +173,19 @@ async fn assign(
         members.values().flat_map(|it| &it.topics).map(|topic| (topic.clone(), 0)).collect();
     snapshot.refresh_partition_counts(member).await?;
     Ok(match member.options.protocol {
+        // A static leader has restarted: the group keeps its assignment, but the leader must still watch the metadata
+        // (KIP-814).
+        _ if joined.skip_assignment => BTreeMap::new(),
         GroupProtocol::Cooperative => cooperative_assign(&members, &snapshot.partition_counts),
-        _ => range_assign(
-            &members.into_iter().map(|(id, it)| (id, it.topics)).collect(),
-            &snapshot.partition_counts,
-        ),
+        _ => {
+            // Static members come first, ordered by instance id, because their member ids change with every restart.
+            let ordered = joined.members.iter().filter_map(|it| {
+                let (instance_id, id) = (it.group_instance_id.as_deref(), it.member_id.as_str());
+                Some(((instance_id.is_none(), instance_id, id), members.get(id)?.topics.clone()))
+            });
+            let assignments = range_assign(&ordered.collect(), &snapshot.partition_counts);
+            assignments.into_iter().map(|((.., id), topics)| (id.to_owned(), topics)).collect()
+        }
     })
 }
 
@@ -186,7 +195,7 @@ pub(super) async fn heartbeat(member: &Member) -> Result<(), ClientError> {
         group_id: member.group_id(),
         generation_id: generation,
         member_id: id,
-        ..Default::default()
+        group_instance_id: member.instance_id(),
     };
     let response = member.coordinator.send(&request, i16::MAX).await?;
     Ok(member.coordinator.check_error_code(response.error_code, None)?)

@@ -40,6 +40,7 @@ pub(super) async fn send_heartbeat(
     });
     let request = ConsumerGroupHeartbeatRequest {
         rack_id: member.rack.clone(),
+        server_assignor: member.options.remote_assignor.as_deref().map(Str::from),
         rebalance_timeout_ms: duration_to_wire_ms(member.options.rebalance_timeout),
         subscribed_topic_names: Some(
             member.topics.iter().map(|it| Str::from(it.as_str())).collect(),
@@ -80,7 +81,9 @@ pub(super) async fn send_heartbeat(
 }
 
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
-    let request = ConsumerGroupHeartbeatRequest { member_epoch: -1, ..base_request(member) };
+    let member_epoch =
+        if member.options.instance_id.is_some() { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
+    let request = ConsumerGroupHeartbeatRequest { member_epoch, ..base_request(member) };
     member.coordinator.send(&request, i16::MAX).await.map(drop)
 }
 
@@ -94,6 +97,7 @@ fn base_request(member: &Member) -> ConsumerGroupHeartbeatRequest {
         group_id: member.group_id(),
         member_id,
         member_epoch,
+        instance_id: member.instance_id(),
         ..Default::default()
     }
 }
@@ -103,3 +107,7 @@ pub(crate) fn new_member_id() -> Str {
     let random_u64 = || u64::from_be_bytes(ottla_sys::random_bytes());
     Str::from(Uuid::from_parts(random_u64(), random_u64()).to_string().as_str())
 }
+
+const LEAVE_EPOCH: i32 = -1;
+/// Tells the coordinator to keep the member's assignment for the next member with its instance id.
+const STATIC_LEAVE_EPOCH: i32 = -2;

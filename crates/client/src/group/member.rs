@@ -8,15 +8,16 @@ use ottla_protocol::OffsetCommitRequest;
 use ottla_protocol::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use ottla_types::{ErrorCode, Offset, PartitionIndex};
+use ottla_types::{ErrorCode, LeaderEpoch, PartitionIndex};
 use regex::Regex;
 
 use super::GroupOptions;
+use crate::consumer::OffsetAndEpoch;
 use crate::coordinator::Coordinator;
 use crate::error::ClientError;
 
 /// Next offsets by topic and partition.
-pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
+pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), OffsetAndEpoch>;
 pub(super) type Partitions = BTreeSet<(String, PartitionIndex)>;
 
 /// The member's configuration and group membership, shared between a group consumer and its tasks.
@@ -57,6 +58,10 @@ impl Member {
         Str::from(&*self.coordinator.key)
     }
 
+    pub(super) fn instance_id(&self) -> Option<Str> {
+        self.options.instance_id.as_deref().map(Str::from)
+    }
+
     pub(super) fn membership(&self) -> MutexGuard<'_, Membership> {
         // Each field is replaced in a single assignment, so both are valid even after a panic.
         self.membership.lock().unwrap_or_else(PoisonError::into_inner)
@@ -79,14 +84,17 @@ impl Member {
     }
 
     pub(super) async fn commit(&self, offsets: &Offsets) -> Result<(), ClientError> {
-        let topics = group_offsets_by_topic(offsets, |partition_index, committed_offset| {
-            OffsetCommitRequestPartition {
-                partition_index,
-                committed_offset,
-                committed_metadata: Some(Str::default()),
-                ..Default::default()
-            }
-        });
+        let topics = group_offsets_by_topic(
+            offsets,
+            |partition_index, committed_offset, committed_leader_epoch| {
+                OffsetCommitRequestPartition {
+                    partition_index,
+                    committed_offset,
+                    committed_leader_epoch,
+                    committed_metadata: Some(Str::default()),
+                }
+            },
+        );
         let topics = topics.map(|(name, partitions)| OffsetCommitRequestTopic {
             name,
             partitions,
@@ -97,6 +105,7 @@ impl Member {
             group_id: self.group_id(),
             generation_id_or_member_epoch: membership.generation,
             member_id: membership.id,
+            group_instance_id: self.instance_id(),
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
@@ -124,14 +133,19 @@ impl Member {
     }
 }
 
-/// Groups offsets by topic for a commit request; `partition` builds each entry from a partition index and an offset.
+/// Groups offsets by topic for a commit request; `partition` builds each entry from a partition index, an offset and
+/// a leader epoch.
 pub(crate) fn group_offsets_by_topic<P>(
     offsets: &Offsets,
-    partition: impl Fn(i32, i64) -> P,
+    partition: impl Fn(i32, i64, i32) -> P,
 ) -> impl Iterator<Item = (Str, Vec<P>)> {
     let mut topics: BTreeMap<&str, Vec<P>> = BTreeMap::new();
-    for ((topic, index), next) in offsets {
-        topics.entry(topic).or_default().push(partition(index.to_wire(), next.to_wire()));
+    for ((topic, index), (next, epoch)) in offsets {
+        topics.entry(topic).or_default().push(partition(
+            index.to_wire(),
+            next.to_wire(),
+            LeaderEpoch::option_to_wire(*epoch),
+        ));
     }
     topics.into_iter().map(|(name, partitions)| (Str::from(name), partitions))
 }

@@ -11,7 +11,7 @@ use super::assign::group_by_topic;
 use super::classic::{self, MetadataSnapshot};
 use super::consumer_protocol::{self, HeartbeatOutcome};
 use super::member::{Membership, Offsets, Partitions, is_fenced, is_transient};
-use super::{GroupConsumer, GroupProtocol, MemberState};
+use super::{GroupConsumer, GroupProtocol, MemberState, RebalanceEvent};
 use crate::admin::Admin;
 use crate::error::ClientError;
 
@@ -143,7 +143,9 @@ impl GroupConsumer {
                 .await;
             TaskResult::OffsetsFetched(found.map(|all| {
                 all.into_iter()
-                    .map(|(partition, committed)| (partition, committed.offset))
+                    .map(|(partition, committed)| {
+                        (partition, (committed.offset, committed.leader_epoch))
+                    })
                     .collect()
             }))
         }));
@@ -164,6 +166,11 @@ impl GroupConsumer {
             |task: &mut Option<AbortHandle>| task.take_if(|task| task.id() == id).is_some();
         match outcome {
             TaskResult::Joined(Ok((assigned, snapshot))) => self.on_joined(assigned, snapshot),
+            TaskResult::Joined(Err(error)) | TaskResult::Heartbeat(Err(error))
+                if error.code() == Some(ErrorCode::FencedInstanceId) =>
+            {
+                return self.handle_coordinator_error(error);
+            }
             TaskResult::Joined(Err(error)) => {
                 self.state = MemberState::Unjoined;
                 return if is_fenced(&error) {
@@ -204,8 +211,7 @@ impl GroupConsumer {
             MemberState::Unjoined
         };
         self.generation = self.member.membership().generation;
-        self.rebalances += 1;
-        self.apply_assignment(assigned);
+        self.complete_rebalance(assigned);
         self.snapshot = snapshot;
         self.schedule_metadata_check();
         self.tasks.next_heartbeat = Some(Instant::now() + self.member.options.heartbeat_interval);
@@ -217,8 +223,7 @@ impl GroupConsumer {
             self.topic_ids = ids;
             if self.state == MemberState::Unjoined || assigned != self.owned {
                 self.state = MemberState::Stable;
-                self.rebalances += 1;
-                self.apply_assignment(assigned);
+                self.complete_rebalance(assigned);
                 // Send the next heartbeat immediately, to acknowledge the new assignment.
                 interval = Duration::ZERO;
             }
@@ -230,6 +235,18 @@ impl GroupConsumer {
         let interval =
             self.snapshot.check_interval(self.consumer.client().options().metadata_max_age);
         self.tasks.next_metadata_check = Some(Instant::now() + interval);
+    }
+
+    fn complete_rebalance(&mut self, assigned: Partitions) {
+        self.rebalances += 1;
+        let added = assigned.difference(&self.owned).cloned().collect();
+        self.revoke_all_but(assigned);
+        self.listener.notify_assigned(added);
+    }
+
+    fn revoke_all_but(&mut self, assigned: Partitions) {
+        self.listener.notify_removed(RebalanceEvent::Revoked, self.owned.difference(&assigned));
+        self.apply_assignment(assigned);
     }
 
     fn apply_assignment(&mut self, assigned: Partitions) {
@@ -255,9 +272,9 @@ impl GroupConsumer {
         for partition in std::mem::take(&mut self.awaiting_offsets) {
             match committed.get(&partition) {
                 None => self.consumer.assign_from(&partition.0, partition.1, self.reset),
-                Some(next) => {
-                    self.consumer.assign(&partition.0, partition.1, *next);
-                    self.committed.insert(partition, *next);
+                Some(&(next, epoch)) => {
+                    self.consumer.assign_with_epoch(&partition.0, partition.1, next, epoch);
+                    self.committed.insert(partition, (next, epoch));
                 }
             }
         }
@@ -271,6 +288,13 @@ impl GroupConsumer {
         &mut self,
         error: ClientError,
     ) -> Result<(), ClientError> {
+        if let ClientError::Refused(rejection) = &error
+            && rejection.code == ErrorCode::FencedInstanceId
+        {
+            self.fenced_by = Some(rejection.clone());
+            self.on_partitions_lost();
+            return Err(error);
+        }
         match error.code() {
             Some(ErrorCode::RebalanceInProgress) => self.rejoin(),
             Some(ErrorCode::UnknownMemberId) => {
@@ -289,12 +313,13 @@ impl GroupConsumer {
 
     fn rejoin(&mut self) {
         if self.member.options.protocol == GroupProtocol::Eager {
-            self.apply_assignment(Partitions::new());
+            self.revoke_all_but(Partitions::new());
         }
         (self.state, self.tasks) = (MemberState::Unjoined, Tasks::new());
     }
 
     fn on_partitions_lost(&mut self) {
+        self.listener.notify_removed(RebalanceEvent::Lost, &self.owned);
         self.apply_assignment(Partitions::new());
         self.revoked_offsets.clear();
         self.member.membership().generation = 0;

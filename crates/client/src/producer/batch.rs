@@ -46,6 +46,8 @@ pub(super) struct ProducerBatch {
     pub(super) request_id: Option<u64>,
     /// Whether an earlier attempt may have written the batch.
     pub(super) is_in_doubt: bool,
+    /// The number of requests for this batch that ended in a transient error.
+    pub(super) failed_attempts: u32,
     pub(super) is_closed: bool,
 }
 
@@ -67,6 +69,7 @@ impl ProducerBatch {
             waiters: Vec::new(),
             request_id: None,
             is_in_doubt: false,
+            failed_attempts: 0,
             is_closed: false,
         }
     }

@@ -241,7 +241,14 @@ impl PartitionQueue {
         }
         batch.is_in_doubt |= !code.is_some_and(|code| NOT_WRITTEN_ERRORS.contains(&code));
         self.may_pipeline = false;
+        // With idempotence, a later batch fails because of the first one, which does not use up its retries.
+        let is_failed_attempt = is_transient(&error) && (at == 0 || !self.options.idempotent);
+        batch.failed_attempts = batch.failed_attempts.saturating_add(is_failed_attempt.into());
         match code {
+            _ if self.options.retries.is_some_and(|retries| retries < batch.failed_attempts) => {
+                self.back_off(Arc::clone(&error), now);
+                self.complete(at, Err(error), send_state);
+            }
             _ if 0 < at => {}
             Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
                 if 1 < batch.record_count() =>

@@ -267,14 +267,17 @@ impl SharedProducer {
         if version == TV1_REQUEST_VERSION {
             coordinator.send_with_retries(&add, i16::MAX, |it| it.error_code).await?;
         }
-        let topics =
-            group_offsets_by_topic(&position.offsets, |partition_index, committed_offset| {
+        let topics = group_offsets_by_topic(
+            &position.offsets,
+            |partition_index, committed_offset, committed_leader_epoch| {
                 TxnOffsetCommitRequestPartition {
                     partition_index,
                     committed_offset,
+                    committed_leader_epoch,
                     ..Default::default()
                 }
-            });
+            },
+        );
         let topics = topics.map(|(name, partitions)| TxnOffsetCommitRequestTopic {
             name,
             partitions,
@@ -287,7 +290,7 @@ impl SharedProducer {
             producer_epoch: add.producer_epoch,
             generation_id_or_member_epoch: position.generation,
             member_id: position.member_id.clone(),
-            group_instance_id: None,
+            group_instance_id: position.instance_id.clone(),
             topics: topics.collect(),
         };
         let committed = group.send_with_retries(&request, version, |response| {

@@ -63,6 +63,8 @@ pub struct ProducerOptions {
     pub transactional_id: Option<String>,
     /// The coordinator aborts a transaction that stays open longer than this.
     pub transaction_timeout: Duration,
+    /// How often a batch is sent again after a transient error (`retries`); with `None`, until the delivery timeout.
+    pub retries: Option<u32>,
 }
 
 impl Default for ProducerOptions {
@@ -81,6 +83,7 @@ impl Default for ProducerOptions {
             may_reorder: false,
             transactional_id: None,
             transaction_timeout: Duration::from_secs(60),
+            retries: None,
         }
     }
 }

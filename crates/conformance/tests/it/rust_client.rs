@@ -1,5 +1,8 @@
 //! Ottla's Rust client, running the same steps against Ottla and against Apache Kafka.
 
+mod static_membership;
+mod truncation;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -285,6 +288,7 @@ fn run_all_steps(kind: NodeKind) -> Result<()> {
     ] {
         run_step(name, check_rebalances(cluster, name, configs))?;
         run_step(&format!("pattern, {name}"), check_pattern_subscription(cluster, name, configs))?;
+        run_step(&format!("static, {name}"), static_membership::check(cluster, name, configs))?;
     }
     run_step("with Java", check_group_with_java_member(cluster, &mut Driver::start(cluster.0)?))?;
     run_step("transactions", check_transactions(cluster, "implicit"))?;

@@ -130,3 +130,27 @@ fn records_are_written_once_in_order_with_accurate_results() {
 }
 
 const RECORDS: u64 = 200;
+
+#[test]
+fn batch_fails_once_its_retries_are_used_up() {
+    for retries in [0, 2] {
+        let options =
+            ProducerOptions { retries: Some(retries), idempotent: false, ..Default::default() };
+        let (now, mut send_state) = (Instant::now(), SendState::default());
+        let mut queue = PartitionQueue::new("t".into(), PartitionIndex(0), Arc::new(options), now);
+        queue.open_batch(now);
+        let timestamp = ottla_types::Timestamp(1);
+        queue.push(&NewRecord { timestamp, key: None, value: None, headers: &[] }, 0, None);
+        for request_id in 0..=u64::from(retries) {
+            queue.take_batch(request_id, &mut send_state).unwrap();
+            queue.handle_response(
+                request_id,
+                rejected(ErrorCode::NotLeaderOrFollower),
+                now,
+                &mut send_state,
+            );
+        }
+        assert!(queue.is_empty());
+        assert_eq!((send_state.stats.failed, send_state.stats.retries), (1, retries.into()));
+    }
+}

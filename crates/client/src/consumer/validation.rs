@@ -1,0 +1,163 @@
+//! Log truncation detection (KIP-320). After a leader change, the consumer asks the new leader where the epoch of its
+//! last consumed batch ends. If that is before its position, it has read records that the log no longer contains.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_codec::Str;
+use ottla_protocol::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use ottla_protocol::offset_for_leader_epoch_response::EpochEndOffset;
+use ottla_protocol::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex};
+
+use super::tasks::{TaskResult, partition_name};
+use super::{Consumer, FetchPosition, FetchState, PartitionKey};
+use crate::error::{BrokerError, ClientError};
+use crate::metadata::TopicMetadata;
+
+/// The outcome of one OffsetForLeaderEpoch request.
+#[derive(Debug)]
+pub(super) struct Validation {
+    topic: Arc<str>,
+    requested: Vec<OffsetForLeaderPartition>,
+    result: Result<OffsetForLeaderEpochResponse, ClientError>,
+}
+
+impl Consumer {
+    /// Starts validating the positions in `topic` whose leader epoch has changed, with one request per leader.
+    pub(super) fn validate_positions(&mut self, topic: &Arc<str>, metadata: &TopicMetadata) {
+        let mut by_leader: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+        let all =
+            (Arc::clone(topic), PartitionIndex(0))..=(Arc::clone(topic), PartitionIndex(u32::MAX));
+        for ((_, index), position) in self.positions.range_mut(all) {
+            let Some(partition) = metadata.partition(*index) else { continue };
+            let (FetchState::Ready, Some(leader)) = (position.state, partition.leader) else {
+                continue;
+            };
+            match position.last_epoch.zip(partition.leader_epoch) {
+                _ if position.validated_epoch == partition.leader_epoch => {}
+                Some((last, current)) if last < current => {
+                    (position.state, position.preferred_replica) = (FetchState::Validating, None);
+                    by_leader.entry(leader).or_default().push(OffsetForLeaderPartition {
+                        partition: index.to_wire(),
+                        current_leader_epoch: current.to_wire(),
+                        leader_epoch: last.to_wire(),
+                    });
+                }
+                // No later leader is known. If the metadata is stale, the broker rejects the fetch for its epoch.
+                _ => position.validated_epoch = partition.leader_epoch,
+            }
+        }
+        for (leader, requested) in by_leader {
+            self.spawn_validation(leader, Arc::clone(topic), requested);
+        }
+    }
+
+    fn spawn_validation(
+        &mut self,
+        leader: NodeId,
+        topic: Arc<str>,
+        requested: Vec<OffsetForLeaderPartition>,
+    ) {
+        let client = self.client.clone();
+        let topics =
+            vec![OffsetForLeaderTopic { topic: Str::from(&*topic), partitions: requested.clone() }];
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+        self.tasks.spawn(async move {
+            let send = async { client.connect_to_broker(leader).await?.send(&request).await };
+            TaskResult::Validated(Validation { topic, requested, result: Box::pin(send).await })
+        });
+    }
+
+    /// Applies a response. A position that it does not validate keeps its old epoch, and so is validated again.
+    pub(super) fn handle_validation(
+        &mut self,
+        Validation { topic, requested, result }: Validation,
+    ) -> Result<(), ClientError> {
+        let is_unsupported = matches!(result, Err(ClientError::Unsupported { .. }));
+        let mut epochs = BTreeMap::new();
+        for partition in requested {
+            let Some(index) = PartitionIndex::from_wire(partition.partition) else { continue };
+            let (key, epoch) = (
+                (Arc::clone(&topic), index),
+                LeaderEpoch::from_wire(partition.current_leader_epoch),
+            );
+            let position = self.positions.get_mut(&key);
+            let Some(position) = position.filter(|it| it.state == FetchState::Validating) else {
+                continue;
+            };
+            position.state = FetchState::Ready;
+            if is_unsupported {
+                position.validated_epoch = epoch;
+            } else {
+                epochs.insert(key, epoch);
+            }
+        }
+        let response = match result {
+            Ok(response) => response,
+            Err(_) if is_unsupported => return Ok(()),
+            Err(error) => {
+                return self.handle_validation_error(&Vec::from_iter(epochs.into_keys()), error);
+            }
+        };
+        let ends = response.topics.into_iter().flat_map(|it| it.partitions);
+        let mut ends: BTreeMap<_, _> = ends.map(|it| (it.partition, it)).collect();
+        let mut result = Ok(());
+        for (key, epoch) in epochs {
+            let error_code = ErrorCode::UnknownTopicOrPartition.code();
+            let end = ends
+                .remove(&key.1.to_wire())
+                .unwrap_or_else(|| EpochEndOffset { error_code, ..Default::default() });
+            let outcome = match BrokerError::check(end.error_code, None, || partition_name(&key)) {
+                Ok(()) => self.apply_epoch_end(&key, epoch, &end),
+                Err(rejection) => self.handle_validation_error(&[key], rejection.into()),
+            };
+            result = result.and(outcome);
+        }
+        result
+    }
+
+    fn handle_validation_error(
+        &mut self,
+        partitions: &[PartitionKey],
+        error: ClientError,
+    ) -> Result<(), ClientError> {
+        self.block_partitions(partitions, &error);
+        if error.is_retriable_at_leader() { Ok(()) } else { Err(error) }
+    }
+
+    fn apply_epoch_end(
+        &mut self,
+        key: &PartitionKey,
+        validated_epoch: Option<LeaderEpoch>,
+        end: &EpochEndOffset,
+    ) -> Result<(), ClientError> {
+        let Some(position) = self.positions.get_mut(key) else { return Ok(()) };
+        let last_epoch = LeaderEpoch::from_wire(end.leader_epoch);
+        let end_offset = Offset::from_wire(end.end_offset).filter(|_| last_epoch.is_some());
+        if end_offset.is_some_and(|end| position.next <= end) {
+            position.validated_epoch = validated_epoch;
+            return Ok(());
+        }
+        let Some(reset) = self.options.reset else {
+            return Err(ClientError::LogTruncation {
+                topic: key.0.to_string(),
+                partition: key.1,
+                position: position.next,
+                divergent_offset: end_offset,
+            });
+        };
+        self.stats.truncations += 1;
+        *position = match end_offset {
+            Some(next) => FetchPosition {
+                last_epoch,
+                validated_epoch,
+                ..FetchPosition::new(next, FetchState::Ready)
+            },
+            None => FetchPosition::new(position.next, FetchState::AwaitingReset(reset)),
+        };
+        Ok(())
+    }
+}
