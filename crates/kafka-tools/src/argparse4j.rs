@@ -148,6 +148,17 @@ impl Grammar {
         Ok(parsed)
     }
 
+    /// Parses the command line of a tool that prints its help if it gets no arguments.
+    pub(crate) fn parse_or_help(&self, args: &[String]) -> Result<ParsedArgs, EarlyExit> {
+        let help = ["--help".to_owned()];
+        self.parse(if args.is_empty() { &help } else { args }).map_err(|it| self.early_exit_for(it))
+    }
+
+    /// Exits with the usage and `message`.
+    pub(crate) fn reject(&self, message: impl Into<String>) -> EarlyExit {
+        self.early_exit_for(self.usage_error(message.into()))
+    }
+
     /// Converts a parse error or help request to the output and exit code that most tools use.
     pub(crate) fn early_exit_for(&self, error: ParseError) -> EarlyExit {
         match error {

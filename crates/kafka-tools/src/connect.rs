@@ -51,6 +51,10 @@ impl Properties {
         self.0.push((key.to_owned(), value.to_owned()));
     }
 
+    pub(crate) fn remove(&mut self, key: &str) {
+        self.0.retain(|(name, _)| name != key);
+    }
+
     /// The last value set for `key`.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().rev().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
@@ -62,7 +66,7 @@ impl Properties {
     }
 
     /// Resolves config provider references, and falls back to the JAAS file if `sasl.jaas.config` is not set.
-    fn resolve_references(&self) -> ToolResult<Self> {
+    pub(crate) fn resolve_references(&self) -> ToolResult<Self> {
         let configs = ottla_config::resolve_client_settings(
             self.0.iter().cloned().collect(),
             &ottla_cli_support::SystemLookup,

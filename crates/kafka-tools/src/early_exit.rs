@@ -43,6 +43,11 @@ impl EarlyExit {
         Self::Exception { class, message: message.into() }
     }
 
+    pub(crate) fn config_exception(message: impl ToString) -> Self {
+        let class = "org.apache.kafka.common.config.ConfigException".to_owned();
+        Self::Exception { class, message: message.to_string() }
+    }
+
     /// The exception for one of Kafka's error codes.
     pub(crate) fn from_error_code(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::Exception { class: exception_class(code), message: message.into() }
@@ -119,6 +124,10 @@ impl From<ClientError> for EarlyExit {
                 (*last).into()
             }
             ClientError::Invalid(message) => Self::illegal_argument(message),
+            ClientError::LogTruncation { .. } => {
+                let class = "org.apache.kafka.clients.consumer.LogTruncationException".to_owned();
+                Self::Exception { class, message: error.to_string() }
+            }
             ClientError::Unsupported { .. } => {
                 Self::from_error_code(ErrorCode::UnsupportedVersion, error.to_string())
             }

@@ -13,9 +13,12 @@ mod argparse4j;
 mod connect;
 mod early_exit;
 mod feature_levels;
+mod group_config;
+mod input;
 mod java;
 mod java_time;
 mod joptsimple;
+mod json_events;
 mod json_file;
 mod latencies;
 mod missing_topics;
@@ -94,6 +97,14 @@ pub enum Tool {
     ConsoleShareConsumer,
     /// `kafka-verifiable-share-consumer`
     VerifiableShareConsumer,
+    /// `kafka-verifiable-consumer`
+    VerifiableConsumer,
+    /// `kafka-verifiable-producer`
+    VerifiableProducer,
+    /// `kafka-share-consumer-perf-test`
+    ShareConsumerPerf,
+    /// `kafka-run-class`
+    RunClass,
     /// `kafka-transactions`
     Transactions,
     /// `kafka-producer-perf-test`, `kafka-consumer-perf-test` or `kafka-e2e-latency`
@@ -112,7 +123,7 @@ pub enum PerfTool {
 }
 
 /// Each tool by program name, without the optional `.sh` suffix.
-const TOOLS: [(&str, Tool); 34] = [
+const TOOLS: [(&str, Tool); 38] = [
     ("kafka-acls", Tool::Acls),
     ("kafka-broker-api-versions", Tool::BrokerApiVersions),
     ("kafka-client-metrics", Tool::ClientMetrics),
@@ -138,20 +149,24 @@ const TOOLS: [(&str, Tool); 34] = [
     ("kafka-producer-perf-test", Tool::PerfTool(PerfTool::Producer)),
     ("kafka-reassign-partitions", Tool::ReassignPartitions),
     ("kafka-replica-verification", Tool::ReplicaVerification),
+    ("kafka-run-class", Tool::RunClass),
     ("kafka-server-start", Tool::ServerStart),
     ("kafka-server-stop", Tool::ServerStop),
+    ("kafka-share-consumer-perf-test", Tool::ShareConsumerPerf),
     ("kafka-share-groups", Tool::ShareGroups),
     ("kafka-storage", Tool::Storage),
     ("kafka-streams-application-reset", Tool::StreamsApplicationReset),
     ("kafka-streams-groups", Tool::StreamsGroups),
     ("kafka-topics", Tool::Topics),
     ("kafka-transactions", Tool::Transactions),
+    ("kafka-verifiable-consumer", Tool::VerifiableConsumer),
+    ("kafka-verifiable-producer", Tool::VerifiableProducer),
     ("kafka-verifiable-share-consumer", Tool::VerifiableShareConsumer),
 ];
 
 /// Kafka's scripts that are not supported.
-const UNSUPPORTED: [&str; 3] =
-    ["kafka-share-consumer-perf-test", "kafka-verifiable-consumer", "kafka-verifiable-producer"];
+const UNSUPPORTED: [&str; 4] =
+    ["connect-distributed", "connect-mirror-maker", "connect-plugin-path", "connect-standalone"];
 
 /// The Kafka release whose tools are reproduced.
 const VERSION: &str = "4.3.1";

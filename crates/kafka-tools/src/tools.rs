@@ -26,13 +26,17 @@ mod metadata_shell;
 mod producer_perf;
 mod reassign_partitions;
 mod replica_verification;
+mod run_class;
 mod server;
+mod share_consumer_perf;
 mod share_groups;
 mod storage;
 mod streams_groups;
 mod streams_reset;
 mod topics;
 mod transactions;
+mod verifiable_consumer;
+mod verifiable_producer;
 mod verifiable_share_consumer;
 
 pub use storage::{FormatRequest, InitialVoters, StorageFormatter};
@@ -93,6 +97,15 @@ pub(crate) async fn run(
             (console_share_consumer::OPTIONS, console_share_consumer::run(arguments).await)
         }
         Tool::VerifiableShareConsumer => (&[], verifiable_share_consumer::run(arguments).await),
+        Tool::VerifiableConsumer => (&[], verifiable_consumer::run(arguments).await),
+        Tool::VerifiableProducer => (&[], verifiable_producer::run(arguments).await),
+        Tool::ShareConsumerPerf => {
+            (share_consumer_perf::OPTIONS, share_consumer_perf::run(arguments).await)
+        }
+        Tool::RunClass => match run_class::resolve(arguments) {
+            Ok((tool, arguments)) => Box::pin(run(tool, &arguments, disk)).await,
+            Err(exit) => (&[], Err(exit)),
+        },
         Tool::Transactions => (&[], transactions::run(arguments).await),
         Tool::PerfTool(tool) => run_perf_tool(tool, arguments).await,
         Tool::LogDirs => (log_dirs::OPTIONS, log_dirs::run(arguments).await),

@@ -114,7 +114,8 @@ fn read_credentials(arguments: &[String]) -> Result<Vec<String>, Failure> {
         };
         let text = std::fs::read_to_string(file)
             .map_err(|error| Failure::usage(format!("--add-scram {argument}: {error}")))?;
-        all.extend(text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned));
+        let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
+        all.extend(lines.filter(|line| !line.trim().is_empty()).map(str::to_owned));
     }
     Ok(all)
 }

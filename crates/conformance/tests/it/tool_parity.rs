@@ -8,6 +8,7 @@
 mod files;
 mod group_types;
 mod stateful_tools;
+mod test_clients;
 
 use std::path::Path;
 use std::process::Command;
@@ -41,7 +42,7 @@ const CASES: &[(&str, &str)] = &[
 ];
 
 /// Text that our tools have from Kafka 4.4, and what Kafka 4.3's tools print in its place.
-const ADDED_IN_4_4: [(&str, &str); 7] = [
+const ADDED_IN_4_4: [(&str, &str); 8] = [
     ("levels are from 7 to 33", "levels are from 7 to 31"),
     (", 4.4-IV0", ""),
     (", 4.4-IV1, 4.4-IV2", ""),
@@ -49,6 +50,7 @@ const ADDED_IN_4_4: [(&str, &str); 7] = [
     ("unregister-controller,", ""),
     ("'unregister-controller',", ""),
     ("--unregister", ""),
+    ("--close-timeout", ""),
 ];
 
 /// Each side's value of `{x}`, used in topic and group names. Both have the same length, so that columns stay aligned.
@@ -97,7 +99,10 @@ fn compare_tool_outputs<'a>(
             count += 1;
             let for_side = |side: &str| case.substitute(node, side, links.path());
             let (java, ottla) = (for_side(SIDES[0]), for_side(SIDES[1]));
-            let mut kafka = normalize_output(&tools.run(&java.tool, &java.args, &java.stdin)?);
+            let mut kafka = normalize_output(&match test_clients::main_class(&java.tool) {
+                Some(class) => test_clients::run_in_own_jvm(class, &java.args)?,
+                None => tools.run(&java.tool, &java.args, &java.stdin)?,
+            });
             let ottla = normalize_output(&run_tool_via_symlink(links.path(), &ottla)?);
             // Kafka's metadata shell may respond before it has read the whole log.
             let mut retries = 0..if java.tool == "kafka-metadata-shell" { 30 } else { 0 };

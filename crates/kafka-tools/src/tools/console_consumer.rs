@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::connect::{Properties, client};
 use crate::early_exit::{EarlyExit, ToolResult};
+use crate::group_config::{ASSIGNOR, group_options};
 use crate::handle_help_or_version;
 use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
@@ -122,7 +123,11 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         "This tool helps to read data from Kafka topics and outputs it to standard output.",
     )?;
     let settings = ConsumerSettings::new(&options)?;
-    if settings.partition.is_none() {
+    let is_classic = settings
+        .properties
+        .get("group.protocol")
+        .is_none_or(|it| it.eq_ignore_ascii_case("classic"));
+    if settings.partition.is_none() && is_classic {
         print_error(KIP_848_NOTICE);
     }
     let mut count = 0;
@@ -167,11 +172,6 @@ impl ConsumerSettings {
         let properties = consumer_properties(options, "consumer.config")?;
         let group = group_id(options, &properties, partition.is_some())?;
         let reset = offset_reset(options, &properties)?;
-        if properties.get("group.protocol").is_some_and(|it| !it.eq_ignore_ascii_case("classic")) {
-            return Err(EarlyExit::fail_with_stderr(
-                "group.protocol: this tool supports only the classic protocol",
-            ));
-        }
         let start_position = start_position(options)?;
         let timeout: Option<i64> = options.number("timeout-ms")?;
         let max: Option<i32> = options.number("max-messages")?;
@@ -365,15 +365,12 @@ impl ConsoleConsumer {
         let mut options = ConsumerOptions::default();
         options.reset = settings.reset;
         options.read_committed = settings.read_committed;
+        let membership = membership_options(settings.properties.clone())?;
         let client = client(&settings.bootstrap, &settings.properties, "console-consumer")?;
         let topics = selected_topics(settings, &client).await?;
         let Some(group) = &settings.group else {
             return Self::open_standalone(settings, client, &topics, options).await;
         };
-        let mut membership = GroupOptions::default();
-        if settings.properties.get("enable.auto.commit").is_some_and(|it| it.trim() == "false") {
-            membership.commit_interval = None;
-        }
         let member = GroupConsumer::new(client, group.as_str(), topics, options, membership);
         Ok(Self::Member(Box::new(member)))
     }
@@ -438,6 +435,17 @@ impl ConsoleConsumer {
         }
         Ok(member.leave().await?)
     }
+}
+
+/// An unsupported assignor is only a warning, because the config file may be shared with an application.
+fn membership_options(mut properties: Properties) -> ToolResult<GroupOptions> {
+    let mut assignor = Properties::default();
+    properties.get(ASSIGNOR).iter().for_each(|class| assignor.set(ASSIGNOR, class));
+    if let Err(exit) = group_options(&assignor) {
+        print_error(&format!("WARN {}; using the default", exit.into_message()));
+        properties.remove(ASSIGNOR);
+    }
+    group_options(&properties)
 }
 
 async fn selected_topics(settings: &ConsumerSettings, client: &Client) -> ToolResult<Vec<String>> {
@@ -517,7 +525,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
 }
 
 /// Whether the consumer should retry after this error, as Kafka's does when a broker or coordinator is unreachable.
-fn is_transient(error: &ClientError) -> bool {
+pub(super) fn is_transient(error: &ClientError) -> bool {
     match error {
         ClientError::TimedOut { last: Some(last), .. } => last.is_retriable(),
         // A deleted topic may be recreated.

@@ -273,7 +273,7 @@ async fn produce(setup: ProducerSettings) -> ToolResult<()> {
         };
         let Some(line) = line else { break Ok(()) };
         sender.line += 1;
-        let sent = match reader.parse_record(&line) {
+        let sent = match line.map_err(EarlyExit::from).and_then(|line| reader.parse_record(&line)) {
             Ok(record) => sender.send(record).await,
             Err(exit) => Err(exit),
         };

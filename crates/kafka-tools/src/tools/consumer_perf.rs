@@ -7,6 +7,7 @@ use ottla_client::GroupConsumer;
 
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
+use crate::group_config::set_member_options;
 use crate::handle_help_or_version;
 use crate::java_time::{format_local, now, to_strftime};
 use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
@@ -129,10 +130,7 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
         }
     }
     if totals.records < num_records {
-        print_line(&format!(
-            "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. \
-             You can use the --timeout option to increase the timeout."
-        ));
+        print_timeout_warning(timeout);
     }
     if !is_detailed {
         print_line(&format!(
@@ -156,30 +154,14 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 fn new_consumer(options: &Options) -> ToolResult<(GroupConsumer, String)> {
     options.require(&["bootstrap-server"])?;
-    if let Some([one, other]) = [["topic", "include"], ["messages", "num-records"]]
-        .iter()
-        .find(|pair| options.count(*pair) != 1)
-    {
-        return Err(EarlyExit::Usage(format!(
-            "Exactly one of the following arguments is required: [{one}], [{other}]"
-        )));
-    }
-    options.check_mutually_exclusive("consumer.config", &["command-config"])?;
-    for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")]
-        .iter()
-        .filter(|it| options.has(it.0))
-    {
-        print_line(&format!("Warning: --{old} is deprecated. Use --{new} instead."));
-    }
-    let mut properties = Properties::load_optional(
-        options.value("command-config")?.or(options.value("consumer.config")?),
-    )?;
-    properties.extend(&options.values("command-property"));
-    properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
+    check_one_of(options, ["topic", "include"])?;
+    check_one_of(options, ["messages", "num-records"])?;
+    let mut properties = consumer_properties(options)?;
     properties.set("max.partition.fetch.bytes", options.value("fetch-size")?.unwrap_or("1048576"));
     properties
         .set("auto.offset.reset", if options.has("from-latest") { "latest" } else { "earliest" });
     let (client, mut settings) = client_and_settings(&properties, "perf-consumer-client")?;
+    set_member_options(&properties, &mut settings.group)?;
     settings.group.pattern = options.value("include")?.map(str::to_owned);
     let random_group = format!("perf-consumer-{}", u32::from_be_bytes(ottla_sys::random_bytes()));
     let (group, topics) = (
@@ -194,4 +176,39 @@ fn new_consumer(options: &Options) -> ToolResult<(GroupConsumer, String)> {
         settings.group,
     );
     Ok((new_consumer, settings.client.connection.client_id))
+}
+
+pub(super) fn check_one_of(options: &Options, [one, other]: [&str; 2]) -> ToolResult<()> {
+    if options.count(&[one, other]) == 1 {
+        return Ok(());
+    }
+    Err(EarlyExit::Usage(format!(
+        "Exactly one of the following arguments is required: [{one}], [{other}]"
+    )))
+}
+
+/// Collects the consumer configs from the options, and warns about deprecated options.
+pub(super) fn consumer_properties(options: &Options) -> ToolResult<Properties> {
+    options
+        .check_mutually_exclusive("consumer.config", &["command-config"])
+        .map_err(EarlyExit::Usage)?;
+    for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")]
+        .iter()
+        .filter(|it| options.has(it.0))
+    {
+        print_line(&format!("Warning: --{old} is deprecated. Use --{new} instead."));
+    }
+    let mut properties = Properties::load_optional(
+        options.value("command-config")?.or(options.value("consumer.config")?),
+    )?;
+    properties.extend(&options.values("command-property"));
+    properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
+    Ok(properties)
+}
+
+pub(super) fn print_timeout_warning(timeout: i64) {
+    print_line(&format!(
+        "WARNING: Exiting before consuming the expected number of records: timeout ({timeout} ms) exceeded. \
+         You can use the --timeout option to increase the timeout."
+    ));
 }

@@ -2,13 +2,14 @@
 
 mod tree;
 
-use std::io::{BufRead, IsTerminal};
+use std::io::IsTerminal;
 use std::path::Path;
 
 use regex::Regex;
 
 use self::tree::Node;
 use crate::early_exit::{EarlyExit, ToolResult};
+use crate::input::Lines;
 use crate::output::{print_bytes, print_line};
 
 const USAGE: &str = "usage: kafka-metadata-shell [-h] --snapshot SNAPSHOT [command [command ...]]";
@@ -44,7 +45,7 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
         shell.execute(&command);
         return Ok(());
     }
-    let (mut lines, mut history) = (std::io::stdin().lock().lines(), Vec::new());
+    let (mut lines, mut history) = (Lines::new(std::io::stdin().lock()), Vec::new());
     loop {
         if std::io::stdin().is_terminal() {
             print_bytes(b">> ");

@@ -156,7 +156,7 @@ pub(super) fn run(arguments: &[String], formatter: &dyn StorageFormatter) -> Too
     }
 }
 
-/// Replaces each `@file` argument with the lines of that file.
+/// Replaces each `@file` argument with the non-blank lines of that file.
 fn expand_argument_files(arguments: &[String]) -> Result<Vec<String>, ParseError> {
     let mut args = Vec::new();
     for arg in arguments {
@@ -164,10 +164,10 @@ fn expand_argument_files(arguments: &[String]) -> Result<Vec<String>, ParseError
             args.push(arg.clone());
             continue;
         };
-        let text = fs::read_to_string(path).map_err(|_| {
-            GRAMMAR.usage_error(format!("Could not read arguments from file '{path}'"))
+        let text = ottla_cli_support::read_text(path).map_err(|reason| {
+            GRAMMAR.usage_error(format!("Could not read arguments from file '{path}'{reason}"))
         })?;
-        args.extend(text.lines().map(str::to_owned));
+        args.extend(text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned));
     }
     Ok(args)
 }

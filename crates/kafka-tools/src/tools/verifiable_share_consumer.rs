@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use ottla_cli_support::Signals;
 use ottla_client::{
     Acknowledgement, Admin, AlterOp, ConfigAlteration, ConfigResource, ResourceType, ShareConsumer,
@@ -20,8 +19,7 @@ use crate::argparse4j::{
 };
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java_time::now;
-use crate::output::print_line;
+use crate::json_events::{print_event, print_record_data};
 
 const GRAMMAR: Grammar = Grammar {
     tool: CommandSpec {
@@ -47,10 +45,7 @@ const GRAMMAR: Grammar = Grammar {
 };
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
-    let help = ["--help".to_owned()];
-    let args = GRAMMAR
-        .parse(if arguments.is_empty() { &help } else { arguments })
-        .map_err(|it| GRAMMAR.early_exit_for(it))?;
+    let args = GRAMMAR.parse_or_help(arguments)?;
     if args
         .value("acknowledgement-mode")
         .is_some_and(|mode| !["auto", "sync", "async"].contains(&&*mode.to_lowercase()))
@@ -97,17 +92,7 @@ async fn consume(member: &mut ShareConsumer, args: &ParsedArgs) -> ToolResult<()
         if records.is_empty() {
             continue;
         }
-        for SharedRecord { record, .. } in records.iter().filter(|_| args.has("verbose")) {
-            let [key, value] = [&record.key, &record.value]
-                .map(|it: &Option<Bytes>| it.as_deref().map(String::from_utf8_lossy));
-            let (topic, partition, offset) = (&*record.topic, record.partition.0, record.offset.0);
-            print_event(
-                "record_data",
-                &[
-                    &json!({"key": key, "value": value, "topic": topic, "partition": partition, "offset": offset}),
-                ],
-            );
-        }
+        records.iter().filter(|_| args.has("verbose")).for_each(|it| print_record_data(&it.record));
         let summary = summarize_records(&records);
         print_event("records_consumed", &[&summary]);
         records.iter().for_each(|it| member.acknowledge(it, Acknowledgement::Accept));
@@ -133,15 +118,4 @@ fn summarize_records(records: &[SharedRecord]) -> Value {
     }
     let to_json = |((topic, partition), offsets): (_, Vec<u64>)| json!({"topic": topic, "partition": partition, "count": offsets.len(), "offsets": offsets});
     json!({"count": records.len(), "partitions": Vec::<Value>::from_iter(offsets_by_partition.into_iter().map(to_json))})
-}
-
-/// Prints one JSON line with a timestamp, the event name, and all fields of the objects in `parts`.
-fn print_event(name: &str, parts: &[&Value]) {
-    let common = json!({"timestamp": now(), "name": name});
-    let fields =
-        [&common].into_iter().chain(parts.iter().copied()).filter_map(Value::as_object).flatten();
-    print_line(
-        &Value::Object(fields.map(|(key, value)| (key.clone(), value.clone())).collect())
-            .to_string(),
-    );
 }

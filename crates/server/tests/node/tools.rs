@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_testkit::{Cluster, NodeOptions, Process, Signal, TempDir, run_with_timeout, wait_until};
+use serde_json::Value;
 
 use crate::support::{binary, run_ok, running_node};
 
@@ -75,10 +76,88 @@ fn console_consumer_commits_and_leaves_its_group_on_signal() -> Result<()> {
 }
 
 #[test]
+fn verifiable_clients_account_for_every_record_on_sigterm() -> Result<()> {
+    let (node, dir) = (running_node(NodeOptions::default())?, TempDir::new("tools")?);
+    let run_until = |tool: &str, args: &[&str], event: &str| -> Result<Vec<Value>> {
+        let mut command = tool_command(&dir, tool)?;
+        command.args(["--bootstrap-server", node.bootstrap(), "--topic", "t"]).args(args);
+        let mut process = Process::start(&mut command, &dir.path().join(format!("{tool}.log")))?;
+        wait_until(event, TIMEOUT, || process.output().contains(event))?;
+        process.terminate()?;
+        ensure!(process.wait(TIMEOUT)?.code() == Some(143), "{}", process.output());
+        Ok(process.output().lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
+    };
+    let events =
+        run_until("kafka-verifiable-producer", &["--throughput", "200"], "producer_send_success")?;
+    let acked = events.iter().filter(|it| it["name"] == "producer_send_success").count();
+    ensure!(
+        events.last().is_some_and(|it| it["sent"] == acked && it["acked"] == acked),
+        "{events:?}"
+    );
+
+    let args =
+        ["--group-id", "g", "--group-protocol", "consumer", "--group-remote-assignor", "range"];
+    let events = run_until("kafka-verifiable-consumer", &args, &format!(r#""offset":{acked}}}"#))?;
+    let last = Vec::from_iter(events.iter().rev().take(3).map(|it| &it["name"]));
+    ensure!(
+        last == ["shutdown_complete", "partitions_revoked", "shutdown_requested"],
+        "{events:?}"
+    );
+    let described = run_ok(&["-b", node.bootstrap(), "group", "describe", "g"], "")?;
+    ensure!(described.contains("Empty") && described.contains("lag             0"), "{described}");
+    Ok(())
+}
+
+#[test]
+fn verifiable_clients_exit_with_1_after_a_failure() -> Result<()> {
+    let (node, dir) = (running_node(NodeOptions::default())?, TempDir::new("tools")?);
+    run_ok(
+        &["-b", node.bootstrap(), "topic", "create", "t", "--config", "cleanup.policy=compact"],
+        "",
+    )?;
+    for (tool, args, expected) in [
+        // A compacted topic rejects records without a key.
+        (
+            "kafka-verifiable-producer",
+            "--max-messages 2",
+            r#""value":"1","topic":"t","exception":"class "#,
+        ),
+        (
+            "kafka-verifiable-consumer",
+            "--group-id g --reset-policy none",
+            "no reset policy for partitions: [t-0]",
+        ),
+    ] {
+        let mut command = tool_command(&dir, tool)?;
+        command
+            .args(["--bootstrap-server", node.bootstrap(), "--topic", "t"])
+            .args(args.split(' '));
+        let output = run_with_timeout(&mut command, "", TIMEOUT)?;
+        let text = output.stdout + &output.stderr;
+        ensure!(output.code == Some(1) && text.contains(expected), "{text}");
+    }
+    Ok(())
+}
+
+#[test]
+fn argument_file_saved_by_windows_is_read() -> Result<()> {
+    let dir = TempDir::new("tools")?;
+    let file = dir.path().join("arguments");
+    std::fs::write(
+        &file,
+        Vec::from_iter("\u{feff}random-uuid\r\n\r\n".encode_utf16().flat_map(u16::to_le_bytes)),
+    )?;
+    let mut command = tool_command(&dir, "kafka-storage.sh")?;
+    let output = run_with_timeout(command.arg(format!("@{}", file.display())), "", TIMEOUT)?;
+    ensure!(output.code == Some(0) && output.stdout.trim().len() == 22, "{}", output.stderr);
+    Ok(())
+}
+
+#[test]
 fn unimplemented_kafka_script_is_not_parsed_as_an_ottla_command() -> Result<()> {
     let dir = TempDir::new("tools")?;
-    let mut command = tool_command(&dir, "kafka-verifiable-producer")?;
-    command.args(["--bootstrap-server", "127.0.0.1:1", "--describe"]);
+    let mut command = tool_command(&dir, "connect-distributed.sh")?;
+    command.arg("--help");
     let result = run_with_timeout(&mut command, "", TIMEOUT)?;
     ensure!(result.code == Some(1) && result.stdout.is_empty(), "{:?}", result.code);
     ensure!(result.stderr.contains("Apache Kafka's own tool works"), "{}", result.stderr);

@@ -2,8 +2,6 @@
 //!
 //! Other reader classes are not supported: a plug-in would need a JVM.
 
-use std::io::BufRead;
-
 use bytes::Bytes;
 use ottla_client::OutgoingRecord;
 use regex::Regex;
@@ -11,6 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
+use crate::input::Lines;
 
 /// Splits lines into headers, key and value.
 #[derive(Debug)]
@@ -129,28 +128,17 @@ fn kafka_exception(message: String) -> EarlyExit {
     EarlyExit::Exception { class: "org.apache.kafka.common.KafkaException".to_owned(), message }
 }
 
-/// Reads stdin line by line on a separate thread. Line terminators are the same as for Java's `BufferedReader`.
-pub(super) fn stdin_lines(prompt: bool) -> mpsc::Receiver<String> {
+/// Reads stdin line by line on a separate thread.
+pub(super) fn stdin_lines(prompt: bool) -> mpsc::Receiver<std::io::Result<String>> {
     let (sender, lines) = mpsc::channel(1024);
     std::thread::spawn(move || {
-        let mut input = std::io::stdin().lock();
-        let mut bytes = Vec::new();
+        let mut input = Lines::new(std::io::stdin().lock());
         loop {
             if prompt {
                 crate::output::print_bytes(b">");
             }
-            bytes.clear();
-            // A read error ends the input.
-            if input.read_until(b'\n', &mut bytes).unwrap_or(0) == 0 {
+            if input.next().is_none_or(|line| sender.blocking_send(line).is_err()) {
                 return;
-            }
-            let text = String::from_utf8_lossy(&bytes);
-            let text = text.strip_suffix('\n').unwrap_or(&text);
-            let text = text.strip_suffix('\r').unwrap_or(text);
-            for line in text.split('\r') {
-                if sender.blocking_send(line.to_owned()).is_err() {
-                    return;
-                }
             }
         }
     });

@@ -96,13 +96,39 @@ fn read_payloads(path: &str, delimiter: &str) -> ToolResult<Vec<String>> {
         }
         text => text.unwrap_or_default(),
     };
+    // Every line ending in `text` is an LF by now, so a CR in the delimiter, literal or escaped, would never match.
+    let delimiter = ["\r\n", r"\r\n", "\r", r"\r"]
+        .iter()
+        .fold(delimiter.to_owned(), |it, cr| it.replace(cr, "\n"));
     let delimiter =
-        Regex::new(delimiter).map_err(|error| EarlyExit::illegal_argument(error.to_string()))?;
-    let mut payloads: Vec<String> = delimiter.split(&text).map(str::to_owned).collect();
-    payloads.pop_if(|last| last.is_empty());
+        Regex::new(&delimiter).map_err(|error| EarlyExit::illegal_argument(error.to_string()))?;
+    // Blank lines would become empty records, and so skew the results.
+    let payloads = delimiter.split(&text).filter(|it| !it.trim().is_empty());
+    let payloads: Vec<String> = payloads.map(str::to_owned).collect();
     if payloads.is_empty() {
         return Err(EarlyExit::illegal_argument("File does not exist or empty file provided."));
     }
     print_line(&format!("Number of records read: {}", payloads.len()));
     Ok(payloads)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_endings_and_blank_lines_do_not_change_the_payloads() {
+        let path = std::env::temp_dir().join(format!("ottla-payloads-{}", std::process::id()));
+        for (text, delimiter) in [
+            ("\u{feff}a\r\n\r\nb\r\n \r\n", "\n"),
+            ("a\r\nb", r"\r\n"),
+            ("a\rb", "\r"),
+            ("a,b,\n", ","),
+        ] {
+            std::fs::write(&path, text).unwrap();
+            let payloads = read_payloads(path.to_str().unwrap(), delimiter);
+            std::fs::remove_file(&path).unwrap();
+            assert_eq!(payloads.unwrap(), ["a", "b"], "{text:?}");
+        }
+    }
 }
