@@ -439,6 +439,9 @@ impl LifecycleTask {
             !self.was_running && registration.has_closed_listener.load(Ordering::Acquire);
         let is_stalled = self.stall.check(replicas, &self.args.quorum);
         let was_stalled = registration.has_stale_metadata.fetch_or(is_stalled, Ordering::Relaxed);
+        if is_stalled && !was_stalled {
+            registration.metadata_stalled.notify_one();
+        }
         let is_starting = !image.is_active(self.node.id());
         // After a stall, the metadata stays stale at least until it shows the fencing.
         let is_stale = is_stalled || was_stalled && !is_starting;

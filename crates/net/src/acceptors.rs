@@ -64,6 +64,14 @@ impl ListenersHandle {
         }
     }
 
+    /// Closes the connections of the listeners with this name, without responding to their pending requests.
+    pub fn close_connections(&self, name: &str) {
+        let indexes = Vec::from_iter(
+            self.state.lock().running.iter().filter(|it| *it.name == *name).map(|it| it.index),
+        );
+        indexes.into_iter().for_each(|index| self.limits.close_connections_of(index));
+    }
+
     /// Names of the current listeners, and the addresses that they are bound to.
     pub fn addresses(&self) -> Vec<(Arc<str>, SocketAddr)> {
         self.state.lock().running.iter().map(|it| (Arc::clone(&it.name), it.address)).collect()

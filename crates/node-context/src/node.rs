@@ -146,6 +146,8 @@ pub struct Registration {
     pub has_closed_listener: AtomicBool,
     /// Set from when a hung disk keeps the broker from applying metadata, until it has caught up and is unfenced again.
     pub has_stale_metadata: AtomicBool,
+    /// Notified when `has_stale_metadata` is set.
+    pub metadata_stalled: Notify,
     /// The broker epoch, or -1 before registration.
     epoch: AtomicI64,
     /// Send time of the last acknowledged heartbeat, in nanoseconds on this process's monotonic clock.
@@ -167,6 +169,7 @@ impl Default for Registration {
             phase,
             has_closed_listener: AtomicBool::new(false),
             has_stale_metadata: AtomicBool::new(false),
+            metadata_stalled: Notify::new(),
             epoch: AtomicI64::new(-1),
             last_heartbeat_nanos: AtomicU64::new(0),
             lease_end: watch::Sender::new(MonoTime::ZERO),

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ottla_log::{FsStorage, Journal, Shortage, Storage};
 use tokio::sync::Notify;
@@ -36,6 +36,8 @@ pub struct DirectoryHandle<S: Storage = FsStorage> {
     /// Whether an operation has been running for a second or more, so that the disk may turn out to be hung.
     is_slow: AtomicBool,
     is_hung: AtomicBool,
+    /// The number of replicas that have been moved here from another directory.
+    pub(crate) completed_moves: AtomicU64,
     failed: AtomicBool,
     /// Notified when a directory fails or a partition hits a resource shortage.
     alarm: Arc<Notify>,
@@ -65,6 +67,7 @@ impl<S: Storage> DirectoryHandle<S> {
             running_syncs: RunningSyncs::default(),
             is_slow: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
+            completed_moves: AtomicU64::new(0),
             failed,
             alarm,
         })

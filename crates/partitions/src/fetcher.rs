@@ -223,10 +223,17 @@ impl<S: Storage> FetcherTask<S> {
     }
 
     async fn run(mut self) {
+        let mut known_moves = 0;
         loop {
             // Sync newly followed partitions first: a fetch offset implies that all earlier records are durable, but
             // those from an earlier leader or from before a crash may not be.
             wait_until_durable(&self.apply_changes()).await;
+            // An idle replica must not stay here after a move, because its next append could block on another disk.
+            let moves = self.directories.completed_moves();
+            if std::mem::replace(&mut known_moves, moves) != moves {
+                self.hand_over_moved(self.partitions.values());
+                continue;
+            }
             // Read the clock once, so that a partition's pause cannot expire between the quota check and planning the
             // fetch.
             let now = self.node.clock.now();
@@ -314,12 +321,13 @@ impl<S: Storage> FetcherTask<S> {
         }
     }
 
-    /// Pauses all partitions while the fetcher's log directory is hung. Otherwise a Kafka leader, which ignores the
-    /// directories of its followers, would add an idle replica to the ISR again.
+    /// Pauses the partitions in hung directories. Otherwise a Kafka leader, which ignores the directories of its
+    /// followers, would add an idle replica to the ISR again.
     fn pause_hung_partitions(&mut self, now: MonoTime) {
-        if self.partitions.values().next().is_some_and(|partition| partition.is_hung()) {
+        if self.directories.hung_paths().next().is_some() {
             let until = now.after(crate::HANG_CHECK_INTERVAL);
-            self.partitions.keys().for_each(|key| self.core.pause_until(*key, until));
+            let hung = self.partitions.iter().filter(|(_, partition)| partition.is_hung());
+            hung.for_each(|(key, _)| self.core.pause_until(*key, until));
         }
     }
 
@@ -440,7 +448,11 @@ impl<S: Storage> FetcherTask<S> {
             to_sync.extend(self.restart_logs(to_restart).await);
         }
         wait_until_durable(&to_sync).await;
-        for partition in to_sync.iter().filter(|it| fetcher_number(&self.node, it) != self.number) {
+        self.hand_over_moved(to_sync.iter());
+    }
+
+    fn hand_over_moved<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Partition<S>>>) {
+        for partition in partitions.filter(|it| fetcher_number(&self.node, it) != self.number) {
             if let Some(manager) = self.manager.upgrade() {
                 manager.hand_over(partition, (self.leader, self.number));
             }

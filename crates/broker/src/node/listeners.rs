@@ -8,9 +8,10 @@ use ottla_client::HostPort;
 use ottla_config::{BrokerConfig, Listener};
 use ottla_metadata_service::lifecycle::AdvertisedListener;
 use ottla_net::{
-    BindError, BoundListener, ConnectionLimits, ListenerOptions, MemoryBudget, Server,
-    ServerOptions,
+    BindError, BoundListener, ConnectionLimits, ListenerOptions, ListenersHandle, MemoryBudget,
+    Server, ServerOptions,
 };
+use ottla_node_context::NodeContext;
 use ottla_tls::ServerTls;
 
 use super::Certificates;
@@ -178,4 +179,18 @@ pub(super) fn serve(parts: &Arc<NodeParts>, listeners: Vec<BoundListener>) -> Se
 
 fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+/// Disconnects all clients whenever the metadata becomes stale. Their pending requests could otherwise wait for the
+/// whole hang, because this broker does not learn that it has lost its leaderships.
+pub(super) async fn close_connections_on_stall(node: Arc<NodeContext>, listeners: ListenersHandle) {
+    loop {
+        node.registration.metadata_stalled.notified().await;
+        let config = node.config.load();
+        for (name, _) in listeners.addresses() {
+            if !config.listeners.is_controller(&name) {
+                listeners.close_connections(&name);
+            }
+        }
+    }
 }

@@ -1,6 +1,8 @@
 //! The state of hung log directories, as the [monitor](crate::hang_monitor) finds it. Their replicas are write-blocked,
 //! as on a full disk, so that the directory comes back by itself.
 
+use std::sync::atomic::Ordering;
+
 use ottla_log::Storage;
 
 use super::LogDirectories;
@@ -9,6 +11,11 @@ impl<S: Storage> LogDirectories<S> {
     /// The paths of the hung directories.
     pub fn hung_paths(&self) -> impl Iterator<Item = &str> {
         self.dirs.iter().filter(|dir| dir.handle.is_hung()).map(|dir| dir.path.as_str())
+    }
+
+    /// The number of replicas that have been moved between directories.
+    pub(crate) fn completed_moves(&self) -> u64 {
+        self.dirs.iter().map(|dir| dir.handle.completed_moves.load(Ordering::Acquire)).sum()
     }
 
     /// The number of the oldest running sync of each directory.

@@ -27,6 +27,7 @@ impl<S: Storage> Partition<S> {
         let deleted = relocation.replace_current_log(replica.log_mut(), unique_id, now);
         let deleted = deleted.map_err(|(relocation, error)| (relocation, Some(error)))?;
         self.directory.store(target.clone());
+        target.completed_moves.fetch_add(1, std::sync::atomic::Ordering::Release);
         self.notify_waiters(waiting, &replica.advance_high_watermark());
         Ok(deleted)
     }

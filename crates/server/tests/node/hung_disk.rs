@@ -1,5 +1,7 @@
 //! A disk that stops responding: the broker stays registered, and its other disks keep working.
 
+use std::io::Read as _;
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +10,9 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_client::{
     Client, ClientOptions, Connection, ConnectionOptions, HostPort, OutgoingRecord, Producer,
     ProducerOptions,
+};
+use ottla_protocol::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use ottla_protocol::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use ottla_testkit::{
@@ -92,6 +97,26 @@ impl TestCluster {
             .try_for_each(|group| self.run(&[&COMMIT[..], &[group]].concat(), "").map(drop))
     }
 
+    /// Moves an idle follower replica of broker 11 from the good disk to the bad one.
+    fn move_follower_to_bad_disk(&self) -> Result<()> {
+        let mut on_good_disk = (PARTITIONS / 2..PARTITIONS).filter(|it| !self.is_on_bad_disk(*it));
+        let (moved, other) =
+            on_good_disk.next().zip(on_good_disk.next()).context("no followers")?;
+        let partitions = vec![i32::try_from(moved)?];
+        let topics = vec![AlterReplicaLogDirTopic { name: "t".into(), partitions }];
+        let path = self.bad_dir.to_string_lossy().as_ref().into();
+        let request =
+            AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path, topics }] };
+        tokio::runtime::Runtime::new()?.block_on(async {
+            let (address, options) =
+                (self.broker.bootstrap().parse()?, ConnectionOptions::default());
+            anyhow::Ok(Connection::open(address, &options).await?.send(&request).await?)
+        })?;
+        wait_until("the move", TIMEOUT, || self.is_on_bad_disk(moved))?;
+        // The fetcher of the good disk notices the move between two fetches.
+        (0..2).try_for_each(|_| self.produce(other, "moved\n"))
+    }
+
     fn is_on_bad_disk(&self, partition: usize) -> bool {
         self.bad_dir.join(format!("t-{partition}")).exists()
     }
@@ -150,8 +175,9 @@ impl TestCluster {
 
 fn check_one_of_two_disks(calls: &'static [DiskCall]) -> Result<()> {
     let mut cluster = TestCluster::start(&["bad", "good"], "9000")?;
+    cluster.move_follower_to_bad_disk()?;
     let healthy = Vec::from_iter((0..PARTITIONS).filter(|it| !cluster.is_on_bad_disk(*it)));
-    ensure!(healthy.len() == PARTITIONS / 2, "{healthy:?}");
+    ensure!(healthy.len() == PARTITIONS / 2 - 1, "{healthy:?}");
     let hang = cluster.hang(calls)?;
     healthy.iter().try_for_each(|partition| cluster.produce(*partition, "during\n"))?;
     wait_until("the replicas on the hung disk to leave the ISR", TIMEOUT, || {
@@ -198,10 +224,13 @@ fn broker_stays_registered_while_all_request_threads_are_blocked() -> Result<()>
 fn broker_is_fenced_while_its_metadata_disk_hangs() -> Result<()> {
     let mut cluster = TestCluster::start(&["data"], "3000")?;
     let metadata_dir = cluster.bad_dir.with_file_name("metadata");
+    let mut idle_client = TcpStream::connect(cluster.broker.bootstrap())?;
+    idle_client.set_read_timeout(Some(TIMEOUT))?;
     let hang = HungDisk::start(cluster.broker.process()?.pid(), &metadata_dir, &DiskCall::ALL)?;
     wait_for("the broker to leave every ISR", TIMEOUT, || cluster.in_sync().filter(Vec::is_empty))?;
     let log = cluster.broker.process()?.output();
     ensure!(log.contains("keeps this broker from applying cluster metadata"), "{log}");
+    ensure!(idle_client.read(&mut [0])? == 0, "the connection must be closed");
     ensure!(!responds_to_api_versions(cluster.broker.bootstrap(), TIMEOUT));
     hang.end()?;
     wait_until("all replicas to be in sync", TIMEOUT, || {
