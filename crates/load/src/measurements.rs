@@ -118,10 +118,16 @@ impl Measurements {
         self.to.saturating_sub(self.from).as_secs_f64()
     }
 
-    pub(crate) fn has_failures(&self) -> bool {
+    fn has_failures(&self) -> bool {
         [Metric::IterationFailed, Metric::ProduceFailed, Metric::Undelivered]
             .iter()
             .any(|metric| 0.0 < self.total(*metric).sum)
+    }
+
+    /// Whether this last period of a run must be shown however short it is, because the records that never arrived
+    /// are counted at the very end. A period has no length if it began after the load, while consumers waited.
+    pub(crate) fn ends_with_failures(&self, totals: &Self) -> bool {
+        self.has_failures() || (self.to <= self.from && totals.has_failures())
     }
 
     pub(crate) fn total(&self, metric: Metric) -> Aggregate {

@@ -234,13 +234,12 @@ impl Run<'_> {
         }
         self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
         self.collect_measurements(end);
-        self.summary
-            .omb_series
-            .iter_mut()
-            .for_each(|series| series.finish(total_backlog(&self.scenarios)));
+        if let Some(series) = &mut self.summary.omb_series {
+            series.finish(&self.summary.totals, total_backlog(&self.scenarios));
+        }
         // Omit a final period shorter than half a second, which would show as a dip in every rate chart, unless it has
         // the records that never got a response.
-        if self.period.has_failures() {
+        if self.period.ends_with_failures(&self.summary.totals) {
             self.period.advance_to(end.max(self.period.from + Duration::from_secs(1)));
         }
         if self.summary.timeline.is_empty() || 0.5 <= self.period.seconds() {

@@ -78,11 +78,10 @@ fn total_failure(
         None
     } else if 0 < records.failed && records.acknowledged == 0 {
         Some("the cluster did not acknowledge any records")
-    } else if progress.succeeded() == 0 {
-        Some("no iteration succeeded")
+    } else if matches!(scenario.action, Action::Share { .. }) && records.received == 0 {
+        Some("the share group received no records")
     } else {
-        let must_receive = matches!(scenario.action, Action::Share { .. });
-        (must_receive && records.received == 0).then_some("the share group received no records")
+        (progress.succeeded() == 0).then_some("no iteration succeeded")
     }
 }
 

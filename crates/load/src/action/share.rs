@@ -63,7 +63,8 @@ impl ShareWorker {
     pub(super) async fn run_iteration(&mut self) -> Result<(), ClientError> {
         while !take_surplus(&self.runner) {
             let has_records = self.process_records().await?;
-            if self.runner.is_ending() {
+            // The first assignment takes a heartbeat interval, which may be longer than the scenario.
+            if self.runner.is_ending() && 0 < self.runner.records.lock().received {
                 // An empty poll does not tell an idle topic from a stalled leader.
                 let admin = Admin::new(self.client.clone());
                 for topic in self.runner.scenario.topics.iter().filter(|_| !has_records) {

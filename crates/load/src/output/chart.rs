@@ -84,7 +84,7 @@ impl Chart {
             let class = if name == "max" { " max" } else { "" };
             let points = self.positions.iter().zip(values);
             let points = points.map(|((position, _), value)| Some((x(*position), y((*value)?))));
-            html += &format!("<path class='c{at}{class}' d='{}'/>", path_data(points));
+            html += &render_line(&format!("c{at}{class}"), &Vec::from_iter(points));
         }
         let width = 100.0 / self.positions.len() as f64;
         for (at, (position, name)) in self.positions.iter().enumerate() {
@@ -129,17 +129,16 @@ impl Limit {
     }
 }
 
-/// The `d` attribute of an SVG path through the points, with a gap for each missing one.
-fn path_data(points: impl Iterator<Item = Option<(f64, f64)>>) -> String {
-    let mut is_drawing = false;
-    let commands = points.filter_map(|point| {
-        // Start each line with a zero-length stroke (`h0`), so that an isolated value shows as a dot.
-        let (command, dot) = if std::mem::replace(&mut is_drawing, point.is_some()) {
-            ("L", "")
-        } else {
-            ("M", "h0")
-        };
-        point.map(|(x, y)| format!("{command}{x:.2} {y:.2}{dot}"))
-    });
-    commands.collect()
+/// SVG paths through the points, with a gap for each missing one and a dot for each isolated one.
+fn render_line(class: &str, points: &[Option<(f64, f64)>]) -> String {
+    let (mut lines, mut dots) = (String::new(), String::new());
+    for run in points.split(Option::is_none) {
+        let run: Vec<_> = run.iter().flatten().map(|(x, y)| format!("{x:.2} {y:.2}")).collect();
+        match &run[..] {
+            [] => {}
+            [only] => dots += &format!("M{only}h0"),
+            _ => lines += &format!("M{}", run.join("L")),
+        }
+    }
+    format!("<path class='{class}' d='{lines}'/><path class='{class} dots' d='{dots}'/>")
 }

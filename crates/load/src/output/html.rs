@@ -103,12 +103,14 @@ fn summary_tiles(summary: &Summary) -> String {
     }
     let [errors, failed, undelivered] =
         [Metric::Errors, Metric::ProduceFailed, Metric::Undelivered].map(|it| totals.total(it).sum);
-    let note = format!(
-        "{} records failed · {} undelivered",
-        format_count(failed),
-        format_count(undelivered)
-    );
-    html + &tile("Errors", &format_count(errors), &note, 0.0 < errors + failed + undelivered)
+    let note =
+        format!("{} undelivered · {} errors", format_count(undelivered), format_count(errors));
+    html + &tile(
+        "Failed records",
+        &format_count(failed),
+        &note,
+        0.0 < errors + failed + undelivered,
+    )
 }
 
 fn iterations_tile(summary: &Summary) -> String {

@@ -41,8 +41,8 @@ impl OmbSeries {
     }
 
     /// Keeps the last period if it is at least half complete, the only one, or has failures.
-    pub(crate) fn finish(&mut self, backlog: u64) {
-        if self.period.has_failures() {
+    pub(crate) fn finish(&mut self, totals: &Measurements, backlog: u64) {
+        if self.period.ends_with_failures(totals) {
             self.period.advance_to(self.period.to.max(self.period.from + PERIOD));
         }
         if self.points.is_empty() || PERIOD.as_secs_f64() / 2.0 <= self.period.seconds() {

@@ -165,6 +165,11 @@ fn stalled_consumer_or_call_fails_the_run() -> Result<()> {
             "1 of 1 iterations did not finish",
         ),
         (
+            ApiKey::ShareGroupHeartbeat,
+            "action: share, vus: 1, duration: 200ms",
+            "received no records",
+        ),
+        (
             ApiKey::ListGroups,
             "action: admin, call: list-groups, rate: 20, duration: 200ms, maxVUs: 4",
             "1 of 4 iterations did not finish",
