@@ -23,8 +23,8 @@ const INVALID_FILE_HINT: &str = "Is this a valid controller configuration file?"
 impl ControllerFile {
     /// Reads a `server.properties`, and the `meta.properties` in its metadata log directory.
     pub fn read(path: &Path) -> Result<Self, String> {
-        let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-        let entries = ottla_config::properties::read(&bytes).map_err(|error| error.to_string())?;
+        let text = crate::read_properties(path).map_err(|error| error.to_string())?;
+        let entries = ottla_config::properties::parse(&text).map_err(|error| error.to_string())?;
         let last = |key: &str| entries.iter().rev().find(|entry| entry.key == key);
         Self::from_settings(&|key| last(key).map(|entry| entry.value.clone()))
     }

@@ -29,7 +29,7 @@ pub use outage::Outage;
 pub use random::random_uuid;
 pub use signals::Signals;
 pub use system_lookup::{SystemLookup, apply_java_trust_store, is_revocation_check_enabled};
-pub use text_file::{LineError, decode_text, read_text};
+pub use text_file::{LineError, decode_text, read_partition_list, read_properties, read_text};
 pub use wait::{
     MAX_STARTUP_TIME, METADATA_MAX_AGE, report_waits, startup_timeout, wait_until_sent,
 };

@@ -8,7 +8,7 @@ use ottla_client::{Client, ClientError, ClusterMetadata};
 
 use crate::offset_reset::PartitionOffsets;
 use crate::offsets_file::{Offsets, offsets_by_group, parse_rows};
-use crate::text_file::{LineError, read_text};
+use crate::text_file::{LineError, read_partition_list};
 use crate::unknown_topic;
 
 /// The offsets for each group in a file.
@@ -36,7 +36,7 @@ pub async fn load(
     groups: &[String],
     named: &[&str],
 ) -> Result<(OffsetsByGroup, Vec<String>), LoadOffsetsError> {
-    let text = read_text(path).map_err(LoadOffsetsError::Unreadable)?;
+    let text = read_partition_list(path).map_err(LoadOffsetsError::Unreadable)?;
     let only = match named {
         [one] => Some(*one),
         _ => None,

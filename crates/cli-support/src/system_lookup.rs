@@ -13,7 +13,7 @@ impl Lookup for SystemLookup {
     }
 
     fn file(&self, path: &str) -> Result<String, String> {
-        std::fs::read(path).map(|bytes| decode(&bytes)).map_err(|error| error.to_string())
+        crate::read_properties(path.as_ref()).map_err(|error| error.to_string())
     }
 }
 

@@ -1,10 +1,19 @@
 //! Reads text files written by users or other programs, handling byte order marks and any line endings.
 //!
 //! UTF-16 files are decoded. Otherwise, invalid UTF-8 is an error with a line number, since guessing the encoding could
-//! change names. Not used for properties files, which have their own encoding, nor for records, whose bytes must be
+//! change names; only properties files may also be in ISO 8859-1, as in Java. Not used for records, whose bytes must be
 //! preserved.
 
 use std::fmt;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+/// Maximum size of a properties file.
+const MAX_PROPERTIES_BYTES: u64 = 16 << 20;
+
+/// Maximum size of a file that lists partitions, such as a reassignment or saved offsets.
+const MAX_PARTITION_LIST_BYTES: u64 = 64 << 20;
 
 /// An error in a text file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,12 +40,52 @@ impl fmt::Display for LineError {
 /// Reads a text file. On failure, returns the reason as a suffix for the file name, or an empty string if the file does
 /// not exist.
 pub fn read_text(path: &str) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => String::new(),
+    read_text_up_to(path, u64::MAX)
+}
+
+/// Like [`read_text`], for a file that lists partitions; it may have at most 64 MiB.
+pub fn read_partition_list(path: &str) -> Result<String, String> {
+    read_text_up_to(path, MAX_PARTITION_LIST_BYTES)
+}
+
+/// Reads a properties file, or a file that a config refers to, in any encoding that a node accepts.
+///
+/// # Errors
+/// Fails if the file cannot be read, has more than 16 MiB, or is not text.
+pub fn read_properties(path: &Path) -> io::Result<String> {
+    let text = ottla_config::properties::decode(&read_up_to(path, MAX_PROPERTIES_BYTES)?);
+    if is_binary(&text) {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, NOT_TEXT));
+    }
+    Ok(text)
+}
+
+fn read_text_up_to(path: &str, limit: u64) -> Result<String, String> {
+    let bytes = read_up_to(path.as_ref(), limit).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => String::new(),
         _ => format!(": {error}"),
     })?;
     decode_text(&bytes).map_err(|cause| format!(", {cause}"))
 }
+
+fn read_up_to(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    // A pipe or device has no length, so the read is limited too.
+    if limit < file.metadata()?.len()
+        || limit < file.take(limit.saturating_add(1)).read_to_end(&mut bytes)? as u64
+    {
+        let message = format!("the file is too large: the limit is {} MiB", limit >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}
+
+/// UTF-32 has a NUL among its first characters, whether it is decoded as UTF-8 or as UTF-16.
+fn is_binary(text: &str) -> bool {
+    text.chars().take(4).any(|next| next == '\0')
+}
+
+const NOT_TEXT: &str = "the file is UTF-32 or binary; save it as UTF-8";
 
 /// Decodes a file's bytes, removing the byte order mark and normalising line endings to `\n`.
 ///
@@ -58,21 +107,33 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, LineError> {
 fn decode_utf8(bytes: &[u8]) -> Result<String, LineError> {
     std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
         let (before, rest) = bytes.split_at(error.valid_up_to());
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
+        let line = last_line_number(&String::from_utf8_lossy(before));
         let byte = rest.first().copied().unwrap_or_default();
         LineError::new(line, format!("the byte 0x{byte:02x} is not UTF-8; save the file as UTF-8"))
     })
 }
 
 fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, LineError> {
-    let (pairs, _) = bytes.as_chunks::<2>();
+    let incomplete = |before: &str| {
+        LineError::new(
+            last_line_number(before),
+            "incomplete UTF-16 character; save the file as UTF-8",
+        )
+    };
+    let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(pairs.len());
     for ch in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        let line = || 1 + text.matches('\n').count();
-        let message = "incomplete UTF-16 character; save the file as UTF-8";
-        text.push(ch.map_err(|_| LineError::new(line(), message))?);
+        text.push(ch.map_err(|_| incomplete(&text))?);
     }
-    Ok(text)
+    if is_binary(&text) {
+        return Err(LineError::new(1, NOT_TEXT));
+    }
+    // Unix tools append a one-byte line feed.
+    if matches!(rest, [] | [b'\n']) { Ok(text) } else { Err(incomplete(&text)) }
+}
+
+fn last_line_number(text: &str) -> usize {
+    1 + text.matches(['\n', '\r']).count() - text.matches("\r\n").count()
 }
 
 #[cfg(test)]
@@ -104,5 +165,15 @@ mod tests {
         let cause = decode_text(b"one\ntwo\xfc\n").unwrap_err();
         assert_eq!(cause.to_string(), "line 2: the byte 0xfc is not UTF-8; save the file as UTF-8");
         assert_eq!(decode_text(&[0xff, 0xfe, b'\n', 0, 0, 0xd8]).unwrap_err().line, 2);
+        assert_eq!(decode_text(b"one\rtwo\r\n\xfc").unwrap_err().line, 3);
+        assert_eq!(decode_text(b"\xff\xfea\0\r\0b").unwrap_err().line, 2);
+        assert_eq!(decode_text(b"\xff\xfe\0\0a\0\0\0").unwrap_err().message, NOT_TEXT);
+    }
+
+    #[test]
+    fn endless_file_is_rejected_at_the_limit() {
+        let error = read_properties("/dev/zero".as_ref()).unwrap_err();
+        assert_eq!(error.to_string(), "the file is too large: the limit is 16 MiB");
+        assert!(read_partition_list("/dev/zero").unwrap_err().ends_with("the limit is 64 MiB"));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Trailing commas are ignored, since they are easily left over when lines are removed.
 
-use ottla_cli_support::read_text;
+use ottla_cli_support::read_partition_list;
 use ottla_client::TopicPartition;
 use ottla_types::PartitionIndex;
 use serde_json::Value;
@@ -13,7 +13,7 @@ use crate::early_exit::{EarlyExit, ToolResult};
 pub(crate) struct JsonFile {
     pub value: Value,
     path: String,
-    /// The line number of each object in the arrays of the top-level object.
+    /// The line number of each element of the top-level `partitions` or `topics` array.
     lines: Vec<usize>,
 }
 
@@ -28,13 +28,19 @@ pub(crate) enum FileError {
 
 impl JsonFile {
     pub(crate) fn load(path: &str) -> Result<Self, FileError> {
-        Self::parse(path, &read_text(path).map_err(FileError::Io)?).map_err(FileError::Syntax)
+        Self::parse(path, &read_partition_list(path).map_err(FileError::Io)?)
+            .map_err(FileError::Syntax)
     }
 
     pub(crate) fn parse(path: &str, text: &str) -> Result<Self, String> {
         let (text, lines) = strip_trailing_commas_and_index_lines(text);
         let value = serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
         Ok(Self { value, path: path.to_owned(), lines })
+    }
+
+    /// Frees the parsed value; the file can still locate errors.
+    pub(crate) fn without_value(self) -> Self {
+        Self { value: Value::Null, ..self }
     }
 
     /// Appends the file name and a line number to an exception's message. `element` is an index into `lines`.
@@ -49,11 +55,11 @@ impl JsonFile {
     }
 }
 
-/// Blanks out trailing commas, and collects the line number of each object in the arrays of the top-level object.
+/// Blanks out trailing commas, and collects the line number of each element of the `partitions` or `topics` array.
 fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
     let mut bytes = text.as_bytes().to_vec();
     let (mut line, mut depth, mut quoted, mut escaped) = (1, 0_usize, false, false);
-    let mut comma = None;
+    let (mut comma, mut previous, mut is_list) = (None, b' ', false);
     let mut lines = Vec::new();
     for (at, byte) in text.bytes().enumerate() {
         line += usize::from(byte == b'\n');
@@ -62,14 +68,21 @@ fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
             escaped = !escaped && byte == b'\\';
             continue;
         }
+        let is_first_token = matches!(previous, b'{' | b'[' | b',');
+        if is_first_token && depth == 1 && byte == b'"' {
+            let rest = text.get(at..).unwrap_or_default();
+            is_list = rest.starts_with("\"partitions\"") || rest.starts_with("\"topics\"");
+        } else if is_first_token
+            && depth == 2
+            && is_list
+            && byte != b']'
+            && !byte.is_ascii_whitespace()
+        {
+            lines.push(line);
+        }
         match byte {
             b'"' => quoted = true,
-            b'{' | b'[' => {
-                if byte == b'{' && depth == 2 {
-                    lines.push(line);
-                }
-                depth += 1;
-            }
+            b'{' | b'[' => depth += 1,
             b'}' | b']' => {
                 depth = depth.saturating_sub(1);
                 if let Some(comma) = comma.and_then(|comma: usize| bytes.get_mut(comma)) {
@@ -80,6 +93,7 @@ fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
         }
         if !byte.is_ascii_whitespace() {
             comma = (byte == b',').then_some(at);
+            previous = byte;
         }
     }
     (bytes, lines)
@@ -173,7 +187,8 @@ mod tests {
 
     #[test]
     fn errors_include_line_of_array_element() {
-        let text = "{\"partitions\": [\n{\"topic\": {}},\n\n{}],\n\"version\": 1}";
+        let text =
+            "{\"notes\": [{}], \"partitions\": [\n{\"topic\": {}},\n\n\"t-0\", ],\n\"version\": 1}";
         let file = JsonFile::parse("f.json", text).unwrap();
         let message = |element| {
             file.with_location(element, mapping_exception("wrong".to_owned())).into_message()

@@ -205,7 +205,8 @@ async fn verify(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
             lines.push(format!("Reassignment of partition {partition} is still in progress."));
             continue;
         }
-        let replicas = current_replicas(admin, partition).await?;
+        let locate = |exit| plan.locate(exit, |name, _| name == partition);
+        let replicas = current_replicas(admin, partition, locate).await?;
         lines.push(if replicas == *target {
             format!("Reassignment of partition {partition} is completed.")
         } else {
@@ -225,24 +226,38 @@ async fn verify(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
 }
 
 /// The current replicas of a partition; empty if it does not exist.
-async fn current_replicas(admin: &Admin, partition: &TopicPartition) -> ToolResult<Vec<i32>> {
-    let Some(topic) = topic_metadata(admin, &partition.topic).await? else { return Ok(Vec::new()) };
+async fn current_replicas(
+    admin: &Admin,
+    partition: &TopicPartition,
+    locate: impl Fn(EarlyExit) -> EarlyExit,
+) -> ToolResult<Vec<i32>> {
+    let Some(topic) = topic_metadata(admin, &partition.topic, &locate).await? else {
+        return Ok(Vec::new());
+    };
     let count = topic.partitions.len();
     let index = usize::try_from(partition.partition.0).unwrap_or(usize::MAX);
     match topic.partitions.get(index) {
         Some(found) => Ok(found.replicas.iter().map(|id| id.to_wire()).collect()),
-        None if index == count => Err(EarlyExit::Exception {
+        None if index == count => Err(locate(EarlyExit::Exception {
             class: "java.lang.IndexOutOfBoundsException".to_owned(),
             message: format!("Index {index} out of bounds for length {count}"),
-        }),
+        })),
         None => Ok(Vec::new()),
     }
 }
 
-async fn topic_metadata(admin: &Admin, name: &str) -> ToolResult<Option<TopicMetadata>> {
+/// `locate` adds the line that names the topic to an error about that topic.
+async fn topic_metadata(
+    admin: &Admin,
+    name: &str,
+    locate: impl Fn(EarlyExit) -> EarlyExit,
+) -> ToolResult<Option<TopicMetadata>> {
     match admin.client().refreshed_topic(name, false).await {
         Ok(topic_metadata) => Ok(Some(topic_metadata)),
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(None),
+        Err(error) if error.code() == Some(ErrorCode::InvalidTopicException) => {
+            Err(locate(EarlyExit::execution_exception(error)))
+        }
         Err(error) => Err(EarlyExit::execution_exception(error)),
     }
 }
@@ -253,10 +268,11 @@ async fn topic_assignment(
     admin: &Admin,
     name: &str,
     all_topics: &BTreeSet<&str>,
+    locate: impl Fn(EarlyExit) -> EarlyExit,
 ) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>> {
-    let Some(topic) = topic_metadata(admin, name).await? else {
+    let Some(topic) = topic_metadata(admin, name, &locate).await? else {
         hint_missing_topics(admin.client(), all_topics.iter().copied()).await;
-        return Err(unknown_topic_or_partition(format!("Topic {name} not found.")));
+        return Err(locate(unknown_topic_or_partition(format!("Topic {name} not found."))));
     };
     let partitions = topic.partitions.into_iter().map(|partition| {
         let replicas = partition.replicas.iter().map(|id| id.to_wire()).collect();
@@ -304,20 +320,13 @@ async fn generate(admin: &Admin, options: &Options) -> ToolResult<()> {
         let list = plan::format_ids(&duplicates);
         return Err(command_failed(format!("Broker list contains duplicate entries: {list}")));
     }
-    let topics = plan::read_topics_to_move(path)?;
-    let duplicates: Vec<&str> =
-        plan::duplicates(topics.iter()).into_iter().map(String::as_str).collect();
-    if !duplicates.is_empty() {
-        let list = duplicates.join(", ");
-        return Err(command_failed(format!(
-            "List of topics to reassign contains duplicate entries: [{list}]"
-        )));
-    }
+    let (topics, file) = plan::read_topics_to_move(path)?;
     let live = live_brokers(admin).await?;
     let mut current = BTreeMap::new();
-    for topic in &topics {
-        let all = topics.iter().map(String::as_str).collect();
-        current.extend(topic_assignment(admin, topic, &all).await?);
+    let all = topics.iter().map(String::as_str).collect();
+    for (element, topic) in topics.iter().enumerate() {
+        let locate = |exit| file.with_location(element, exit);
+        current.extend(topic_assignment(admin, topic, &all, locate).await?);
     }
     let directories = replica_directories(admin, &current, &live).await?;
     let usable = usable_brokers(&live, &brokers, !options.has("disable-rack-aware"))?;
@@ -401,11 +410,14 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
         .collect();
     sort_in_hash_map_order_by(&mut brokers, 16, |id| id.cast_unsigned());
     if let Some(unknown) = brokers.iter().find(|id| !live.contains_key(id)) {
-        return Err(command_failed(format!("Unknown broker id {unknown}")));
+        let exit = command_failed(format!("Unknown broker id {unknown}"));
+        return Err(plan.locate(exit, |_, replicas| replicas.contains(unknown)));
     }
     let mut current = BTreeMap::new();
-    for topic in plan.topics() {
-        current.extend(topic_assignment(admin, topic, &plan.topics()).await?);
+    let topics = plan.topics();
+    for topic in &topics {
+        let locate = |exit| plan.locate(exit, |partition, _| partition.topic == *topic);
+        current.extend(topic_assignment(admin, topic, &topics, locate).await?);
     }
     let targets: BTreeMap<TopicPartition, Vec<i32>> = plan.partitions.iter().cloned().collect();
     let missing: Vec<String> = targets
@@ -414,10 +426,9 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
         .map(ToString::to_string)
         .collect();
     if !missing.is_empty() {
-        return Err(unknown_topic_or_partition(format!(
-            "Unable to find partition: {}",
-            missing.join(", ")
-        )));
+        let message = format!("Unable to find partition: {}", missing.join(", "));
+        let exit = unknown_topic_or_partition(message);
+        return Err(plan.locate(exit, |partition, _| !current.contains_key(partition)));
     }
     current.retain(|partition, _| targets.contains_key(partition));
     let directories = replica_directories(admin, &current, &live).await?;

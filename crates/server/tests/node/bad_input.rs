@@ -78,3 +78,36 @@ fn valid_input_is_processed_and_errors_name_the_line() -> Result<()> {
     ensure!(group[0]["offsets"][0]["committed"] == 2, "{group}");
     Ok(())
 }
+
+#[test]
+fn errors_in_a_reassignment_file_name_the_line() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+    run_ok(&["-b", node.bootstrap(), "topic", "create", "t", "-p", "2"], "")?;
+    let (link, file) =
+        (node.dir().join("kafka-reassign-partitions.sh"), node.dir().join("plan.json"));
+    std::os::unix::fs::symlink(binary(), &link)?;
+    let entry = |topic: &str, partition: u32, broker: u32| {
+        format!(r#"{{"topic": "{topic}", "partition": {partition}, "replicas": [{broker}]}}"#)
+    };
+    for (second, expected) in [
+        (entry("t", 1, 7), "Unknown broker id 7"),
+        (entry("t", 2, 1), "Unable to find partition: t-2"),
+        (entry("u", 0, 1), "Topic u not found"),
+        (entry("t ", 0, 1), "InvalidTopicException"),
+    ] {
+        std::fs::write(
+            &file,
+            format!("{{\"partitions\": [\r{},\r\r{second}]}}", entry("t", 0, 1)),
+        )?;
+        let mut command = std::process::Command::new(&link);
+        command.args([
+            "--bootstrap-server",
+            node.bootstrap(),
+            "--execute",
+            "--reassignment-json-file",
+        ]);
+        let output = run_with_timeout(command.arg(&file), "", TIMEOUT)?.stdout;
+        ensure!(output.contains(expected) && output.contains("plan.json, line 4)"), "{output}");
+    }
+    Ok(())
+}

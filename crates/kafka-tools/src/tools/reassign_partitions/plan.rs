@@ -36,14 +36,15 @@ pub(super) struct ReassignmentPlan {
     pub(super) partitions: Vec<(TopicPartition, Vec<i32>)>,
     /// The target log directories, except those given as `any`.
     pub(super) dirs: BTreeMap<Replica, String>,
+    file: Option<JsonFile>,
 }
 
 impl ReassignmentPlan {
     pub(super) fn load(path: &str) -> ToolResult<Self> {
-        Self::parse(&read_json_file(path)?)
+        Self::parse(read_json_file(path)?)
     }
 
-    fn parse(document: &JsonFile) -> ToolResult<Self> {
+    fn parse(document: JsonFile) -> ToolResult<Self> {
         let value = &document.value;
         if !value.is_object() {
             field(value, "version")?;
@@ -61,7 +62,21 @@ impl ReassignmentPlan {
             }
             plan.partitions.push((topic_partition, replicas));
         }
+        plan.file = Some(document.without_value());
         Ok(plan)
+    }
+
+    /// Adds to an error the line of the first entry for which `is_cause` returns true.
+    pub(super) fn locate(
+        &self,
+        exit: EarlyExit,
+        mut is_cause: impl FnMut(&TopicPartition, &[i32]) -> bool,
+    ) -> EarlyExit {
+        let element = self.partitions.iter().position(|(name, replicas)| is_cause(name, replicas));
+        match self.file.as_ref().zip(element) {
+            Some((file, element)) => file.with_location(element, exit),
+            None => exit,
+        }
     }
 
     /// Rejects an empty plan, an empty replica list, and duplicate partitions or replicas.
@@ -70,15 +85,18 @@ impl ReassignmentPlan {
             return Err(command_failed("Partition reassignment list cannot be empty"));
         }
         if self.partitions.iter().any(|(_, replicas)| replicas.is_empty()) {
-            return Err(command_failed("Partition replica list cannot be empty"));
+            let exit = command_failed("Partition replica list cannot be empty");
+            return Err(self.locate(exit, |_, replicas| replicas.is_empty()));
         }
         let duplicated =
             duplicates(self.partitions.iter().map(|(topic_partition, _)| topic_partition));
         if !duplicated.is_empty() {
             let list = super::comma_separated(duplicated);
-            return Err(command_failed(format!(
+            let exit = command_failed(format!(
                 "Partition reassignment contains duplicate topic partitions: {list}"
-            )));
+            ));
+            let mut seen = BTreeSet::new();
+            return Err(self.locate(exit, |name, _| !seen.insert(name.clone())));
         }
         let repeated = |(topic_partition, replicas): &(TopicPartition, Vec<i32>)| {
             let list = super::comma_separated(duplicates(replicas.iter()));
@@ -90,9 +108,10 @@ impl ReassignmentPlan {
             return Ok(());
         }
         let list = repeated.join(". ");
-        Err(command_failed(format!(
+        let exit = command_failed(format!(
             "Partition replica lists may not contain duplicate entries: {list}"
-        )))
+        ));
+        Err(self.locate(exit, |_, replicas| !duplicates(replicas.iter()).is_empty()))
     }
 
     pub(super) fn topics(&self) -> BTreeSet<&str> {
@@ -100,21 +119,30 @@ impl ReassignmentPlan {
     }
 }
 
-/// Reads the topics from the `--topics-to-move-json-file` of `--generate`.
-pub(super) fn read_topics_to_move(path: &str) -> ToolResult<Vec<String>> {
+/// Reads the topics from the `--topics-to-move-json-file` of `--generate`, and rejects duplicates. The file locates
+/// later errors.
+pub(super) fn read_topics_to_move(path: &str) -> ToolResult<(Vec<String>, JsonFile)> {
     let document = read_json_file(path)?;
     let value = &document.value;
     if !value.is_object() {
         field(value, "version")?;
     }
     check_version(value)?;
-    let Some(topics) = value.get("topics") else { return Ok(Vec::new()) };
+    let entries = value.get("topics").map(decode_array).transpose()?.unwrap_or_default();
     let topic = |(element, entry)| {
         field(entry, "topic")
             .and_then(decode_string)
             .map_err(|exit| document.with_location(element, exit))
     };
-    decode_array(topics)?.iter().enumerate().map(topic).collect()
+    let topics: Vec<String> = entries.iter().enumerate().map(topic).collect::<ToolResult<_>>()?;
+    let mut seen = BTreeSet::new();
+    if let Some(element) = topics.iter().position(|topic| !seen.insert(topic)) {
+        let list =
+            Vec::from_iter(duplicates(topics.iter()).into_iter().map(String::as_str)).join(", ");
+        let message = format!("List of topics to reassign contains duplicate entries: [{list}]");
+        return Err(document.with_location(element, command_failed(message)));
+    }
+    Ok((topics, document))
 }
 
 fn read_json_file(path: &str) -> ToolResult<JsonFile> {
@@ -200,7 +228,12 @@ mod tests {
             (r#"{"partitions": [{}]}"#, "No such field exists: `topic` (f, line 1)"),
             (
                 r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": []}]}"#,
-                "Partition replica list cannot be empty",
+                "Partition replica list cannot be empty (f, line 1)",
+            ),
+            (
+                r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [1]},
+                                   {"topic": "t", "partition": 0, "replicas": [2]}]}"#,
+                "Partition reassignment contains duplicate topic partitions: t-0 (f, line 2)",
             ),
             (
                 r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [1, 2], "log_dirs": ["any"]}]}"#,
@@ -208,11 +241,10 @@ mod tests {
             ),
             (
                 r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [1, 2, 1]}]}"#,
-                "Partition replica lists may not contain duplicate entries: t-0 contains multiple entries for 1",
+                "Partition replica lists may not contain duplicate entries: t-0 contains multiple entries for 1 (f, line 1)",
             ),
         ] {
-            let parsed =
-                JsonFile::parse("f", text).map(|parsed| ReassignmentPlan::parse(&parsed)).unwrap();
+            let parsed = JsonFile::parse("f", text).map(ReassignmentPlan::parse).unwrap();
             let error = parsed.and_then(|plan| plan.check()).unwrap_err();
             assert_eq!(exit_message(error), expected, "{text}");
         }
@@ -221,7 +253,7 @@ mod tests {
     #[test]
     fn plan_round_trips_through_json() {
         let text = r#"{"version":1,"partitions":[{"topic":"t","partition":3,"replicas":[2,1],"log_dirs":["/d","any"]}]}"#;
-        let plan = ReassignmentPlan::parse(&JsonFile::parse("f", text).unwrap()).unwrap();
+        let plan = ReassignmentPlan::parse(JsonFile::parse("f", text).unwrap()).unwrap();
         plan.check().unwrap();
         assert_eq!(to_json(&plan.partitions.into_iter().collect(), &plan.dirs), text);
     }
