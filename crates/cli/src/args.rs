@@ -6,15 +6,18 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::client_config::ClientConfigs;
 use crate::commands::{
     acl::AclCommand, broker::BrokerCommand, client::ClientCommand, cluster::ClusterCommand,
     config::ConfigCommand, consume::ConsumeArgs, doctor::DoctorArgs, generate::GenerateCommand,
     group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs, load::LoadCommand, log::LogCommand,
     metadata::MetadataCommand, metrics::MetricsCommand, partition::PartitionCommand,
-    produce::ProduceArgs, quorum::QuorumCommand, quota::QuotaCommand, security::SecurityCommand,
-    top::TopArgs, topic::TopicCommand, txn::TxnCommand, user::UserCommand,
+    produce::ProduceArgs, profile::ProfileCommand, quorum::QuorumCommand, quota::QuotaCommand,
+    security::SecurityCommand, top::TopArgs, topic::TopicCommand, txn::TxnCommand,
+    user::UserCommand,
 };
 use crate::exit::EXIT_CODES;
+use crate::units::parse_seconds;
 
 /// An Apache Kafka-compatible broker and its command-line tools.
 ///
@@ -65,11 +68,26 @@ pub struct ConnectionArgs {
     )]
     pub brokers: String,
 
-    /// Client properties file, in the format of Kafka's tools: security.protocol, sasl.*, ssl.*
-    #[arg(long, global = true, env = "OTTLA_CLIENT_CONFIG", value_name = "FILE")]
+    /// Client config file, with the keys of Kafka's Java client or of librdkafka
+    #[arg(short = 'F', long, global = true, env = "OTTLA_CLIENT_CONFIG", value_name = "FILE")]
     pub command_config: Option<PathBuf>,
 
-    /// Whether the user set `brokers` explicitly, by option or environment variable.
+    /// Take the brokers and client configs from this profile; see `ottla profile`
+    #[arg(long, global = true, env = "OTTLA_PROFILE", value_name = "NAME")]
+    pub(crate) profile: Option<String>,
+
+    /// Set a client config, overriding the file or profile (repeatable); `ottla profile keys` lists the keys
+    #[arg(short = 'X', long = "command-property", global = true, value_name = "KEY=VALUE")]
+    pub(crate) properties: Vec<String>,
+
+    /// The configs from the file or profile and from `properties`, once they are loaded.
+    #[arg(skip)]
+    pub(crate) configs: ClientConfigs,
+
+    #[arg(skip)]
+    pub(crate) origins: Origins,
+
+    /// Whether the user set `brokers` explicitly, by option, environment variable or named profile.
     #[arg(skip)]
     pub(crate) brokers_given: bool,
 
@@ -77,13 +95,33 @@ pub struct ConnectionArgs {
     #[arg(skip)]
     pub(crate) quiet: bool,
 
-    /// Timeout for each Kafka protocol operation, in seconds; `ottla doctor` limits the timeout to 5 seconds
-    #[arg(long, global = true, default_value_t = 30, value_name = "SECONDS")]
+    /// Timeout for each Kafka protocol operation, in seconds or as in 2m; `ottla doctor` limits the timeout to 5 seconds
+    #[arg(long, global = true, default_value_t = 30, value_name = "DURATION", value_parser = parse_seconds)]
     pub timeout: u64,
 
     /// Client ID, used in broker logs and for quotas
     #[arg(long, global = true, default_value = "ottla", value_name = "NAME", hide = true)]
     pub client_id: String,
+}
+
+/// Where the values of the connection options come from.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Origins {
+    pub(crate) brokers: Origin,
+    pub(crate) file: Origin,
+    pub(crate) profile: Origin,
+    pub(crate) timeout: Origin,
+    pub(crate) client_id: Origin,
+    pub(crate) http: Origin,
+}
+
+/// The source of an option's value, in order of precedence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Origin {
+    #[default]
+    Default,
+    Environment,
+    CommandLine,
 }
 
 /// Output format.
@@ -130,6 +168,9 @@ pub(crate) enum Command {
     Produce(ProduceArgs),
     /// Consume and print records
     Consume(ConsumeArgs),
+    /// Manage named sets of brokers and client configs: list, show, set, use, delete, keys
+    #[command(subcommand)]
+    Profile(ProfileCommand),
     /// Load-test any Kafka cluster and check for data loss: run, producer, consumer, e2e
     #[command(subcommand)]
     Load(LoadCommand),

@@ -120,6 +120,22 @@ fn parse_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, Failure> {
     }
 }
 
+/// Replaces the escapes in a separator. Any other backslash is an ordinary character.
+pub(crate) fn unescape(text: &str) -> Vec<u8> {
+    let (mut bytes, mut chars) = (Vec::new(), text.chars());
+    while let Some(next) = chars.next() {
+        let mut after_escape = chars.clone();
+        match (next == '\\').then(|| parse_escape(&mut after_escape)) {
+            Some(Ok(byte)) => {
+                bytes.push(byte);
+                chars = after_escape;
+            }
+            _ => bytes.extend(next.to_string().into_bytes()),
+        }
+    }
+    bytes
+}
+
 fn write_headers(record: &ConsumedRecord, out: &mut Vec<u8>) {
     for (at, (key, value)) in record.headers.iter().enumerate() {
         if 0 < at {

@@ -2,6 +2,8 @@
 //!
 //! Secrets are read from files so that they do not appear in the process list.
 
+mod discovery;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -21,7 +23,8 @@ use crate::exit::{Exit, Failure, format_with_causes};
 /// The address of a node's HTTP listener and the credentials for it.
 #[derive(Debug, Args)]
 pub(crate) struct HttpArgs {
-    /// Address of the node's HTTP listener (`ottla.http.listener`); prefix it with https:// if the listener uses TLS
+    /// Address of the node's HTTP listener (`ottla.http.listener`); prefix it with https:// if the listener uses TLS.
+    /// With -b, the default is the listener of that broker
     #[arg(long, value_name = "HOST:PORT", env = "OTTLA_HTTP", default_value = "127.0.0.1:9404")]
     http: String,
     /// File containing the bearer token for the HTTP listener (the node's `ottla.http.token`)
@@ -118,9 +121,9 @@ impl HttpArgs {
     }
 }
 
-/// Reads a secret from a file, trimming surrounding whitespace.
+/// Reads a secret from a file, decoding it as the node does and trimming surrounding whitespace.
 fn read_secret(file: &Path, option: &str) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(file)
+    let text = ottla_cli_support::read_properties(file)
         .map_err(|error| Failure::usage(format!("{option} {}: {error}", file.display())))?;
     Ok(text.trim().to_owned())
 }

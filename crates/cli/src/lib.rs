@@ -9,7 +9,7 @@
 //! defined by [`Exit`].
 //!
 //! The crate talks to brokers only through the APIs that they offer to every client. It also reads a node's files, but
-//! writes only partition files, for `ottla log`.
+//! writes only its partition files, for `ottla log`.
 
 #![doc = include_str!("../README.md")]
 #![allow(
@@ -19,6 +19,7 @@
 )]
 
 mod args;
+mod client_config;
 mod commands;
 mod connect;
 mod exit;
@@ -30,6 +31,7 @@ mod settings;
 mod suggest;
 mod table;
 mod terminal;
+mod units;
 
 pub use args::{
     Cli, Color, ConnectionArgs, DevArgs, DevFormat, LogFormat, OutputFormat, ServerArgs,

@@ -3,16 +3,23 @@
 use std::ffi::OsString;
 use std::io;
 
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use crate::args::StorageInfoArgs;
 use crate::args::{
-    Cli, Command, DevArgs, OutputFormat, ServerArgs, StorageCommand, StorageFormatArgs,
+    Cli, Command, DevArgs, Origin, Origins, OutputFormat, ServerArgs, StorageCommand,
+    StorageFormatArgs,
 };
 use crate::commands;
+use crate::commands::config::ConfigCommand;
+use crate::commands::group::GroupCommand;
+use crate::commands::load::LoadCommand;
 use crate::commands::quorum::{QuorumCommand, QuorumRecoverArgs, QuorumRepairArgs};
+use crate::commands::quota::QuotaCommand;
 use crate::exit::{Exit, Failure};
+use crate::http::HttpArgs;
 use crate::terminal::Terminal;
 
 /// Commands that the `ottla` binary executes itself, because they need broker code that this crate does not link.
@@ -59,13 +66,40 @@ impl Cli {
         }
         commands::load::escape_tool_flags(&mut arguments);
         let mut command = Self::command();
-        let mut matches = command.try_get_matches_from_mut(arguments)?;
-        let is_explicit = matches.value_source("brokers") != Some(ValueSource::DefaultValue);
+        let mut matches = command.try_get_matches_from_mut(&arguments)?;
+        let origins = find_origins(&matches);
         let cli = Self::from_arg_matches_mut(&mut matches);
         let mut cli = cli.map_err(|error| error.format(&mut command))?;
-        cli.connection.brokers_given = is_explicit;
+        cli.connection.origins = origins;
+        cli.connection.brokers_given = origins.brokers != Origin::Default;
         cli.connection.quiet = cli.quiet;
+        restore_properties(&arguments, &mut cli.connection.properties);
+        if let Some(message) = cli.find_unused_client_option() {
+            return Err(command.error(ErrorKind::ArgumentConflict, message));
+        }
         Ok(cli)
+    }
+
+    /// The error message if `-X` or `--profile` is given to a command that would ignore it.
+    fn find_unused_client_option(&mut self) -> Option<&'static str> {
+        let has_properties = !self.connection.properties.is_empty();
+        let has_profile = self.connection.origins.profile == Origin::CommandLine;
+        let is_used =
+            self.command.as_mut().is_some_and(|it| it.connects() || it.http_args().is_some());
+        match &self.command {
+            Some(Command::Load(load)) if has_properties && !matches!(load, LoadCommand::Run(_)) => {
+                Some(
+                    "-X does not apply to this command; use the tool's own options for client configs",
+                )
+            }
+            Some(Command::Load(_)) if self.connection.overrides_tuning() => Some(
+                "in a load test, -X sets only the brokers and security; put other client configs in the scenario",
+            ),
+            _ if (has_properties || has_profile) && !is_used => {
+                Some("-X and --profile apply only to commands that connect to a cluster")
+            }
+            _ => None,
+        }
     }
 
     /// Returns the command if the `ottla` binary must execute it itself; `None` if [`run`] executes it.
@@ -97,6 +131,104 @@ impl Cli {
     }
 }
 
+impl Command {
+    /// Whether the command is a Kafka client.
+    fn connects(&self) -> bool {
+        match self {
+            Self::Config(command) => matches!(
+                command,
+                ConfigCommand::Describe(_) | ConfigCommand::Alter(_) | ConfigCommand::List { .. }
+            ),
+            Self::Quorum(QuorumCommand::Recover(_) | QuorumCommand::Rejoin(_)) => false,
+            Self::Topic(_)
+            | Self::Partition(_)
+            | Self::Produce(_)
+            | Self::Consume(_)
+            | Self::Load(_)
+            | Self::Group(_)
+            | Self::Txn(_)
+            | Self::Broker(_)
+            | Self::Cluster(_)
+            | Self::Quorum(_)
+            | Self::Quota(_)
+            | Self::User(_)
+            | Self::Acl(_)
+            | Self::Doctor(_) => true,
+            Self::Server(_)
+            | Self::Dev(_)
+            | Self::Storage(_)
+            | Self::Profile(_)
+            | Self::Log(_)
+            | Self::Metadata(_)
+            | Self::Client(_)
+            | Self::Security(_)
+            | Self::Top(_)
+            | Self::Metrics(_)
+            | Self::Jmx(_)
+            | Self::Generate(_)
+            | Self::LinkTools(_)
+            | Self::Version
+            | Self::Completion { .. } => false,
+        }
+    }
+
+    /// The HTTP options, if the command reads a node's HTTP listener.
+    fn http_args(&mut self) -> Option<&mut HttpArgs> {
+        match self {
+            Self::Top(args) => Some(&mut args.http),
+            Self::Group(GroupCommand::History(args)) => Some(&mut args.http),
+            Self::Quota(QuotaCommand::Top { http }) => Some(http),
+            Self::Metrics(command) => Some(command.http_args()),
+            Self::Client(command) => Some(command.http_args()),
+            Self::Jmx(command) => Some(command.http_args()),
+            _ => None,
+        }
+    }
+}
+
+fn find_origins(matches: &ArgMatches) -> Origins {
+    if let Some((_, matches)) = matches.subcommand() {
+        return find_origins(matches);
+    }
+    // `value_source` panics for an option that the command does not have.
+    let origin = |id: &str| match matches
+        .ids()
+        .find(|it| *it == id)
+        .and_then(|_| matches.value_source(id))
+    {
+        Some(ValueSource::CommandLine) => Origin::CommandLine,
+        Some(ValueSource::EnvVariable) => Origin::Environment,
+        _ => Origin::Default,
+    };
+    Origins {
+        brokers: origin("brokers"),
+        file: origin("command_config"),
+        profile: origin("profile"),
+        timeout: origin("timeout"),
+        client_id: origin("client_id"),
+        http: origin("http"),
+    }
+}
+
+/// Restores the `-X` options before a subcommand, which clap drops if there are more after it.
+fn restore_properties(arguments: &[OsString], properties: &mut Vec<String>) {
+    let mut words = arguments.iter().filter_map(|it| it.to_str()).take_while(|word| *word != "--");
+    let mut dropped = Vec::new();
+    while let Some(word) = words.next() {
+        let value =
+            match word.strip_prefix("-X").or_else(|| word.strip_prefix("--command-property")) {
+                Some("") => words.next(),
+                attached => attached.map(|value| value.strip_prefix('=').unwrap_or(value)),
+            };
+        dropped.extend(
+            value.filter(|value| properties.iter().all(|it| it != value)).map(str::to_owned),
+        );
+    }
+    if !properties.is_empty() {
+        properties.splice(..0, dropped);
+    }
+}
+
 /// Runs a command for which [`Cli::binary_command`] is `None`; reports its failure on stderr.
 pub async fn run(cli: Cli, check_startup: StartupCheck) -> Exit {
     let terminal = cli.terminal();
@@ -110,10 +242,21 @@ pub async fn run(cli: Cli, check_startup: StartupCheck) -> Exit {
 }
 
 async fn dispatch(
-    cli: Cli,
+    mut cli: Cli,
     terminal: Terminal,
     check_startup: StartupCheck,
 ) -> Result<Exit, Failure> {
+    if let Some(command) = &mut cli.command {
+        if let Some(http) = command.http_args() {
+            Box::pin(http.select_node(&mut cli.connection, terminal)).await?;
+        } else if command.connects() {
+            let has_own_brokers = match command {
+                Command::Doctor(args) => args.config.is_some(),
+                other => matches!(other, Command::Load(_)),
+            };
+            cli.connection.load_configs(has_own_brokers, terminal)?;
+        }
+    }
     let connection = &cli.connection;
     let result = match cli.command {
         Some(Command::Topic(command)) => commands::topic::run(command, connection, terminal).await,
@@ -148,6 +291,7 @@ async fn dispatch(
         Some(Command::Acl(command)) => commands::acl::run(command, connection, terminal).await,
         Some(Command::Top(args)) => commands::top::run(args, terminal).await,
         Some(Command::Jmx(command)) => commands::jmx::run(command, terminal).await,
+        Some(Command::Profile(command)) => commands::profile::run(command, terminal),
         Some(Command::Log(command)) => commands::log::run(command, terminal),
         Some(Command::Metadata(command)) => commands::metadata::run(command, terminal),
         Some(Command::Storage(command)) => commands::storage::run(&command, terminal),

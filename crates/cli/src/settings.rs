@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_cli_support::SystemLookup;
+use ottla_cli_support::{SystemLookup, read_properties};
 use ottla_config::properties::decode;
 use ottla_config::{
     ConfigError, Input, Loaded, Lookup, Notice, Problem, Rejected, load, parse_override,
@@ -33,10 +33,9 @@ pub(crate) fn validate_config(input: &Input) -> Result<Loaded, Rejected> {
     else {
         return Ok(loaded);
     };
-    let read = std::fs::read(path).map_err(|error| error.to_string());
-    let rules = read.and_then(|bytes| {
-        MetricsRules::parse(&decode(&bytes)).map_err(|error| format_with_causes(&error))
-    });
+    let read = read_properties(path.as_ref()).map_err(|error| error.to_string());
+    let rules = read
+        .and_then(|text| MetricsRules::parse(&text).map_err(|error| format_with_causes(&error)));
     match rules {
         Ok(rules) => {
             let ignored = rules.ignored().iter();
@@ -82,8 +81,7 @@ pub(crate) fn read_config_sources(
                      with its data in ./data.",
                 )
             };
-            let bytes = std::fs::read(path).map_err(unreadable)?;
-            Some((path.display().to_string(), decode(&bytes)))
+            Some((path.display().to_string(), read_properties(path).map_err(unreadable)?))
         }
     };
     let overrides = overrides.iter().map(|text| parse_override(text));

@@ -121,8 +121,9 @@ fn argument_syntax(arg: &Arg) -> String {
     let long = arg.get_long().map(|long| format!("--{long}"));
     let aliases = arg.get_visible_aliases().unwrap_or_default();
     let aliases = aliases.into_iter().map(|alias| format!("--{alias}"));
-    let short = arg.get_short().map(|short| format!("-{short}"));
-    let mut names: Vec<String> = short.into_iter().chain(aliases).chain(long).collect();
+    let shorts = arg.get_short_and_visible_aliases().unwrap_or_default();
+    let shorts = shorts.into_iter().map(|short| format!("-{short}"));
+    let mut names: Vec<String> = shorts.chain(aliases).chain(long).collect();
     match names.last_mut() {
         Some(last) if takes_value => last.push_str(&format!(" {value}")),
         Some(_) => {}

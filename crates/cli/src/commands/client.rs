@@ -27,6 +27,14 @@ pub(crate) enum ClientCommand {
     },
 }
 
+impl ClientCommand {
+    pub(crate) fn http_args(&mut self) -> &mut HttpArgs {
+        match self {
+            Self::List(ListArgs { http }) | Self::Show { http, .. } => http,
+        }
+    }
+}
+
 /// Arguments of `ottla client list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {

@@ -18,6 +18,7 @@ use crate::run::StartupCheck;
 use crate::settings::{read_config_sources, validate_config};
 use crate::table::Table;
 use crate::terminal::Terminal;
+use crate::units::parse_config;
 
 /// Commands of `ottla config`.
 #[derive(Debug, Subcommand)]
@@ -100,8 +101,8 @@ pub(crate) struct AlterArgs {
     kind: ResourceKind,
     /// Resource name or ID; omit for the cluster-wide broker default
     name: Option<String>,
-    /// Set a config (repeatable)
-    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
+    /// Set a config (repeatable); times and sizes accept units, such as 7d or 10GB
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse_config)]
     set: Vec<(String, String)>,
     /// Delete a config, reverting to the inherited or default value (repeatable)
     #[arg(short, long, value_name = "KEY")]
@@ -270,6 +271,9 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
         let failure = Failure::from(error);
         suggest_key(args.kind, &changes, failure)
     })?;
+    if args.kind == ResourceKind::Group {
+        super::group::warn_if_misspelt(admin, &resource.name, terminal).await;
+    }
     if args.kind == ResourceKind::Broker {
         changes
             .iter()

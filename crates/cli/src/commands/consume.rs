@@ -1,25 +1,35 @@
-//! `ottla consume`: prints records, either standalone or as a group member.
+//! `ottla consume`: prints records, standalone or as a member of a consumer group or share group.
+
+mod output;
+mod range;
+mod share;
+mod standalone;
+mod subscription;
+mod waits;
 
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use ottla_cli_support::Outage;
-use ottla_cli_support::Signals;
+use ottla_cli_support::{Outage, Signals};
 use ottla_client::{
-    Admin, ClientError, ConsumedRecord, Consumer, ConsumerOptions, EndOffsets, GroupConsumer,
-    GroupOptions, OffsetSpec, PendingOperation,
+    Admin, ClientError, ConsumedRecord, EndOffsets, GroupConsumer, OffsetSpec, PendingOperation,
+    Settings, TopicPartition,
 };
-use ottla_types::{Offset, Timestamp};
-use serde::Serialize;
+use ottla_types::Offset;
 
-use super::topic::{requested_partitions, require_topic};
+use super::group::report_new_group;
 use crate::args::{ConnectionArgs, OutputFormat};
-use crate::connect::create_client;
+use crate::connect::{build_settings, start_client};
 use crate::exit::{Exit, Failure};
 use crate::format::RecordFormat;
+use crate::suggest::is_missing;
 use crate::terminal::Terminal;
+use output::Printer;
+use range::{OffsetRange, Position};
+use share::{AckType, ShareRun};
+use standalone::Standalone;
+use subscription::Subscription;
+use waits::IdleTimer;
 
 /// Arguments of `ottla consume`.
 #[derive(Debug, Args)]
@@ -27,10 +37,14 @@ pub(crate) struct ConsumeArgs {
     /// Topics to consume
     #[arg(required = true)]
     topics: Vec<String>,
+    /// Treat the topics as regular expressions that match whole names; also consumes topics that are created later
+    #[arg(short, long, conflicts_with = "partitions")]
+    regex: bool,
     /// Start at the earliest offset instead of the latest; with --group, committed offsets take precedence
     #[arg(long)]
     from_beginning: bool,
-    /// Where to start in each partition: beginning, end, an offset, +N (beginning + N), -N (end - N) or @EPOCH_MILLIS
+    /// Where to start in each partition: beginning, end, an offset, +N (beginning + N), -N (end - N) or @TIME, such as
+    /// @2024-01-31T10:00 or @-2h; with START:END, exit before END, as in 10:20, -10:end or @-2h:-1h
     #[arg(
         long,
         value_name = "WHERE",
@@ -44,54 +58,36 @@ pub(crate) struct ConsumeArgs {
     /// Join this consumer group and commit offsets; cannot be combined with --offset or --partition
     #[arg(short, long, value_name = "GROUP")]
     group: Option<String>,
+    /// Join this share group and acknowledge each printed record; the group's configs set the start and isolation level
+    #[arg(
+        long,
+        value_name = "GROUP",
+        conflicts_with_all = ["regex", "from_beginning", "offset", "partitions", "group", "read_committed"]
+    )]
+    share_group: Option<String>,
+    /// How a share group member acknowledges records
+    #[arg(long, value_enum, default_value_t, value_name = "TYPE", requires = "share_group")]
+    ack: AckType,
     /// Record format for text output: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp, \n
     /// newline, \t tab
-    #[arg(short, long, default_value = "%v\\n", value_name = "FORMAT")]
+    #[arg(short, long, default_value = DEFAULT_FORMAT, value_name = "FORMAT")]
     format: String,
     /// Exit after this many records
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, value_name = "N", visible_short_alias = 'n', alias = "num")]
     count: Option<u64>,
     /// Exit on reaching the end of the log, or fail if a partition is unavailable for `--timeout` seconds; by default,
     /// wait for new records and retry through outages
     #[arg(short, long)]
     exit_at_end: bool,
-    /// Skip records of aborted transactions, and read only up to the first open transaction
+    /// Skip records of aborted transactions, and wait for open transactions to end
     #[arg(long)]
     read_committed: bool,
 }
 
-/// A record in JSON or YAML output.
-#[derive(Serialize)]
-struct RecordOutput<'a> {
-    topic: &'a str,
-    partition: u32,
-    offset: u64,
-    timestamp_ms: i64,
-    #[serde(flatten)]
-    key: KeyField,
-    #[serde(flatten)]
-    value: ValueField,
-    headers: Vec<(String, Option<String>)>,
-}
-
-/// A record's key: `key` if it is null or valid UTF-8, and `key_base64` otherwise.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum KeyField {
-    Text { key: Option<String> },
-    Base64 { key_base64: String },
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum ValueField {
-    Text { value: Option<String> },
-    Base64 { value_base64: String },
-}
-
-enum RecordSource {
-    Standalone(Box<Consumer>),
-    GroupMember(Box<GroupConsumer>),
+impl ConsumeArgs {
+    fn record_limit(&self) -> usize {
+        self.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX)
+    }
 }
 
 pub(crate) async fn run(
@@ -99,36 +95,72 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let format = RecordFormat::parse(&args.format)?;
-    let admin = Admin::new(create_client(connection)?);
-    for topic in &args.topics {
-        require_topic(&admin, topic).await?;
+    let printer = Printer { format: RecordFormat::parse(&args.format)?, terminal };
+    if args.format != DEFAULT_FORMAT && terminal.format() != OutputFormat::Text {
+        terminal.warn("--format has no effect on JSON or YAML output");
     }
-    if let Some(group) = &args.group {
+    let mut settings = build_settings(connection)?;
+    settings.consumer.read_committed |= args.read_committed;
+    if args.from_beginning {
+        settings.consumer.reset = Some(OffsetSpec::Earliest);
+    }
+    let range = match (&args.offset, settings.consumer.reset) {
+        (Some(text), _) => OffsetRange::parse(text)?,
+        (None, Some(OffsetSpec::Earliest)) => OffsetRange { start: Position::Earliest, end: None },
+        (None, _) => OffsetRange { start: Position::Latest, end: None },
+    };
+    let admin = &Admin::new(start_client(settings.client.clone(), connection));
+    let is_bounded = args.exit_at_end || range.end.is_some();
+    let subscription = &Subscription::resolve(admin, &args, !is_bounded).await?;
+    if let Some(group) = args.group.as_ref().or(args.share_group.as_ref()) {
         // Fail after `--timeout` if the group has no coordinator, instead of waiting forever.
         admin.client().connect_to_coordinator(group).await?;
+        report_new_group(admin, group, "creating it", terminal).await;
     }
-    let mut options = ConsumerOptions::default();
-    options.read_committed = args.read_committed;
-    options.reset =
-        Some(if args.from_beginning { OffsetSpec::Earliest } else { OffsetSpec::Latest });
-    let mut source = match &args.group {
-        Some(group) => RecordSource::GroupMember(Box::new(GroupConsumer::new(
-            admin.client().clone(),
-            group.as_str(),
-            args.topics.clone(),
-            options,
-            GroupOptions::default(),
-        ))),
-        None => {
-            RecordSource::Standalone(Box::new(standalone_consumer(&admin, &args, options).await?))
-        }
+    if let Some(group) = &args.share_group {
+        let share = ShareRun { admin, args: &args, group, subscription, terminal };
+        return share.run(settings.share, &printer).await;
+    }
+    let starts_at_end =
+        args.offset.is_none() && range.start == Position::Latest && args.group.is_none();
+    if starts_at_end && args.exit_at_end {
+        terminal.warn(
+            "consuming starts at the end of the log; add --from-beginning for existing records",
+        );
+    }
+    let read_committed = settings.consumer.read_committed;
+    let source = match &args.group {
+        Some(group) => join_group(admin, group, subscription, settings, terminal),
+        None => RecordSource::Standalone(Box::new(
+            Standalone::new(
+                admin,
+                subscription,
+                &args.partitions,
+                &range,
+                settings.consumer,
+                terminal,
+            )
+            .await?,
+        )),
     };
-    // With --exit-at-end the command must terminate, so outages are bounded by the timeout.
-    let timeout = args.exit_at_end.then(|| Duration::from_secs(connection.timeout.max(1)));
-    let outage = Outage::new(timeout);
-    let result = print_records(&mut source, &args, &format, outage, terminal).await;
-    if let RecordSource::GroupMember(member) = source {
+    // A bounded command must terminate, so outages are limited by the timeout.
+    let outage = Outage::new(is_bounded.then(|| admin.client().options().api_timeout));
+    let mut run = ConsumeRun {
+        admin,
+        args: &args,
+        subscription,
+        source,
+        outage,
+        read_committed,
+        starts_at_end,
+        terminal,
+    };
+    let mut signals = Signals::new()?;
+    let result = tokio::select! {
+        result = run.print_records(&printer) => result,
+        _ = signals.next() => Ok(Exit::Interrupted),
+    };
+    if let RecordSource::GroupMember(member) = run.source {
         let leave_result = member.leave().await;
         if result.is_ok() {
             leave_result?;
@@ -137,83 +169,156 @@ pub(crate) async fn run(
     result
 }
 
-async fn print_records(
-    source: &mut RecordSource,
-    args: &ConsumeArgs,
-    format: &RecordFormat,
-    mut outage: Outage,
+fn join_group(
+    admin: &Admin,
+    group: &str,
+    subscription: &Subscription,
+    settings: Settings,
     terminal: Terminal,
-) -> Result<Exit, Failure> {
-    let mut signals = Signals::new()?;
-    let mut remaining = args.count.unwrap_or(u64::MAX);
-    let mut out = Vec::new();
-    let mut ends = None;
-    while 0 < remaining {
-        let polled = tokio::select! {
-            polled = poll_records(source, &mut outage, terminal) => polled?,
-            _ = signals.next() => return Ok(Exit::Interrupted),
-        };
-        let count = polled.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
-        let (wanted, excess) = polled.split_at(count);
-        if let RecordSource::GroupMember(member) = source {
-            // Records beyond --count are not printed, so their offsets must not be committed.
-            excess.iter().rev().for_each(|it| member.rewind(&it.topic, it.partition, it.offset));
-        }
-        for record in wanted {
-            write_record(record, format, terminal.format(), &mut out)?;
-            remaining -= 1;
-        }
-        if !out.is_empty() {
-            terminal.write_raw(&out)?;
-            out.clear();
-        }
-        if args.exit_at_end && source.has_reached_end(&mut ends).await? {
-            break;
-        }
-        if let Some(stall) =
-            source.stall_reason().filter(|it| outage.has_timed_out(it.since.into_std()))
-        {
-            return Err(Failure::new(Exit::Connection, format!("gave up {stall}")));
-        }
+) -> RecordSource {
+    let Settings { consumer, group: mut options, .. } = settings;
+    if options.commit_interval.is_none() {
+        terminal.warn("no offsets are committed, because enable.auto.commit is false");
     }
-    Ok(Exit::Ok)
+    if consumer.reset.is_none() {
+        terminal.warn("despite auto.offset.reset=none, a partition without a committed offset starts at its end");
+    }
+    options.pattern = subscription.pattern.as_ref().map(ToString::to_string);
+    let topics = if options.pattern.is_some() { Vec::new() } else { subscription.names() };
+    let member = GroupConsumer::new(admin.client().clone(), group, topics, consumer, options);
+    RecordSource::GroupMember(Box::new(member))
 }
 
-/// Polls for records. If no broker is reachable, backs off and returns no records.
-async fn poll_records(
-    source: &mut RecordSource,
-    outage: &mut Outage,
+/// A running standalone consumer or consumer group member.
+struct ConsumeRun<'a> {
+    admin: &'a Admin,
+    args: &'a ConsumeArgs,
+    subscription: &'a Subscription,
+    source: RecordSource,
+    outage: Outage,
+    read_committed: bool,
+    /// Whether the existing records are skipped only because no option says where to start.
+    starts_at_end: bool,
     terminal: Terminal,
-) -> Result<Vec<ConsumedRecord>, Failure> {
-    match source.poll().await {
-        Ok(records) => {
-            // The outage is over only once the partition leaders have responded.
-            if source.stall_reason().is_none() && outage.reset() {
-                terminal.warn("reconnected");
+}
+
+impl ConsumeRun<'_> {
+    /// Cancel-safe: there is no await between receiving records and printing them.
+    async fn print_records(&mut self, printer: &Printer) -> Result<Exit, Failure> {
+        let mut remaining = self.args.record_limit();
+        let mut idle = IdleTimer::new();
+        let mut ends = None;
+        while 0 < remaining && !self.source.is_finished() {
+            let polled = self.poll().await?;
+            let (wanted, excess) = polled.split_at(polled.len().min(remaining));
+            let printed = printer.print(wanted.iter().map(|record| (record, None)));
+            if let RecordSource::GroupMember(member) = &mut self.source {
+                // The offsets of records that were not printed must not be committed.
+                let unprinted = if printed.is_ok() { excess } else { &polled };
+                unprinted
+                    .iter()
+                    .rev()
+                    .for_each(|it| member.rewind(&it.topic, it.partition, it.offset));
             }
-            Ok(records)
+            printed?;
+            remaining -= wanted.len();
+            if self.args.exit_at_end && self.source.has_reached_end(&mut ends).await? {
+                break;
+            }
+            match self.source.stall_reason() {
+                Some(stall) if self.outage.has_timed_out(stall.since.into_std()) => {
+                    return Err(Failure::new(Exit::Connection, format!("gave up {stall}")));
+                }
+                None if idle.is_due(!polled.is_empty()) => self.report_wait(&mut idle).await,
+                _ => {}
+            }
         }
-        Err(error) if error.is_outage() => {
-            outage.back_off(error, |text| terminal.warn(text)).await?;
-            Ok(Vec::new())
-        }
-        Err(error) => Err(error.into()),
+        Ok(Exit::Ok)
     }
+
+    /// Polls for records. If no broker is reachable, backs off and returns no records.
+    async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, Failure> {
+        let terminal = self.terminal;
+        let polled = match &mut self.source {
+            RecordSource::Standalone(standalone) => {
+                standalone.poll(self.subscription, terminal).await
+            }
+            RecordSource::GroupMember(member) => member.poll(POLL_TIMEOUT).await,
+        };
+        match polled {
+            Ok(records) => {
+                // The outage is over only once the partition leaders have responded.
+                if self.source.stall_reason().is_none() && self.outage.reset() {
+                    terminal.warn("reconnected");
+                }
+                Ok(records)
+            }
+            Err(error) if error.is_outage() => {
+                self.outage.back_off(error, |text| terminal.warn(text)).await?;
+                Ok(Vec::new())
+            }
+            // A deleted topic stops matching the pattern at the next refresh or rebalance.
+            Err(error) if self.subscription.pattern.is_some() && is_missing(error.code()) => {
+                tokio::time::sleep(DELETED_TOPIC_BACKOFF).await;
+                Ok(Vec::new())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn report_wait(&self, idle: &mut IdleTimer) {
+        let reason =
+            waits::find_reason(self.admin, &self.source, self.subscription, self.read_committed);
+        // A group member must get back to polling, and the polls report connection errors.
+        let reason = match tokio::time::timeout(POLL_TIMEOUT, reason).await {
+            Ok(Ok(Some(reason))) => reason,
+            Ok(Ok(None)) if !idle.has_seen_records() && self.source.is_at_end() => {
+                let hint = if self.starts_at_end {
+                    "; --from-beginning includes existing ones"
+                } else {
+                    ""
+                };
+                format!("new records at the end of the log{hint}")
+            }
+            _ => return,
+        };
+        idle.report_once(format!("still waiting for {reason}"), self.terminal);
+    }
+}
+
+enum RecordSource {
+    Standalone(Box<Standalone>),
+    GroupMember(Box<GroupConsumer>),
 }
 
 impl RecordSource {
-    async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        match self {
-            Self::Standalone(consumer) => consumer.poll(POLL_TIMEOUT).await,
-            Self::GroupMember(member) => member.poll(POLL_TIMEOUT).await,
-        }
-    }
-
     /// Why some partitions cannot be read at the moment; others may still be readable.
     fn stall_reason(&self) -> Option<PendingOperation> {
         match self {
-            Self::Standalone(consumer) => consumer.fetch_stall(),
+            Self::Standalone(standalone) => standalone.consumer.fetch_stall(),
             Self::GroupMember(member) => member.fetch_stall(),
+        }
+    }
+
+    /// The next offset of each partition.
+    fn positions(&self) -> Vec<(TopicPartition, Offset)> {
+        let position =
+            |(topic, index, next): (&str, _, _)| (TopicPartition::new(topic, index), next);
+        match self {
+            Self::Standalone(standalone) => standalone.consumer.positions().map(position).collect(),
+            Self::GroupMember(member) => member.positions().map(position).collect(),
+        }
+    }
+
+    /// Whether the end of the requested range was reached.
+    fn is_finished(&self) -> bool {
+        matches!(self, Self::Standalone(standalone) if standalone.is_finished())
+    }
+
+    fn is_at_end(&self) -> bool {
+        match self {
+            Self::Standalone(standalone) => standalone.consumer.is_at_end(),
+            Self::GroupMember(member) => member.is_at_end(),
         }
     }
 
@@ -221,18 +326,14 @@ impl RecordSource {
     /// because an acknowledged record is invisible until it is synced. The end offsets are looked up once, when the
     /// consumer first runs out of records, and cached in `ends`.
     async fn has_reached_end(&self, ends: &mut Option<EndOffsets>) -> Result<bool, ClientError> {
-        let at_end = match self {
-            Self::Standalone(consumer) => consumer.is_at_end(),
-            Self::GroupMember(member) => member.is_at_end(),
-        };
-        if !at_end {
+        if !self.is_at_end() {
             return Ok(false);
         }
         let ends = match ends {
             Some(ends) => ends,
             None => {
                 let fetched = match self {
-                    Self::Standalone(consumer) => consumer.fetch_end_offsets().await,
+                    Self::Standalone(standalone) => standalone.consumer.fetch_end_offsets().await,
                     Self::GroupMember(member) => member.fetch_end_offsets().await,
                 };
                 match fetched {
@@ -243,174 +344,15 @@ impl RecordSource {
             }
         };
         Ok(match self {
-            Self::Standalone(consumer) => consumer.has_read_up_to(ends),
+            Self::Standalone(standalone) => standalone.consumer.has_read_up_to(ends),
             Self::GroupMember(member) => member.has_read_up_to(ends),
         })
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StartPosition {
-    Spec(OffsetSpec),
-    Offset(u64),
-    AfterStart(u64),
-    BeforeEnd(u64),
-}
+const DELETED_TOPIC_BACKOFF: Duration = Duration::from_millis(100);
 
-impl StartPosition {
-    fn parse(text: &str) -> Result<Self, Failure> {
-        let number = |text: &str| text.parse::<u64>().ok();
-        let parsed = match text {
-            "beginning" | "start" | "earliest" => Some(Self::Spec(OffsetSpec::Earliest)),
-            "end" | "latest" => Some(Self::Spec(OffsetSpec::Latest)),
-            _ => match text.split_at_checked(1) {
-                Some(("+", count)) => number(count).map(Self::AfterStart),
-                Some(("-", count)) => number(count).map(Self::BeforeEnd),
-                Some(("@", millis)) => {
-                    let millis = millis.parse().ok().filter(|millis| 0 <= *millis);
-                    millis.map(|millis| Self::Spec(OffsetSpec::At(Timestamp(millis))))
-                }
-                _ => number(text).map(Self::Offset),
-            },
-        };
-        parsed.ok_or_else(|| {
-            Failure::usage(format!("invalid start position {text:?}"))
-                .with_hint("Valid positions: beginning, end, 42, +10, -10, @1700000000000.")
-        })
-    }
-}
-
-async fn standalone_consumer(
-    admin: &Admin,
-    args: &ConsumeArgs,
-    options: ConsumerOptions,
-) -> Result<Consumer, Failure> {
-    let position = match &args.offset {
-        Some(text) => StartPosition::parse(text)?,
-        None if args.from_beginning => StartPosition::Spec(OffsetSpec::Earliest),
-        None => StartPosition::Spec(OffsetSpec::Latest),
-    };
-    let mut consumer = Consumer::new(admin.client().clone(), options);
-    for topic in &args.topics {
-        let metadata = admin.client().topic(topic, false).await?;
-        let indexes = requested_partitions(&metadata, &args.partitions)?;
-        if args.partitions.is_empty() {
-            consumer.auto_assign_new_partitions(&metadata);
-        }
-        for index in indexes {
-            match position {
-                StartPosition::Spec(spec) => consumer.assign_from(topic, index, spec),
-                StartPosition::Offset(offset) => consumer.assign(topic, index, Offset(offset)),
-                StartPosition::AfterStart(count) => {
-                    let start = consumer.assign_at(topic, index, OffsetSpec::Earliest).await?;
-                    consumer.assign(topic, index, start.plus(count));
-                }
-                StartPosition::BeforeEnd(count) => {
-                    let start = consumer.assign_at(topic, index, OffsetSpec::Earliest).await?;
-                    let end = consumer.assign_at(topic, index, OffsetSpec::Latest).await?;
-                    let position = end.0.saturating_sub(count).max(start.0);
-                    consumer.assign(topic, index, Offset(position));
-                }
-            }
-        }
-    }
-    Ok(consumer)
-}
-
-fn write_record(
-    record: &ConsumedRecord,
-    format: &RecordFormat,
-    output: OutputFormat,
-    out: &mut Vec<u8>,
-) -> Result<(), Failure> {
-    let failed = |error: String| Failure::new(Exit::Failed, error);
-    match output {
-        OutputFormat::Text => format.write(record, out),
-        // One object per line, so that programs can read the output as a stream.
-        OutputFormat::Json => {
-            let line =
-                serde_json::to_vec(&record_output(record)).map_err(|e| failed(e.to_string()))?;
-            out.extend(line);
-            out.push(b'\n');
-        }
-        OutputFormat::Yaml => {
-            let document = serde_norway::to_string(&record_output(record))
-                .map_err(|e| failed(e.to_string()))?;
-            out.extend_from_slice(b"---\n");
-            out.extend(document.into_bytes());
-        }
-    }
-    Ok(())
-}
-
-fn record_output(record: &ConsumedRecord) -> RecordOutput<'_> {
-    let key = match record.key.as_deref().map(std::str::from_utf8) {
-        None => KeyField::Text { key: None },
-        Some(Ok(text)) => KeyField::Text { key: Some(text.to_owned()) },
-        Some(Err(_)) => {
-            KeyField::Base64 { key_base64: base64(record.key.as_deref().unwrap_or_default()) }
-        }
-    };
-    let value = match record.value.as_deref().map(std::str::from_utf8) {
-        None => ValueField::Text { value: None },
-        Some(Ok(text)) => ValueField::Text { value: Some(text.to_owned()) },
-        Some(Err(_)) => {
-            ValueField::Base64 { value_base64: base64(record.value.as_deref().unwrap_or_default()) }
-        }
-    };
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let headers = record.headers.iter().map(|(key, value)| (text(key), value.as_deref().map(text)));
-    RecordOutput {
-        topic: &record.topic,
-        partition: record.partition.0,
-        offset: record.offset.0,
-        timestamp_ms: record.timestamp.0,
-        key,
-        value,
-        headers: headers.collect(),
-    }
-}
-
-pub(crate) fn base64(bytes: &[u8]) -> String {
-    STANDARD.encode(bytes)
-}
+const DEFAULT_FORMAT: &str = "%v\\n";
 
 /// Timeout of one poll; Ctrl-C interrupts the poll.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bytes::Bytes;
-    use ottla_types::PartitionIndex;
-
-    #[test]
-    fn parses_start_positions() {
-        let parse = |text| StartPosition::parse(text).unwrap();
-        assert_eq!(parse("beginning"), StartPosition::Spec(OffsetSpec::Earliest));
-        assert_eq!(parse("end"), StartPosition::Spec(OffsetSpec::Latest));
-        assert_eq!(parse("42"), StartPosition::Offset(42));
-        assert_eq!(parse("+3"), StartPosition::AfterStart(3));
-        assert_eq!(parse("-3"), StartPosition::BeforeEnd(3));
-        assert_eq!(parse("@17"), StartPosition::Spec(OffsetSpec::At(Timestamp(17))));
-        for bad in ["", "x", "-", "@", "@-1", "+x", "é"] {
-            assert!(StartPosition::parse(bad).is_err(), "{bad:?}");
-        }
-    }
-
-    #[test]
-    fn json_encodes_non_utf8_as_base64() {
-        let mut record = ConsumedRecord::new("t", PartitionIndex(1), Offset(2));
-        record.timestamp = Timestamp(3);
-        record.value = Some(Bytes::from_static(b"\xff"));
-        record.headers = vec![(Bytes::from_static(b"h"), None)];
-        let mut out = Vec::new();
-        let format = RecordFormat::parse("%v").unwrap();
-        write_record(&record, &format, OutputFormat::Json, &mut out).unwrap();
-        assert_eq!(
-            String::from_utf8(out).unwrap(),
-            "{\"topic\":\"t\",\"partition\":1,\"offset\":2,\"timestamp_ms\":3,\"key\":null,\
-             \"value_base64\":\"/w==\",\"headers\":[[\"h\",null]]}\n"
-        );
-    }
-}

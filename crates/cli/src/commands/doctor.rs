@@ -30,7 +30,7 @@ pub use endpoint::describe_port_owner;
 pub(crate) struct DoctorArgs {
     /// server.properties of a node on this machine to check as well; --brokers then defaults to that node's listener
     #[arg(short, long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Set a config, overriding the --config file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
@@ -135,6 +135,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let mut connection = connection.clone();
     connection.timeout = connection.timeout.min(REQUEST_TIMEOUT.as_secs());
+    connection.origins.timeout = crate::args::Origin::CommandLine;
     let mut report = Report { brokers: String::new(), healthy: false, findings: Vec::new() };
     let mut node = None;
     if let Some(file) = &args.config {

@@ -1,13 +1,14 @@
 //! `ottla group`: list, describe, history, delete, reset-offsets, delete-offsets, release, archive.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use ottla_cli_support::offset_reset::{self, PartitionOffsets, ResetTarget};
 use ottla_cli_support::pluralize;
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError};
 use ottla_client::Admin;
-use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
+use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
 
 use super::group_history::{self, HistoryArgs};
@@ -22,6 +23,7 @@ use crate::output::{Render, TableRow, Text, format_or_dash};
 use crate::suggest::with_suggestion;
 use crate::table::Table;
 use crate::terminal::Terminal;
+use crate::units::Time;
 
 /// Commands of `ottla group`.
 #[derive(Debug, Subcommand)]
@@ -84,9 +86,10 @@ pub(crate) struct ResetArgs {
     /// Reset to this offset
     #[arg(long, group = "target", value_name = "OFFSET")]
     to_offset: Option<u64>,
-    /// Reset to the first record at or after this timestamp (epoch ms), or to the latest offset if there is none
-    #[arg(long, group = "target", value_name = "MILLISECONDS", value_parser = clap::value_parser!(i64).range(0..))]
-    to_timestamp: Option<i64>,
+    /// Reset to the first record at or after this time, such as 2024-01-31T10:00, -2h or epoch milliseconds, or to the
+    /// latest offset if there is none
+    #[arg(long, alias = "to-datetime", group = "target", value_name = "TIME", allow_hyphen_values = true, value_parser = Time::parse)]
+    to_timestamp: Option<Time>,
     /// Shift the offsets by N records; negative values move back
     #[arg(long, group = "target", value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
@@ -207,6 +210,44 @@ pub(super) async fn add_group_hint(admin: &Admin, id: &str, failure: Failure) ->
     with_suggestion(id, groups.iter().map(|group| group.id.as_str()), failure)
 }
 
+/// Says so if a command is about to create a group, because its ID may be misspelt.
+pub(super) async fn report_new_group(admin: &Admin, id: &str, outcome: &str, terminal: Terminal) {
+    let is_new = match admin.describe_group(id).await {
+        Ok(group) => group.state == "Dead",
+        Err(error) => error.code() == Some(ErrorCode::GroupIdNotFound),
+    };
+    if !is_new {
+        return;
+    }
+    // Only the list has share and streams groups. It needs every broker, so it must not hold up the command.
+    let groups = tokio::time::timeout(LIST_TIMEOUT, admin.list_groups()).await;
+    let groups = groups.ok().and_then(Result::ok).unwrap_or_default();
+    if groups.iter().any(|group| group.id == id) {
+        return;
+    }
+    match ottla_config::nearest(id, groups.iter().map(|group| group.id.as_str())) {
+        Some(similar) => {
+            terminal
+                .warn(format!("group {id} does not exist (did you mean {similar}?); {outcome}"));
+        }
+        None => terminal.info(format!("group {id} does not exist; {outcome}")),
+    }
+}
+
+/// Warns if a group does not exist but one with a similar ID does. Configs may be set before a group is created.
+pub(super) async fn warn_if_misspelt(admin: &Admin, id: &str, terminal: Terminal) {
+    let Ok(Ok(groups)) = tokio::time::timeout(LIST_TIMEOUT, admin.list_groups()).await else {
+        return;
+    };
+    let similar = ottla_config::nearest(id, groups.iter().map(|group| group.id.as_str()));
+    if let Some(similar) = similar.filter(|similar| *similar != id) {
+        terminal.warn(format!("group {id} does not exist; did you mean {similar}?"));
+    }
+}
+
+/// How long to wait for the list of groups when it only improves a message.
+const LIST_TIMEOUT: Duration = Duration::from_millis(1500);
+
 #[derive(Serialize)]
 struct OffsetChange {
     topic: String,
@@ -249,14 +290,20 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
     };
     if partitions.is_empty() {
         let message = format!("group {} has no offsets", args.group);
-        return Err(Failure::new(Exit::NotFound, message)
-            .with_hint("Use --topic to specify the topics to set offsets for."));
+        let failure = Failure::new(Exit::NotFound, message)
+            .with_hint("Use --topic to specify the topics to set offsets for.");
+        return Err(add_group_hint(admin, &args.group, failure).await);
+    }
+    if committed.is_empty() {
+        report_new_group(admin, &args.group, "the reset creates it", terminal).await;
     }
     let target = match *args {
         ResetArgs { from_file: Some(_), .. } => ResetTarget::Explicit(from_file),
         ResetArgs { to_earliest: true, .. } => ResetTarget::Earliest,
         ResetArgs { to_offset: Some(at), .. } => ResetTarget::offset(&partitions, Offset(at)),
-        ResetArgs { to_timestamp: Some(millis), .. } => ResetTarget::Timestamp(Timestamp(millis)),
+        ResetArgs { to_timestamp: Some(ref time), .. } => {
+            ResetTarget::Timestamp(time.timestamp(terminal))
+        }
         ResetArgs { shift_by: Some(by), .. } => ResetTarget::shift(&partitions, committed, by)
             .map_err(|(topic, index)| {
                 Failure::usage(format!("cannot shift {topic}-{index}: it has no committed offset"))

@@ -19,7 +19,7 @@ pub(crate) struct HistoryArgs {
     group: Option<String>,
 
     #[command(flatten)]
-    http: HttpArgs,
+    pub(crate) http: HttpArgs,
 }
 
 /// One membership or rebalance event, as listed by the node's `/groups/history` endpoint.

@@ -38,6 +38,16 @@ pub(crate) enum JmxCommand {
     List(ListArgs),
 }
 
+impl JmxCommand {
+    pub(crate) fn http_args(&mut self) -> &mut HttpArgs {
+        match self {
+            Self::Read { http, .. } | Self::Search { http, .. } | Self::List(ListArgs { http }) => {
+                http
+            }
+        }
+    }
+}
+
 /// Arguments of `ottla jmx list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {

@@ -11,6 +11,7 @@ use crate::http::HttpArgs;
 use crate::output::{Render, TableRow, Text};
 use crate::table::Table;
 use crate::terminal::Terminal;
+use crate::units::parse_seconds_up_to;
 
 /// Commands of `ottla metrics`.
 #[derive(Debug, Subcommand)]
@@ -24,14 +25,22 @@ pub(crate) enum MetricsCommand {
         #[command(flatten)]
         chosen: MetricSelector,
 
-        /// Seconds between samples
-        #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
+        /// Time between samples, in seconds or as in 1m
+        #[arg(long, value_name = "DURATION", default_value_t = 2, value_parser = parse_seconds_up_to::<{ u64::MAX }>)]
         interval: u64,
 
         /// Exit after this many samples; by default, run until interrupted
         #[arg(long, value_name = "N")]
         count: Option<u64>,
     },
+}
+
+impl MetricsCommand {
+    pub(crate) fn http_args(&mut self) -> &mut HttpArgs {
+        match self {
+            Self::List(chosen) | Self::Get(chosen) | Self::Watch { chosen, .. } => &mut chosen.http,
+        }
+    }
 }
 
 /// Selects a node and a subset of its metrics.

@@ -22,6 +22,7 @@ mod metadata_hash;
 pub(crate) mod metrics;
 pub(crate) mod partition;
 pub(crate) mod produce;
+pub(crate) mod profile;
 pub(crate) mod quorum;
 pub(crate) mod quota;
 mod reassignment;

@@ -76,7 +76,7 @@ pub(crate) struct MoveArgs {
 /// Arguments of `ottla partition throttle`.
 #[derive(Debug, Args)]
 pub(crate) struct ThrottleArgs {
-    /// Throttle in bytes per second per broker, or `none` to remove all throttles
+    /// Throttle in bytes per second per broker, such as 50MB, or `none` to remove all throttles
     #[arg(value_name = "BYTES|none", value_parser = parse_throttle_rate)]
     limit: ThrottleRate,
 }

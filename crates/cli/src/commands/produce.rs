@@ -1,32 +1,39 @@
 //! `ottla produce`: produces one record per line of stdin or a file.
 
+mod input;
+mod record;
+
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
-use ottla_cli_support::Signals;
-use ottla_cli_support::{decode_text, pluralize, wait_until_sent};
+use ottla_cli_support::{Signals, pluralize, wait_until_sent};
 use ottla_client::{
-    Acknowledged, Acks, ClientError, Delivery, OutgoingRecord, Producer, ProducerOptions,
+    Acknowledged, Acks, Admin, ClientError, ConfigResource, Delivery, OutgoingRecord, Producer,
+    ProducerOptions, ResourceType,
 };
 use ottla_record::Compression;
-use ottla_types::PartitionIndex;
+use ottla_types::ErrorCode;
 use serde::Serialize;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::args::{ConnectionArgs, parse_key_value};
-use crate::connect::create_client;
+use crate::connect::{build_settings, start_client};
 use crate::exit::{Exit, Failure, exit_for_code};
+use crate::format::unescape;
 use crate::output::{Render, Text};
 use crate::suggest::{is_missing, with_topic_suggestion};
 use crate::terminal::Terminal;
-use ottla_types::ErrorCode;
+use crate::units::parse_bytes;
+use input::{Delimiter, Item};
+use record::RecordParser;
 
 /// Arguments of `ottla produce`.
 #[derive(Debug, Args)]
@@ -36,10 +43,25 @@ pub(crate) struct ProduceArgs {
     /// Read from this file instead of stdin
     #[arg(short = 'P', long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Format of each line
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORM", conflicts_with_all = ["whole", "key", "key_separator"])]
+    input: InputFormat,
+    /// With --input json, send each record to the partition that its `partition` field names
+    #[arg(long, requires = "input", conflicts_with = "partition")]
+    keep_partition: bool,
+    /// What ends a record, with escapes such as \0 or \x1e; by default LF or CRLF, or CR if the input has no LF
+    #[arg(short = 'D', long, value_name = "TEXT", conflicts_with = "whole", value_parser = NonEmptyStringValueParser::new())]
+    delimiter: Option<String>,
+    /// Skip blank lines instead of sending them as records; they are always skipped with -K and --input json
+    #[arg(long, conflicts_with = "whole")]
+    skip_blank_lines: bool,
+    /// Stop at a line, or with --whole an input, that is larger than this
+    #[arg(long, value_name = "SIZE", default_value = "100MB", value_parser = parse_bytes::<usize>)]
+    max_line_size: usize,
     /// Send the entire input, unless it is empty, as one record instead of one record per line
     #[arg(long, conflicts_with = "key_separator")]
     whole: bool,
-    /// Separator between key and value; each line must contain it, and is split at its first occurrence
+    /// Separator between key and value, with escapes such as \t; each line must contain it, and is split at its first occurrence
     #[arg(short = 'K', long, value_name = "TEXT")]
     key_separator: Option<String>,
     /// Key for all records
@@ -55,17 +77,26 @@ pub(crate) struct ProduceArgs {
     /// Send empty values as null (tombstones)
     #[arg(short = 'Z', long)]
     null: bool,
-    /// Compression codec
-    #[arg(short = 'z', long, value_enum, default_value_t)]
-    compression: Codec,
-    /// Required acknowledgements: 0 (none), 1 (leader) or all (in-sync replicas)
-    #[arg(long, value_enum, default_value_t)]
-    acks: AcksArg,
+    /// Compression codec; defaults to the client config compression.type, or none
+    #[arg(short = 'z', long, value_enum)]
+    compression: Option<Codec>,
+    /// Required acknowledgements: 0 (none), 1 (leader) or all (in-sync replicas); defaults to the client config acks,
+    /// or all
+    #[arg(long, value_enum)]
+    acks: Option<AcksArg>,
 }
 
-#[derive(Clone, Copy, Debug, Default, ValueEnum)]
-enum Codec {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum InputFormat {
+    /// The value, or with -K the key and the value
     #[default]
+    Text,
+    /// An object with the key, value, headers and timestamp, as printed by `ottla consume --json`
+    Json,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Codec {
     None,
     Gzip,
     Snappy,
@@ -73,13 +104,12 @@ enum Codec {
     Zstd,
 }
 
-#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+#[derive(Clone, Copy, Debug, ValueEnum)]
 enum AcksArg {
     #[value(name = "0")]
     Zero,
     #[value(name = "1")]
     One,
-    #[default]
     All,
 }
 
@@ -99,12 +129,24 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let client = create_client(connection)?;
-    let timeout = Duration::from_secs(connection.timeout.max(1));
+    if args.keep_partition && args.input != InputFormat::Json {
+        return Err(Failure::usage("--keep-partition requires --input json"));
+    }
+    let settings = build_settings(connection)?;
+    let request_timeout = settings.client.connection.request_timeout;
+    let client = start_client(settings.client, connection);
+    let options = apply_options(&args, settings.producer);
+    // A request sent just before the delivery timeout may take another full request timeout.
+    let timeout = options.delivery_timeout + request_timeout + request_timeout / 4;
+    let acks = options.acks;
     let (lines, bar) = open_input(&args, terminal)?;
-    let producer = Producer::new(client.clone(), options(&args, timeout));
     let mut sender = LineProducer {
-        producer,
+        admin: Admin::new(client.clone()),
+        terminal,
+        is_compressed: options.compression != Compression::None,
+        producer: Producer::new(client.clone(), options),
+        is_topic_checked: false,
+        topic_limit: None,
         pending: VecDeque::new(),
         line_number: 0,
         first_error: None,
@@ -118,10 +160,8 @@ pub(crate) async fn run(
     };
     // Flush the records read before EOF, an invalid line or Ctrl-C; a second Ctrl-C stops waiting for them.
     tokio::select! {
-        // A request sent just before the delivery timeout may take another full `timeout`, so wait more than twice as
-        // long.
-        () = sender.await_all(timeout * 2 + timeout / 4) => {
-            if matches!(args.acks, AcksArg::Zero) {
+        () = sender.await_all(timeout) => {
+            if acks == Acks::None {
                 wait_until_sent(&client, &args.topic).await;
             }
         }
@@ -145,26 +185,33 @@ pub(crate) async fn run(
     Ok(if interrupted { Exit::Interrupted } else { Exit::Ok })
 }
 
-fn options(args: &ProduceArgs, timeout: Duration) -> ProducerOptions {
-    let mut options = ProducerOptions::default();
+/// Overrides the client configs with the command's options.
+fn apply_options(args: &ProduceArgs, mut options: ProducerOptions) -> ProducerOptions {
     options.acks = match args.acks {
-        AcksArg::Zero => Acks::None,
-        AcksArg::One => Acks::Leader,
-        AcksArg::All => Acks::All,
+        None => options.acks,
+        Some(AcksArg::Zero) => Acks::None,
+        Some(AcksArg::One) => Acks::Leader,
+        Some(AcksArg::All) => Acks::All,
     };
     options.compression = match args.compression {
-        Codec::None => Compression::None,
-        Codec::Gzip => Compression::Gzip,
-        Codec::Snappy => Compression::Snappy,
-        Codec::Lz4 => Compression::Lz4,
-        Codec::Zstd => Compression::Zstd,
+        None => options.compression,
+        Some(Codec::None) => Compression::None,
+        Some(Codec::Gzip) => Compression::Gzip,
+        Some(Codec::Snappy) => Compression::Snappy,
+        Some(Codec::Lz4) => Compression::Lz4,
+        Some(Codec::Zstd) => Compression::Zstd,
     };
-    options.delivery_timeout = timeout;
     options
 }
 
 struct LineProducer {
+    admin: Admin,
+    terminal: Terminal,
     producer: Producer,
+    is_compressed: bool,
+    is_topic_checked: bool,
+    /// The topic's `max.message.bytes`, looked up for the first large record.
+    topic_limit: Option<usize>,
     /// Unacknowledged records, with their line numbers.
     pending: VecDeque<(u64, Delivery)>,
     /// Number of the last line read, starting at 1.
@@ -183,27 +230,96 @@ impl LineProducer {
         mut lines: Lines,
         bar: &ProgressBar,
     ) -> Result<(), Failure> {
-        while self.first_error.is_none()
-            && let Some(line) = lines.recv().await
-        {
-            self.line_number += 1;
-            let line = line.map_err(|error| {
-                let name = args.file.as_ref().map(|path| path.display().to_string());
-                let name = name.unwrap_or_else(|| "standard input".to_owned());
-                Failure::new(Exit::Failed, format!("failed to read {name}: {error}"))
-            })?;
-            let bytes = line.len() as u64;
-            let record = parse_record(args, line)?;
-            let delivery = self.producer.send(&args.topic, record).await?;
-            self.pending.push_back((self.line_number, delivery));
-            self.summary.bytes += bytes;
-            bar.inc(bytes);
-            self.collect_completed();
-            while MAX_PENDING < self.pending.len() {
-                self.await_oldest().await;
+        let mut parser = RecordParser::new(args);
+        while let Some(items) = lines.recv().await {
+            for item in items {
+                if self.first_error.is_some() {
+                    return Ok(());
+                }
+                let Some(line) = self.take_line(item, args)? else { continue };
+                bar.inc(line.len() as u64);
+                let Some(record) = parser.parse(&line)? else { continue };
+                if let Some(warning) = parser.check(&line) {
+                    self.terminal.warn(format!("line {}: {warning}", self.line_number));
+                }
+                self.send(record).await?;
+                self.summary.bytes += line.len() as u64;
             }
         }
         Ok(())
+    }
+
+    /// Counts and returns the line in `item`, or reports the warning or error in it.
+    fn take_line(&mut self, item: Item, args: &ProduceArgs) -> Result<Option<Bytes>, Failure> {
+        self.line_number += u64::from(!matches!(item, Item::Warning(_)));
+        match item {
+            Item::Line(line) => Ok(Some(line)),
+            Item::Warning(warning) => {
+                self.terminal.warn(warning);
+                Ok(None)
+            }
+            Item::TooLarge => Err(too_large_for_reader(args)),
+            Item::Error(error) => {
+                let name = args.file.as_ref().map(|path| path.display().to_string());
+                let name = name.unwrap_or_else(|| "standard input".to_owned());
+                Err(Failure::new(Exit::Failed, format!("failed to read {name}: {error}")))
+            }
+        }
+    }
+
+    async fn send(&mut self, record: OutgoingRecord) -> Result<(), Failure> {
+        if !std::mem::replace(&mut self.is_topic_checked, true) {
+            self.create_topic_if_missing().await?;
+        }
+        let bytes = record.key.iter().chain(&record.value).map(Bytes::len).sum();
+        if LARGE_RECORD_BYTES < bytes && !self.is_compressed {
+            self.check_topic_limit(bytes).await?;
+        }
+        let delivery = self.producer.send(&self.summary.topic, record).await?;
+        self.pending.push_back((self.line_number, delivery));
+        self.collect_completed();
+        while MAX_PENDING < self.pending.len() {
+            self.await_oldest().await;
+        }
+        Ok(())
+    }
+
+    /// Lets the broker auto-create a missing topic, as any producer would, but says so: the name may be misspelt.
+    async fn create_topic_if_missing(&self) -> Result<(), ClientError> {
+        let (client, topic) = (self.admin.client(), &self.summary.topic);
+        match client.refreshed_topic(topic, false).await {
+            Err(error) if is_missing(error.code()) => {}
+            found => return found.map(drop),
+        }
+        let existing = client.metadata(None, false).await?.topics;
+        let similar = ottla_config::nearest(topic, existing.iter().map(|it| it.name.as_str()));
+        let partitions = client.refreshed_topic(topic, true).await?.partitions.len();
+        self.terminal.warn(format!(
+            "topic {topic} did not exist, so the broker created it with {}{}",
+            pluralize(partitions, "partition"),
+            similar.map(|name| format!("; did you mean {name}?")).unwrap_or_default()
+        ));
+        Ok(())
+    }
+
+    /// Rejects a record that cannot fit before it is sent. A broker closes the connection on a request above
+    /// `socket.request.max.bytes`, which would hide the reason.
+    async fn check_topic_limit(&mut self, bytes: usize) -> Result<(), Failure> {
+        let topic = &self.summary.topic;
+        if self.topic_limit.is_none() {
+            let resource = ConfigResource::new(ResourceType::Topic, topic.as_str());
+            let entries =
+                self.admin.describe_configs(&resource, Some(&["max.message.bytes"]), false).await;
+            // A producer need not be allowed to describe configs; the broker then applies the limit.
+            let limit = entries.ok().and_then(|mut entries| entries.pop()?.value?.parse().ok());
+            self.topic_limit = Some(limit.unwrap_or(usize::MAX));
+        }
+        let Some(limit) = self.topic_limit.filter(|limit| *limit < bytes) else { return Ok(()) };
+        let message = format!(
+            "record of {bytes} bytes is larger than the max.message.bytes of topic {topic}, {limit} (MESSAGE_TOO_LARGE)"
+        );
+        let hint = ottla_client::hint(ErrorCode::MessageTooLarge).map(str::to_owned);
+        Err(Failure { hint, ..Failure::new(Exit::Failed, message) })
     }
 
     /// Waits for all pending acknowledgements. If none arrives for `timeout`, counts the rest as unacknowledged.
@@ -269,8 +385,11 @@ impl LineProducer {
                 Failure::new(Exit::Connection, "some records were not acknowledged"),
             ),
         };
-        // Omit the line number and the count if connecting or reading failed before any record was sent.
-        let has_started = 1 < line || self.first_error.is_some() || failure.exit == Exit::Usage;
+        // Omit the line number and the count if the cluster or the topic was unavailable from the start.
+        let has_started = 0 < self.summary.records
+            || self.first_error.is_some()
+            || 0 < self.unacknowledged
+            || [Exit::Usage, Exit::Failed].contains(&failure.exit) && 0 < line;
         if has_started && !whole {
             failure.message = format!("line {line}: {}", failure.message);
         }
@@ -289,6 +408,17 @@ impl LineProducer {
         }
         Some(failure)
     }
+}
+
+fn too_large_for_reader(args: &ProduceArgs) -> Failure {
+    let (what, advice) = match args.whole {
+        true => ("input", "Split the input, or omit --whole to send one record per line."),
+        false => ("line", "If the input has other record boundaries than lines, set --delimiter."),
+    };
+    let message =
+        format!("the {what} is too large for a record: more than {} bytes", args.max_line_size);
+    Failure::new(Exit::Failed, message)
+        .with_hint(format!("{advice} If the brokers accept larger records, raise --max-line-size."))
 }
 
 fn delivery_failure(error: &ClientError, topic: &str) -> Failure {
@@ -311,7 +441,7 @@ fn delivery_failure(error: &ClientError, topic: &str) -> Failure {
 
 type DeliveryResult = Result<Acknowledged, Arc<ClientError>>;
 
-type Lines = tokio::sync::mpsc::Receiver<std::io::Result<Vec<u8>>>;
+type Lines = tokio::sync::mpsc::Receiver<Vec<Item>>;
 
 /// Opens the input and reads it on a separate thread, since reading from a terminal blocks.
 fn open_input(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, ProgressBar), Failure> {
@@ -323,180 +453,29 @@ fn open_input(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, Progress
                 |error| Failure::new(Exit::NotFound, format!("{}: {error}", path.display()));
             let file = File::open(path).map_err(to_failure)?;
             let len = file.metadata().map_or(0, |meta| meta.len());
+            if args.whole && (args.max_line_size as u64) < len {
+                return Err(too_large_for_reader(args));
+            }
             bar = terminal.byte_progress_bar(len);
             Box::new(file)
         }
     };
-    let (sender, lines) = tokio::sync::mpsc::channel(1024);
-    let whole = args.whole;
+    let delimiter = match &args.delimiter {
+        _ if args.whole => Delimiter::None,
+        Some(text) => Delimiter::Bytes(unescape(text)),
+        None => Delimiter::Detect,
+    };
+    // Each message may hold a line of the maximum size, so the capacity bounds the memory use.
+    let (sender, lines) = tokio::sync::mpsc::channel(2);
+    let limit = args.max_line_size;
     std::thread::spawn(move || {
-        let mut input = BufReader::with_capacity(64 << 10, input);
-        if whole {
-            let mut all = Vec::new();
-            let read = input.read_to_end(&mut all);
-            if !matches!(read, Ok(0)) {
-                // Sending fails only if the command has already stopped reading.
-                let _ = sender.blocking_send(read.map(|_| all));
-            }
-            return;
-        }
-        for_each_line(input, |line| sender.blocking_send(line).is_ok());
+        input::read_lines(input, delimiter, limit, |items| sender.blocking_send(items).is_ok());
     });
     Ok((lines, bar))
-}
-
-/// Passes each line to `on_line` until an error occurs or `on_line` returns false. Skips a UTF-8 byte order mark, and
-/// converts input with a UTF-16 byte order mark to UTF-8.
-fn for_each_line(
-    mut input: impl BufRead,
-    mut on_line: impl FnMut(std::io::Result<Vec<u8>>) -> bool,
-) {
-    let mut is_first = true;
-    loop {
-        let mut line = Vec::new();
-        match input.read_until(b'\n', &mut line) {
-            Ok(0) => return,
-            Ok(_) => {}
-            Err(error) => {
-                on_line(Err(error));
-                return;
-            }
-        }
-        if std::mem::take(&mut is_first) {
-            if line.starts_with(&[0xff, 0xfe]) || line.starts_with(&[0xfe, 0xff]) {
-                let read = input.read_to_end(&mut line);
-                let text = read.and_then(|_| {
-                    decode_text(&line).map_err(|cause| std::io::Error::other(cause.to_string()))
-                });
-                match text {
-                    Ok(text) => {
-                        text.split_terminator('\n').all(|line| on_line(Ok(line.into())));
-                    }
-                    Err(error) => {
-                        on_line(Err(error));
-                    }
-                }
-                return;
-            }
-            if line.starts_with(UTF8_BOM) {
-                line.drain(..UTF8_BOM.len());
-            }
-        }
-        if !on_line(Ok(strip_line_ending(line))) {
-            return;
-        }
-    }
-}
-
-const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
-
-fn strip_line_ending(mut line: Vec<u8>) -> Vec<u8> {
-    if line.last() == Some(&b'\n') {
-        line.pop();
-        if line.last() == Some(&b'\r') {
-            line.pop();
-        }
-    }
-    line
-}
-
-fn parse_record(args: &ProduceArgs, line: Vec<u8>) -> Result<OutgoingRecord, Failure> {
-    let line = Bytes::from(line);
-    let (key, value) = match &args.key_separator {
-        None => (args.key.clone().map(Bytes::from), line),
-        Some(separator) => {
-            let Some(at) = find_separator(&line, separator.as_bytes()) else {
-                let text = String::from_utf8_lossy(&line).into_owned();
-                let message = format!("key separator {separator:?} not found in line {text:?}");
-                return Err(Failure::usage(message));
-            };
-            (Some(line.slice(..at)), line.slice(at + separator.len()..))
-        }
-    };
-    let header = |(key, value): &(String, String)| {
-        (Bytes::from(key.clone()), Some(Bytes::from(value.clone())))
-    };
-    Ok(OutgoingRecord {
-        key,
-        value: Some(value).filter(|value| !(args.null && value.is_empty())),
-        headers: args.headers.iter().map(header).collect(),
-        partition: args.partition.map(PartitionIndex),
-        timestamp: None,
-    })
-}
-
-fn find_separator(line: &[u8], separator: &[u8]) -> Option<usize> {
-    if separator.is_empty() {
-        return Some(0);
-    }
-    line.windows(separator.len()).position(|window| window == separator)
 }
 
 /// Maximum number of unacknowledged records.
 const MAX_PENDING: usize = 10_000;
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::Parser;
-
-    #[derive(Parser)]
-    struct TestCli {
-        #[command(flatten)]
-        args: ProduceArgs,
-    }
-
-    fn args(line: &str) -> ProduceArgs {
-        TestCli::try_parse_from(line.split(' ')).unwrap().args
-    }
-
-    fn parse_to_string(arguments: &str, line: &str) -> String {
-        let text = |bytes: Option<Bytes>| {
-            bytes.map_or_else(|| "null".to_owned(), |b| String::from_utf8(b.to_vec()).unwrap())
-        };
-        match parse_record(&args(arguments), strip_line_ending(line.as_bytes().to_vec())) {
-            Ok(record) => format!("{} {}", text(record.key), text(record.value)),
-            Err(failure) => failure.message,
-        }
-    }
-
-    #[test]
-    fn lines_are_split_into_key_and_value() {
-        assert_eq!(parse_to_string("x t", "hello\n"), "null hello");
-        assert_eq!(parse_to_string("x t", "hello\r\n"), "null hello");
-        assert_eq!(parse_to_string("x t --key a", "v"), "a v");
-        assert_eq!(parse_to_string("x t -K :", "k:v:w"), "k v:w");
-        assert_eq!(parse_to_string("x t -K =>", "k=>v"), "k v");
-        assert_eq!(parse_to_string("x t -K : -Z", "k:"), "k null");
-        assert_eq!(parse_to_string("x t -K :", "k:"), "k ");
-        assert_eq!(
-            parse_to_string("x t -K :", "kv"),
-            "key separator \":\" not found in line \"kv\""
-        );
-    }
-
-    #[test]
-    fn byte_order_mark_is_stripped() {
-        let lines = |bytes: &[u8]| {
-            let mut all = Vec::new();
-            for_each_line(bytes, |line| {
-                all.push(String::from_utf8(line.unwrap()).unwrap());
-                true
-            });
-            all
-        };
-        assert_eq!(lines(b"\xef\xbb\xbfa\r\nb\n\nc"), ["a", "b", "", "c"]);
-        let utf16: Vec<u8> =
-            "\u{feff}ä\r\nb\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(lines(&utf16), ["ä", "b"]);
-        assert_eq!(lines(b""), Vec::<String>::new());
-    }
-
-    #[test]
-    fn header_and_partition_options_apply_to_record() {
-        let record = parse_record(&args("x t -H a=1 -H b= -p 3"), b"v".to_vec()).unwrap();
-        assert_eq!(record.partition, Some(PartitionIndex(3)));
-        assert_eq!(record.headers.len(), 2);
-        assert_eq!(record.headers[1], (Bytes::from("b"), Some(Bytes::new())));
-    }
-}
+/// Records above this size, about the default of `max.message.bytes`, are checked against the topic's limit.
+const LARGE_RECORD_BYTES: usize = 1 << 20;

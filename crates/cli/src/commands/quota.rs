@@ -5,13 +5,14 @@ use ottla_client::{ClientError, QuotaType};
 use ottla_types::ErrorCode;
 use serde::{Deserialize, Serialize};
 
-use crate::args::{ConnectionArgs, parse_key_value};
+use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::output::TableRow;
 use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
+use crate::units::parse_config;
 
 const QUOTA_KEYS: [&str; 5] = [
     "producer_byte_rate",
@@ -57,7 +58,7 @@ pub(crate) struct AlterArgs {
     #[arg(long)]
     ip_defaults: bool,
     /// Set a quota: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate or, for IP
-    /// addresses, connection_creation_rate (repeatable)
+    /// addresses, connection_creation_rate (repeatable); byte rates accept sizes such as 10MB
     #[arg(short, long, value_name = "KEY=NUMBER", value_parser = parse_quota)]
     set: Vec<(String, f64)>,
     /// Delete a quota (repeatable)
@@ -79,7 +80,7 @@ impl AlterArgs {
 }
 
 fn parse_quota(text: &str) -> Result<(String, f64), String> {
-    let (key, value) = parse_key_value(text)?;
+    let (key, value) = parse_config(text)?;
     let value = value.trim().parse().map_err(|_| format!("`{value}` is not a number"))?;
     Ok((key, value))
 }

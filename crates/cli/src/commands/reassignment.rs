@@ -25,7 +25,7 @@ use crate::terminal::Terminal;
 /// How to execute a plan.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct ExecutionArgs {
-    /// Throttle for the moves, in bytes per second per broker
+    /// Throttle for the moves, in bytes per second per broker, such as 50MB
     #[arg(long, value_name = "BYTES|none", value_parser = parse_throttle_rate)]
     pub(super) throttle: Option<ThrottleRate>,
     /// Number of partitions that each broker sends or receives at a time

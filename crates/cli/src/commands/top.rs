@@ -13,12 +13,13 @@ use crate::http::HttpArgs;
 use crate::output::{Render, Text, format_bytes};
 use crate::table::Table;
 use crate::terminal::Terminal;
+use crate::units::parse_seconds_up_to;
 
 /// Arguments of `ottla top`.
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
     /// How long to measure, in seconds, at most 60
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=60))]
+    #[arg(long, value_name = "DURATION", default_value_t = 2, value_parser = parse_seconds_up_to::<60>)]
     seconds: u64,
 
     /// Maximum number of rows per table
@@ -26,7 +27,7 @@ pub(crate) struct TopArgs {
     limit: usize,
 
     #[command(flatten)]
-    http: HttpArgs,
+    pub(crate) http: HttpArgs,
 }
 
 /// Traffic of a topic, partition or client, per second.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use ottla_cli_support::offset_reset::{LeaderlessPolicy, lookup_offsets};
 use ottla_cli_support::pluralize;
 use ottla_client::{
     Admin, AlterOp, ConfigAlteration, ConfigResource, NewTopic, OffsetSpec, ResourceType,
@@ -12,13 +13,14 @@ use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
 
 use super::report_failures;
-use crate::args::{ConnectionArgs, parse_key_value};
+use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, TableRow, Text, format_list, format_or_dash};
 use crate::suggest::{is_missing, with_topic_suggestion};
 use crate::table::Table;
 use crate::terminal::Terminal;
+use crate::units::{Time, format_time, parse_config};
 
 /// Commands of `ottla topic`.
 #[derive(Debug, Subcommand)]
@@ -60,8 +62,8 @@ pub(crate) struct CreateArgs {
     /// Replication factor; defaults to the cluster's default.replication.factor
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
-    /// Set a topic config (repeatable)
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
+    /// Set a topic config (repeatable); times and sizes accept units, such as 7d or 10GB
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
     /// Do not fail if a topic already exists
     #[arg(long)]
@@ -79,8 +81,8 @@ pub(crate) struct AlterArgs {
     /// New partition count; can only be increased
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
-    /// Set a topic config (repeatable)
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
+    /// Set a topic config (repeatable); times and sizes accept units, such as 7d or 10GB
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
     /// Delete a topic config, reverting to its default (repeatable)
     #[arg(short, long = "delete-config", value_name = "KEY")]
@@ -112,8 +114,8 @@ pub(crate) struct DeleteArgs {
 pub(crate) struct TrimArgs {
     /// Topic name
     topic: String,
-    /// Delete the records before this offset; use `end` to delete all records
-    #[arg(long, value_name = "OFFSET")]
+    /// Delete the records before this offset, or before @TIME, such as @2024-01-31 or @-7d; `end` deletes all records
+    #[arg(long, value_name = "WHERE")]
     before: String,
     /// Only trim this partition (repeatable)
     #[arg(short, long = "partition", value_name = "N")]
@@ -471,21 +473,35 @@ async fn delete(admin: &Admin, args: &DeleteArgs, terminal: Terminal) -> Result<
     Ok(report_failures(terminal, args.topics.len(), failures))
 }
 
-async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let before = match args.before.as_str() {
-        "end" => None,
-        text => {
-            let invalid = || {
-                Failure::usage(format!("invalid --before {text:?}: expected an offset or `end`"))
-            };
-            Some(Offset(text.parse().map_err(|_| invalid())?))
-        }
+/// The offset before which to delete in each partition, `None` for all records, and a description of those records.
+async fn trim_targets(
+    admin: &Admin,
+    args: &TrimArgs,
+    terminal: Terminal,
+) -> Result<(BTreeMap<PartitionIndex, Option<Offset>>, String), Failure> {
+    let text = args.before.as_str();
+    let invalid = |reason: &str| Failure::usage(format!("invalid --before {text:?}: {reason}"));
+    let time = text.strip_prefix('@').map(Time::parse).transpose().map_err(|it| invalid(&it))?;
+    let before = (time.is_none() && text != "end").then(|| text.parse().map(Offset)).transpose();
+    let before = before.map_err(|_| invalid("expected an offset, @TIME or `end`"))?;
+    let indexes =
+        requested_partitions(&require_topic(admin, &args.topic).await?, &args.partitions)?;
+    let Some(time) = time else {
+        let scope = before
+            .map_or_else(|| "all records".to_owned(), |o| format!("records before offset {o}"));
+        return Ok((indexes.into_iter().map(|index| (index, before)).collect(), scope));
     };
-    let topic = require_topic(admin, &args.topic).await?;
-    let indexes = requested_partitions(&topic, &args.partitions)?;
-    let targets: BTreeMap<_, _> = indexes.into_iter().map(|index| (index, before)).collect();
-    let scope =
-        before.map_or_else(|| "all records".to_owned(), |o| format!("records before offset {o}"));
+    // Look up the end first, so that records that are produced in the meantime are kept.
+    let partitions = Vec::from_iter(indexes.into_iter().map(|index| (args.topic.clone(), index)));
+    let lookup = |spec| lookup_offsets(admin, &partitions, spec, LeaderlessPolicy::Fail);
+    let mut offsets = lookup(OffsetSpec::Latest).await?;
+    offsets.extend(lookup(OffsetSpec::At(time.timestamp(terminal))).await?);
+    let targets = offsets.into_iter().map(|((_, index), offset)| (index, Some(offset)));
+    Ok((targets.collect(), format!("records before {}", format_time(time.millis))))
+}
+
+async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    let (targets, scope) = trim_targets(admin, args, terminal).await?;
     let question = format!(
         "Delete {scope} in {} of topic {}?",
         pluralize(targets.len(), "partition"),

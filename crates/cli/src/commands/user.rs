@@ -1,8 +1,9 @@
 //! `ottla user`: manages SCRAM users and their passwords.
 
-use std::io::{BufRead as _, IsTerminal as _};
+use std::io::{BufRead as _, IsTerminal as _, Read as _};
 
 use clap::{Args, Subcommand, ValueEnum};
+use ottla_cli_support::decode_text;
 use ottla_client::{Admin, Login, ScramAlteration, ScramMechanism};
 use ottla_types::Secret;
 use serde::Serialize;
@@ -178,6 +179,8 @@ async fn set_password(
     Ok(())
 }
 
+const MAX_PASSWORD_INPUT_BYTES: u64 = 64 << 10;
+
 /// Reads the password from redirected stdin, because a terminal would echo it and a command-line argument would appear
 /// in the process list.
 fn read_password(user: &str) -> Result<Secret, Failure> {
@@ -188,9 +191,20 @@ fn read_password(user: &str) -> Result<Secret, Failure> {
             Failure::usage("the password must be piped or redirected to stdin").with_hint(hint)
         );
     }
-    let mut line = String::new();
-    stdin.lock().read_line(&mut line)?;
-    let line = line.trim_end_matches(['\r', '\n']);
+    let (mut input, mut bytes) = (stdin.lock().take(MAX_PASSWORD_INPUT_BYTES), Vec::new());
+    input.read_until(b'\n', &mut bytes)?;
+    // In UTF-16, that byte may be half of any character.
+    if bytes.contains(&0) || std::str::from_utf8(&bytes).is_err() {
+        input.read_to_end(&mut bytes)?;
+    }
+    if input.limit() == 0 {
+        return Err(Failure::usage("the password is too long: the limit is 64 KiB"));
+    }
+    let text = decode_text(&bytes).ok().filter(|text| !text.contains('\0')).ok_or_else(|| {
+        Failure::usage("the password is not UTF-8 or UTF-16 text")
+            .with_hint("Save the file as UTF-8.")
+    })?;
+    let line = text.lines().next().unwrap_or_default();
     if line.is_empty() {
         return Err(Failure::usage("the password is empty"));
     }

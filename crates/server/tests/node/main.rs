@@ -11,6 +11,7 @@
 
 mod bad_input;
 mod brokers;
+mod client_configs;
 mod cluster;
 mod common_mistakes;
 mod consume;
@@ -32,6 +33,7 @@ mod log_files;
 mod log_sizes;
 mod outage;
 mod partition_directories;
+mod produce;
 mod quorum_membership;
 mod reassignments;
 mod recompression;

@@ -21,10 +21,11 @@ pub(crate) fn binary() -> PathBuf {
     path
 }
 
-/// An `ottla` command that ignores the caller's `OTTLA_BROKERS` and `OTTLA_LOG`.
+/// An `ottla` command that ignores the caller's brokers, profiles and `OTTLA_LOG`.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.args(arguments).env_remove("OTTLA_BROKERS").env_remove("OTTLA_LOG");
+    command.env_remove("OTTLA_PROFILE").env("XDG_CONFIG_HOME", "/nonexistent");
     command
 }
 
@@ -109,4 +110,24 @@ pub(crate) fn metric(cluster: &Cluster, node: u64, series: &str) -> Option<f64> 
     let (_, text) = http_get(cluster.node_info(node)["http"].as_str()?, "/metrics").ok()?;
     let value = |line: &str| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok();
     text.lines().find_map(value)
+}
+
+/// Runs a command line, split at spaces, against these brokers.
+pub(crate) fn run_line(brokers: &str, line: &str, stdin: &str) -> Result<ProgramOutput> {
+    run_ottla_with_input(&Vec::from_iter(["-b", brokers].into_iter().chain(line.split(' '))), stdin)
+}
+
+/// As [`run_line`], for a command that must succeed and print `stderr_text` on its standard error. Returns its standard
+/// output. If `stderr_text` is empty, the command must print no warning.
+pub(crate) fn check_line(
+    brokers: &str,
+    line: &str,
+    stdin: &str,
+    stderr_text: &str,
+) -> Result<String> {
+    let result = run_line(brokers, line, stdin)?;
+    check_failure(line, &result, 0, &[stderr_text])?;
+    let has_warning = result.stderr.contains("warning:");
+    ensure!(!has_warning || !stderr_text.is_empty(), "{line}: {}", result.stderr);
+    Ok(result.stdout)
 }

@@ -21,6 +21,7 @@ use super::nodes::{ClusterNode, list_nodes};
 use crate::exit::{Exit, Failure};
 use crate::output::{TableRow, format_or_dash};
 use crate::terminal::Terminal;
+use crate::units::parse_seconds;
 
 /// Arguments of `ottla cluster roll`.
 #[derive(Debug, Args)]
@@ -31,8 +32,8 @@ pub(crate) struct RollArgs {
     /// File that records the restarted nodes so that an interrupted roll can resume; deleted on completion
     #[arg(long, value_name = "FILE", default_value = "ottla-roll.json")]
     state: PathBuf,
-    /// Maximum time to wait for a node to stop, start or catch up, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 1800)]
+    /// Maximum time to wait for a node to stop, start or catch up, in seconds or as in 45m
+    #[arg(long, value_name = "DURATION", default_value_t = 1800, value_parser = parse_seconds)]
     wait: u64,
     /// Proceed even if partitions or the quorum have too few replicas to stay available during a restart
     #[arg(long)]

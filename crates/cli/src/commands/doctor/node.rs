@@ -168,7 +168,7 @@ fn unformatted_dir_advice(LocalNode { config, file, .. }: &LocalNode) -> String 
 fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> Option<String> {
     const CHECK: &str = "log directories";
     let path = dir.display();
-    let Ok(text) = std::fs::read_to_string(dir.join("meta.properties")) else {
+    let Ok(text) = ottla_cli_support::read_properties(&dir.join("meta.properties")) else {
         let detail = format!("{path} is not formatted");
         report.add_with_advice(CHECK, Verdict::Failed, detail, unformatted_dir_advice(node));
         return None;

@@ -20,6 +20,7 @@ use super::verify::{PartitionReport, segment_bytes};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_bytes};
 use crate::terminal::Terminal;
+use crate::units::{parse_bytes, parse_millis};
 
 /// Arguments of `ottla log repair`.
 #[derive(Debug, Args)]
@@ -46,14 +47,14 @@ pub(crate) struct RebuildArgs {
 pub(crate) struct CompactArgs {
     /// Partition directory
     dir: PathBuf,
-    /// The topic's delete.retention.ms: how long tombstones are retained
-    #[arg(long, value_name = "MS", default_value_t = 86_400_000)]
+    /// The topic's delete.retention.ms: how long tombstones are retained, in milliseconds or as in 1d
+    #[arg(long, value_name = "DURATION", default_value_t = 86_400_000, value_parser = parse_millis)]
     delete_retention: u64,
     /// The topic's segment.bytes: small segments are merged up to this size
-    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
+    #[arg(long, value_name = "SIZE", default_value_t = 1 << 30, value_parser = parse_bytes::<u64>)]
     segment_bytes: u64,
-    /// Memory for the offset map, in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 128 << 20)]
+    /// Memory for the offset map, in bytes or as in 512MiB
+    #[arg(long, value_name = "SIZE", default_value_t = 128 << 20, value_parser = parse_bytes::<usize>)]
     memory: usize,
 }
 

@@ -14,6 +14,7 @@ use ottla_types::{ErrorCode, NodeId, TopicName, TopicPartition};
 
 use super::snapshot::{self, BROKER_TIMEOUT, SETTLE_INTERVAL};
 use crate::terminal::Terminal;
+use crate::units::parse_bytes;
 
 const MAX_TOPICS_PER_REQUEST: usize = 1_000;
 
@@ -23,11 +24,13 @@ pub(crate) struct ThrottleRate(pub(crate) Option<u64>);
 
 pub(crate) fn parse_throttle_rate(text: &str) -> Result<ThrottleRate, String> {
     // The configs are signed 64-bit numbers.
-    let rate = text.parse::<i64>().ok().and_then(|rate| u64::try_from(rate).ok());
+    let rate = parse_bytes::<i64>(text.strip_suffix("/s").unwrap_or(text))
+        .ok()
+        .and_then(|rate| u64::try_from(rate).ok());
     let is_valid = rate.is_some() || text == "none";
-    is_valid
-        .then_some(ThrottleRate(rate))
-        .ok_or_else(|| "expected a number of bytes per second, or `none`".to_owned())
+    is_valid.then_some(ThrottleRate(rate)).ok_or_else(|| {
+        "expected a number of bytes per second such as 50000000 or 50MB, or `none`".to_owned()
+    })
 }
 
 /// `ottla partition throttle BYTES`.

@@ -1,0 +1,207 @@
+//! Collects the client configs of a command from a profile or a file, and from `-X`.
+//!
+//! A file may be shared with an application, so an entry that this client cannot apply is only a warning there; with
+//! `-X` it is an error. Messages never contain the value of an `ssl.*` or `sasl.*` key.
+
+pub(crate) mod keys;
+pub(crate) mod librdkafka;
+pub(crate) mod profiles;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use ottla_cli_support::{SystemLookup, read_properties};
+use ottla_config::properties::{self, Property};
+
+use crate::args::{ConnectionArgs, Origin};
+use crate::exit::{Failure, format_with_causes};
+use crate::terminal::Terminal;
+use profiles::Profiles;
+
+/// Client configs by key.
+pub(crate) type Properties = BTreeMap<String, String>;
+
+/// The configs of a command, with the keys of Kafka's Java client.
+#[derive(Clone, Default)]
+pub(crate) struct ClientConfigs {
+    pub(crate) properties: Properties,
+    /// Where the configs come from, for error messages.
+    source: String,
+    /// Why the file was read.
+    hint: Option<String>,
+}
+
+impl ClientConfigs {
+    /// The failure for an error in these configs.
+    pub(crate) fn failure(&self, error: &dyn std::error::Error) -> Failure {
+        let message = format!("{}: {}", self.source, format_with_causes(error));
+        Failure { hint: self.hint.clone(), ..Failure::usage(message) }
+    }
+
+    fn add_file(
+        &mut self,
+        path: &Path,
+        is_profile: bool,
+        terminal: Terminal,
+    ) -> Result<(), Failure> {
+        let text = read_properties(path).map_err(|error| self.failure(&error))?;
+        let entries = if is_profile { properties::parse(&text) } else { parse_file(&text) };
+        let entries = entries.map_err(|error| self.failure(&error))?;
+        let (properties, ignored) = select_supported(entries);
+        self.properties = properties;
+        for reason in ignored {
+            terminal.warn(format!("{}, {reason}; ignoring it", self.source));
+        }
+        Ok(())
+    }
+
+    fn add_overrides(&mut self, arguments: &[String]) -> Result<(), Failure> {
+        let overrides = keys::parse_arguments(arguments).map_err(|failure| Failure {
+            message: format!("-X: {}", failure.message),
+            ..failure
+        })?;
+        if !overrides.is_empty() {
+            let and = if self.source.is_empty() { "" } else { " and " };
+            self.source = format!("{}{and}-X", self.source);
+        }
+        librdkafka::override_with(&mut self.properties, overrides);
+        Ok(())
+    }
+
+    /// Resolves references such as `${env:NAME}`, and converts librdkafka's security configs.
+    fn resolve(&mut self) -> Result<(), Failure> {
+        let mut properties = std::mem::take(&mut self.properties);
+        librdkafka::remove_shadowed(&mut properties);
+        self.properties = ottla_config::resolve_client_settings(properties, &SystemLookup)
+            .map_err(|error| self.failure(&error))?;
+        librdkafka::convert_security(&mut self.properties).map_err(|error| self.failure(&error))
+    }
+
+    /// Warns about credentials that the security protocol does not use.
+    fn warn_if_unused(&self, terminal: Terminal) {
+        let protocol = self.properties.get("security.protocol");
+        let protocol =
+            protocol.map_or_else(|| "PLAINTEXT".to_owned(), |it| it.trim().to_uppercase());
+        for (prefix, layer) in [("sasl.", "SASL"), ("ssl.", "SSL")] {
+            if !protocol.contains(layer)
+                && self.properties.keys().any(|key| key.starts_with(prefix))
+            {
+                terminal.warn(format!(
+                    "{}: the {prefix}* configs have no effect with security.protocol={protocol}",
+                    self.source
+                ));
+            }
+        }
+    }
+}
+
+/// Shows only the keys, because values may be passwords.
+impl fmt::Debug for ClientConfigs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.properties.keys()).finish()
+    }
+}
+
+impl ConnectionArgs {
+    /// Reads the client configs, and takes the brokers from them unless an option names the brokers. Set
+    /// `has_own_brokers` if the command's other arguments may name a cluster.
+    pub(crate) fn load_configs(
+        &mut self,
+        has_own_brokers: bool,
+        terminal: Terminal,
+    ) -> Result<(), Failure> {
+        let mut configs = ClientConfigs::default();
+        let profile = self.select_profile(has_own_brokers)?;
+        if let Some(name) = &profile {
+            self.command_config = Some(Profiles::locate()?.existing_path(name)?);
+        }
+        if let Some(path) = &self.command_config {
+            configs.source = path.display().to_string();
+            configs.hint = Some(match &profile {
+                Some(name) => format!("Change the profile with `ottla profile set {name}`."),
+                None => format!(
+                    "{} was specified by --command-config or OTTLA_CLIENT_CONFIG.",
+                    path.display()
+                ),
+            });
+            configs.add_file(path, profile.is_some(), terminal)?;
+        }
+        configs.add_overrides(&self.properties)?;
+        configs.resolve()?;
+        configs.warn_if_unused(terminal);
+        // OTTLA_BROKERS must not redirect a command that names its profile.
+        let is_on_command_line =
+            self.origins.profile == Origin::CommandLine || self.overrides_brokers();
+        let origin = if is_on_command_line { Origin::CommandLine } else { Origin::Environment };
+        if let Some(brokers) = configs.properties.remove("bootstrap.servers")
+            && self.origins.brokers < origin
+        {
+            brokers.trim().clone_into(&mut self.brokers);
+            self.brokers_given |= is_on_command_line || profile.is_some();
+        }
+        self.configs = configs;
+        Ok(())
+    }
+
+    /// The profile to use. The current profile applies only if nothing else selects a cluster, so that its credentials
+    /// are not sent to other brokers.
+    fn select_profile(&self, has_own_brokers: bool) -> Result<Option<String>, Failure> {
+        let origins = self.origins;
+        match origins.profile.cmp(&origins.file) {
+            std::cmp::Ordering::Greater => Ok(self.profile.clone()),
+            std::cmp::Ordering::Less => Ok(None),
+            _ if self.profile.is_some() => Err(Failure::usage(
+                "both a profile and a client config file are specified",
+            )
+            .with_hint(
+                "Use either --profile (OTTLA_PROFILE) or --command-config (OTTLA_CLIENT_CONFIG).",
+            )),
+            _ if has_own_brokers || self.brokers_given || self.overrides_brokers() => Ok(None),
+            _ => Profiles::locate().map_or(Ok(None), |profiles| profiles.current()),
+        }
+    }
+
+    fn overrides_brokers(&self) -> bool {
+        self.override_keys().any(|key| key == "bootstrap.servers")
+    }
+
+    /// Whether `-X` sets more than the brokers and the security configs.
+    pub(crate) fn overrides_tuning(&self) -> bool {
+        let is_security = |key: &str| key.contains("ssl.") || key.starts_with("sasl.");
+        self.override_keys().any(|key| {
+            !is_security(key) && !["bootstrap.servers", "security.protocol"].contains(&key)
+        })
+    }
+
+    fn override_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = self.properties.iter().filter_map(|argument| argument.split('=').next());
+        keys.map(|key| librdkafka::java_name(key.trim()))
+    }
+}
+
+/// Parses a client config file in Java's or librdkafka's syntax.
+pub(crate) fn parse_file(text: &str) -> Result<Vec<Property>, properties::SyntaxError> {
+    librdkafka::parse_file(text).map_or_else(|| properties::parse(text), Ok)
+}
+
+/// The entries that this client can apply, and the line number and reason for each other entry.
+pub(crate) fn select_supported(entries: Vec<Property>) -> (Properties, Vec<String>) {
+    let (mut supported, mut ignored) = (Properties::new(), Vec::new());
+    for Property { key, value, line } in entries {
+        match keys::normalize(&key, &value) {
+            Ok(entry) => supported.extend([entry]),
+            Err(reason) if ignored.len() < MAX_WARNINGS => {
+                ignored.push(format!("line {line}: {reason}"))
+            }
+            Err(_) if ignored.len() == MAX_WARNINGS => {
+                ignored.push(format!("line {line} and later: more unsupported content"));
+            }
+            Err(_) => {}
+        }
+    }
+    (supported, ignored)
+}
+
+/// Limits the output for a file that is not a client config at all.
+const MAX_WARNINGS: usize = 20;

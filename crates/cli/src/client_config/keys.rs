@@ -1,0 +1,156 @@
+//! The client config keys that the commands support, and validation of a single entry.
+
+use ottla_client::{ClientOptions, HostPort, Settings};
+
+use super::{Properties, librdkafka};
+use crate::args::parse_key_value;
+use crate::exit::Failure;
+use crate::units::expand_units;
+
+/// All supported keys, with both Java's and librdkafka's names.
+pub(crate) fn all() -> impl Iterator<Item = &'static str> {
+    let general = Settings::keys().filter(|key| unsupported_reason(key).is_none());
+    general.chain(SECURITY_KEYS.split_whitespace()).chain(librdkafka::keys())
+}
+
+/// Parses and validates `key=value` arguments.
+pub(crate) fn parse_arguments(arguments: &[String]) -> Result<Properties, Failure> {
+    let parse = |argument: &String| {
+        let (key, value) = parse_key_value(argument)?;
+        let (key, value) = normalize(&key, &value)?;
+        if key == "bootstrap.servers" && !value.contains("${") {
+            HostPort::parse_list(&value).map_err(|error| error.to_string())?;
+        }
+        Ok((key, value))
+    };
+    let parsed: Result<_, String> = arguments.iter().map(parse).collect();
+    parsed.map_err(|reason| {
+        Failure::usage(reason).with_hint("`ottla profile keys` lists the client configs.")
+    })
+}
+
+/// Validates an entry, replacing aliases and units. The error says why this client cannot apply the entry.
+pub(super) fn normalize(key: &str, value: &str) -> Result<(String, String), String> {
+    let key = librdkafka::java_name(key);
+    if let Some(reason) = unsupported_reason(key) {
+        return Err(format!("{key} is not supported: {reason}"));
+    }
+    // The client rejects a misspelt CRL key, which must not be reduced to a warning.
+    let is_passed_on = key.starts_with("config.providers")
+        || key.contains("ottla.ssl.")
+        || key.starts_with("ssl.crl.");
+    if !is_passed_on && !all().any(|known| known == key) {
+        return Err(describe_unknown(key));
+    }
+    let value = expand_units(key, librdkafka::java_value(key, value)?);
+    // References are resolved later, and security configs can only be validated together. Invalid brokers must
+    // not be ignored, or the command would go to the default address.
+    if !value.contains("${") && !["security.protocol", "bootstrap.servers"].contains(&key) {
+        let entry = Properties::from([(key.to_owned(), value.clone())]);
+        Settings::new(ClientOptions::new(Vec::new()), &entry).map_err(|error| error.to_string())?;
+    }
+    Ok((key.to_owned(), value))
+}
+
+/// Whether a config's value must not be displayed.
+pub(crate) fn is_secret(key: &str) -> bool {
+    let suffixes = ["password", "secret", "passphrase", "jaas.config", "keystore.key", "key.pem"];
+    suffixes.iter().any(|suffix| key.ends_with(suffix)) || !all().any(|known| known == key)
+}
+
+/// Taking these keys from an application's file would take over its partitions or fence it.
+fn unsupported_reason(key: &str) -> Option<&'static str> {
+    match key {
+        "group.id" => Some("`ottla consume` joins a group only with --group"),
+        "transactional.id" | "transaction.timeout.ms" => {
+            Some("`ottla produce` does not use transactions")
+        }
+        _ => None,
+    }
+}
+
+fn describe_unknown(key: &str) -> String {
+    // Anything else may be part of a password that has slipped onto its own line.
+    let is_key_like = key.len() < 100
+        && key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'.' || byte == b'_');
+    let similar = is_key_like.then(|| ottla_config::nearest(key, all())).flatten();
+    match similar {
+        Some(similar) => {
+            format!("{key} is not a supported client config (did you mean {similar}?)")
+        }
+        None if is_key_like
+            && (key.contains('.') || ["retries", "debug", "partitioner"].contains(&key)) =>
+        {
+            format!("{key} is not a supported client config")
+        }
+        None => "the key is not a supported client config".to_owned(),
+    }
+}
+
+/// The TLS, SASL and config provider keys that the client reads.
+const SECURITY_KEYS: &str = "
+    config.providers ottla.ssl.crl.fetch.enable ottla.ssl.crl.location
+    sasl.jaas.config sasl.kerberos.service.name sasl.mechanism
+    sasl.login.callback.handler.class sasl.login.connect.timeout.ms sasl.login.read.timeout.ms
+    sasl.login.refresh.buffer.seconds sasl.login.refresh.min.period.seconds sasl.login.refresh.window.factor
+    sasl.login.refresh.window.jitter sasl.login.retry.backoff.max.ms sasl.login.retry.backoff.ms
+    sasl.oauthbearer.assertion.algorithm sasl.oauthbearer.assertion.claim.aud
+    sasl.oauthbearer.assertion.claim.exp.seconds sasl.oauthbearer.assertion.claim.iss
+    sasl.oauthbearer.assertion.claim.jti.include sasl.oauthbearer.assertion.claim.nbf.seconds
+    sasl.oauthbearer.assertion.claim.sub sasl.oauthbearer.assertion.file sasl.oauthbearer.assertion.private.key.file
+    sasl.oauthbearer.assertion.private.key.passphrase sasl.oauthbearer.assertion.template.file
+    sasl.oauthbearer.client.credentials.client.id sasl.oauthbearer.client.credentials.client.secret
+    sasl.oauthbearer.header.urlencode sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope
+    sasl.oauthbearer.token.endpoint.url
+    ssl.cipher.suites ssl.enabled.protocols ssl.endpoint.identification.algorithm ssl.key.password
+    ssl.keystore.certificate.chain ssl.keystore.key ssl.keystore.location ssl.keystore.password ssl.keystore.type
+    ssl.truststore.certificates ssl.truststore.location ssl.truststore.password ssl.truststore.type";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_normalized_or_rejected_without_showing_secrets() {
+        for (argument, expected) in [
+            ("queue.buffering.max.ms=1s", "linger.ms=1000"),
+            ("auto.offset.reset=smallest", "auto.offset.reset=earliest"),
+            ("linger.ms=${env:LINGER}", "linger.ms=${env:LINGER}"),
+            ("acks=2", "invalid value \"2\" for acks: expected 0, 1 or all"),
+            (
+                "sasl.pasword=hunter2",
+                "sasl.pasword is not a supported client config (did you mean sasl.password?)",
+            ),
+            ("hunter2=", "the key is not a supported client config"),
+            ("hunter2", "expected key=value"),
+            (
+                "group.id=g",
+                "group.id is not supported: `ottla consume` joins a group only with --group",
+            ),
+        ] {
+            let actual = match parse_arguments(&[argument.to_owned()]) {
+                Ok(parsed) => parsed.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+                Err(failure) => failure.message,
+            };
+            assert_eq!(actual, expected);
+        }
+    }
+
+    /// A key that is missing from the list would be dropped from users' files.
+    #[test]
+    fn every_security_key_in_the_client_is_listed() {
+        let source = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../client/src");
+        for file in ["security.rs", "login.rs", "tokens.rs", "tokens/credentials.rs"] {
+            let text = std::fs::read_to_string(source.join(file)).unwrap();
+            let code = text.split("#[cfg(test)]").next().unwrap();
+            let is_key = |word: &&str| {
+                (word.starts_with("ssl.") || word.starts_with("sasl."))
+                    && !word.ends_with('.')
+                    && !word.contains(' ')
+            };
+            for key in code.split('"').filter(is_key) {
+                assert!(all().any(|known| known == key), "{key} in {file}");
+            }
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Converts librdkafka's client configs, as used by kcat and most non-Java clients, to those of Kafka's Java client.
+
+use std::io;
+
+use ottla_cli_support::read_properties;
+use ottla_config::properties::Property;
+
+use super::Properties;
+
+/// librdkafka's names for keys that have the same meaning in Java.
+const ALIASES: [(&str, &str); 13] = [
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("compression.codec", "compression.type"),
+    ("request.required.acks", "acks"),
+    ("queue.buffering.max.ms", "linger.ms"),
+    ("message.timeout.ms", "delivery.timeout.ms"),
+    ("socket.timeout.ms", "request.timeout.ms"),
+    ("max.in.flight", "max.in.flight.requests.per.connection"),
+    ("fetch.wait.max.ms", "fetch.max.wait.ms"),
+    ("fetch.message.max.bytes", "max.partition.fetch.bytes"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+    ("sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"),
+    ("sasl.oauthbearer.client.secret", "sasl.oauthbearer.client.credentials.client.secret"),
+    ("ssl.crl.location", "ottla.ssl.crl.location"),
+];
+
+/// For each credential, librdkafka's keys and the prefix of the Java keys that configure the same thing.
+const CREDENTIALS: [(&[&str], &str); 3] = [
+    (
+        &[
+            "sasl.username",
+            "sasl.password",
+            "sasl.kerberos.principal",
+            "sasl.kerberos.keytab",
+            "sasl.oauthbearer.method",
+            "sasl.oauthbearer.extensions",
+        ],
+        "sasl.jaas.",
+    ),
+    (&["ssl.ca.location", "ssl.ca.pem"], "ssl.truststore."),
+    (
+        &["ssl.key.location", "ssl.key.pem", "ssl.certificate.location", "ssl.certificate.pem"],
+        "ssl.keystore.",
+    ),
+];
+
+const VERIFICATION_KEY: &str = "enable.ssl.certificate.verification";
+
+/// The supported keys that only librdkafka has.
+pub(super) fn keys() -> impl Iterator<Item = &'static str> {
+    let credentials = CREDENTIALS.iter().flat_map(|(keys, _)| keys.iter().copied());
+    ALIASES.iter().map(|(alias, _)| *alias).chain(credentials).chain([VERIFICATION_KEY])
+}
+
+pub(crate) fn java_name(key: &str) -> &str {
+    ALIASES.iter().find(|(alias, _)| *alias == key).map_or(key, |(_, name)| name)
+}
+
+/// Java's spelling of a value; `key` is the Java name.
+pub(super) fn java_value<'a>(key: &str, value: &'a str) -> Result<&'a str, String> {
+    Ok(match (key, value.trim().to_ascii_lowercase().as_str()) {
+        ("auto.offset.reset", "smallest" | "beginning") => "earliest",
+        ("auto.offset.reset", "largest" | "end") => "latest",
+        ("auto.offset.reset", "error") => "none",
+        ("ssl.endpoint.identification.algorithm", "none") => "",
+        // In librdkafka, zero disables the timeout.
+        ("delivery.timeout.ms", "0") => "2147483647",
+        (VERIFICATION_KEY, "true") => value,
+        (VERIFICATION_KEY, _) => {
+            return Err(format!("{key} must be true: name the broker's CA in ssl.ca.location"));
+        }
+        _ => value,
+    })
+}
+
+/// Parses `key=value` lines as kcat does, where a backslash is an ordinary character except before `:` and `=`. Returns
+/// `None` if the file is to be read as Java properties: it has none of librdkafka's keys, or has Java's credentials or
+/// syntax.
+pub(super) fn parse_file(text: &str) -> Option<Vec<Property>> {
+    let text = text.replace("\r\n", "\n");
+    let lines = text.split(['\n', '\r']).map(|line| line.trim_start_matches('\u{feff}').trim());
+    let content = (1..).zip(lines).filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
+    let parse = |(line, text): (usize, &str)| {
+        let (key, value) = text.split_once('=').filter(|(key, _)| !key.contains(':'))?;
+        let value = value.trim().replace("\\:", ":").replace("\\=", "=");
+        Some(Property { key: key.trim().to_owned(), value, line })
+    };
+    let entries: Vec<Property> = content.map(parse).collect::<Option<_>>()?;
+    let is_own = |entry: &Property| keys().any(|key| key == entry.key);
+    let is_java =
+        |entry: &Property| CREDENTIALS.iter().any(|(_, java)| entry.key.starts_with(java));
+    (entries.iter().any(is_own) && !entries.iter().any(is_java)).then_some(entries)
+}
+
+/// Adds `overrides`. A credential in librdkafka's form replaces the same credential in Java's form.
+pub(crate) fn override_with(properties: &mut Properties, overrides: Properties) {
+    for (own, java) in CREDENTIALS {
+        if own.iter().any(|key| overrides.contains_key(*key)) {
+            properties.retain(|key, _| !key.starts_with(java));
+        }
+    }
+    properties.extend(overrides);
+}
+
+/// Keeps only Java's form of a credential that is given in both forms.
+pub(super) fn remove_shadowed(properties: &mut Properties) {
+    for (own, java) in CREDENTIALS {
+        if properties.keys().any(|key| key.starts_with(java) && !key.ends_with(".type")) {
+            properties.retain(|key, _| !own.contains(&key.as_str()));
+        }
+    }
+}
+
+/// Adds the Java configs for librdkafka's credentials.
+pub(super) fn convert_security(properties: &mut Properties) -> io::Result<()> {
+    let protocol =
+        properties.get("security.protocol").map(|it| it.to_uppercase()).unwrap_or_default();
+    let mut converted = Vec::new();
+    if protocol.contains("SSL") {
+        converted.extend(convert_tls(properties)?);
+    }
+    if protocol.contains("SASL") {
+        converted.extend(convert_sasl(properties)?);
+    }
+    properties.extend(converted.into_iter().map(|(key, value)| (key.to_owned(), value)));
+    Ok(())
+}
+
+type Converted = Vec<(&'static str, String)>;
+
+fn convert_tls(properties: &Properties) -> io::Result<Converted> {
+    let pem = |name: &str| match properties.get(&format!("{name}.location")).map(|it| it.trim()) {
+        // `probe` selects the system's certificates, which are the default here.
+        None | Some("probe") => Ok(properties.get(&format!("{name}.pem")).cloned()),
+        Some(path) => read_properties(path.as_ref())
+            .map(Some)
+            .map_err(|error| io::Error::other(format!("{name}.location {path}: {error}"))),
+    };
+    let mut converted = Vec::new();
+    if let Some(certificates) = pem("ssl.ca")? {
+        converted.push(("ssl.truststore.type", "PEM".to_owned()));
+        converted.push(("ssl.truststore.certificates", certificates));
+    }
+    match (pem("ssl.key")?, pem("ssl.certificate")?) {
+        (Some(key), Some(chain)) => converted.extend([
+            ("ssl.keystore.type", "PEM".to_owned()),
+            ("ssl.keystore.key", key),
+            ("ssl.keystore.certificate.chain", chain),
+        ]),
+        (None, None) => {}
+        _ => {
+            return Err(io::Error::other(
+                "ssl.key.location and ssl.certificate.location must be set together",
+            ));
+        }
+    }
+    Ok(converted)
+}
+
+fn convert_sasl(properties: &Properties) -> io::Result<Converted> {
+    let get = |key: &str| properties.get(key).map(String::as_str);
+    let [(own, _), ..] = CREDENTIALS;
+    let has_credentials = own.iter().any(|key| properties.contains_key(*key));
+    if !has_credentials && properties.contains_key("sasl.jaas.config") {
+        return Ok(Vec::new());
+    }
+    let require = |key: &str| {
+        get(key).ok_or_else(|| io::Error::other(format!("SASL requires {key}, which is not set")))
+    };
+    let mut options = Vec::new();
+    let module = match get("sasl.mechanism").map(str::trim) {
+        Some("GSSAPI") => {
+            options.push(option("serviceName", "kafka"));
+            options.extend(get("sasl.kerberos.principal").map(|it| option("principal", it)));
+            if let Some(keytab) = get("sasl.kerberos.keytab") {
+                options.extend([option("useKeyTab", "true"), option("keyTab", keytab)]);
+            }
+            "Krb5LoginModule"
+        }
+        // The client reports what is missing, in Java's terms.
+        _ if !has_credentials => return Ok(Vec::new()),
+        Some("OAUTHBEARER") => {
+            require("sasl.oauthbearer.token.endpoint.url")?;
+            let extensions = get("sasl.oauthbearer.extensions").unwrap_or_default().split(',');
+            for extension in extensions.filter(|it| !it.trim().is_empty()) {
+                let (name, value) = extension.split_once('=').ok_or_else(|| {
+                    io::Error::other("sasl.oauthbearer.extensions must be a list of key=value")
+                })?;
+                options.push(option(&format!("extension_{}", name.trim()), value));
+            }
+            "OAuthBearerLoginModule"
+        }
+        mechanism => {
+            options.push(option("username", require("sasl.username")?));
+            options.push(option("password", require("sasl.password")?));
+            require("sasl.mechanism")?;
+            if mechanism == Some("PLAIN") { "PlainLoginModule" } else { "ScramLoginModule" }
+        }
+    };
+    Ok(vec![("sasl.jaas.config", format!("{module} required {};", options.join(" ")))])
+}
+
+/// Formats an option of a JAAS login module.
+fn option(name: &str, value: &str) -> String {
+    format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::{Login, Security};
+
+    use super::*;
+    use crate::client_config::select_supported;
+
+    fn login(file: &str) -> Result<Login, String> {
+        let text =
+            format!("security.protocol=sasl_plaintext\r{}\r\n", file.replace(" | ", "\r\n\r\n"));
+        let (mut properties, ignored) = select_supported(super::super::parse_file(&text).unwrap());
+        assert_eq!(ignored, [""; 0]);
+        remove_shadowed(&mut properties);
+        convert_security(&mut properties).map_err(|error| error.to_string())?;
+        Ok(Security::from_properties(&properties).unwrap().login.unwrap())
+    }
+
+    #[test]
+    fn passwords_keep_backslashes_and_quotes() {
+        let file = r#"sasl.mechanisms=PLAIN | sasl.password = a\ub"c;\ | sasl.username=ada"#;
+        let Ok(Login::Plain { user, password }) = login(file) else { panic!() };
+        assert_eq!((user.as_str(), password.expose()), ("ada", r#"a\ub"c;\"#));
+    }
+
+    #[test]
+    fn java_credentials_win_within_a_file() {
+        let file = r#"sasl.mechanism=PLAIN | sasl.jaas.config=M required username="java" \
+            password="p"; | sasl.username=c | sasl.password=p"#;
+        assert!(matches!(login(file), Ok(Login::Plain { user, .. }) if user == "java"));
+    }
+
+    #[test]
+    fn kerberos_and_oidc_configs_are_converted() {
+        let file = "sasl.mechanisms=GSSAPI | sasl.kerberos.principal=a@B | sasl.kerberos.keytab=/k";
+        let Ok(Login::Kerberos(kerberos)) = login(file) else { panic!() };
+        assert_eq!(
+            (kerberos.principal.as_deref(), kerberos.service.as_str()),
+            (Some("a@B"), "kafka")
+        );
+        assert_eq!(kerberos.keytab, Some("/k".into()));
+        let file = "sasl.mechanisms=OAUTHBEARER | sasl.oauthbearer.method=oidc | \
+                    sasl.oauthbearer.client.id=a | sasl.oauthbearer.client.secret=b | \
+                    sasl.oauthbearer.token.endpoint.url=http://localhost:1/token";
+        assert!(matches!(login(file), Ok(Login::Tokens(_))));
+    }
+
+    #[test]
+    fn missing_credential_is_named() {
+        let error = login("sasl.mechanisms=SCRAM-SHA-512 | sasl.username=ada").unwrap_err();
+        assert_eq!(error, "SASL requires sasl.password, which is not set");
+    }
+}

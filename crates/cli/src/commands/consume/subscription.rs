@@ -1,0 +1,71 @@
+//! The topics to consume, by name or by pattern.
+
+use ottla_client::{Admin, Client, ClientError, TopicMetadata};
+use regex::Regex;
+
+use super::ConsumeArgs;
+use crate::commands::topic::require_topic;
+use crate::exit::{Exit, Failure};
+
+pub(super) struct Subscription {
+    /// The topics that exist when the command starts.
+    pub(super) topics: Vec<TopicMetadata>,
+    /// With `--regex`, the patterns as one expression that matches whole names.
+    pub(super) pattern: Option<Regex>,
+}
+
+impl Subscription {
+    /// Fails if a named topic does not exist, or if no topic matches and the command does not wait for new ones.
+    pub(super) async fn resolve(
+        admin: &Admin,
+        args: &ConsumeArgs,
+        waits: bool,
+    ) -> Result<Self, Failure> {
+        let mut this = Self { topics: Vec::new(), pattern: None };
+        if !args.regex {
+            for name in &args.topics {
+                this.topics.push(require_topic(admin, name).await.map_err(|failure| {
+                    match failure.exit == Exit::NotFound && name.contains(['*', '^', '|', '[']) {
+                        true => failure
+                            .with_hint("Add --regex to consume the topics that match a pattern."),
+                        false => failure,
+                    }
+                })?);
+            }
+            return Ok(this);
+        }
+        let compile = |pattern: &str| {
+            Regex::new(pattern)
+                .map_err(|error| Failure::usage(format!("invalid topic pattern: {error}")))
+        };
+        args.topics.iter().try_for_each(|pattern| compile(pattern).map(drop))?;
+        this.pattern = Some(compile(&format!("^(?:{})$", args.topics.join("|")))?);
+        this.topics = this.matching_topics(admin.client()).await?;
+        if this.topics.is_empty() && !waits {
+            let message = format!("no topic matches {}", args.topics.join(" or "));
+            return Err(Failure::new(Exit::NotFound, message).with_hint(
+                "A pattern is a regular expression for the whole name, such as 'orders.*'.",
+            ));
+        }
+        Ok(this)
+    }
+
+    /// The topics that now match the pattern or have one of the names. A pattern never matches internal topics.
+    pub(super) async fn matching_topics(
+        &self,
+        client: &Client,
+    ) -> Result<Vec<TopicMetadata>, ClientError> {
+        let names: Vec<&str> = self.topics.iter().map(|topic| topic.name.as_str()).collect();
+        let requested = self.pattern.is_none().then_some(names.as_slice());
+        let mut topics = client.metadata(requested, false).await?.topics;
+        topics.retain(|topic| match &self.pattern {
+            Some(pattern) => !topic.internal && pattern.is_match(&topic.name),
+            None => !topic.partitions.is_empty(),
+        });
+        Ok(topics)
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.topics.iter().map(|topic| topic.name.clone()).collect()
+    }
+}

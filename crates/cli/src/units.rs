@@ -1,0 +1,300 @@
+//! Durations, sizes and points in time in arguments: `7d`, `10MB`, `2024-01-31T10:00Z`.
+//!
+//! A number without a unit keeps the unit of its option or config key. Ambiguous forms, such as `10M` or `01/02/2024`,
+//! are rejected.
+
+use std::ops::Range;
+
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Utc};
+use ottla_types::Timestamp;
+
+use crate::args::parse_key_value;
+use crate::terminal::Terminal;
+
+/// A point in time from an argument.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Time {
+    pub(crate) millis: i64,
+    /// How a doubtful number was read.
+    warning: Option<String>,
+}
+
+impl Time {
+    pub(crate) fn from_millis(millis: i64) -> Self {
+        Self { millis, warning: None }
+    }
+
+    /// Parses a date, `now`, a duration before now such as `-2h`, or milliseconds since the Unix epoch.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if text.bytes().all(|byte| byte.is_ascii_digit())
+            && let Ok(number) = text.parse()
+        {
+            return Ok(Self::from_number(number));
+        }
+        let now = Utc::now().timestamp_millis();
+        let millis = match text.strip_prefix('-') {
+            Some(duration) => {
+                parse_duration(duration).map(|ago| now.saturating_sub_unsigned(ago).max(0))
+            }
+            None if text == "now" => Some(now),
+            None => parse_date(text).or_else(|| parse_explicit_millis(text)),
+        };
+        millis.filter(|millis| 0 <= *millis).map(Self::from_millis).ok_or_else(|| {
+            "expected a time such as 2024-01-31, 2024-01-31T10:00:00+01:00, -2h or 1700000000000"
+                .to_owned()
+        })
+    }
+
+    /// The timestamp. Warns if the argument was doubtful.
+    pub(crate) fn timestamp(&self, terminal: Terminal) -> Timestamp {
+        self.warning.iter().for_each(|warning| terminal.warn(warning));
+        Timestamp(self.millis)
+    }
+
+    fn from_number(number: i64) -> Self {
+        if EPOCH_SECONDS.contains(&number) {
+            let millis = number * 1000;
+            let warning = format!(
+                "read {number} as seconds since the Unix epoch, {}; for milliseconds, write {number}ms",
+                format_time(millis)
+            );
+            return Self { millis, warning: Some(warning) };
+        }
+        let is_plausible = number == 0 || EPOCH_SECONDS.contains(&(number / 1000));
+        let warning = (!is_plausible).then(|| {
+            format!("read {number} as milliseconds since the Unix epoch, {}", format_time(number))
+        });
+        Self { millis: number, warning }
+    }
+}
+
+/// The years 2001 to 2286 in seconds. As milliseconds, these numbers are all in early 1970.
+const EPOCH_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
+
+/// Formats a timestamp as an RFC 3339 time in UTC.
+pub(crate) fn format_time(millis: i64) -> String {
+    DateTime::from_timestamp_millis(millis).map_or_else(
+        || "a time in the far future".to_owned(),
+        |time| time.to_rfc3339_opts(chrono::SecondsFormat::AutoSi, true),
+    )
+}
+
+/// Parses an ISO 8601 date, with an optional time of day and UTC offset.
+fn parse_date(text: &str) -> Option<i64> {
+    // chrono also accepts years with fewer digits, which would read 01-02-24 as a day in the year 1.
+    text.split_once('-').filter(|(year, _)| year.len() == 4)?;
+    let text = text.replacen(' ', "T", 1);
+    let with_time = |format: &str| {
+        let zoned = DateTime::parse_from_str(&text, &format!("{format}%#z")).map(|it| it.to_utc());
+        zoned.or_else(|_| NaiveDateTime::parse_from_str(&text, format).map(|it| it.and_utc())).ok()
+    };
+    let day = || Some(text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN).and_utc());
+    let time = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%dT%H:%M"].into_iter().find_map(with_time);
+    time.or_else(day).map(|time| time.timestamp_millis())
+}
+
+/// Parses `1700000000ms`. A short number such as `500ms` is a duration that lacks its minus sign.
+fn parse_explicit_millis(text: &str) -> Option<i64> {
+    text.strip_suffix("ms")?.parse().ok().filter(|millis| EPOCH_SECONDS.start <= *millis)
+}
+
+/// Parses a duration with units, such as `1h30m` or `1.5d`, to milliseconds. Units are lowercase, because `1M` could
+/// mean a month.
+pub(crate) fn parse_duration(text: &str) -> Option<u64> {
+    let mut rest = text;
+    let mut total = None;
+    while !rest.is_empty() {
+        let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
+        let end = after.find(|next: char| !next.is_alphabetic()).unwrap_or(after.len());
+        let (unit, after) = after.split_at(end);
+        let unit = match unit {
+            "ms" => 1,
+            "s" => SECOND,
+            "m" | "min" => MINUTE,
+            "h" => HOUR,
+            "d" => 24 * HOUR,
+            "w" => 7 * 24 * HOUR,
+            _ => return None,
+        };
+        total = Some(scale(number, unit)?.checked_add(total.unwrap_or(0))?);
+        rest = after;
+    }
+    total
+}
+
+const SECOND: u64 = 1000;
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+
+/// Parses a size with a unit to bytes: `10MB` is 10,000,000 and `10MiB` is 10,485,760.
+fn parse_size(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
+    let unit = match unit.to_ascii_lowercase().as_str() {
+        "b" => 1,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        "tb" => 1_000_000_000_000,
+        "kib" => 1 << 10,
+        "mib" => 1 << 20,
+        "gib" => 1 << 30,
+        "tib" => 1 << 40,
+        _ => return None,
+    };
+    scale(number, unit)
+}
+
+/// Multiplies a decimal number by `unit`, rounding down. Fails if a positive number would become zero.
+fn scale(number: &str, unit: u64) -> Option<u64> {
+    let (whole, fraction) = number.trim().split_once('.').unwrap_or_else(|| (number.trim(), ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    let scaled = u64::try_from(digits.checked_mul(unit.into())? / divisor).ok()?;
+    (scaled != 0 || digits == 0).then_some(scaled)
+}
+
+/// Parses a duration that is a whole multiple of `unit` milliseconds, and returns that multiple.
+fn parse_duration_in(text: &str, unit: u64) -> Option<u64> {
+    parse_duration(text).filter(|millis| millis % unit == 0).map(|millis| millis / unit)
+}
+
+/// Parses an option in seconds, or a duration with units.
+pub(crate) fn parse_seconds(text: &str) -> Result<u64, String> {
+    // The limit keeps deadlines from overflowing.
+    let seconds = text.parse().ok().or_else(|| parse_duration_in(text, SECOND));
+    seconds
+        .map(|seconds| seconds.min(u32::MAX.into()))
+        .ok_or_else(|| "expected whole seconds, such as 30, 90s, 5m or 1h30m".to_owned())
+}
+
+/// Like [`parse_seconds`], for an option that must be in `1..=MAX`.
+pub(crate) fn parse_seconds_up_to<const MAX: u64>(text: &str) -> Result<u64, String> {
+    let seconds = parse_seconds(text)?;
+    match seconds {
+        0 => Err("expected at least 1 second".to_owned()),
+        _ if MAX < seconds => Err(format!("expected at most {MAX} seconds")),
+        _ => Ok(seconds),
+    }
+}
+
+/// Parses an option in milliseconds, or a duration with units.
+pub(crate) fn parse_millis(text: &str) -> Result<u64, String> {
+    let millis = text.parse().ok().or_else(|| parse_duration(text));
+    millis.ok_or_else(|| "expected milliseconds, or a duration such as 90s, 12h or 7d".to_owned())
+}
+
+/// Parses an option in bytes, or a size with a unit.
+pub(crate) fn parse_bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let bytes = text.parse().ok().or_else(|| parse_size(text));
+    bytes
+        .and_then(|bytes| T::try_from(bytes).ok())
+        .ok_or_else(|| "expected bytes, or a size such as 500kB, 10MB or 1GiB".to_owned())
+}
+
+/// Parses a `key=value` config argument, with [`expand_units`].
+pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
+    let (key, value) = parse_key_value(text)?;
+    let value = expand_units(&key, &value);
+    Ok((key, value))
+}
+
+/// Converts a duration or size to a number in the unit that the key's name states. Any other value is unchanged, so
+/// that the broker or the client validates it.
+pub(crate) fn expand_units(key: &str, value: &str) -> String {
+    let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| key.ends_with(suffix));
+    let text = value.trim();
+    let number = match key.rsplit('.').next() {
+        Some("ms") => parse_duration(text),
+        Some("seconds") => parse_duration_in(text, SECOND),
+        Some("minutes") => parse_duration_in(text, MINUTE),
+        Some("hours") => parse_duration_in(text, HOUR),
+        _ if ends_with(&[".bytes", "buffer.size", "batch.size", "request.size", ".memory"]) => {
+            parse_size(text)
+        }
+        _ if ends_with(&["_byte_rate", ".throttled.rate", ".bytes.per.second"]) => {
+            parse_size(text.strip_suffix("/s").unwrap_or(text))
+        }
+        _ => None,
+    };
+    number.map_or_else(|| value.to_owned(), |number| number.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn config_values_are_converted_to_the_unit_of_their_key() {
+        for (argument, expected) in [
+            ("retention.ms=7d", "604800000"),
+            ("retention.ms=1h30m", "5400000"),
+            ("retention.ms=1.5s", "1500"),
+            ("log.retention.hours=1w", "168"),
+            ("retention.bytes=10MB", "10000000"),
+            ("segment.bytes=1.5 GiB", "1610612736"),
+            ("producer_byte_rate=1MiB/s", "1048576"),
+            ("retention.ms=-1", "-1"),
+            // Ambiguous, inexact, overflowing or of the wrong kind: left for the broker to reject.
+            ("retention.ms=1M", "1M"),
+            ("retention.ms=0.1ms", "0.1ms"),
+            ("retention.ms=1h30", "1h30"),
+            ("retention.ms=10MB", "10MB"),
+            ("retention.ms=99999999999999w", "99999999999999w"),
+            ("retention.bytes=10M", "10M"),
+            ("retention.bytes=1,5GB", "1,5GB"),
+            ("log.retention.hours=90m", "90m"),
+            ("client.id=7d", "7d"),
+        ] {
+            assert_eq!(parse_config(argument).unwrap().1, expected, "{argument}");
+        }
+    }
+
+    #[test]
+    fn options_keep_their_unit_for_plain_numbers() {
+        assert_eq!(["90", "90s", "1m30s"].map(parse_seconds), [Ok(90), Ok(90), Ok(90)]);
+        assert_eq!((parse_millis("90"), parse_bytes::<u64>("90")), (Ok(90), Ok(90)));
+        for invalid in ["", "s", "500ms", "-1s", "0", "2m"] {
+            assert!(parse_seconds_up_to::<60>(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn dates_and_epoch_times_are_parsed() {
+        let expected = Time::from_millis(1_706_695_200_000);
+        for text in [
+            "1706695200000",
+            "1706695200000ms",
+            "2024-01-31T10:00",
+            "2024-01-31 10:00:00",
+            "2024-01-31T10:00:00.000Z",
+            "2024-01-31T11:00+01:00",
+        ] {
+            assert_eq!(Time::parse(text).as_ref(), Ok(&expected), "{text}");
+        }
+        assert_eq!(Time::parse("2024-01-31").unwrap().millis, 1_706_659_200_000);
+        let ago = Time::parse("-2h").unwrap().millis;
+        assert!((7_200_000..7_260_000).contains(&(Time::parse("now").unwrap().millis - ago)));
+        for invalid in
+            ["", "-3", "2h", "500ms", "01/02/2024", "01-02-24", "2024-02-30", "1969-12-31"]
+        {
+            assert!(Time::parse(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn doubtful_numbers_get_a_warning() {
+        for (text, millis, expected) in [
+            (
+                "1706695200",
+                1_706_695_200_000,
+                "as seconds since the Unix epoch, 2024-01-31T10:00:00Z",
+            ),
+            ("20240131", 20_240_131, "1970-01-01"),
+            ("1706695200000000", 1_706_695_200_000_000, "as milliseconds"),
+        ] {
+            let time = Time::parse(text).unwrap();
+            assert_eq!(time.millis, millis);
+            assert!(time.warning.as_ref().unwrap().contains(expected), "{time:?}");
+        }
+    }
+}
