@@ -1,19 +1,33 @@
+# false renders nothing. A parent chart can also use this as the dependency's `condition`.
+enabled: true
+# Object names start with the release name, followed by nameOverride if set; fullnameOverride replaces both.
+# nameOverride also sets the label app.kubernetes.io/name. Neither can change after the installation.
+nameOverride: ""
+fullnameOverride: ""
+
 image:
   # Required: the repository that you pushed the image to, such as registry.example/ottla.
   repository: ""
   # Defaults to the chart's appVersion.
   tag: ""
+  # Always, IfNotPresent or Never. Defaults to Kubernetes' choice for the tag.
+  pullPolicy: ""
+  # Secret names, as strings or as {name: NAME}. imagePullSecrets and global.imagePullSecrets are added to these.
   pullSecrets: []
+imagePullSecrets: []
 
 # Derived from the namespace and release name if empty. It cannot change once the volumes are formatted.
 clusterId: ""
 clusterDomain: cluster.local
 
-# The quorum is static: `apart` and `replicas` cannot change after the first start.
+# The quorum is static: `apart` and `replicas` cannot change after the first start, and an upgrade that changes the
+# voters is rejected.
 controllers:
   # true: dedicated controller pods. false: the first brokers are also controllers, and only `replicas` applies here.
   apart: false
   replicas: 3
+  # Accepts a different controller.quorum.voters, to undo a wrong change or after upgrading to a dynamic quorum.
+  allowVoterChange: false
   storage: {size: 2Gi, className: ""}
   resources:
     requests: {cpu: 100m, memory: 128Mi}
@@ -29,6 +43,22 @@ brokers:
     requests: {cpu: 500m, memory: 1Gi}
   nodeSelector: {}
   tolerations: []
+
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+# Any user id works. On OpenShift, which assigns the ids, set both to null.
+podSecurityContext:
+  runAsUser: 1000
+  fsGroup: 1000
+
+# RollingUpdate restarts one pod at a time. With OnDelete, a pod is updated only when you delete it.
+updateStrategy: RollingUpdate
+# The Job that delays `helm upgrade` and `helm rollback` until the first pod can be restarted safely.
+upgradeCheck:
+  # The upgrade fails if a pod is still not in sync after this time. Keep it below Helm's --timeout.
+  timeoutSeconds: 240
+  podAnnotations: {}
 
 # required: at most one broker and one dedicated controller per host. preferred: pods may share a host if necessary.
 antiAffinity: required

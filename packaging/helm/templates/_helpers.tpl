@@ -1,10 +1,69 @@
+{{/* `helm upgrade --reuse-values` omits the defaults of values that the previous chart lacked, so any may be unset. */}}
+{{- define "ottla.enabled" -}}
+{{ if ne (toString .Values.enabled) "false" }}true{{ end }}
+{{- end }}
+
+{{/* The prefix of all object names. */}}
+{{- define "ottla.fullname" -}}
+{{ .Values.fullnameOverride | default (list .Release.Name .Values.nameOverride | compact | join "-") }}
+{{- end }}
+
+{{/* The suffixes of the StatefulSets, separated by spaces. */}}
+{{- define "ottla.kinds" -}}
+{{ ternary "controller broker" "broker" .Values.controllers.apart }}
+{{- end }}
+
+{{- define "ottla.clusterId" -}}
+{{ .Values.clusterId | default (printf "%s/%s" .Release.Namespace (include "ottla.fullname" .) | sha256sum | printf "%.21sA") }}
+{{- end }}
+
 {{- define "ottla.labels" -}}
-app.kubernetes.io/name: ottla
+app.kubernetes.io/name: {{ .Values.nameOverride | default "ottla" | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "ottla.tokenSecret" -}}
-{{ .Values.metrics.tokenSecret | default (printf "%s-metrics" .Release.Name) | quote }}
+{{ .Values.metrics.tokenSecret | default (printf "%s-metrics" (include "ottla.fullname" .)) | quote }}
+{{- end }}
+
+{{/* The pod spec fields that the nodes and the upgrade check share. */}}
+{{- define "ottla.podFields" -}}
+{{- $secrets := list }}
+{{- range list .Values.image.pullSecrets .Values.imagePullSecrets (.Values.global | default dict).imagePullSecrets }}
+{{- range . }}
+{{- $secrets = append $secrets (ternary (dict "name" .) . (kindIs "string" .)) }}
+{{- end }}
+{{- end }}
+{{- $context := dict "runAsUser" 1000 "fsGroup" 1000 }}
+{{- if kindIs "map" .Values.podSecurityContext }}
+{{- $context = deepCopy .Values.podSecurityContext }}
+{{- end }}
+{{- $defaults := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+imagePullSecrets: {{ uniq $secrets | toJson }}
+securityContext: {{ mergeOverwrite $defaults $context | toJson }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* The container fields that the nodes and the upgrade check share. */}}
+{{- define "ottla.containerFields" -}}
+{{- $repository := required "set image.repository to the repository that you pushed the image to" .Values.image.repository -}}
+image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- with .Values.image.pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The value of controller.quorum.voters in the given server.properties. */}}
+{{- define "ottla.votersIn" -}}
+{{ regexFind "(?m)^controller\\.quorum\\.voters=.*" . | trimPrefix "controller.quorum.voters=" }}
 {{- end }}
 
 {{/* The first controller's node id. Broker ids start at 0, dedicated controller ids at 1000. */}}
@@ -14,7 +73,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{/* The config shared by all nodes. It is the same for three or more brokers, so scaling up restarts no pod. */}}
 {{- define "ottla.properties" -}}
-{{- $set := printf "%s-%s" .Release.Name (ternary "controller" "broker" .Values.controllers.apart) }}
+{{- $set := printf "%s-%s" (include "ottla.fullname" .) (ternary "controller" "broker" .Values.controllers.apart) }}
 {{- $voters := list }}
 {{- range $index := until (int .Values.controllers.replicas) }}
 {{- $id := add $index (include "ottla.firstController" $) }}

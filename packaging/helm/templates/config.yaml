@@ -1,7 +1,9 @@
+{{- if include "ottla.enabled" . }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-config
+  name: {{ include "ottla.fullname" . }}-config
   labels: {{- include "ottla.labels" . | nindent 4 }}
 data:
   server.properties: | {{- include "ottla.properties" . | trim | nindent 4 }}
+{{- end }}

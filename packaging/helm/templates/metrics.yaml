@@ -1,5 +1,6 @@
+{{- if include "ottla.enabled" . }}
 {{- if not .Values.metrics.tokenSecret }}
-{{- $name := printf "%s-metrics" .Release.Name }}
+{{- $name := printf "%s-metrics" (include "ottla.fullname" .) }}
 # Probes need the HTTP listener on the pod's IP. /metrics exposes topic names and client ids, so it requires a token.
 apiVersion: v1
 kind: Secret
@@ -14,7 +15,7 @@ data:
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "ottla.fullname" . | quote }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
 spec:
   selector:
@@ -23,4 +24,5 @@ spec:
     - port: http
       authorization:
         credentials: {name: {{ include "ottla.tokenSecret" . }}, key: token}
+{{- end }}
 {{- end }}

@@ -1,11 +1,10 @@
+{{- if include "ottla.enabled" . }}
+{{- include "ottla.validate" . }}
 {{- $apart := .Values.controllers.apart }}
-{{- if and (not $apart) (lt (int .Values.brokers.replicas) (int .Values.controllers.replicas)) }}
-{{- fail "in combined mode, there cannot be more controllers than brokers: lower controllers.replicas to brokers.replicas, or set controllers.apart=true" }}
-{{- end }}
-{{- $repository := required "set image.repository to the repository that you pushed the image to" .Values.image.repository }}
-{{- range $kind := ternary (list "controller" "broker") (list "broker") $apart }}
+{{- $failureThreshold := 3 }}
+{{- range $kind := include "ottla.kinds" . | splitList " " }}
 {{- $pool := get $.Values (printf "%ss" $kind) }}
-{{- $name := printf "%s-%s" $.Release.Name $kind }}
+{{- $name := printf "%s-%s" (include "ottla.fullname" $) $kind }}
 {{- $labels := set (include "ottla.labels" $ | fromYaml) "app.kubernetes.io/component" $kind | toJson }}
 {{- $port := ternary 9092 9093 (eq $kind "broker") }}
 ---
@@ -37,33 +36,30 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{ $labels }}
+  annotations: {ottla/chart: {{ quote $.Chart.Name }}}
 spec:
   serviceName: {{ $name }}
   replicas: {{ $pool.replicas }}
-  # Readiness requires a controller majority, so pods start in parallel. Updates still roll one pod at a time.
+  # Readiness requires a controller majority, so pods start in parallel. With this policy, an update ignores the pods
+  # that it has not reached yet; the upgrade check and the readiness probe make up for that.
   podManagementPolicy: Parallel
+  {{- if eq (toString $.Values.updateStrategy) "OnDelete" }}
+  updateStrategy: {type: OnDelete}
+  {{- else }}
   updateStrategy: {type: RollingUpdate}
-  minReadySeconds: 5
+  {{- end }}
   selector:
     matchLabels: {{ $labels }}
   template:
     metadata:
-      labels: {{ $labels }}
-      annotations:
-        checksum/config: {{ include "ottla.properties" $ | sha256sum | quote }}
+      labels: {{ merge (fromJson $labels) ($.Values.podLabels | default dict) | toJson }}
+      {{- $checksum := dict "checksum/config" (include "ottla.properties" $ | sha256sum) }}
+      annotations: {{ merge $checksum ($.Values.podAnnotations | default dict) | toJson }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "ottla.podFields" $ | nindent 6 }}
       terminationGracePeriodSeconds: 300
-      imagePullSecrets: {{ toJson $.Values.image.pullSecrets }}
       nodeSelector: {{ toJson $pool.nodeSelector }}
       tolerations: {{ toJson $pool.tolerations }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           {{- $term := printf "{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: %s}}" $labels }}
@@ -80,11 +76,12 @@ spec:
             matchLabels: {{ $labels }}
       containers:
         - name: ottla
-          image: {{ printf "%s:%s" $repository ($.Values.image.tag | default $.Chart.AppVersion) | quote }}
+          {{- include "ottla.containerFields" $ | nindent 10 }}
           command:
             - bash
             - -eac
             - |
+              rm -f "$FAILURES_FILE"
               index=${POD##*-}
               {{- if eq $kind "controller" }}
               let KAFKA_NODE_ID=index+{{ include "ottla.firstController" $ }}
@@ -111,7 +108,12 @@ spec:
             - name: DOMAIN
               value: {{ printf "%s.%s.svc.%s" $name $.Release.Namespace $.Values.clusterDomain | quote }}
             - name: CLUSTER_ID
-              value: {{ $.Values.clusterId | default (printf "%s/%s" $.Release.Namespace $.Release.Name | sha256sum | printf "%.21sA") | quote }}
+              value: {{ include "ottla.clusterId" $ | quote }}
+            # The readiness probe's count of consecutive failures, and the count at which the pod is not ready.
+            - name: FAILURES_FILE
+              value: /tmp/readiness-failures
+            - name: FAILURE_THRESHOLD
+              value: {{ quote $failureThreshold }}
             - name: OTTLA_HTTP_TOKEN_FILE
               value: /etc/ottla/metrics/token
             {{- if and $.Values.rackLabel (eq $kind "broker") }}
@@ -128,12 +130,16 @@ spec:
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 2, failureThreshold: 43200}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           # Rolling updates and drains wait until this pod's replicas are back in sync.
-          readinessProbe: {httpGet: {path: /readyz/in-sync, port: http}, periodSeconds: 3, timeoutSeconds: 3}
+          readinessProbe:
+            exec:
+              command:
+                - bash
+                - -c
+                - | {{- include "ottla.readinessProbe" $ | nindent 18 }}
+            periodSeconds: 3
+            timeoutSeconds: 60
+            failureThreshold: {{ $failureThreshold }}
           resources: {{ toJson $pool.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/kafka/data}
             - {name: config, mountPath: /mnt/shared/config, readOnly: true}
@@ -143,7 +149,7 @@ spec:
             - {name: files, mountPath: /etc/kafka/secrets, readOnly: true}
             {{- end }}
       volumes:
-        - {name: config, configMap: {name: {{ $.Release.Name }}-config}}
+        - {name: config, configMap: {name: {{ include "ottla.fullname" $ }}-config}}
         - {name: token, secret: {secretName: {{ include "ottla.tokenSecret" $ }}}}
         - {name: tmp, emptyDir: {}}
         {{- with $.Values.filesSecret }}
@@ -158,4 +164,5 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ quote $pool.storage.size }}}
+{{- end }}
 {{- end }}

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{TempDir, peers_dir, run_with_timeout};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::container::{Container, LaunchOptions, Network};
 use crate::{
@@ -14,6 +14,10 @@ use crate::{
 
 /// Renders the manifests that the command in docs/install.md would install, with these extra flags.
 fn render(flags: &str) -> Result<String> {
+    render_with_hooks(&format!("--no-hooks {flags}"))
+}
+
+fn render_with_hooks(flags: &str) -> Result<String> {
     let commands = documented_commands("Kubernetes")?;
     let arguments = commands
         .lines()
@@ -34,6 +38,19 @@ fn parse_strict(manifests: &str) -> Result<Vec<Value>> {
         TIMEOUT,
     )?;
     serde_json::from_str(&result.stdout).context(result.stderr)
+}
+
+/// Renders the pod spec of the upgrade check.
+fn render_upgrade_check(flags: &str) -> Result<Value> {
+    let job = render_with_hooks(&format!("--show-only templates/upgrade-check.yaml {flags}"))?;
+    let job: Value = serde_norway::from_str(&job)?;
+    let template =
+        json!({"apiVersion": "v1", "kind": "PodTemplate", "template": job["spec"]["template"]});
+    Ok(parse_strict(&template.to_string())?[0]["template"]["spec"].take())
+}
+
+fn find_kind<'a>(objects: &'a [Value], kind: &str) -> Result<&'a Value> {
+    objects.iter().find(|object| object["kind"] == kind).with_context(|| format!("no {kind}"))
 }
 
 fn elements(list: &Value) -> impl Iterator<Item = &Value> {
@@ -62,12 +79,16 @@ fn values_are_validated_and_rendered_verbatim() -> Result<()> {
     {
         ensure!(config.lines().any(|other| other == line), "{line}\n{config}");
     }
-    ensure!(parse_strict(&manifests.replace("minReadySeconds", "minReadySecond")).is_err());
+    ensure!(parse_strict(&manifests.replace("serviceName", "servicename")).is_err());
     ensure!(render("--set metrics.podMonitor=true")?.contains("kind: PodMonitor"));
     for (invalid_value, expected) in [
         ("broker.replicas=5", "'broker' not allowed"),
         ("brokers.replicas=1", "lower controllers.replicas"),
         ("image.repository=", "set image.repository to"),
+        ("image.pullPolicy=always", "pullPolicy"),
+        ("image.pullSecrets[0].nam=a", "pullSecrets"),
+        (r"'podLabels.app\.kubernetes\.io/name=a'", "from podLabels"),
+        ("fullnameOverride=a-name-that-leaves-no-space-for-the-revision-hash", "longer than 52"),
     ] {
         let error =
             render(&format!("--set {invalid_value}")).err().context(invalid_value)?.to_string();
@@ -77,12 +98,83 @@ fn values_are_validated_and_rendered_verbatim() -> Result<()> {
 }
 
 #[test]
-fn pods_form_a_cluster() -> Result<()> {
+fn common_values_reach_the_pods() -> Result<()> {
+    if should_skip("kubernetes") {
+        return Ok(());
+    }
+    let flags = "--set 'image.pullPolicy=Always,image.pullSecrets={a},imagePullSecrets[0].name=b,global.imagePullSecrets={a,c}' \
+        --set podAnnotations.team=x,podLabels.tier=y,priorityClassName=high,nameOverride=kafka \
+        --set podSecurityContext.runAsUser=null,podSecurityContext.fsGroup=7";
+    let objects = parse_strict(&render(flags)?)?;
+    let pod = &find_kind(&objects, "StatefulSet")?["spec"]["template"];
+    assert_eq!(pod["metadata"]["annotations"]["team"], "x");
+    assert_eq!(pod["metadata"]["labels"]["tier"], "y");
+    assert_eq!(pod["metadata"]["labels"]["app.kubernetes.io/name"], "kafka");
+    for spec in [&pod["spec"], &render_upgrade_check(flags)?] {
+        assert_eq!(spec["imagePullSecrets"], json!([{"name": "a"}, {"name": "b"}, {"name": "c"}]));
+        assert_eq!(spec["containers"][0]["imagePullPolicy"], "Always");
+        assert_eq!(spec["priorityClassName"], "high");
+        let context = &spec["securityContext"];
+        assert_eq!(
+            json!([context["runAsUser"], context["fsGroup"], context["runAsNonRoot"]]),
+            json!([null, 7, true])
+        );
+    }
+    for (flags, prefix) in [(flags, "events-kafka-"), ("--set fullnameOverride=bus", "bus-")] {
+        let manifests = render_with_hooks(flags)?.replace(prefix, "");
+        ensure!(!manifests.contains("events-"), "a name lacks the prefix {prefix}\n{manifests}");
+    }
+    assert_eq!(render_with_hooks("--set enabled=false,image.repository=")?.trim(), "");
+    let manual = render_with_hooks("--set updateStrategy=OnDelete")?;
+    ensure!(manual.contains("type: OnDelete") && !manual.contains("kind: Job"));
+    Ok(())
+}
+
+#[test]
+fn upgrades_that_would_break_the_cluster_are_rejected() -> Result<()> {
+    if should_skip("kubernetes") {
+        return Ok(());
+    }
+    // Without an API server, the chart's lookups are replaced with files that contain the installed objects.
+    let (installed, dir) = (parse_strict(&render("")?)?, TempDir::new("chart")?);
+    let script = r#"tar -xf "$0"/ottla-chart-*.tgz --strip-components=1
+        sed -Ei 's/lookup "[^"]*" "([A-Za-z]*)" .Release.Namespace (""|\(.*\))/.Files.Get "\1" | fromJson/' templates/_validate.tpl"#;
+    capture_stdout(
+        Command::new("sh").args(["-ec", script]).arg(packages_dir()?).current_dir(dir.path()),
+    )?;
+    std::fs::write(dir.path().join("ConfigMap"), find_kind(&installed, "ConfigMap")?.to_string())?;
+    let stateful_sets = json!({"items": [find_kind(&installed, "StatefulSet")?]});
+    std::fs::write(dir.path().join("StatefulSet"), stateful_sets.to_string())?;
+    for (values, expected) in [
+        ("brokers.replicas=5,image.tag=next", None),
+        ("controllers.replicas=1", Some("change the static voters")),
+        ("controllers.apart=true", Some("change the static voters")),
+        ("clusterDomain=other", Some("change the static voters")),
+        ("controllers.replicas=1,controllers.allowVoterChange=true", None),
+        (
+            "nameOverride=a,controllers.allowVoterChange=true",
+            Some("delete the StatefulSet events-broker"),
+        ),
+        ("clusterId=other", Some("change the cluster id")),
+    ] {
+        let mut helm = tool_command("helm");
+        helm.args(["template", "events", "--set=image.repository=r", "--set", values]);
+        match (capture_stdout(helm.arg(dir.path())), expected) {
+            (Ok(_), None) => {}
+            (Err(error), Some(expected)) if error.to_string().contains(expected) => {}
+            (result, _) => anyhow::bail!("{values}: expected {expected:?}, got {result:?}"),
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn pods_form_a_cluster_and_guard_its_rolling_updates() -> Result<()> {
     if should_skip("kubernetes") {
         return Ok(());
     }
     run_cluster("--set brokers.replicas=4", 4)?;
-    run_cluster("--set controllers.apart=true", 3)
+    run_cluster("--set controllers.apart=true,podSecurityContext.runAsUser=1000680000", 3)
 }
 
 fn run_cluster(flags: &str, brokers: usize) -> Result<()> {
@@ -96,23 +188,18 @@ fn run_cluster(flags: &str, brokers: usize) -> Result<()> {
         }
         let indexes = 0..object["spec"]["replicas"].as_u64().unwrap_or(0);
         pods.extend(
-            indexes.map(|index| pod_options(&object["spec"], &format!("{name}-{index}"), &dir)),
+            indexes.map(|index| Pod::new(&object["spec"], &format!("{name}-{index}"), &dir)),
         );
     }
-    let network = Network::new(pods.iter().map(|(options, _)| options.host.as_str()))?;
-    let mut running = pods
-        .iter()
-        .map(|(options, _)| network.start(options))
-        .collect::<Result<Vec<Container>>>()?;
+    // The brokers come first.
+    pods.sort_by(|a, b| a.options.host.cmp(&b.options.host));
+    let network = Network::new(pods.iter().map(|pod| pod.options.host.as_str()))?;
+    let mut running = pods.iter().map(|pod| pod.start(&network)).collect::<Result<Vec<_>>>()?;
     running
         .iter_mut()
         .zip(&pods)
-        .try_for_each(|(container, (_, probes))| container.wait_for(probes))?;
-    let at = pods
-        .iter()
-        .position(|(options, _)| options.host.starts_with("events-broker-0."))
-        .context("no broker pod")?;
-    let mut first = running.swap_remove(at);
+        .try_for_each(|(container, pod)| container.wait_for(&pod.probes))?;
+    let mut first = running.remove(0);
     first.wait_for(&format!("test $(ottla cluster info | grep -c 'north *live') = {brokers}"))?;
     let commands = documented_commands("Kubernetes")?;
     let exec_commands: Vec<_> =
@@ -128,48 +215,111 @@ fn run_cluster(flags: &str, brokers: usize) -> Result<()> {
     first.run_script(
         "ottla metrics list >/dev/null; wget -O - localhost:9404/metrics 2>&1 | grep 401",
     )?;
+
     first.stop()?;
-    let mut restarted = network.start(&pods[at].0)?;
-    restarted.wait_for(&pods[at].1)?;
-    restarted.run_script("ottla cluster health").map(drop)
+    let (pod, check) = (&pods[brokers - 1], upgrade_check_script(flags)?);
+    let highest = running.remove(brokers - 2);
+    // The failure of another pod does not affect a pod that is ready, but it stops an update at any step.
+    highest.run_script(&pod.probes)?;
+    highest.run_script("! grep '^State:.Z' /proc/[0-9]*/status")?;
+    expect_failure(&highest, &check, "error: events-broker-0 is down")?;
+    let more_voters = format!("{flags},brokers.replicas=5,controllers.replicas=5");
+    expect_failure(&highest, &upgrade_check_script(&more_voters)?, "change the static voters")?;
+    highest.stop()?;
+    let mut highest = pod.start(&network)?;
+    highest.wait_for("wget -q -O - http://127.0.0.1:9404/readyz/in-sync")?;
+    expect_failure(&highest, &pod.probes, "events-broker-0 is down")?;
+
+    let mut first = pods[0].start(&network)?;
+    first.wait_for(&pods[0].probes)?;
+    highest.wait_for(&pod.probes)?;
+    highest.wait_for(&check)?;
+    first.wait_for("ottla cluster health")
 }
 
-/// Returns the container that a kubelet would start for one pod of a StatefulSet, and a script that runs its probes.
-fn pod_options(stateful_set: &Value, name: &str, volumes: &TempDir) -> (LaunchOptions, String) {
-    let spec = &stateful_set["template"]["spec"];
+fn expect_failure(container: &Container, script: &str, expected: &str) -> Result<()> {
+    let output = container.run_script(&format!("if ({script}); then echo succeeded; fi"))?;
+    ensure!(output.contains(expected) && !output.contains("succeeded"), "{output}");
+    Ok(())
+}
+
+/// Returns a script that runs the upgrade check, in any container with the installed config, with shorter waits.
+fn upgrade_check_script(flags: &str) -> Result<String> {
+    let spec = render_upgrade_check(&format!("{flags} --set upgradeCheck.timeoutSeconds=1"))?;
     let container = &spec["containers"][0];
-    let host =
-        format!("{name}.{}.default.svc.cluster.local", str_value(&stateful_set["serviceName"]));
-    let environment = elements(&container["env"]).map(|entry| {
-        let value = match str_value(&entry["valueFrom"]["fieldRef"]["fieldPath"]) {
-            "metadata.name" => name,
-            "metadata.labels['topology.kubernetes.io/zone']" => "north",
-            _ => str_value(&entry["value"]),
-        };
-        format!("{}={value}", str_value(&entry["name"]))
-    });
-    let mounts = elements(&container["volumeMounts"]).filter_map(|mount| {
-        let volume = elements(&spec["volumes"]).find(|volume| volume["name"] == mount["name"])?;
-        let source = volume["configMap"]["name"]
-            .as_str()
-            .or_else(|| volume["secret"]["secretName"].as_str())?;
-        Some((str_value(&mount["mountPath"]).to_owned(), volumes.path().join(source)))
-    });
-    let probes = ["startupProbe", "livenessProbe", "readinessProbe"].map(|probe| {
-        let get = &container[probe]["httpGet"];
-        let port = elements(&container["ports"])
-            .find(|port| port["name"] == get["port"])
-            .unwrap_or_default();
-        format!("wget -q -O - http://{host}:{}{}", port["containerPort"], str_value(&get["path"]))
-    });
-    let command = elements(&container["command"]).map(|word| str_value(word).to_owned()).collect();
-    (
-        LaunchOptions {
-            host,
-            environment: environment.collect(),
-            command,
-            mounts: mounts.collect(),
-        },
-        probes.join("; "),
-    )
+    let variables: Vec<_> = elements(&container["env"])
+        .map(|entry| format!("{}={}", str_value(&entry["name"]), entry["value"]))
+        .collect();
+    let command =
+        shell_words(&container["command"]).replace("stable_seconds=15", "stable_seconds=2");
+    Ok(format!("{} {command}", variables.join(" ")))
+}
+
+fn shell_words(command: &Value) -> String {
+    let quote = |word| format!("'{}'", str_value(word).replace('\'', r"'\''"));
+    elements(command).map(quote).collect::<Vec<_>>().join(" ")
+}
+
+/// The container that a kubelet would start for one pod of a StatefulSet.
+struct Pod {
+    options: LaunchOptions,
+    user: Option<u64>,
+    /// A script that runs all probes.
+    probes: String,
+}
+
+impl Pod {
+    fn new(stateful_set: &Value, name: &str, volumes: &TempDir) -> Self {
+        let spec = &stateful_set["template"]["spec"];
+        let container = &spec["containers"][0];
+        let host =
+            format!("{name}.{}.default.svc.cluster.local", str_value(&stateful_set["serviceName"]));
+        let environment = elements(&container["env"]).map(|entry| {
+            let value = match str_value(&entry["valueFrom"]["fieldRef"]["fieldPath"]) {
+                "metadata.name" => name,
+                "metadata.labels['topology.kubernetes.io/zone']" => "north",
+                _ => str_value(&entry["value"]),
+            };
+            format!("{}={value}", str_value(&entry["name"]))
+        });
+        let mounts = elements(&container["volumeMounts"]).filter_map(|mount| {
+            let volume =
+                elements(&spec["volumes"]).find(|volume| volume["name"] == mount["name"])?;
+            let source = volume["configMap"]["name"]
+                .as_str()
+                .or_else(|| volume["secret"]["secretName"].as_str())?;
+            Some((str_value(&mount["mountPath"]).to_owned(), volumes.path().join(source)))
+        });
+        let [startup, liveness] = ["startupProbe", "livenessProbe"].map(|probe| {
+            let get = &container[probe]["httpGet"];
+            let port = elements(&container["ports"])
+                .find(|port| port["name"] == get["port"])
+                .unwrap_or_default();
+            format!(
+                "wget -q -O - http://{host}:{}{}",
+                port["containerPort"],
+                str_value(&get["path"])
+            )
+        });
+        let command =
+            elements(&container["command"]).map(|word| str_value(word).to_owned()).collect();
+        let readiness =
+            shell_words(&container["readinessProbe"]["exec"]["command"]).replace("sleep 5", "true");
+        Self {
+            options: LaunchOptions {
+                host,
+                environment: environment.collect(),
+                command,
+                mounts: mounts.collect(),
+            },
+            user: spec["securityContext"]["runAsUser"].as_u64(),
+            probes: format!("{startup} && {liveness} && {readiness}"),
+        }
+    }
+
+    fn start(&self, network: &Network) -> Result<Container> {
+        let mut options = self.options.clone();
+        options.mounts.extend([network.tmp_mount(&options.host)?]);
+        network.start_as(&options, self.user)
+    }
 }

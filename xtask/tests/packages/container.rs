@@ -100,7 +100,15 @@ impl Network {
 
     /// Runs the image as its configured user, with a read-only root file system and no capabilities.
     pub(crate) fn start(&self, options: &LaunchOptions) -> Result<Container> {
+        self.start_as(options, None)
+    }
+
+    /// Like `start`, but a user id replaces the image's. As in Kubernetes, a user that the image lacks has group 0.
+    pub(crate) fn start_as(&self, options: &LaunchOptions, user: Option<u64>) -> Result<Container> {
         let mut spec = self.spec(options)?;
+        if let Some(uid) = user.filter(|uid| spec["process"]["user"]["uid"] != *uid) {
+            spec["process"]["user"] = json!({"uid": uid, "gid": 0});
+        }
         spec["root"] = json!({"path": unpacked_image()?.join("bundle/rootfs"), "readonly": true});
         spec["process"]["capabilities"] = json!({});
         let image = read_json("image.json")?;
