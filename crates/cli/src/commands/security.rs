@@ -49,6 +49,10 @@ pub(crate) struct InitArgs {
     /// Comma-separated advertised host names: one per node, or a single one for all nodes; defaults to localhost
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     hosts: Vec<String>,
+    /// Parent of the nodes' log directories (log.dirs=DATA/node-N); defaults to /var/lib/ottla if DIR is under /etc,
+    /// and otherwise each node stores its data in DIR/node-N/data
+    #[arg(long, value_name = "DATA")]
+    data_dir: Option<PathBuf>,
     /// Create this user in addition to admin (repeatable)
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
@@ -63,6 +67,8 @@ const DEFAULT_CERT_DAYS: u32 = 825;
 const CA_VALIDITY_DAYS: i64 = 3650;
 const DAY: Duration = Duration::from_secs(86_400);
 const ADMIN: &str = "admin";
+/// The directory that the Debian package's service can write to.
+const SYSTEM_DATA_DIR: &str = "/var/lib/ottla";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -74,6 +80,8 @@ struct InitReport {
     bootstrap_servers: String,
     /// Path of each node's server.properties.
     nodes: Vec<String>,
+    /// Each node's `log.dirs`.
+    log_dirs: Vec<String>,
     users: Vec<CreatedUser>,
 }
 
@@ -123,7 +131,8 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
             &files::certificate_hosts(&host),
             backdated_validity(args.days.into()),
         );
-        plan.nodes.push(Node { id, host, port, identity: issued.map_err(tls_failure)? });
+        let log_dir = log_dir(&directory, args.data_dir.as_deref(), id)?;
+        plan.nodes.push(Node { id, host, port, log_dir, identity: issued.map_err(tls_failure)? });
     }
     for name in validate_users(&args.users)? {
         let store_password = random_password();
@@ -138,25 +147,29 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
         });
     }
     write_files(&directory, &plan.files())?;
-    Ok(InitReport {
-        days: args.days,
-        bootstrap_servers: plan.bootstrap_servers(),
-        nodes: plan
-            .nodes
-            .iter()
-            .map(|node| plan.node_file_path(node, "server.properties"))
-            .collect(),
-        users: plan
-            .users
-            .iter()
-            .map(|user| CreatedUser {
-                name: user.name.clone(),
-                directory: plan.user_file_path(user, ""),
-            })
-            .collect(),
-        directory: plan.directory,
-        cluster_id: plan.cluster_id,
-    })
+    Ok(InitReport::new(plan, args.days))
+}
+
+/// The `log.dirs` of a node whose config is generated in `directory`.
+fn log_dir(directory: &Path, data_dir: Option<&Path>, node_id: u16) -> Result<String, Failure> {
+    let node = format!("node-{node_id}");
+    let path = match data_dir {
+        Some(data_dir) => std::path::absolute(data_dir)?.join(node),
+        None if is_under_etc(directory) => Path::new(SYSTEM_DATA_DIR).join(node),
+        None => directory.join(node).join("data"),
+    };
+    let text = path_for_properties(&path)?;
+    if text.contains(',') {
+        let message = format!("{text}: log.dirs is a list, so a directory cannot contain a comma");
+        return Err(Failure::usage(message).with_hint("Specify another directory with --data-dir."));
+    }
+    Ok(text)
+}
+
+/// Whether a directory, which may not exist yet, is under /etc as written or after resolving links and `..`.
+fn is_under_etc(directory: &Path) -> bool {
+    let resolved = directory.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
+    directory.starts_with("/etc") || resolved.is_some_and(|path| path.starts_with("/etc"))
 }
 
 /// The host of each node.
@@ -249,6 +262,25 @@ fn write_files(directory: &Path, files: &[OutputFile]) -> Result<(), Failure> {
     Ok(())
 }
 
+impl InitReport {
+    fn new(plan: SecurityPlan, days: u32) -> Self {
+        let config = |node| plan.node_file_path(node, "server.properties");
+        let user = |user: &User| CreatedUser {
+            name: user.name.clone(),
+            directory: plan.user_file_path(user, ""),
+        };
+        Self {
+            days,
+            bootstrap_servers: plan.bootstrap_servers(),
+            nodes: plan.nodes.iter().map(config).collect(),
+            log_dirs: plan.nodes.iter().map(|node| node.log_dir.clone()).collect(),
+            users: plan.users.iter().map(user).collect(),
+            directory: plan.directory,
+            cluster_id: plan.cluster_id,
+        }
+    }
+}
+
 impl Render for InitReport {
     fn text(&self, text: &mut Text) {
         let Self { directory, cluster_id, .. } = self;
@@ -263,6 +295,9 @@ impl Render for InitReport {
             ),
         );
         text.field("users", users.join(", "));
+        if let Some(log_dir) = self.log_dirs.first() {
+            text.field("log.dirs", format!("{log_dir} on node-1"));
+        }
         text.blank_line();
         text.line("Copy each node's directory to the same path on its machine and start the node. For node-1:");
         text.line(format!("  cd {}", shell_quote(&format!("{directory}/node-1"))));
@@ -288,5 +323,24 @@ impl Render for InitReport {
         text.line(format!("  ottla acl grant {other} read describe --topic orders"));
         text.blank_line();
         text.line(format!("Move {directory}/ca-key.pem to a safe place: it can issue certificates that all nodes and clients trust."));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_dirs_are_never_under_etc_by_default() {
+        for (directory, data_dir, expected) in [
+            ("/etc/ottla/secure", None, Some("/var/lib/ottla/node-2")),
+            ("/usr/../etc/ottla/secure", None, Some("/var/lib/ottla/node-2")),
+            ("/etcetera", None, Some("/etcetera/node-2/data")),
+            ("/etc/ottla/secure", Some("/mnt/disk"), Some("/mnt/disk/node-2")),
+            ("/srv/a,b", None, None),
+        ] {
+            let found = log_dir(Path::new(directory), data_dir.map(Path::new), 2).ok();
+            assert_eq!(found.as_deref(), expected, "{directory}");
+        }
     }
 }

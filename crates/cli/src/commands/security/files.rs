@@ -34,6 +34,7 @@ pub(super) struct Node {
     pub(super) host: String,
     /// The client port; the controller listens on the next port.
     pub(super) port: u16,
+    pub(super) log_dir: String,
     pub(super) identity: IssuedCertificate,
 }
 
@@ -160,7 +161,7 @@ impl SecurityPlan {
     }
 
     fn server_properties(&self, node: &Node) -> String {
-        let Node { id, host, port, .. } = node;
+        let Node { id, host, port, log_dir, .. } = node;
         let controller = |node: &Node| format!("{}@{}:{}", node.id, node.host, node.port + 1);
         let voters = self.nodes.iter().map(controller).collect::<Vec<_>>().join(",");
         let secret = self.node_password.expose();
@@ -168,7 +169,7 @@ impl SecurityPlan {
             "{PLAIN_LOGIN_MODULE} username=\"{NODE_USER}\" password=\"{secret}\" user_{NODE_USER}=\"{secret}\";"
         );
         let file = |name: &str| self.node_file_path(node, name);
-        let (key_store, ca, data) = (file("node.pem"), file("ca.pem"), file("data"));
+        let (key_store, ca) = (file("node.pem"), file("ca.pem"));
         let admin =
             self.users.first().map(|user| format!(";User:{}", user.name)).unwrap_or_default();
         let replication_factor = self.nodes.len().min(3);
@@ -184,7 +185,7 @@ controller.listener.names=CONTROLLER
 listeners=CLIENTS://:{port},CONTROLLER://:{controller}
 advertised.listeners=CLIENTS://{host}:{port}
 # The log directory. Use a disk with enough space.
-log.dirs={data}
+log.dirs={log_dir}
 # The replication factor, and the in-sync replicas that an acks=all write needs.
 default.replication.factor={replication_factor}
 min.insync.replicas={min_isr}
