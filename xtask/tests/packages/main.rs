@@ -17,6 +17,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{ottla_binary, peers_dir, report_skip, run_with_timeout};
 
+const INSTALL_PAGE: &str = include_str!("../../../docs/install.md");
 const TIMEOUT: Duration = Duration::from_secs(120);
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
@@ -103,27 +104,28 @@ fn shared_dir(
 
 /// Returns the commands in the first code block under a heading of docs/install.md.
 fn documented_commands(heading: &str) -> Result<String> {
-    let section = include_str!("../../../docs/install.md")
-        .split_once(&format!("\n## {heading}\n"))
-        .context("no such heading")?
-        .1;
+    shell_block(INSTALL_PAGE, heading, 0)
+}
+
+/// Returns the shell code block with this index under a heading of a page.
+fn shell_block(page: &str, heading: &str, index: usize) -> Result<String> {
+    let section = page.split_once(&format!("\n## {heading}\n")).context("no such heading")?.1;
     let block = section
         .split("```")
-        .nth(1)
+        .nth(2 * index + 1)
         .and_then(|block| block.strip_prefix("sh\n"))
-        .context("the section has no shell code block")?;
+        .context("the section has no such shell code block")?;
     Ok(block.replace("amd64", ARCHITECTURE))
 }
 
 #[test]
 fn readme_commands_appear_in_the_install_guide() -> Result<()> {
-    let page = include_str!("../../../docs/install.md");
     let block = include_str!("../../../README.md")
         .split("```")
         .nth(1)
         .context("the README has no code block")?;
     for command in block.lines().skip(1).filter_map(|line| line.split(" #").next()) {
-        ensure!(page.contains(command.trim()), "{command}");
+        ensure!(INSTALL_PAGE.contains(command.trim()), "{command}");
     }
     Ok(())
 }
