@@ -90,6 +90,10 @@ impl Reader {
 
     /// Asks the leaders, because an empty poll does not tell an idle topic from a stalled one.
     async fn is_at_log_end(&mut self) -> Result<bool, ClientError> {
+        // A partition has no position while it waits for its committed offset or a reset.
+        if !either!(&self.source, it => it.is_at_end()) {
+            return Ok(false);
+        }
         let admin = Admin::new(self.client.clone());
         let scenario = &self.runner.scenario;
         for topic in scenario.source_topic().map_or(&scenario.topics[..], std::slice::from_ref) {
