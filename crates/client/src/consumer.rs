@@ -159,6 +159,8 @@ struct FetchPosition {
     last_epoch: Option<LeaderEpoch>,
     /// The leader epoch in which `next` is known to be valid. Fetches carry it, so a later leader rejects them.
     validated_epoch: Option<LeaderEpoch>,
+    /// The topic that `validated_epoch` belongs to: the epochs of a recreated topic start over.
+    validated_topic_id: Uuid,
     high_watermark: Option<Offset>,
     state: FetchState,
     /// The replica that the leader told this consumer to fetch from (KIP-392), and when to return to the leader.
@@ -171,6 +173,7 @@ impl FetchPosition {
             next,
             last_epoch: None,
             validated_epoch: None,
+            validated_topic_id: Uuid::ZERO,
             high_watermark: None,
             state,
             preferred_replica: None,

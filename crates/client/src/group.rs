@@ -359,8 +359,9 @@ impl GroupConsumer {
         // Stop the tasks first, so that none of them rejoins the group after the member has left.
         self.tasks.shutdown().await;
         self.listener.notify_removed(RebalanceEvent::Revoked, &self.owned);
-        if committed.is_ok() && self.fenced_by.is_none() && !self.member.membership().id.is_empty()
-        {
+        // Leave even after a rejected commit, which would otherwise block the partitions and the instance id.
+        let is_reachable = !committed.as_ref().is_err_and(ClientError::is_connection_failure);
+        if is_reachable && self.fenced_by.is_none() && !self.member.membership().id.is_empty() {
             let leave = async {
                 match self.member.options.protocol {
                     GroupProtocol::Consumer => consumer_protocol::leave(&self.member).await,

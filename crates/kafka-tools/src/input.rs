@@ -48,18 +48,10 @@ impl<R: BufRead> Lines<R> {
     fn decode(&mut self, mut line: Vec<u8>) -> Result<String> {
         self.count += 1;
         if self.count == 1 {
-            match line[..] {
-                [0xef, 0xbb, 0xbf, ..] => _ = line.drain(..3),
-                // Without a byte order mark, every other byte of ASCII text is zero.
-                [0xff, 0xfe, ..]
-                | [0xfe, 0xff, ..]
-                | [1..=255, 0]
-                | [0, 1..=255, 0]
-                | [1..=255, 0, 1..=255, 0, ..]
-                | [0, 1..=255, 0, 1..=255, ..] => {
-                    return Err(Error::other("the input is UTF-16; save it as UTF-8"));
-                }
-                _ => {}
+            if line.starts_with(UTF8_BOM) {
+                line.drain(..UTF8_BOM.len());
+            } else if is_utf16(&line) {
+                return Err(Error::other("the input is UTF-16; save it as UTF-8"));
             }
         }
         Ok(String::from_utf8(line).unwrap_or_else(|error| {
@@ -72,6 +64,24 @@ impl<R: BufRead> Lines<R> {
             }
             String::from_utf8_lossy(error.as_bytes()).into_owned()
         }))
+    }
+}
+
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
+
+/// Without a byte order mark, UTF-16 is recognized by its ASCII characters, in which every other byte is zero.
+fn is_utf16(line: &[u8]) -> bool {
+    match line {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => true,
+        [1..=255, 0]
+        | [0, 1..=255, 0]
+        | [1..=255, 0, 1..=255, 0, ..]
+        | [0, 1..=255, 0, 1..=255, ..] => {
+            // UTF-8 with NUL separators can start in the same way, but has few zeros.
+            let zeros = line.iter().filter(|byte| **byte == 0).count();
+            line.len() <= zeros * 3 || std::str::from_utf8(line).is_err()
+        }
+        _ => false,
     }
 }
 
@@ -103,8 +113,15 @@ mod tests {
     }
 
     #[test]
+    fn utf8_with_nul_bytes_is_unchanged() {
+        for text in ["k\0v", "h\0k\0value", "\0a\0bcdef", "\0\0\0\0\u{1}{}"] {
+            assert_eq!(read(text.as_bytes()), text);
+        }
+    }
+
+    #[test]
     fn utf16_is_rejected() {
-        for text in ["\u{feff}one\n", "one\n", "1\r\n2"] {
+        for text in ["\u{feff}one\n", "one\n", "1\r\n2", "id,日本語の名前\n"] {
             for unit in [u16::to_le_bytes, u16::to_be_bytes] {
                 assert!(
                     read(&Vec::from_iter(text.encode_utf16().flat_map(unit))).contains("UTF-16"),

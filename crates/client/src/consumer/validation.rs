@@ -10,7 +10,7 @@ use ottla_protocol::offset_for_leader_epoch_request::{
 };
 use ottla_protocol::offset_for_leader_epoch_response::EpochEndOffset;
 use ottla_protocol::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
 
 use super::tasks::{TaskResult, partition_name};
 use super::{Consumer, FetchPosition, FetchState, PartitionKey};
@@ -28,6 +28,11 @@ pub(super) struct Validation {
 impl Consumer {
     /// Starts validating the positions in `topic` whose leader epoch has changed, with one request per leader.
     pub(super) fn validate_positions(&mut self, topic: &Arc<str>, metadata: &TopicMetadata) {
+        // Without topic ids (before Kafka 2.8), stale metadata looks like a recreated topic. Brokers before 2.4 also
+        // report wrong epochs during a reassignment, and before 2.3 they refuse OffsetForLeaderEpoch to consumers.
+        if metadata.id == Uuid::ZERO {
+            return;
+        }
         let mut by_leader: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
         let all =
             (Arc::clone(topic), PartitionIndex(0))..=(Arc::clone(topic), PartitionIndex(u32::MAX));
@@ -36,8 +41,15 @@ impl Consumer {
             let (FetchState::Ready, Some(leader)) = (position.state, partition.leader) else {
                 continue;
             };
+            if position.validated_topic_id != metadata.id {
+                (position.validated_topic_id, position.validated_epoch) = (metadata.id, None);
+            }
             match position.last_epoch.zip(partition.leader_epoch) {
-                _ if position.validated_epoch == partition.leader_epoch => {}
+                // Never go back to an earlier epoch: its deposed leader would accept the fetch, find the position out
+                // of range, and so cause an offset reset.
+                _ if partition
+                    .leader_epoch
+                    .is_some_and(|it| Some(it) <= position.validated_epoch) => {}
                 Some((last, current)) if last < current => {
                     (position.state, position.preferred_replica) = (FetchState::Validating, None);
                     by_leader.entry(leader).or_default().push(OffsetForLeaderPartition {
@@ -154,10 +166,61 @@ impl Consumer {
             Some(next) => FetchPosition {
                 last_epoch,
                 validated_epoch,
+                validated_topic_id: position.validated_topic_id,
                 ..FetchPosition::new(next, FetchState::Ready)
             },
             None => FetchPosition::new(position.next, FetchState::AwaitingReset(reset)),
         };
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Client, ClientOptions, ConsumerOptions, PartitionMetadata};
+
+    /// Returns the epoch that fetches carry after each `(topic id, leader epoch)` in the metadata.
+    fn fetch_epochs(last_epoch: Option<i32>, updates: &[(u64, i32)]) -> Vec<i32> {
+        let client = Client::new(ClientOptions::new(Vec::new()));
+        let mut consumer = Consumer::new(client, ConsumerOptions::default());
+        let key: PartitionKey = ("t".into(), PartitionIndex(0));
+        consumer.assign_with_epoch(
+            "t",
+            key.1,
+            Offset(5),
+            last_epoch.and_then(LeaderEpoch::from_wire),
+        );
+        let apply = |&(id, epoch): &(u64, i32)| {
+            let partition = PartitionMetadata {
+                leader: Some(NodeId::default()),
+                leader_epoch: LeaderEpoch::from_wire(epoch),
+                ..Default::default()
+            };
+            let (id, partitions) = (Uuid::from_parts(0, id), vec![partition]);
+            consumer.validate_positions(
+                &key.0,
+                &TopicMetadata { id, partitions, ..Default::default() },
+            );
+            let position = consumer.positions[&key];
+            assert_eq!(position.state, FetchState::Ready);
+            LeaderEpoch::option_to_wire(position.validated_epoch)
+        };
+        updates.iter().map(apply).collect()
+    }
+
+    #[test]
+    fn stale_metadata_does_not_lower_the_fetch_epoch() {
+        assert_eq!(fetch_epochs(Some(3), &[(7, 3), (7, 2), (7, 3)]), [3, 3, 3]);
+    }
+
+    #[test]
+    fn epochs_start_over_in_a_recreated_topic() {
+        assert_eq!(fetch_epochs(None, &[(7, 3), (8, 0), (8, 1)]), [3, 0, 1]);
+    }
+
+    #[test]
+    fn epochs_from_brokers_without_topic_ids_are_not_used() {
+        assert_eq!(fetch_epochs(Some(1), &[(0, 1), (0, 2)]), [-1, -1]);
     }
 }

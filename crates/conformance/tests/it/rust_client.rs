@@ -269,6 +269,35 @@ pub(crate) fn check_fetch_from_follower(
     })
 }
 
+#[test]
+fn member_leaves_its_group_after_a_rejected_commit() -> Result<()> {
+    let options = NodeOptions::default()
+        .with_property("offsets.topic.num.partitions", "1")
+        .with_property(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+        .with_property("allow.everyone.if.no.acl.found", "true");
+    let node = Node::start(NodeKind::under_test(), options)?;
+    let ottla = |line: &str, stdin| {
+        ottla_testkit::run_ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), stdin)
+    };
+    ottla("topic create t", "")?;
+    ottla("produce t", "a\n")?;
+    run_step("rejected commit", async {
+        let mut member = TargetCluster(node.bootstrap())
+            .group_consumer("t", "auto.commit.interval.ms=600000")?;
+        while member.poll(POLL_TIMEOUT).await?.is_empty() {}
+        // Once the topic has an ACL, everyone else is denied.
+        ottla("acl grant other read --topic t", "")?;
+        while member.poll(POLL_TIMEOUT).await.is_ok() {}
+        let error = member.leave().await.err().context("the commit succeeded")?;
+        ensure!(error.code() == Some(ErrorCode::TopicAuthorizationFailed), "{error}");
+        // Only a group without members can be deleted.
+        ottla("group delete t --yes", "").map(drop)
+    })
+}
+
 fn run_all_steps(kind: NodeKind) -> Result<()> {
     ensure_java!();
     let options = NodeOptions::default()

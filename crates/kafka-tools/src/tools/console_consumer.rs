@@ -490,7 +490,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         // `--timeout-ms` covers every wait: for records, for the group coordinator, and for an unreachable broker.
         let polled = tokio::select! {
             biased;
-            polled = consumer.poll(POLL_TIMEOUT, &mut outage) => polled?,
+            polled = consumer.poll(POLL_TIMEOUT, &mut outage) => polled,
             () = sleep_until_deadline(deadline) => {
                 in_time = false;
                 break;
@@ -498,6 +498,14 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
             code = signals.next() => {
                 result = Err(EarlyExit::from_signal(code));
                 break;
+            }
+        };
+        let polled = match polled {
+            Ok(polled) => polled,
+            Err(exit) => {
+                // Commit the printed records and release the instance id. A failure here has the same cause as `exit`.
+                let _ = tokio::time::timeout(SHORT_CLOSE_TIMEOUT, consumer.close(&[])).await;
+                return Err(exit);
             }
         };
         if polled.is_empty() {
@@ -567,7 +575,7 @@ fn print_records(
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for committing offsets and leaving the group on exit, as in Kafka's consumer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for closing the consumer after `--timeout-ms` has expired, and for closing any share consumer.
+/// Timeout for closing the consumer after an error or `--timeout-ms`, and for closing any share consumer.
 pub(super) const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a missing topic before suggesting similar names.
 const HINT_DELAY: Duration = Duration::from_secs(1);

@@ -67,6 +67,7 @@ struct VerifiableConsumer<'a> {
     args: &'a ParsedArgs,
     client: Client,
     member: GroupConsumer,
+    may_create_topic: bool,
     remaining: usize,
     /// The next offset of each partition whose records were printed but not committed yet.
     uncommitted: BTreeMap<PartitionIndex, Offset>,
@@ -156,7 +157,9 @@ impl<'a> VerifiableConsumer<'a> {
         member.set_rebalance_listener(print_rebalance);
         let remaining =
             args.number("max-messages").and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
-        Ok(Self { args, client, member, remaining, uncommitted: BTreeMap::new() })
+        let key = "allow.auto.create.topics";
+        let may_create_topic = properties.get(key).is_none() || properties.is_true(key);
+        Ok(Self { args, client, member, may_create_topic, remaining, uncommitted: BTreeMap::new() })
     }
 
     fn topic(&self) -> &'a str {
@@ -165,7 +168,7 @@ impl<'a> VerifiableConsumer<'a> {
 
     async fn consume(&mut self) -> ToolResult<()> {
         // As in Kafka's consumer, subscribing creates the topic if the broker allows it.
-        self.client.metadata(Some(&[self.topic()]), true).await?;
+        self.client.metadata(Some(&[self.topic()]), self.may_create_topic).await?;
         self.check_reset_policy().await?;
         let mut outage = Outage::default();
         while 0 < self.remaining {
@@ -190,7 +193,7 @@ impl<'a> VerifiableConsumer<'a> {
         }
         let (topic, group) = (self.topic(), self.args.value("group-id").unwrap_or_default());
         let committed = Admin::new(self.client.clone()).group_offsets(group).await?;
-        let mut missing = self.client.topic(topic, true).await?.partitions;
+        let mut missing = self.client.topic(topic, self.may_create_topic).await?.partitions;
         missing.retain(|it| !committed.contains_key(&(topic.to_owned(), it.index)));
         if missing.is_empty() {
             return Ok(());

@@ -58,7 +58,9 @@ impl ModelLeader {
 fn simulate(seed: u64) -> (ModelLeader, SendState) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let compression = if seed.is_multiple_of(8) { Compression::Snappy } else { Compression::None };
-    let options = ProducerOptions { batch_bytes: 200, compression, ..ProducerOptions::default() };
+    let retries = [None, None, None, Some(0), Some(1)][(seed % 5) as usize];
+    let options =
+        ProducerOptions { batch_bytes: 200, compression, retries, ..ProducerOptions::default() };
     let mut now = Instant::now();
     let mut queue = PartitionQueue::new("t".into(), PartitionIndex(0), Arc::new(options), now);
     let identity = Some(ProducerIdentity { id: ProducerId(1), epoch: ProducerEpoch(0) });

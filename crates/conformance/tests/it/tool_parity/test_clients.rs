@@ -84,6 +84,38 @@ fn test_clients_match_kafka() -> Result<()> {
     compare("kafka-share-consumer-perf-test", line, normalize_stats, 4)
 }
 
+#[test]
+fn consumers_clean_up_after_an_error() -> Result<()> {
+    let options = NodeOptions::default()
+        .with_property("offsets.topic.num.partitions", "1")
+        .with_property("group.consumer.assignment.interval.ms", "0");
+    let (node, links) = (Node::start(NodeKind::under_test(), options)?, create_tool_links()?);
+    let ottla =
+        |line: &str, stdin| run_ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), stdin);
+    let run = |tool: &str, line: &str| {
+        let mut command = Command::new(links.path().join(tool));
+        command.current_dir(links.path()).args(["--bootstrap-server", node.bootstrap()]);
+        run_with_timeout(command.args(line.split(' ')), "", TIMEOUT)
+    };
+    ottla("topic create t -p 1", "")?;
+    ottla("produce t", "a\nb\nc\n")?;
+    let console = "kafka-console-consumer.sh";
+    let member = "--topic t --group g --command-property group.protocol=consumer --command-property group.instance.id=i";
+    ensure!(run(console, &format!("{member} --from-beginning --max-messages 1"))?.stdout == "a\n");
+    ottla("topic trim t --before 3 --yes", "")?;
+    // The second run can join only if the first one has released the instance id.
+    for _ in 0..2 {
+        let output = run(console, &format!("{member} --command-property auto.offset.reset=none"))?;
+        ensure!(output.stderr.contains("OffsetOutOfRange"), "{}", output.stderr);
+    }
+
+    std::fs::write(links.path().join("config"), "allow.auto.create.topics=false")?;
+    let line = "--topic missing --group-id v --reset-policy none --command-config config";
+    ensure!(run("kafka-verifiable-consumer.sh", line)?.code == Some(1));
+    ensure!(!ottla("topic list", "")?.contains("missing"));
+    Ok(())
+}
+
 pub(super) fn main_class(tool: &str) -> Option<&'static str> {
     match tool {
         "kafka-share-consumer-perf-test" => Some("org.apache.kafka.tools.ShareConsumerPerformance"),
