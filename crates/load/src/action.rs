@@ -27,7 +27,7 @@ use crate::topics::{self, Offsets, POLL_INTERVAL};
 use reader::Reader;
 pub(crate) use reader::start_readers;
 use share::ShareWorker;
-pub(crate) use share::{AcceptedOffsets, configure_share_group};
+pub(crate) use share::configure_share_group;
 use transaction::TransactionWorker;
 use writer::Writer;
 
@@ -113,7 +113,9 @@ impl Worker {
                 // Back off, so that immediate errors do not cause a busy loop.
                 sleep(POLL_INTERVAL).await;
             }
-            let has_failed = result.is_err_and(|error| !is_caused_by_rebalance(&error));
+            let is_rebalance = result.as_ref().is_err_and(is_caused_by_rebalance);
+            runner.records.lock().rebalance_aborts += u64::from(is_rebalance);
+            let has_failed = result.is_err() && !is_rebalance;
             runner.finish_iterations(&[(iteration, has_failed)], runner.now());
             tokio::task::coop::consume_budget().await;
         }

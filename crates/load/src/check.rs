@@ -3,6 +3,7 @@
 
 mod journal;
 mod read_back;
+pub(crate) mod share_group;
 mod verify;
 
 use std::time::Duration;

@@ -13,7 +13,8 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
-use crate::action::{AcceptedOffsets, RunContext, Worker, error_tag, start_readers};
+use crate::action::{RunContext, Worker, error_tag, start_readers};
+use crate::check::share_group::AcceptedOffsets;
 use crate::deliveries::Deliveries;
 use crate::measurements::Meter;
 use crate::metric::Metric;

@@ -163,6 +163,12 @@ impl Plan {
         Ok(plan)
     }
 
+    #[cfg(test)]
+    pub(crate) fn from_yaml(text: &str) -> Self {
+        let tree = serde_norway::from_str(text).unwrap();
+        file::parse_plan(&tree, Path::new(""), &BTreeMap::new()).unwrap()
+    }
+
     /// Warnings about the file. A run also reports them.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -191,6 +197,11 @@ impl Scenario {
 
     pub(crate) fn readers(&self) -> Option<ReaderSettings> {
         if let Action::Produce { readers, .. } = self.action { readers } else { None }
+    }
+
+    /// Whether the run creates a share group for this scenario, so that its VUs must get every record of its topics.
+    pub(crate) fn owns_share_group(&self) -> bool {
+        matches!(self.action, Action::Share { .. }) && self.group.is_none()
     }
 
     /// Whether an iteration can take any time on a healthy cluster.
@@ -236,7 +247,9 @@ impl Scenario {
             Metric::Received => reads || self.waits_for_records(),
             Metric::EndToEnd => reads || matches!(self.action, Action::Share { .. }),
             Metric::Redeliveries => matches!(self.action, Action::Share { .. }),
-            Metric::Undelivered => self.readers().is_some(),
+            Metric::Undelivered => {
+                self.readers().is_some() || (self.is_checked && self.owns_share_group())
+            }
             Metric::Transaction => matches!(self.action, Action::Transaction { .. }),
             Metric::Admin => matches!(self.action, Action::Admin(_)),
             Metric::Join => matches!(self.action, Action::Churn { .. }),

@@ -22,6 +22,11 @@ impl RangeSet {
         self.0.range(..=from).next_back().map_or(from, |(_, end)| from.max(*end))
     }
 
+    /// One past the highest integer in the set, or 0.
+    pub(crate) fn end(&self) -> u64 {
+        self.0.last_key_value().map_or(0, |(_, end)| *end)
+    }
+
     pub(crate) fn contains(&self, value: u64) -> bool {
         value < self.next_missing(value)
     }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::action::{RunContext, configure_share_group};
-use crate::check::{CheckResults, read_back};
+use crate::check::{CheckResults, read_back, share_group};
 use crate::dispatch::{Progress, ScenarioRunner};
 use crate::error::LoadError;
 use crate::measurements::{Measurements, Sample};
@@ -359,7 +359,31 @@ impl Run<'_> {
         self.reported_warnings = self.summary.warnings.len();
     }
 
+    async fn check_share_groups(&mut self) {
+        for runner in &self.scenarios {
+            let ScenarioRunner { scenario, index, .. } = &**runner;
+            let has_received = 0 < runner.records.lock().received;
+            if !(scenario.is_checked && scenario.owns_share_group() && has_received) {
+                continue;
+            }
+            let (plan, end) = (&self.summary.plan, self.summary.totals.to);
+            let counted = share_group::count_skipped(runner, &self.admin, plan.teardown_timeout);
+            let failure = match counted.await {
+                Ok(skipped) => {
+                    runner.meter.lock().increment_counter(Metric::Undelivered, end, skipped);
+                    verdict::skipped_records(plan, *index, skipped)
+                }
+                Err(error) => Some(format!("failed to verify the share group: {error}")),
+            };
+            if let Some(reason) = failure {
+                let reason = format!("scenario {}: {reason}", scenario.name);
+                self.summary.fail(RunOutcome::Failed, reason);
+            }
+        }
+    }
+
     async fn run_checks(&mut self, shared: &RunContext) {
+        self.check_share_groups().await;
         let (plan, end) = (&self.summary.plan, self.summary.totals.to);
         let mut progress = |read, sent| (self.on_event)(Event::Checking(read, sent));
         if plan.scenarios.iter().any(|it| !it.checks().is_empty()) {

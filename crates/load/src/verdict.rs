@@ -18,7 +18,15 @@ pub(crate) struct RecordCounts {
     pub(crate) undelivered: u64,
     /// Consumers that did not reach the end of their partitions, if deliveries are not tracked per record.
     pub(crate) lagging_consumers: u64,
+    /// Committed transactions.
+    pub(crate) commits: u64,
+    /// Iterations that a rebalance aborted.
+    pub(crate) rebalance_aborts: u64,
 }
+
+/// The share of an arrival rate's iterations that may be dropped. Those are the ones that were due while the cluster
+/// was slowest, so with more of them the p99 could be anything.
+const DROPPED_PERCENT_MAX: u64 = 1;
 
 /// The reasons why the scenario with this index fails the run.
 pub(crate) fn failures(
@@ -31,7 +39,7 @@ pub(crate) fn failures(
     let is_judged = |metric| plan.thresholds.iter().any(|it| it.judges(metric, index));
     let allows_failures = is_judged(Metric::IterationFailed)
         || (matches!(scenario.action, Action::Produce { .. }) && is_judged(Metric::ProduceFailed));
-    let Progress { scheduled, failed, unfinished, .. } = *progress;
+    let Progress { scheduled, failed, unfinished, dropped, .. } = *progress;
     let RecordCounts { undelivered, lagging_consumers, .. } = records;
     let hint = "; to tolerate some, set a threshold on";
     let rules = [
@@ -43,6 +51,14 @@ pub(crate) fn failures(
             0 < unfinished && !allows_failures,
             format!(
                 "{unfinished} of {scheduled} iterations did not finish within `gracefulStop`{hint} iteration_failed"
+            ),
+        ),
+        (
+            matches!(scenario.executor, Executor::Arrivals { .. })
+                && scheduled * DROPPED_PERCENT_MAX < dropped * 100
+                && !is_judged(Metric::Dropped),
+            format!(
+                "more than {DROPPED_PERCENT_MAX}% of the iterations were dropped, so the rate was not sustained{hint} dropped_iterations"
             ),
         ),
         (
@@ -68,6 +84,17 @@ pub(crate) fn failures(
         .collect()
 }
 
+/// Why the records that a share group has skipped fail the run, if they do.
+pub(crate) fn skipped_records(plan: &Plan, index: usize, skipped: u64) -> Option<String> {
+    let is_judged = plan.thresholds.iter().any(|it| it.judges(Metric::Undelivered, index));
+    (0 < skipped && !is_judged).then(|| {
+        format!(
+            "the share group moved past {} that no VU accepted; to tolerate some, set a threshold on kafka_records_undelivered",
+            pluralize(skipped, "record")
+        )
+    })
+}
+
 /// Why the scenario achieved nothing. No threshold can tolerate that.
 fn total_failure(
     scenario: &Scenario,
@@ -80,6 +107,11 @@ fn total_failure(
         Some("the cluster did not acknowledge any records")
     } else if matches!(scenario.action, Action::Share { .. }) && records.received == 0 {
         Some("the share group received no records")
+    } else if scenario.source_topic().is_some()
+        && 0 < records.rebalance_aborts
+        && records.commits == 0
+    {
+        Some("the group rejected the offsets of its transactions, and none was committed")
     } else {
         (progress.succeeded() == 0).then_some("no iteration succeeded")
     }
@@ -115,4 +147,44 @@ pub(crate) fn warnings(
     .into_iter()
     .flatten()
     .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failures_of(scenario: &str, dropped: u64, records: RecordCounts) -> Vec<String> {
+        let file = format!("scenarios: {{a: {{topic: t, {scenario}}}}}");
+        let plan = Plan::from_yaml(&file);
+        let progress = Progress {
+            name: "a".to_owned(),
+            fraction: 1.0,
+            vus: 0,
+            scheduled: 200,
+            complete: 200 - dropped,
+            failed: 0,
+            interrupted: 0,
+            unfinished: 0,
+            dropped,
+        };
+        failures(&plan, 0, &progress, records)
+    }
+
+    #[test]
+    fn only_an_arrival_rate_fails_for_more_than_one_percent_of_drops() {
+        let rate = "rate: 200, duration: 1s";
+        let counts = [(rate, 2), (rate, 3), ("iterations: 200", 199)].map(|(scenario, dropped)| {
+            failures_of(scenario, dropped, RecordCounts::default()).len()
+        });
+        assert_eq!(counts, [0, 1, 0]);
+    }
+
+    #[test]
+    fn rebalances_do_not_excuse_a_copy_without_any_commit() {
+        let counts = [(0, 0), (200, 0), (199, 1)].map(|(rebalance_aborts, commits)| {
+            let records = RecordCounts { commits, rebalance_aborts, ..RecordCounts::default() };
+            failures_of("action: txn, from: s, iterations: 200", 0, records).len()
+        });
+        assert_eq!(counts, [0, 1, 0]);
+    }
 }

@@ -3,6 +3,7 @@
 mod files;
 mod omb;
 mod outputs;
+mod share;
 mod teardown;
 mod tools;
 mod verdicts;
@@ -87,24 +88,6 @@ pub(crate) fn check_every_action(brokers: &str) -> Result<()> {
     wait_until("the teardown", TIMEOUT, || {
         run_ottla_at(brokers, &["topic", "list"], "").is_ok_and(|all| !all.contains("load-"))
     })
-}
-
-#[test]
-fn share_group_accepts_every_record_once_and_redelivers_released_ones() -> Result<()> {
-    let options = NodeOptions::default()
-        .with_property("share.coordinator.state.topic.replication.factor", "1")
-        .with_property("share.coordinator.state.topic.min.isr", "1")
-        .with_property("group.share.min.heartbeat.interval.ms", "100")
-        .with_property("group.share.heartbeat.interval.ms", "100");
-    let node = Node::start(NodeKind::Ottla, options)?;
-    let plan = "{setup: {topics: {t: {partitions: 2}}}, scenarios: {write: {topic: t, iterations: 10, records: 10}, \
-        read: {action: share, topic: t, iterations: 100, maxDuration: 1m, releaseRate: 0.25}}}";
-    let summary = LoadFixture::new(node.bootstrap(), plan)?.run_and_read_summary(0, "")?;
-    let counts = ["kafka_records_received", "kafka_redeliveries"]
-        .map(|it| summary["metrics"][it]["count"].as_u64());
-    assert_eq!(counts, [Some(125), Some(25)]);
-    assert_eq!(summary["warnings"], serde_json::json!([]));
-    Ok(())
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! A VU that is a member of a share group: it acquires records, and accepts or releases each of them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,18 +7,14 @@ use ottla_client::{
     Acknowledgement, Admin, AlterOp, Client, ClientError, ConfigAlteration, ConfigResource,
     ConsumedRecord, OffsetSpec, ResourceType, ShareConsumer,
 };
-use ottla_types::PartitionIndex;
 
 use super::reader::record_received;
 use super::{RunContext, take_surplus};
+use crate::check::share_group::{OffsetSets, has_backlog};
 use crate::dispatch::ScenarioRunner;
 use crate::metric::Metric;
-use crate::plan::{Action, Scenario};
-use crate::range_set::RangeSet;
+use crate::plan::Scenario;
 use crate::topics::{POLL_INTERVAL, list_offsets};
-
-/// The offsets whose acceptance the broker has confirmed to a scenario's members.
-pub(crate) type AcceptedOffsets = BTreeMap<(Arc<str>, PartitionIndex), RangeSet>;
 
 pub(super) struct ShareWorker {
     runner: Arc<ScenarioRunner>,
@@ -39,7 +34,7 @@ pub(crate) async fn configure_share_group(
     scenario: &Scenario,
     op: AlterOp,
 ) -> Result<(), ClientError> {
-    if !matches!(scenario.action, Action::Share { .. }) || scenario.group.is_some() {
+    if !scenario.owns_share_group() {
         return Ok(());
     }
     let value = (op == AlterOp::Set).then(|| "earliest".to_owned());
@@ -61,19 +56,39 @@ impl ShareWorker {
     }
 
     pub(super) async fn run_iteration(&mut self) -> Result<(), ClientError> {
+        let mut received_before_end = self.received();
         while !take_surplus(&self.runner) {
             let has_records = self.process_records().await?;
+            let received = self.received();
+            if !self.runner.is_ending() {
+                received_before_end = received;
+                continue;
+            }
             // The first assignment takes a heartbeat interval, which may be longer than the scenario.
-            if self.runner.is_ending() && 0 < self.runner.records.lock().received {
-                // An empty poll does not tell an idle topic from a stalled leader.
-                let admin = Admin::new(self.client.clone());
-                for topic in self.runner.scenario.topics.iter().filter(|_| !has_records) {
-                    list_offsets(&admin, topic, OffsetSpec::Latest).await?;
-                }
+            let is_progressing = has_records || received_before_end < received;
+            if is_progressing || (0 < received && self.is_idle().await?) {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// The number of records that all VUs have received.
+    fn received(&self) -> u64 {
+        self.runner.records.lock().received
+    }
+
+    /// Asks the leaders, because an empty poll does not tell an idle topic from a stalled one.
+    async fn is_idle(&self) -> Result<bool, ClientError> {
+        if self.runner.scenario.owns_share_group() {
+            return Ok(!has_backlog(&self.runner, &self.client).await?);
+        }
+        // Members outside of this scenario may get the remaining records.
+        let admin = Admin::new(self.client.clone());
+        for topic in &self.runner.scenario.topics {
+            list_offsets(&admin, topic, OffsetSpec::Latest).await?;
+        }
+        Ok(true)
     }
 
     /// Polls once and acknowledges the records. Returns whether there were any.
@@ -88,8 +103,10 @@ impl ShareWorker {
         record_received(runner, records.iter().map(|it| &it.record), None);
         let redeliveries = records.iter().filter(|it| 1 < it.deliveries).count() as u64;
         runner.meter.lock().increment_counter(Metric::Redeliveries, runner.now(), redeliveries);
-        let checked =
-            check_not_accepted(&runner.accepted.lock(), records.iter().map(|it| &it.record));
+        let checked = check_not_accepted(
+            &runner.accepted.lock().confirmed,
+            records.iter().map(|it| &it.record),
+        );
         let mut accepted = Vec::new();
         for shared in &records {
             // Releasing a record only once keeps it below the delivery count limit.
@@ -102,14 +119,10 @@ impl ShareWorker {
                 member.acknowledge(shared, Acknowledgement::Release);
             }
         }
+        insert_offsets(&mut runner.accepted.lock().sent, &accepted);
         member.commit().await?;
         runner.surplus.fetch_add(accepted.len() as u64, Relaxed);
-        let mut offsets = runner.accepted.lock();
-        for record in accepted {
-            let partition =
-                offsets.entry((Arc::clone(&record.topic), record.partition)).or_default();
-            partition.insert(record.offset.0..record.offset.0 + 1);
-        }
+        insert_offsets(&mut runner.accepted.lock().confirmed, &accepted);
         checked.map(|()| !records.is_empty())
     }
 
@@ -122,8 +135,15 @@ impl ShareWorker {
     }
 }
 
+fn insert_offsets(offsets: &mut OffsetSets, records: &[&ConsumedRecord]) {
+    for record in records {
+        let partition = offsets.entry((Arc::clone(&record.topic), record.partition)).or_default();
+        partition.insert(record.offset.0..record.offset.0 + 1);
+    }
+}
+
 fn check_not_accepted<'a>(
-    accepted: &AcceptedOffsets,
+    accepted: &OffsetSets,
     mut records: impl Iterator<Item = &'a ConsumedRecord>,
 ) -> Result<(), ClientError> {
     let redelivered = records.find(|record| {
@@ -140,13 +160,13 @@ fn check_not_accepted<'a>(
 
 #[cfg(test)]
 mod tests {
-    use ottla_types::Offset;
+    use ottla_types::{Offset, PartitionIndex};
 
     use super::*;
 
     #[test]
     fn redelivery_of_an_accepted_record_is_an_error() {
-        let mut accepted = AcceptedOffsets::new();
+        let mut accepted = OffsetSets::new();
         accepted.entry(("t".into(), PartitionIndex(0))).or_default().insert(3..5);
         let is_ok = |(partition, offset)| {
             let record = ConsumedRecord::new("t", PartitionIndex(partition), Offset(offset));

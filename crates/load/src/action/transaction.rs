@@ -84,6 +84,7 @@ impl TransactionWorker {
             outcome,
         );
         if outcome == Outcome::Acked {
+            self.runner.records.lock().commits += 1;
             self.runner.meter.lock().record_latency(
                 Metric::Transaction,
                 self.runner.now(),

@@ -136,6 +136,20 @@ fn records_without_a_response_fail_with_their_age_as_latency() -> Result<()> {
 }
 
 #[test]
+fn dropped_iterations_fail_the_run_unless_a_threshold_allows_them() -> Result<()> {
+    let node = start_node()?;
+    for (thresholds, code) in [("", 107), ("dropped_iterations: [count<20]", 0)] {
+        let plan = format!(
+            "{{setup: {{topics: {{t: {{}}}}}}, client: {{linger.ms: 300}}, thresholds: {{{thresholds}}}, \
+             scenarios: {{a: {{topic: t, rate: 100, duration: 200ms, maxVUs: 1}}}}}}"
+        );
+        let summary = LoadFixture::new(node.bootstrap(), &plan)?.run_and_read_summary(code, "")?;
+        assert_eq!(summary["scenarios"]["a"]["dropped"], 19);
+    }
+    Ok(())
+}
+
+#[test]
 fn lost_responses_pass_only_with_idempotence() -> Result<()> {
     let node = start_node()?;
     for (is_idempotent, code) in [(true, 0), (false, 99)] {
