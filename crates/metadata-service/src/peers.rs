@@ -97,7 +97,7 @@ impl Peers {
 
 impl PeerContext {
     async fn send_loop(self, to: NodeId, mut receiver: mpsc::Receiver<Bytes>) {
-        let mut connection: Option<Outbound> = None;
+        let mut connection: Option<PeerConnection> = None;
         let mut backoff = BACKOFF;
         loop {
             let message = match &connection {
@@ -105,7 +105,7 @@ impl PeerContext {
                 Some(open) => tokio::select! {
                     // Poll this branch first, so that a queued message does not mask a closed connection.
                     biased;
-                    () = open.closed() => {
+                    () = open.outbound.closed() => {
                         connection = self.reconnect_or_report_exit(to).await;
                         if connection.is_some() {
                             // Back off, so that a peer that keeps closing idle connections causes no busy loop.
@@ -118,7 +118,7 @@ impl PeerContext {
                 },
             };
             let Some(message) = message else { return };
-            let open = match connection.take() {
+            let open = match connection.take().filter(|open| !open.is_expiring()) {
                 Some(open) => open,
                 None => {
                     let Some(address) = self.controllers.remote_address(&self.node, to) else {
@@ -133,8 +133,13 @@ impl PeerContext {
                             tracing::debug!(%to, %error, "failed to connect to peer controller");
                             self.controllers.forget_address(to);
                             // A late message of a leader that has exited makes this node follow it again.
-                            if is_refused(&error) && backoff < BACKOFF_MAX {
+                            let is_refused = connect_error_kind(&error)
+                                == Some(io::ErrorKind::ConnectionRefused);
+                            if is_refused && backoff < BACKOFF_MAX {
                                 let _ = self.commands.send(Command::PeerExited(to));
+                            } else if backoff == BACKOFF {
+                                // If the peer is exiting, there may be no further message to find that out.
+                                connection = self.reconnect_or_report_exit(to).await;
                             }
                             tokio::time::sleep(backoff).await;
                             backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -147,6 +152,7 @@ impl PeerContext {
             };
             let bytes = message.len();
             match open
+                .outbound
                 .send_only(|correlation| encode_frame(correlation, RAFT_MESSAGE_VERSION, message))
                 .await
             {
@@ -169,23 +175,26 @@ impl PeerContext {
     /// A peer that accepts every connection but closes it immediately is also reported: that is how a process behaves
     /// while it is being killed, and how a proxy in front of a dead one behaves. A connection that stays open is
     /// returned, and the caller must keep watching it, because on a busy machine a killed process can be slow to exit.
-    async fn reconnect_or_report_exit(&self, peer: NodeId) -> Option<Outbound> {
-        for _ in 0..PROBE_ATTEMPTS {
+    async fn reconnect_or_report_exit(&self, peer: NodeId) -> Option<PeerConnection> {
+        for attempt in 1..=PROBE_ATTEMPTS {
             let address = self.controllers.remote_address(&self.node, peer);
+            let started = self.node.clock.now();
             match connect(&self.node, &address?).await {
-                Ok(open) if tokio::time::timeout(BACKOFF, open.closed()).await.is_err() => {
+                Ok(open)
+                    if tokio::time::timeout(BACKOFF, open.outbound.closed()).await.is_err() =>
+                {
                     return Some(open);
                 }
                 Ok(_) => {}
-                Err(ClientError::Connect(ConnectError::Refused { source, .. })) => {
-                    match source.kind() {
-                        io::ErrorKind::ConnectionRefused => break,
-                        // The peer exited while the connection was being established.
-                        io::ErrorKind::ConnectionReset => {}
-                        _ => return None,
-                    }
-                }
-                Err(_) => return None,
+                Err(error) => match connect_error_kind(&error) {
+                    Some(io::ErrorKind::ConnectionRefused) => break,
+                    // The peer exited while the connection was being established.
+                    Some(io::ErrorKind::ConnectionReset) => {}
+                    // It may also have exited during the TLS or SASL handshake, which the next attempt shows.
+                    _ if attempt < PROBE_ATTEMPTS
+                        && self.node.clock.now().since(started) < PEER_TIMEOUT => {}
+                    _ => return None,
+                },
             }
             tokio::time::sleep(BACKOFF).await;
         }
@@ -195,24 +204,44 @@ impl PeerContext {
     }
 }
 
-fn is_refused(error: &ClientError) -> bool {
-    matches!(error, ClientError::Connect(ConnectError::Refused { source, .. })
-        if source.kind() == io::ErrorKind::ConnectionRefused)
+/// Why the TCP connection could not be opened; `None` for other errors.
+fn connect_error_kind(error: &ClientError) -> Option<io::ErrorKind> {
+    match error {
+        ClientError::Connect(ConnectError::Refused { source, .. }) => Some(source.kind()),
+        _ => None,
+    }
+}
+
+/// A connection to another controller.
+pub(crate) struct PeerConnection {
+    outbound: Outbound,
+    /// The same connection, if it is authenticated with SASL.
+    session: Option<Connection>,
+}
+
+impl PeerConnection {
+    /// Whether the peer may drop the next message because the SASL session has expired. Between two followers, that
+    /// would be every vote request.
+    fn is_expiring(&self) -> bool {
+        self.session.as_ref().is_some_and(Connection::is_closed)
+    }
 }
 
 pub(crate) async fn connect(
     node: &NodeContext,
     address: &HostPort,
-) -> Result<Outbound, ClientError> {
+) -> Result<PeerConnection, ClientError> {
     let mut options = ConnectionOptions::default();
     node.outgoing.load().controllers.apply(&mut options);
     options.outbound.connect_timeout = PEER_TIMEOUT;
     options.outbound.unacknowledged_max = Some(PEER_TIMEOUT);
     if options.login.is_none() {
-        return Ok(Outbound::connect(&address.host, address.port, &options.outbound).await?);
+        let outbound = Outbound::connect(&address.host, address.port, &options.outbound).await?;
+        return Ok(PeerConnection { outbound, session: None });
     }
     options.request_timeout = PEER_TIMEOUT;
-    Ok(Connection::open(address.clone(), &options).await?.outbound().clone())
+    let session = Connection::open(address.clone(), &options).await?;
+    Ok(PeerConnection { outbound: session.outbound().clone(), session: Some(session) })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -230,7 +259,7 @@ pub(crate) async fn send_hello(
     address: &HostPort,
     message: Bytes,
 ) -> Result<Outbound, SendHelloError> {
-    let open = connect(node, address).await?;
+    let open = connect(node, address).await?.outbound;
     open.send_only(|correlation| encode_frame(correlation, HELLO_VERSION, message)).await?;
     Ok(open)
 }

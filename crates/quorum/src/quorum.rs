@@ -38,6 +38,9 @@ const HEARTBEAT_TICKS: usize = 2;
 const FOLLOWER_JITTER_DIVISOR: usize = 5;
 /// After the leader's process exits, followers start an election within `election_backoff_max` divided by this value.
 const LEADER_LOST_BACKOFF_DIVISOR: u32 = 4;
+/// How often that election is repeated without waiting for the election timeout, for example after a split vote. The
+/// number is small, because a retry may also abandon an election that only waits for a slow disk.
+const LEADER_LOST_RETRIES: u8 = 2;
 /// Maximum number of times that the election timeout is doubled.
 const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 const MESSAGE_BYTES: u64 = 1 << 20;
@@ -105,6 +108,8 @@ struct ElectionTiming {
     last_term_with_leader: u64,
     /// The term whose leader's process has exited; its followers do not wait for the fetch timeout.
     leader_lost_in_term: Option<u64>,
+    /// The remaining [`LEADER_LOST_RETRIES`].
+    fast_retries: u8,
 }
 
 impl ElectionTiming {
@@ -130,6 +135,7 @@ impl ElectionTiming {
             deadline: None,
             last_term_with_leader: 0,
             leader_lost_in_term: None,
+            fast_retries: 0,
         };
         timing.resample_jitter();
         timing
@@ -306,6 +312,7 @@ impl Quorum {
                 .random_fraction(self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR);
             (self.timing.leader_lost_in_term, self.timing.deadline) =
                 (Some(term), Some(now.mono.after(wait)));
+            self.timing.fast_retries = LEADER_LOST_RETRIES;
         }
         self.update_role();
     }
@@ -354,6 +361,10 @@ impl Quorum {
             // The leader's process has exited and the random delay has passed, so start an election now. This arm does
             // not match once the term has advanced, because another node is then already a candidate.
             StateRole::Follower if self.timing.leader_lost_in_term == Some(raft.term) => Some(1),
+            StateRole::Candidate | StateRole::PreCandidate if 0 < self.timing.fast_retries => {
+                self.timing.fast_retries -= 1;
+                Some(1)
+            }
             // A follower without a leader, for example after startup, waits only for the election timeout.
             StateRole::Follower | StateRole::Candidate | StateRole::PreCandidate => {
                 Some(self.timing.election_ticks(raft.term) + jitter)
@@ -363,6 +374,11 @@ impl Quorum {
             raft.election_elapsed = self.timing.election_trigger_ticks - 1;
             self.timing.leader_lost_in_term = None;
             self.timing.resample_jitter();
+            if 0 < self.timing.fast_retries {
+                let backoff = self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR;
+                let wait = backoff + self.timing.random_fraction(backoff);
+                self.timing.deadline = Some(self.now.mono.after(wait));
+            }
         }
         self.raw.tick();
         self.tick_leader();
@@ -375,6 +391,10 @@ impl Quorum {
             (raft.term, raft.leader_id, raft.state == StateRole::Leader);
         if leader != 0 {
             (self.timing.last_term_with_leader, self.timing.leader_lost_in_term) = (term, None);
+            if 0 < std::mem::take(&mut self.timing.fast_retries) {
+                // Return to regular ticks.
+                self.timing.deadline = None;
+            }
         }
         let leader_epoch = self.leading.as_ref().map(|leading| leading.epoch);
         if leader_epoch.is_some_and(|epoch| !is_leader || epoch != term_to_epoch(term)) {

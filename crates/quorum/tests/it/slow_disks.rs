@@ -1,4 +1,4 @@
-//! Three nodes whose disks are slower than the election timeouts.
+//! Elections among three nodes whose disks take time, in some tests longer than the election timeout.
 
 use std::collections::BTreeMap;
 
@@ -68,20 +68,60 @@ impl SlowDiskNode {
     }
 }
 
-/// Time until a record is committed on all nodes, in milliseconds.
-fn time_to_first_commit(seed: u64, sync_ms: u64) -> u64 {
-    let mut nodes: BTreeMap<u32, SlowDiskNode> =
-        (1..=3).map(|node| (node, SlowDiskNode::new(node, seed, sync_ms))).collect();
-    for now in (0..600_000).step_by(usize::try_from(STEP_MS).unwrap()) {
+type Nodes = BTreeMap<u32, SlowDiskNode>;
+
+fn start_nodes(seed: u64, sync_ms: u64) -> Nodes {
+    (1..=3).map(|node| (node, SlowDiskNode::new(node, seed, sync_ms))).collect()
+}
+
+/// Runs from `start` until the high watermark of all nodes is above `offset`; returns that time, in milliseconds.
+fn run_until_committed(nodes: &mut Nodes, start: u64, offset: Offset) -> u64 {
+    for now in (start..start + 600_000).step_by(usize::try_from(STEP_MS).unwrap()) {
         let sent: Vec<_> = nodes.values_mut().flat_map(|node| node.step(now)).collect();
         for (to, message) in sent {
-            nodes.get_mut(&to.0).unwrap().inbox.push(message);
+            nodes.entry(to.0).and_modify(|node| node.inbox.push(message));
         }
-        if nodes.values().all(|node| Offset::ZERO < node.quorum.high_watermark()) {
+        if nodes.values().all(|node| offset < node.quorum.high_watermark()) {
             return now;
         }
     }
-    panic!("seed {seed}: nothing was committed within ten minutes");
+    panic!("nothing was committed within ten minutes");
+}
+
+fn time_to_first_commit(seed: u64, sync_ms: u64) -> u64 {
+    run_until_committed(&mut start_nodes(seed, sync_ms), 0, Offset::ZERO)
+}
+
+/// Ends the leader's process. Returns the time until the next commit, and whether a vote was split.
+fn fail_over(seed: u64, sync_ms: u64) -> (u64, bool) {
+    let mut nodes = start_nodes(seed, sync_ms);
+    let start = run_until_committed(&mut nodes, 0, Offset::ZERO);
+    let leader = nodes[&1].quorum.leader().unwrap().node;
+    let old = nodes.remove(&leader.0).unwrap().quorum;
+    for node in nodes.values_mut() {
+        node.inbox.clear();
+        node.quorum.on_peer_exited(at(start), leader);
+    }
+    let end = run_until_committed(&mut nodes, start, old.high_watermark());
+    (end - start, nodes.values().all(|node| old.epoch().0 + 1 < node.quorum.epoch().0))
+}
+
+#[test]
+fn split_vote_after_the_leader_exits_costs_less_than_an_election_timeout() {
+    let results = (0..1_000).map(|seed| fail_over(seed, 10));
+    let mut times = Vec::from_iter(results.filter_map(|(time, is_split)| is_split.then_some(time)));
+    times.sort_unstable();
+    assert!(10 <= times.len() && times[times.len() * 3 / 4] < 1_000, "{times:?}");
+}
+
+#[test]
+fn leader_that_exits_is_replaced_although_disks_are_slow() {
+    for (sync_ms, limit_ms) in [(100, 10_000), (300, 20_000), (1_000, 60_000)] {
+        let mut times = Vec::from_iter((0..40).map(|seed| fail_over(seed, sync_ms).0));
+        times.sort_unstable();
+        println!("{sync_ms} ms per sync: median {} ms, max {} ms", times[20], times[39]);
+        assert!(times[39] <= limit_ms, "{sync_ms} ms per sync: {times:?}");
+    }
 }
 
 #[test]

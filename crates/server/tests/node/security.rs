@@ -362,7 +362,10 @@ fn nodes_form_a_cluster_over_sasl_ssl_with_reauthentication() -> Result<()> {
         succeeds(&["produce", "t", "--acks", "all"], &line)?;
         sent += &line;
         if round == 2 {
-            processes[1].kill9()?;
+            // The election needs the idle connections between the followers, whose sessions have expired.
+            let quorum = succeeds(&["--json", "quorum", "describe"], "")?;
+            let leader = serde_json::from_str::<serde_json::Value>(&quorum)?["leader"].as_u64();
+            processes[usize::try_from(leader.context("no leader")?)? - 1].kill9()?;
         }
         // Sessions expire meanwhile, and the nodes re-authenticate.
         std::thread::park_timeout(Duration::from_millis(700));
