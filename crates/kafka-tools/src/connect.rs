@@ -2,7 +2,6 @@
 //!
 //! Configs that this client does not support are ignored, as in Kafka's clients.
 
-use std::fs;
 use std::time::Duration;
 
 use ottla_cli_support::{METADATA_MAX_AGE, report_waits, startup_timeout};
@@ -21,7 +20,7 @@ pub(crate) struct Properties(Vec<(String, String)>);
 
 impl Properties {
     pub(crate) fn load(path: &str) -> ToolResult<Self> {
-        let bytes = fs::read(path).map_err(|error| {
+        let text = ottla_cli_support::read_properties(path.as_ref()).map_err(|error| {
             let (class, message) = if error.kind() == std::io::ErrorKind::NotFound {
                 ("java.nio.file.NoSuchFileException", path.to_owned())
             } else {
@@ -29,7 +28,7 @@ impl Properties {
             };
             EarlyExit::Exception { class: class.to_owned(), message }
         })?;
-        let entries = ottla_config::properties::read(&bytes)
+        let entries = ottla_config::properties::parse(&text)
             .map_err(|error| EarlyExit::illegal_argument(format!("{path}: {error}")))?;
         Ok(Self(entries.into_iter().map(|entry| (entry.key, entry.value)).collect()))
     }

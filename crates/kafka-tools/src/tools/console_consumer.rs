@@ -519,6 +519,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         unread = excess.to_vec();
         if !print_records(settings, to_print, count)? {
             print_error("Unable to write to standard out, closing consumer.");
+            unread = polled;
             break;
         }
     }
