@@ -45,6 +45,10 @@ impl Time {
         })
     }
 
+    pub(crate) fn is_in_future(&self) -> bool {
+        Utc::now().timestamp_millis() < self.millis
+    }
+
     /// The timestamp. Warns if the argument was doubtful.
     pub(crate) fn timestamp(&self, terminal: Terminal) -> Timestamp {
         self.warning.iter().for_each(|warning| terminal.warn(warning));

@@ -87,8 +87,10 @@ pub(super) fn parse_file(text: &str) -> Option<Vec<Property>> {
     };
     let entries: Vec<Property> = content.map(parse).collect::<Option<_>>()?;
     let is_own = |entry: &Property| keys().any(|key| key == entry.key);
-    let is_java =
-        |entry: &Property| CREDENTIALS.iter().any(|(_, java)| entry.key.starts_with(java));
+    let is_java = |entry: &Property| {
+        let is_shared = matches!(&*entry.key, "ssl.keystore.location" | "ssl.keystore.password");
+        !is_shared && CREDENTIALS.iter().any(|(_, java)| entry.key.starts_with(java))
+    };
     (entries.iter().any(is_own) && !entries.iter().any(is_java)).then_some(entries)
 }
 
@@ -224,7 +226,7 @@ mod tests {
 
     #[test]
     fn passwords_keep_backslashes_and_quotes() {
-        let file = r#"sasl.mechanisms=PLAIN | sasl.password = a\ub"c;\ | sasl.username=ada"#;
+        let file = r#"sasl.mechanisms=PLAIN | sasl.password = a\ub"c;\ | sasl.username=ada | ssl.keystore.password=p"#;
         let Ok(Login::Plain { user, password }) = login(file) else { panic!() };
         assert_eq!((user.as_str(), password.expose()), ("ada", r#"a\ub"c;\"#));
     }

@@ -139,6 +139,10 @@ pub(crate) async fn run(
     // A request sent just before the delivery timeout may take another full request timeout.
     let timeout = options.delivery_timeout + request_timeout + request_timeout / 4;
     let acks = options.acks;
+    if acks == Acks::None && args.acks.is_none() {
+        terminal
+            .warn("the client configs set acks=0, so rejected or lost records are not reported");
+    }
     let (lines, bar) = open_input(&args, terminal)?;
     let mut sender = LineProducer {
         admin: Admin::new(client.clone()),
@@ -324,6 +328,8 @@ impl LineProducer {
 
     /// Waits for all pending acknowledgements. If none arrives for `timeout`, counts the rest as unacknowledged.
     async fn await_all(&mut self, mut timeout: Duration) {
+        // Starting a flush ends the linger time. The loop does the waiting.
+        let _ = tokio::time::timeout(Duration::ZERO, self.producer.flush()).await;
         while !self.pending.is_empty() {
             if tokio::time::timeout(timeout, self.await_oldest()).await.is_err() {
                 break;

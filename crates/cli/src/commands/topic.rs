@@ -482,6 +482,11 @@ async fn trim_targets(
     let text = args.before.as_str();
     let invalid = |reason: &str| Failure::usage(format!("invalid --before {text:?}: {reason}"));
     let time = text.strip_prefix('@').map(Time::parse).transpose().map_err(|it| invalid(&it))?;
+    // A time in another unit lies far in the future, and would delete every record.
+    if let Some(time) = time.as_ref().filter(|time| time.is_in_future()) {
+        let time = format_time(time.millis);
+        return Err(invalid(&format!("{time} is in the future; use `end` to delete all records")));
+    }
     let before = (time.is_none() && text != "end").then(|| text.parse().map(Offset)).transpose();
     let before = before.map_err(|_| invalid("expected an offset, @TIME or `end`"))?;
     let indexes =

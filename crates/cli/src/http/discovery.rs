@@ -6,12 +6,20 @@ use ottla_client::{Admin, ConfigResource, HostPort, Node, ResourceType};
 
 use super::HttpArgs;
 use crate::args::{ConnectionArgs, Origin};
+use crate::client_config::profiles::Profiles;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
 const LISTENER_KEY: &str = "ottla.http.listener";
 const KEY_STORE_KEY: &str = "ottla.http.ssl.keystore.location";
+
+/// Whether other commands would read a client config file or a profile, which may name another cluster.
+fn has_client_configs(connection: &ConnectionArgs) -> bool {
+    connection.profile.is_some()
+        || connection.command_config.is_some()
+        || matches!(Profiles::locate().and_then(|profiles| profiles.current()), Ok(Some(_)))
+}
 
 impl HttpArgs {
     /// Takes the address from the broker that the command line names, unless `--http` or `OTTLA_HTTP` sets it.
@@ -34,7 +42,7 @@ impl HttpArgs {
                 })?;
                 terminal.info(format!("showing broker {id} at {}", self.http));
             }
-            Origin::Default if connection.brokers_given || connection.profile.is_some() => {
+            Origin::Default if connection.brokers_given || has_client_configs(connection) => {
                 terminal.info(format!(
                     "showing the node at {}; select another with -b or --http",
                     self.http

@@ -81,6 +81,9 @@ fn offsets_and_times_select_records() -> Result<()> {
         "did you mean readers?",
     )?;
 
+    let in_microseconds =
+        run_line(node.bootstrap(), "topic trim t --before @1706745600000000 -y", "")?;
+    check_failure("trim", &in_microseconds, 2, &["is in the future"])?;
     run("topic trim t --before @2024-01-31T03:00Z --yes", "log start offset is now 3")?;
     assert_eq!(run("consume t -f %v -p 0 --offset 1 -e", "it starts at 3")?, "345");
     Ok(())

@@ -36,6 +36,9 @@ fn separators_and_new_topics_are_not_silently_wrong() -> Result<()> {
     run(r"produce orders -K : -D \0", "d:4\n\0", "")?;
     assert_eq!(run("consume orders --offset :end -f %k=%v,", "", "")?, "a=1,b=2,c=3,d=4\n,");
     run("produce orders", "a\n\n", "line 2: a blank line is sent as an empty record")?;
+    run("produce orders -X acks=0", "a\n", "lost records are not reported")?;
+    // The command would outlast the test's timeout if it waited for the linger time.
+    run("produce orders -X linger.ms=100s", "a\n", "")?;
     run("produce ordres", "", "")?;
     run(
         "produce ordres",

@@ -40,7 +40,8 @@ pub(super) fn read_lines(
     mut on_items: impl FnMut(Vec<Item>) -> bool,
 ) {
     let encoding = if delimiter == Delimiter::None { Encoding::Bytes } else { Encoding::Unknown };
-    let mut decoder = Decoder { encoding, undecoded: Vec::new() };
+    let may_be_binary = matches!(delimiter, Delimiter::Bytes(_));
+    let mut decoder = Decoder { encoding, may_be_binary, undecoded: Vec::new() };
     let mut splitter = Splitter { delimiter, limit, buffer: Vec::new(), searched: 0 };
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
@@ -72,6 +73,8 @@ enum Encoding {
 /// Removes a byte order mark, and converts UTF-16 to UTF-8.
 struct Decoder {
     encoding: Encoding,
+    /// Whether what looks like a byte order mark may be the start of a binary record.
+    may_be_binary: bool,
     /// The start of a byte order mark or of a UTF-16 character.
     undecoded: Vec<u8>,
 }
@@ -128,6 +131,9 @@ impl Decoder {
             }
             _ => (Encoding::Bytes, 0),
         };
+        if self.may_be_binary && matches!(encoding, Encoding::Utf16(_)) {
+            items.push(Item::Warning(CONVERTED_UTF16));
+        }
         self.encoding = encoding;
         self.undecoded.drain(..mark_len);
         Ok(())
@@ -220,6 +226,9 @@ const HIGH_SURROGATES: std::ops::Range<u16> = 0xd800..0xdc00;
 
 const CR_LINE_ENDINGS: &str = "the input has carriage returns but no line feed, so each carriage return \
      ends a record; to keep them in the record, use --delimiter '\\n'";
+
+const CONVERTED_UTF16: &str = "the input starts with a UTF-16 byte order mark, and is converted to \
+     UTF-8; to send binary records unchanged, use --whole or --input json";
 
 const UNMARKED_UTF16: &str = "the input looks like UTF-16 without a byte order mark, but is sent \
      unchanged; if it is text, save it as UTF-8";
