@@ -79,6 +79,12 @@ and consumer metrics, such as `org_apache_kafka_producer_record_send_total`, are
 `client_instance_id`, `client_id`, `client_software_name`, `client_software_version` and the client's address. When a
 client stops pushing, its metrics are removed after three push intervals or one minute, whichever is longer.
 
+Because brokers advertise these APIs, librdkafka clients print a harmless line to stderr at startup:
+`GETSUBSCRIPTIONS ... Telemetry client instance id changed from AAAAAAAAAAAAAAAAAAAAAA to ...`. To avoid it, set
+`enable.metrics.push=false` or `log_level=5` in the client, or turn client telemetry off for all new connections:
+
+    ottla config alter broker --set ottla.client.telemetry.enable=false
+
 `ottla.otlp.endpoint=http://HOST:4318` exports the node's own metrics to an OpenTelemetry collector every
 `ottla.otlp.interval.ms` (one minute by default). `ottla.otlp.trace.every=1000` also traces one request in a thousand.
 `service.instance.id` contains the node, cluster and directory IDs, which distinguishes the nodes of different clusters.
