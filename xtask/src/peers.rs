@@ -183,6 +183,19 @@ const PEERS: &[Peer] = &[
         fetch: clients::fetch_container_tools,
     },
     Peer {
+        name: "lintian",
+        description: "lintian 2.116 and its Perl modules (Debian 12)",
+        required_programs: &[
+            ("apt-get", "apt"),
+            ("dpkg-deb", "dpkg"),
+            ("perl", "perl"),
+            ("file", "file"),
+            ("readelf", "binutils"),
+        ],
+        required_in_ci: false,
+        fetch: clients::fetch_lintian,
+    },
+    Peer {
         name: "kubernetes",
         description: "Helm 4.2.0 (conda-forge), Kubernetes' types (Go modules)",
         required_programs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],

@@ -167,6 +167,12 @@ pub(super) fn fetch_container_tools(workspace: &Workspace) -> Result<(), FetchEr
     fetch_image_base(workspace, if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" })
 }
 
+/// Fetches lintian, which checks the Debian package, and the Perl modules that it loads.
+pub(super) fn fetch_lintian(workspace: &Workspace) -> Result<(), FetchError> {
+    let lock = "crates/conformance/clients/lintian/packages.txt";
+    PackageSet { name: "lintian", lock, fetch: unpack_debs }.prepare(workspace)
+}
+
 /// Fetches the container image's libraries and shells.
 pub(super) fn fetch_image_base(
     workspace: &Workspace,

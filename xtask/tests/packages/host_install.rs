@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{SmallDisk, TempDir};
+use ottla_testkit::{SmallDisk, TempDir, peers_dir};
 use serde_json::json;
 
 use crate::container::{Container, LaunchOptions, Network};
@@ -129,33 +129,60 @@ fn the_debian_package_keeps_records_through_upgrade_and_removal() -> Result<()> 
 
 #[test]
 fn lintian_reports_no_errors_or_warnings() -> Result<()> {
-    if should_skip("containers") {
-        return Ok(());
-    }
-    if capture_stdout(Command::new("lintian").arg("--version")).is_err() {
-        eprintln!("SKIPPED lintian_reports_no_errors_or_warnings: lintian is not installed");
+    if should_skip("lintian") {
         return Ok(());
     }
     let package = format!("ottla_{}_{ARCHITECTURE}.deb", env!("CARGO_PKG_VERSION"));
-    let mut lintian = Command::new("lintian");
+    let usr = peers_dir().join("lintian/usr");
+    let libraries = usr.join(format!("lib/{}-linux-gnu", std::env::consts::ARCH));
+    let modules = [usr.join("share/perl5"), libraries.join("perl5/5.36")];
+    let mut lintian = Command::new(usr.join("bin/lintian"));
+    lintian.env("PERL5LIB", std::env::join_paths(modules)?).env("LD_LIBRARY_PATH", libraries);
     // The checks of the binary and the man pages take minutes.
     lintian.args(["--fail-on=error,warning", "--check-part", LINTIAN_CHECKS]);
     capture_stdout(lintian.arg(packages_dir()?.join(package))).map(drop)
 }
 
+/// Installs the Debian package, with almost no pause between restarts and with these additional `[Unit]` settings.
+fn install_with_fast_restarts(machine: &Container, settings: &str) -> Result<()> {
+    let script = format!(
+        r"{}; cp /etc/ottla/server.properties original; mkdir /etc/systemd/system/ottla.service.d
+          printf '[Unit]\n{settings}\n[Service]\nRestartSec=10ms\n' > /etc/systemd/system/ottla.service.d/fast.conf
+          systemctl daemon-reload",
+        install_command()?
+    );
+    machine.run_script(&script).map(drop)
+}
+
+#[test]
+fn the_service_outlasts_a_late_disk() -> Result<()> {
+    with_machine(|machine| {
+        install_with_fast_restarts(machine, "")?;
+        // 360 starts that are 5 seconds apart take 30 minutes. One start a minute stays below the limit.
+        machine.run_script("grep -x RestartSec=5s /lib/systemd/system/ottla.service")?;
+        let limit = "systemctl show -p StartLimitIntervalUSec -p StartLimitBurst ottla | sort";
+        assert_eq!(machine.run_script(limit)?, "StartLimitBurst=360\nStartLimitIntervalUSec=1h\n");
+        machine.run_script(&format!(
+            r#"{SUDO}
+            sudo -u ottla ottla storage format -c /etc/ottla/server.properties -t "$(ottla storage random-uuid)" --standalone
+            mv /var/lib/ottla/data /var/lib/ottla/late; install -d -o ottla /var/lib/ottla/data
+            systemctl start --no-block ottla"#
+        ))?;
+        machine.wait_for("test $(systemctl show --value -p NRestarts ottla) -gt 20")?;
+        machine.run_script("mount --bind /var/lib/ottla/late /var/lib/ottla/data")?;
+        machine.wait_for("systemctl is-active ottla")
+    })
+}
+
 #[test]
 fn config_errors_do_not_restart_forever() -> Result<()> {
     with_machine(|machine| {
-        machine.run_script(&format!(
-            r"{}; cp /etc/ottla/server.properties original; mkdir /etc/systemd/system/ottla.service.d
-              printf '[Service]\nRestartSec=10ms\n' > /etc/systemd/system/ottla.service.d/fast.conf; systemctl daemon-reload",
-            install_command()?
-        ))?;
+        install_with_fast_restarts(machine, "StartLimitBurst=4")?;
         for (mistake, exit_code, restarts) in [
             ("echo num.partitions=many >> server.properties", 2, 0),
             ("chmod 600 server.properties", 6, 0),
-            ("sed -i s/127.0.0.1:9092/192.0.2.200:9092/ server.properties", 7, 12),
-            (": the directory is not formatted", 1, 12),
+            ("sed -i s/127.0.0.1:9092/192.0.2.200:9092/ server.properties", 7, 4),
+            (": the directory is not formatted", 1, 4),
         ] {
             machine.run_script(&format!(
                 "install -m 644 original /etc/ottla/server.properties; cd /etc/ottla; {mistake}
@@ -209,11 +236,15 @@ fn three_hosts_form_a_cluster_and_boot_without_a_quorum() -> Result<()> {
 fn the_service_starts_from_generated_security_configs() -> Result<()> {
     with_machine(|machine| {
         let page = include_str!("../../../docs/security.md");
-        let start = shell_block(page, "Generating a secure configuration", 1)?;
+        let documented = shell_block(page, "Generating a secure configuration", 1)?;
         machine.run_script(&install_command()?)?;
-        let report = machine.run_script("ottla security init /etc/ottla/secure --json")?;
-        let cluster_id = &serde_json::from_str::<serde_json::Value>(&report)?["clusterId"];
-        machine.run_script(&format!("{SUDO}\nCLUSTER_ID={cluster_id}\n{start}"))?;
+        let report = machine.run_script("ottla security init /etc/ottla/secure --days 90d")?;
+        let commands = report.lines().filter(|line| line.starts_with("  sudo "));
+        let start: String = commands.map(|line| format!("{}\n", line.trim())).collect();
+        let cluster_id = start.split(' ').skip_while(|word| *word != "-t").nth(1);
+        let cluster_id = cluster_id.with_context(|| report.clone())?;
+        assert_eq!(start.replace(cluster_id, "\"$CLUSTER_ID\""), documented);
+        machine.run_script(&format!("{SUDO}\n{start}"))?;
         machine.wait_for("systemctl is-active ottla")?;
         machine.run_script(
             "ottla topic create orders --command-config /etc/ottla/secure/user-admin/client.properties

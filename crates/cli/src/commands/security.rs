@@ -24,6 +24,7 @@ use self::files::{Node, OutputFile, SecurityPlan, User};
 use crate::exit::{Exit, Failure, format_with_causes};
 use crate::output::{Render, Text, shell_quote};
 use crate::terminal::Terminal;
+use crate::units::parse_duration;
 
 /// Commands of `ottla security`.
 #[derive(Debug, Subcommand)]
@@ -56,15 +57,15 @@ pub(crate) struct InitArgs {
     /// Create this user in addition to admin (repeatable)
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
-    /// Validity of the node certificates, in days, at most 3650
-    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = clap::value_parser!(u32).range(1..=CA_VALIDITY_DAYS))]
+    /// Validity of the node certificates, in days or with a unit (90d, 12w), at most 3650 days
+    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = parse_days)]
     days: u32,
 }
 
 /// The longest certificate validity that all common clients accept.
 const DEFAULT_CERT_DAYS: u32 = 825;
 /// Validity of the CA certificate. It is long so that node certificates can be renewed without new client files.
-const CA_VALIDITY_DAYS: i64 = 3650;
+const CA_VALIDITY_DAYS: u32 = 3650;
 const DAY: Duration = Duration::from_secs(86_400);
 const ADMIN: &str = "admin";
 /// The directory that the Debian package's service can write to.
@@ -83,6 +84,9 @@ struct InitReport {
     /// Each node's `log.dirs`.
     log_dirs: Vec<String>,
     users: Vec<CreatedUser>,
+    /// Whether the files are where the Debian package's service would read them.
+    #[serde(skip)]
+    is_for_service: bool,
 }
 
 #[derive(Serialize)]
@@ -114,7 +118,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
     let cluster_id = random_uuid()?.to_string();
     let authority = Authority::new(
         &format!("CA of cluster {cluster_id}"),
-        backdated_validity(CA_VALIDITY_DAYS.unsigned_abs()),
+        backdated_validity(CA_VALIDITY_DAYS.into()),
     );
     let authority = authority.map_err(tls_failure)?;
     let mut plan = SecurityPlan {
@@ -148,6 +152,18 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
     }
     write_files(&directory, &plan.files())?;
     Ok(InitReport::new(plan, args.days))
+}
+
+/// Parses `--days`: a number, or a duration with units that is a whole number of days.
+fn parse_days(text: &str) -> Result<u32, String> {
+    let with_units = || {
+        let (millis, day) = (u128::from(parse_duration(text)?), DAY.as_millis());
+        u32::try_from(millis / day).ok().filter(|_| millis % day == 0)
+    };
+    let days = text.parse().ok().or_else(with_units);
+    days.filter(|days| (1..=CA_VALIDITY_DAYS).contains(days)).ok_or_else(|| {
+        format!("expected 1 to {CA_VALIDITY_DAYS} whole days, such as 90, 90d or 12w")
+    })
 }
 
 /// The `log.dirs` of a node whose config is generated in `directory`.
@@ -275,9 +291,32 @@ impl InitReport {
             nodes: plan.nodes.iter().map(config).collect(),
             log_dirs: plan.nodes.iter().map(|node| node.log_dir.clone()).collect(),
             users: plan.users.iter().map(user).collect(),
+            is_for_service: is_under_etc(Path::new(&plan.directory)),
             directory: plan.directory,
             cluster_id: plan.cluster_id,
         }
+    }
+
+    /// The commands that start node-1 as the Debian package's service, whose user must own the files and the data.
+    fn service_commands(&self, text: &mut Text) {
+        let node = format!("{}/node-1", self.directory);
+        let file = |name: &str| shell_quote(&format!("{node}/{name}"));
+        let config = "/etc/ottla/server.properties";
+        match self.log_dirs.first().filter(|dir| !Path::new(dir).starts_with(SYSTEM_DATA_DIR)) {
+            None => text.line("With the Debian package:"),
+            Some(log_dir) => text.line(format!(
+                "With the Debian package, create {log_dir} for the user ottla, add it to ReadWritePaths= with \
+                 `systemctl edit ottla`, and run:"
+            )),
+        }
+        text.line(format!("  sudo chown -R ottla: {}", shell_quote(&node)));
+        text.line(format!("  sudo install -o ottla -m 600 {} {config}", file("server.properties")));
+        text.line(format!(
+            "  sudo -u ottla ottla storage format -c {config} -t {} --add-scram @{}",
+            self.cluster_id,
+            file(files::INITIAL_USERS_FILE)
+        ));
+        text.line("  sudo systemctl enable --now --no-block ottla");
     }
 }
 
@@ -300,6 +339,10 @@ impl Render for InitReport {
         }
         text.blank_line();
         text.line("Copy each node's directory to the same path on its machine and start the node. For node-1:");
+        if self.is_for_service {
+            self.service_commands(text);
+            text.line("Without the package:");
+        }
         text.line(format!("  cd {}", shell_quote(&format!("{directory}/node-1"))));
         text.line(format!(
             "  ottla storage format --cluster-id {cluster_id} --config server.properties --add-scram @{}",
@@ -329,6 +372,16 @@ impl Render for InitReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn days_are_a_number_or_a_duration_of_whole_days() {
+        for (text, days) in [("90", 90), ("90d", 90), ("12w", 84), ("48h", 2), ("3650d", 3650)] {
+            assert_eq!(parse_days(text), Ok(days), "{text}");
+        }
+        for text in ["", "0", "0d", "-1", "3651", "522w", "36h", "3m", "1y", "4294967297d"] {
+            assert!(parse_days(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn log_dirs_are_never_under_etc_by_default() {

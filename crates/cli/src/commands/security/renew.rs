@@ -11,7 +11,7 @@ use ottla_tls::{Authority, CertificateInfo, ServerTls, StoreType, TlsSettings};
 use ottla_types::Secret;
 use serde::Serialize;
 
-use super::{CA_VALIDITY_DAYS, DEFAULT_CERT_DAYS, backdated_validity, tls_failure};
+use super::{DEFAULT_CERT_DAYS, backdated_validity, parse_days, tls_failure};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 
@@ -24,8 +24,9 @@ pub(crate) struct RenewArgs {
     /// Path to the CA private key; defaults to ca-key.pem in the directory created by `ottla security init`
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
-    /// Validity of the new certificates, in days, at most 3650; they expire no later than the CA certificate
-    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = clap::value_parser!(u32).range(1..=CA_VALIDITY_DAYS))]
+    /// Validity of the new certificates, in days or with a unit (90d, 12w), at most 3650 days; they expire no later
+    /// than the CA certificate
+    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = parse_days)]
     days: u32,
 }
 
@@ -67,7 +68,7 @@ pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
 }
 
 fn read_text_file(path: &Path) -> Result<String, Failure> {
-    fs::read_to_string(path).map_err(|error| {
+    ottla_cli_support::read_secrets(path).map_err(|error| {
         let message = format!("failed to read {}: {error}", path.display());
         Failure::new(Exit::NotFound, message)
             .with_hint("If the CA key was moved, specify it with --ca-key.")
