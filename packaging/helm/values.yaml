@@ -35,9 +35,11 @@ controllers:
   tolerations: []
 
 brokers:
-  # Before scaling down, reassign the partitions with `ottla broker drain`. That marks the broker as draining: if you
-  # scale up again, run `ottla broker undrain ID`, then `ottla cluster balance`.
   replicas: 3
+  # Lowering `replicas` removes the highest brokers at once, and is rejected unless this has the same value. First
+  # reassign their partitions with `ottla broker drain`. That marks a broker as draining: to scale up again, set this
+  # back to 0, run `ottla broker undrain ID`, then `ottla cluster balance`.
+  allowScaleDownTo: 0
   storage: {size: 20Gi, className: ""}
   resources:
     requests: {cpu: 500m, memory: 1Gi}
@@ -47,7 +49,7 @@ brokers:
 podAnnotations: {}
 podLabels: {}
 priorityClassName: ""
-# Any user id works. On OpenShift, which assigns the ids, set both to null.
+# Any non-root user id works. On OpenShift, which assigns the ids, set both to null.
 podSecurityContext:
   runAsUser: 1000
   fsGroup: 1000

@@ -2,8 +2,21 @@
 
 {{- define "ottla.readinessProbe" -}}
 {{ include "ottla.inSyncFunctions" . }}
-# A rolling update stops the next pod as soon as this one becomes ready, whatever the state of the pods below it. So
-# this pod becomes ready only when those are in sync too. Once ready, it depends on its own state alone.
+# A rolling update stops the next pod as soon as this one becomes ready. It ignores the pods below this one, and
+# learns late that one above has failed. So this pod becomes ready only when the others are in sync too. Once ready,
+# it depends on its own state alone.
+are_others_in_sync() {
+  local own=${POD##*-} name=${POD%-*} replicas higher
+  # Pod 0 is the last one to be updated.
+  ((own > 0)) || return 0
+  replicas=$(cat "/mnt/shared/config/${name##*-}-replicas" 2>/dev/null)
+  for ((higher = own + 1; higher < replicas; higher++)); do
+    # Kubernetes already knows that a pod without an address is not ready.
+    has_no_address "$name-$higher.$DOMAIN" || is_pod_in_sync "$DOMAIN" "$higher" || return 1
+  done
+  are_in_sync "$DOMAIN" "$own"
+}
+
 failures=$(cat "$FAILURES_FILE" 2>/dev/null)
 failures=${failures:-$FAILURE_THRESHOLD}
 # Counted in advance, because a probe that times out is killed.
@@ -11,7 +24,7 @@ echo $((failures + 1)) >"$FAILURES_FILE"
 is_in_sync 127.0.0.1 || { echo "$POD is not in sync"; exit 1; }
 if ((failures >= FAILURE_THRESHOLD)); then
   # Clients get time to find this node. Unlike minReadySeconds, this pause comes before the last check.
-  are_in_sync "$DOMAIN" "${POD##*-}" && sleep 5 && are_in_sync "$DOMAIN" $((${POD##*-} + 1)) || exit 1
+  are_others_in_sync && sleep 5 && is_pod_in_sync "$DOMAIN" "${POD##*-}" && are_others_in_sync || exit 1
 fi
 echo 0 >"$FAILURES_FILE" || true
 {{- end }}
@@ -21,19 +34,35 @@ echo 0 >"$FAILURES_FILE" || true
 # A rolling update starts by stopping the highest pod, whatever the state of the others. This script runs before the
 # update, and waits until the others are in sync. Each argument is DOMAIN:REPLICAS for one StatefulSet.
 
-# `helm template` cannot look up the installed voters, so tools that are built on it depend on this check.
-installed=$(sed -n 's/^controller\.quorum\.voters=//p' /mnt/shared/config/server.properties 2>/dev/null)
-if [[ -n $VOTERS && -n $installed && $installed != "$VOTERS" ]]; then
-  echo "error: this upgrade would change the static voters from $installed to $VOTERS; restore the previous values"
+installed() { cat "/mnt/shared/config/$1" 2>/dev/null; }
+
+# After a rejected upgrade, `--atomic` rolls back to the installed revision. That restarts nothing, and must not fail:
+# Helm would leave the release in the state pending-rollback.
+[[ $(installed revision) != "$REVISION" ]] || exit 0
+
+reject() {
+  echo "error: $*"
+  echo "Nothing was changed."
+  revision=$(installed revision) && echo "If the release stays pending-rollback, roll back to revision ${revision%-*}."
   exit 1
+}
+
+# Neither a rollback nor `helm template` looks up the installed objects, so they depend on these two checks.
+voters=$(installed server.properties | sed -n 's/^controller\.quorum\.voters=//p')
+if [[ -n $VOTERS && -n $voters && $voters != "$VOTERS" ]]; then
+  reject "this would change the static voters from $voters to $VOTERS; restore the previous values."
+fi
+brokers=$(installed broker-replicas)
+if [[ -n $BROKERS ]] && ((brokers > BROKERS)); then
+  reject "this would scale down from $brokers to $BROKERS brokers, which may hold replicas. Run 'ottla broker drain'" \
+    "for each id from $BROKERS up, then upgrade with brokers.allowScaleDownTo=$BROKERS."
 fi
 
 can_stop_highest_pods() {
   for set; do
     domain=${set%:*} highest=$((${set#*:} - 1))
     # A pod without an address is not running, as before scaling up. Its readiness probe will guard the next step.
-    error=$(nc -z -w 2 "${domain%%.*}-$highest.$domain" 9404 2>&1)
-    [[ $error == *"Name or service not known"* ]] || are_in_sync "$domain" "$highest" || return 1
+    has_no_address "${domain%%.*}-$highest.$domain" || are_in_sync "$domain" "$highest" || return 1
   done
 }
 
@@ -42,9 +71,8 @@ stable_seconds=15 stable_since=$SECONDS
 while ((SECONDS - stable_since < stable_seconds)); do
   if ! problem=$(can_stop_highest_pods "$@"); then
     if ((SECONDS >= TIMEOUT_SECONDS)); then
-      echo "error: $problem, so it is not safe to restart another pod. Nothing was changed. Repair that pod, or"
-      echo "upgrade with --set updateStrategy=OnDelete and delete it first."
-      exit 1
+      reject "$problem, so it is not safe to restart another pod. Repair that pod, or upgrade with" \
+        "--set updateStrategy=OnDelete and delete it first."
     fi
     [[ $problem == "$reported" ]] || echo "waiting: $problem"
     reported=$problem stable_since=$SECONDS
@@ -60,10 +88,19 @@ is_in_sync() {
   printf 'GET /readyz/in-sync HTTP/1.0\r\n\r\n' | nc -w 2 "$1" 9404 2>/dev/null | grep -q '^HTTP/1\.. 200 '
 }
 
-# Succeeds if the first $2 pods of the StatefulSet with the domain $1 are in sync. Otherwise prints one that is not.
+# Succeeds if pod $2 of the StatefulSet with the domain $1 is in sync. Otherwise prints its name.
+is_pod_in_sync() {
+  is_in_sync "${1%%.*}-$2.$1" || { echo "${1%%.*}-$2 is down, unreachable or not in sync"; return 1; }
+}
+
+# The same for the first $2 pods.
 are_in_sync() {
   for ((ordinal = 0; ordinal < $2; ordinal++)); do
-    is_in_sync "${1%%.*}-$ordinal.$1" || { echo "${1%%.*}-$ordinal is down, unreachable or not in sync"; return 1; }
+    is_pod_in_sync "$1" "$ordinal" || return 1
   done
+}
+
+has_no_address() {
+  [[ $(nc -z -w 2 "$1" 9404 2>&1) == *"Name or service not known"* ]]
 }
 {{- end }}

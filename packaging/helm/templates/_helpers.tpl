@@ -30,7 +30,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "ottla.podFields" -}}
 {{- $secrets := list }}
 {{- range list .Values.image.pullSecrets .Values.imagePullSecrets (.Values.global | default dict).imagePullSecrets }}
-{{- range . }}
+{{- range ternary (list . | compact) . (kindIs "string" .) }}
 {{- $secrets = append $secrets (ternary (dict "name" .) . (kindIs "string" .)) }}
 {{- end }}
 {{- end }}
@@ -59,6 +59,11 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* Identifies a revision of the release. The number alone would not do: with `helm template`, it is always 1. */}}
+{{- define "ottla.revision" -}}
+{{ .Release.Revision }}-{{ include (print .Template.BasePath "/nodes.yaml") . | sha256sum }}
 {{- end }}
 
 {{/* The value of controller.quorum.voters in the given server.properties. */}}

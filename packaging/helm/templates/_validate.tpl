@@ -3,6 +3,12 @@
 {{- if and (not .Values.controllers.apart) (lt (int .Values.brokers.replicas) (int .Values.controllers.replicas)) }}
 {{- fail "in combined mode, there cannot be more controllers than brokers: lower controllers.replicas to brokers.replicas, or set controllers.apart=true" }}
 {{- end }}
+{{- $brokers := int .Values.brokers.replicas }}
+{{- $allowed := int .Values.brokers.allowScaleDownTo }}
+{{- /* Otherwise `--reuse-values` would carry the permission over to a later scale-down. */}}
+{{- if and $allowed (ne $allowed $brokers) }}
+{{- fail "brokers.allowScaleDownTo differs from brokers.replicas: set it to 0, or to the same value to scale down" }}
+{{- end }}
 {{- range $key, $_ := .Values.podLabels }}
 {{- if has $key (list "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component") }}
 {{- fail (printf "remove %s from podLabels: the chart selects its pods by that label" $key) }}
@@ -26,6 +32,9 @@
 {{- if and $isSameChart $isSameRelease (eq $container.name "ottla") }}
 {{- if not (has .metadata.name $names) }}
 {{- fail (printf "this upgrade would delete the StatefulSet %s: restore nameOverride, fullnameOverride and controllers.apart" .metadata.name) }}
+{{- end }}
+{{- if and (hasSuffix "-broker" .metadata.name) (gt (int .spec.replicas) $brokers) (not $allowed) }}
+{{- fail (printf "this upgrade would scale down from %d to %d brokers, which may hold replicas: run `ottla broker drain` for each id from %d up, then set brokers.allowScaleDownTo=%d" (int .spec.replicas) $brokers $brokers $brokers) }}
 {{- end }}
 {{- range $container.env }}
 {{- if and (eq .name "CLUSTER_ID") (ne (toString .value) (include "ottla.clusterId" $)) }}

@@ -27,6 +27,7 @@ metadata:
   name: {{ $name }}
   labels: {{ $labels }}
 spec:
+  # unhealthyPodEvictionPolicy: AlwaysAllow would be unsafe, because a pod that is not ready may be serving clients.
   maxUnavailable: 1
   selector:
     matchLabels: {{ $labels }}

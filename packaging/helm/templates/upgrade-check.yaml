@@ -38,6 +38,12 @@ spec:
           env:
             - name: TIMEOUT_SECONDS
               value: {{ $check.timeoutSeconds | default 240 | int | quote }}
+            - name: REVISION
+              value: {{ include "ottla.revision" . | quote }}
+            {{- if not .Values.brokers.allowScaleDownTo }}
+            - name: BROKERS
+              value: {{ .Values.brokers.replicas | int | quote }}
+            {{- end }}
             {{- if not .Values.controllers.allowVoterChange }}
             - name: VOTERS
               value: {{ include "ottla.votersIn" (include "ottla.properties" .) | quote }}

@@ -85,6 +85,8 @@ fn values_are_validated_and_rendered_verbatim() -> Result<()> {
         ("broker.replicas=5", "'broker' not allowed"),
         ("brokers.replicas=1", "lower controllers.replicas"),
         ("image.repository=", "set image.repository to"),
+        ("brokers.allowScaleDownTo=4", "differs from brokers.replicas"),
+        ("global.imagePullSecrets=1", "/global/imagePullSecrets"),
         ("image.pullPolicy=always", "pullPolicy"),
         ("image.pullSecrets[0].nam=a", "pullSecrets"),
         (r"'podLabels.app\.kubernetes\.io/name=a'", "from podLabels"),
@@ -120,6 +122,10 @@ fn common_values_reach_the_pods() -> Result<()> {
             json!([null, 7, true])
         );
     }
+    for (name, expected) in [("a", json!([{"name": "a"}])), ("", Value::Null)] {
+        let spec = render_upgrade_check(&format!("--set global.imagePullSecrets={name}"))?;
+        assert_eq!(spec["imagePullSecrets"], expected);
+    }
     for (flags, prefix) in [(flags, "events-kafka-"), ("--set fullnameOverride=bus", "bus-")] {
         let manifests = render_with_hooks(flags)?.replace(prefix, "");
         ensure!(!manifests.contains("events-"), "a name lacks the prefix {prefix}\n{manifests}");
@@ -136,7 +142,8 @@ fn upgrades_that_would_break_the_cluster_are_rejected() -> Result<()> {
         return Ok(());
     }
     // Without an API server, the chart's lookups are replaced with files that contain the installed objects.
-    let (installed, dir) = (parse_strict(&render("")?)?, TempDir::new("chart")?);
+    let (installed, dir) =
+        (parse_strict(&render("--set brokers.replicas=4")?)?, TempDir::new("chart")?);
     let script = r#"tar -xf "$0"/ottla-chart-*.tgz --strip-components=1
         sed -Ei 's/lookup "[^"]*" "([A-Za-z]*)" .Release.Namespace (""|\(.*\))/.Files.Get "\1" | fromJson/' templates/_validate.tpl"#;
     capture_stdout(
@@ -147,6 +154,8 @@ fn upgrades_that_would_break_the_cluster_are_rejected() -> Result<()> {
     std::fs::write(dir.path().join("StatefulSet"), stateful_sets.to_string())?;
     for (values, expected) in [
         ("brokers.replicas=5,image.tag=next", None),
+        ("brokers.replicas=3", Some("scale down from 4 to 3 brokers")),
+        ("brokers.replicas=3,brokers.allowScaleDownTo=3", None),
         ("controllers.replicas=1", Some("change the static voters")),
         ("controllers.apart=true", Some("change the static voters")),
         ("clusterDomain=other", Some("change the static voters")),
@@ -158,7 +167,8 @@ fn upgrades_that_would_break_the_cluster_are_rejected() -> Result<()> {
         ("clusterId=other", Some("change the cluster id")),
     ] {
         let mut helm = tool_command("helm");
-        helm.args(["template", "events", "--set=image.repository=r", "--set", values]);
+        helm.args(["template", "events", "--set=image.repository=r,brokers.replicas=4"]);
+        helm.args(["--set", values]);
         match (capture_stdout(helm.arg(dir.path())), expected) {
             (Ok(_), None) => {}
             (Err(error), Some(expected)) if error.to_string().contains(expected) => {}
@@ -217,7 +227,8 @@ fn run_cluster(flags: &str, brokers: usize) -> Result<()> {
     )?;
 
     first.stop()?;
-    let (pod, check) = (&pods[brokers - 1], upgrade_check_script(flags)?);
+    let upgrade = format!("{flags},image.tag=next");
+    let (pod, check) = (&pods[brokers - 1], upgrade_check_script(&upgrade)?);
     let highest = running.remove(brokers - 2);
     // The failure of another pod does not affect a pod that is ready, but it stops an update at any step.
     highest.run_script(&pod.probes)?;
@@ -225,6 +236,12 @@ fn run_cluster(flags: &str, brokers: usize) -> Result<()> {
     expect_failure(&highest, &check, "error: events-broker-0 is down")?;
     let more_voters = format!("{flags},brokers.replicas=5,controllers.replicas=5");
     expect_failure(&highest, &upgrade_check_script(&more_voters)?, "change the static voters")?;
+    // A rollback to the installed revision restarts nothing.
+    highest.run_script(&upgrade_check_script(flags)?)?;
+    let fewer = format!("{flags},brokers.replicas={}", brokers - 1);
+    expect_failure(&highest, &upgrade_check_script(&fewer)?, "would scale down")?;
+    let allowed = format!("{fewer},brokers.allowScaleDownTo={}", brokers - 1);
+    expect_failure(&highest, &upgrade_check_script(&allowed)?, "events-broker-0 is down")?;
     highest.stop()?;
     let mut highest = pod.start(&network)?;
     highest.wait_for("wget -q -O - http://127.0.0.1:9404/readyz/in-sync")?;
@@ -234,7 +251,15 @@ fn run_cluster(flags: &str, brokers: usize) -> Result<()> {
     first.wait_for(&pods[0].probes)?;
     highest.wait_for(&pod.probes)?;
     highest.wait_for(&check)?;
-    first.wait_for("ottla cluster health")
+    first.wait_for("ottla cluster health")?;
+
+    // A pod that is not ready yet also waits for a higher pod, except for pod 0, after which nothing is restarted.
+    highest.stop()?;
+    let not_ready = |pod: &Pod| format!("rm -f /tmp/readiness-failures; {}", pod.probes);
+    let expected = format!("events-broker-{} is down", brokers - 1);
+    running[0].wait_for(&format!("({}) | grep '{expected}'", not_ready(&pods[1])))?;
+    expect_failure(&running[0], &not_ready(&pods[1]), &expected)?;
+    first.wait_for(&not_ready(&pods[0]))
 }
 
 fn expect_failure(container: &Container, script: &str, expected: &str) -> Result<()> {
