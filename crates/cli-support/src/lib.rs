@@ -5,7 +5,6 @@
 //! because scripts depend on the exact form of each.
 
 #![doc = include_str!("../README.md")]
-#![allow(clippy::print_stderr, reason = "waits are reported on stderr")]
 
 mod controller_file;
 mod messages;
@@ -23,13 +22,15 @@ pub mod throttle;
 mod wait;
 
 pub use controller_file::ControllerFile;
-pub use messages::{pluralize, unknown_topic};
+pub use messages::{pluralize, unknown_topic, write_stderr};
 pub use metadata_files::{MetadataFiles, UnusableFile};
 pub use outage::Outage;
 pub use random::random_uuid;
 pub use signals::Signals;
 pub use system_lookup::{SystemLookup, apply_java_trust_store, is_revocation_check_enabled};
-pub use text_file::{LineError, decode_text, read_partition_list, read_properties, read_text};
+pub use text_file::{
+    LineError, decode_text, read_partition_list, read_properties, read_secrets, read_text,
+};
 pub use wait::{
     MAX_STARTUP_TIME, METADATA_MAX_AGE, report_waits, startup_timeout, wait_until_sent,
 };

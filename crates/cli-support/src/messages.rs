@@ -1,4 +1,12 @@
-//! Helpers for composing messages.
+//! Helpers for composing and printing messages.
+
+use std::io::Write as _;
+
+/// Writes to stderr. Unlike `eprint!`, does not panic if stderr is a closed pipe or a full disk: that error cannot be
+/// reported anywhere, and the command must still finish its work and return its exit code.
+pub fn write_stderr(text: &str) {
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}
 
 /// Formats a count with a singular or plural noun: `1 config`, `2 configs`, `2 batches`.
 pub fn pluralize(count: impl std::fmt::Display, noun: &str) -> String {

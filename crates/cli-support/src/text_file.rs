@@ -60,6 +60,21 @@ pub fn read_properties(path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
+/// Reads a file of passwords or keys. Unlike [`read_properties`], does not fall back to ISO 8859-1, which could change
+/// a password; unlike [`read_text`], shows no byte of the file in an error.
+///
+/// # Errors
+/// Fails if the file cannot be read, has more than 16 MiB, or is neither UTF-8 nor UTF-16.
+pub fn read_secrets(path: &Path) -> io::Result<String> {
+    let not_text = |line| {
+        let message = format!("line {line} is not UTF-8 or UTF-16 text; save the file as UTF-8");
+        io::Error::new(io::ErrorKind::InvalidData, message)
+    };
+    let text =
+        decode_text(&read_up_to(path, MAX_PROPERTIES_BYTES)?).map_err(|it| not_text(it.line))?;
+    if is_binary(&text) { Err(not_text(1)) } else { Ok(text) }
+}
+
 fn read_text_up_to(path: &str, limit: u64) -> Result<String, String> {
     let bytes = read_up_to(path.as_ref(), limit).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => String::new(),

@@ -12,7 +12,7 @@ pub fn report_waits(client: &Client) {
     let mut waits = client.waits();
     tokio::spawn(async move {
         while let Some(waiting) = waits.next(REPORT_THRESHOLD).await {
-            eprintln!("still {waiting}");
+            crate::write_stderr(&format!("still {waiting}\n"));
         }
     });
 }

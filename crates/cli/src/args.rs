@@ -51,6 +51,10 @@ pub struct Cli {
     /// Print only results, warnings and errors; does not affect a node's log
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
+
+    /// Warnings about the global options that have no effect on the command.
+    #[arg(skip)]
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Options for connecting to the brokers.
@@ -113,6 +117,8 @@ pub(crate) struct Origins {
     pub(crate) timeout: Origin,
     pub(crate) client_id: Origin,
     pub(crate) http: Origin,
+    pub(crate) http_token: Origin,
+    pub(crate) http_password: Origin,
 }
 
 /// The source of an option's value, in order of precedence.

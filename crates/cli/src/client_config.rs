@@ -5,6 +5,7 @@
 
 pub(crate) mod keys;
 pub(crate) mod librdkafka;
+mod overrides;
 pub(crate) mod profiles;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use ottla_config::properties::{self, Property};
 use crate::args::{ConnectionArgs, Origin};
 use crate::exit::{Failure, format_with_causes};
 use crate::terminal::Terminal;
+pub(crate) use overrides::override_with;
 use profiles::Profiles;
 
 /// Client configs by key.
@@ -48,7 +50,7 @@ impl ClientConfigs {
         let text = read_properties(path).map_err(|error| self.failure(&error))?;
         let entries = if is_profile { properties::parse(&text) } else { parse_file(&text) };
         let entries = entries.map_err(|error| self.failure(&error))?;
-        let (properties, ignored) = select_supported(entries);
+        let (properties, ignored) = select_supported(entries, is_profile);
         self.properties = properties;
         for reason in ignored {
             terminal.warn(format!("{}, {reason}; ignoring it", self.source));
@@ -65,7 +67,7 @@ impl ClientConfigs {
             let and = if self.source.is_empty() { "" } else { " and " };
             self.source = format!("{}{and}-X", self.source);
         }
-        librdkafka::override_with(&mut self.properties, overrides);
+        override_with(&mut self.properties, overrides);
         Ok(())
     }
 
@@ -186,10 +188,19 @@ pub(crate) fn parse_file(text: &str) -> Result<Vec<Property>, properties::Syntax
 }
 
 /// The entries that this client can apply, and the line number and reason for each other entry.
-pub(crate) fn select_supported(entries: Vec<Property>) -> (Properties, Vec<String>) {
+pub(crate) fn select_supported(
+    entries: Vec<Property>,
+    is_profile: bool,
+) -> (Properties, Vec<String>) {
     let (mut supported, mut ignored) = (Properties::new(), Vec::new());
     for Property { key, value, line } in entries {
-        match keys::normalize(&key, &value) {
+        let entry = match key.as_str() {
+            "group.instance.id" if !is_profile => Err(format!(
+                "{key} could fence an application that uses this file, so only -X or a profile can set it"
+            )),
+            _ => keys::normalize(&key, &value),
+        };
+        match entry {
             Ok(entry) => supported.extend([entry]),
             Err(reason) if ignored.len() < MAX_WARNINGS => {
                 ignored.push(format!("line {line}: {reason}"))

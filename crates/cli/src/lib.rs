@@ -12,11 +12,6 @@
 //! writes only its partition files, for `ottla log`.
 
 #![doc = include_str!("../README.md")]
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "commands print by design, through `terminal`"
-)]
 
 mod args;
 mod client_config;
@@ -32,6 +27,7 @@ mod suggest;
 mod table;
 mod terminal;
 mod units;
+mod unused_options;
 
 pub use args::{
     Cli, Color, ConnectionArgs, DevArgs, DevFormat, LogFormat, OutputFormat, ServerArgs,
@@ -41,7 +37,7 @@ pub use commands::doctor::describe_port_owner;
 pub use commands::quorum::{QuorumRecoverArgs, QuorumRepairArgs};
 pub use commands::storage::joining_node_hint;
 pub use exit::{Exit, Failure, format_with_causes};
-pub use ottla_cli_support::{SystemLookup, apply_java_trust_store};
+pub use ottla_cli_support::{SystemLookup, apply_java_trust_store, read_secrets, write_stderr};
 pub use ottla_kafka_tools::{FormatRequest, InitialVoters, StorageFormatter, Tool};
 pub use output::{Render, TableRow, Text};
 pub use run::{BinaryCommand, StartupCheck, run};

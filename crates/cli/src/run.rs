@@ -1,7 +1,6 @@
 //! Parses the arguments, dispatches the command, and returns its exit code.
 
 use std::ffi::OsString;
-use std::io;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -15,7 +14,6 @@ use crate::args::{
 use crate::commands;
 use crate::commands::config::ConfigCommand;
 use crate::commands::group::GroupCommand;
-use crate::commands::load::LoadCommand;
 use crate::commands::quorum::{QuorumCommand, QuorumRecoverArgs, QuorumRepairArgs};
 use crate::commands::quota::QuotaCommand;
 use crate::exit::{Exit, Failure};
@@ -77,29 +75,8 @@ impl Cli {
         if let Some(message) = cli.find_unused_client_option() {
             return Err(command.error(ErrorKind::ArgumentConflict, message));
         }
+        cli.warnings = cli.describe_unused_options();
         Ok(cli)
-    }
-
-    /// The error message if `-X` or `--profile` is given to a command that would ignore it.
-    fn find_unused_client_option(&mut self) -> Option<&'static str> {
-        let has_properties = !self.connection.properties.is_empty();
-        let has_profile = self.connection.origins.profile == Origin::CommandLine;
-        let is_used =
-            self.command.as_mut().is_some_and(|it| it.connects() || it.http_args().is_some());
-        match &self.command {
-            Some(Command::Load(load)) if has_properties && !matches!(load, LoadCommand::Run(_)) => {
-                Some(
-                    "-X does not apply to this command; use the tool's own options for client configs",
-                )
-            }
-            Some(Command::Load(_)) if self.connection.overrides_tuning() => Some(
-                "in a load test, -X sets only the brokers and security; put other client configs in the scenario",
-            ),
-            _ if (has_properties || has_profile) && !is_used => {
-                Some("-X and --profile apply only to commands that connect to a cluster")
-            }
-            _ => None,
-        }
     }
 
     /// Returns the command if the `ottla` binary must execute it itself; `None` if [`run`] executes it.
@@ -133,7 +110,7 @@ impl Cli {
 
 impl Command {
     /// Whether the command is a Kafka client.
-    fn connects(&self) -> bool {
+    pub(crate) fn connects(&self) -> bool {
         match self {
             Self::Config(command) => matches!(
                 command,
@@ -173,7 +150,7 @@ impl Command {
     }
 
     /// The HTTP options, if the command reads a node's HTTP listener.
-    fn http_args(&mut self) -> Option<&mut HttpArgs> {
+    pub(crate) fn http_args(&mut self) -> Option<&mut HttpArgs> {
         match self {
             Self::Top(args) => Some(&mut args.http),
             Self::Group(GroupCommand::History(args)) => Some(&mut args.http),
@@ -207,6 +184,8 @@ fn find_origins(matches: &ArgMatches) -> Origins {
         timeout: origin("timeout"),
         client_id: origin("client_id"),
         http: origin("http"),
+        http_token: origin("http_token_file"),
+        http_password: origin("http_password_file"),
     }
 }
 
@@ -258,7 +237,7 @@ async fn dispatch(
         }
     }
     let connection = &cli.connection;
-    let result = match cli.command {
+    match cli.command {
         Some(Command::Topic(command)) => commands::topic::run(command, connection, terminal).await,
         Some(Command::Partition(command)) => {
             commands::partition::run(command, connection, terminal).await
@@ -291,7 +270,7 @@ async fn dispatch(
         Some(Command::Acl(command)) => commands::acl::run(command, connection, terminal).await,
         Some(Command::Top(args)) => commands::top::run(args, terminal).await,
         Some(Command::Jmx(command)) => commands::jmx::run(command, terminal).await,
-        Some(Command::Profile(command)) => commands::profile::run(command, terminal),
+        Some(Command::Profile(command)) => commands::profile::run(command, connection, terminal),
         Some(Command::Log(command)) => commands::log::run(command, terminal),
         Some(Command::Metadata(command)) => commands::metadata::run(command, terminal),
         Some(Command::Storage(command)) => commands::storage::run(&command, terminal),
@@ -299,16 +278,13 @@ async fn dispatch(
         Some(Command::LinkTools(args)) => commands::link_tools::run(&args, terminal),
         Some(Command::Version) => commands::version::run(terminal),
         Some(Command::Completion { shell }) => {
-            clap_complete::generate(shell, &mut Cli::command(), "ottla", &mut io::stdout());
-            Ok(Exit::Ok)
+            // The generator panics if a write fails.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "ottla", &mut script);
+            terminal.write_raw(&script).map(|()| Exit::Ok)
         }
         None | Some(Command::Server(_) | Command::Dev(_)) => {
             Err(Failure::usage("this command is only available in the `ottla` binary"))
         }
-    };
-    match result {
-        // A failure with `Exit::Ok` means that stdout was closed early, as by `| head`; exit without a message.
-        Err(failure) if failure.exit == Exit::Ok => Ok(Exit::Ok),
-        result => result,
     }
 }

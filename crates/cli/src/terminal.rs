@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use ottla_cli_support::write_stderr;
 
 use crate::args::{Color, OutputFormat};
 use crate::exit::{Exit, Failure};
@@ -14,6 +15,8 @@ pub struct Terminal {
     format: OutputFormat,
     no_header: bool,
     color: bool,
+    /// Whether `--color always` is set.
+    forces_color: bool,
     /// Whether `--quiet` is set, which limits stderr to warnings and errors.
     quiet: bool,
 }
@@ -22,6 +25,7 @@ impl Terminal {
     pub(crate) fn new(format: OutputFormat, color: Color, no_header: bool, quiet: bool) -> Self {
         let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
+        let forces_color = color == Color::Always;
         let color = match color {
             Color::Always => true,
             Color::Never => false,
@@ -29,7 +33,7 @@ impl Terminal {
             Color::Auto if is_set("CLICOLOR_FORCE") => true,
             Color::Auto => io::stderr().is_terminal() && !dumb,
         };
-        Self { format, no_header, color, quiet }
+        Self { format, no_header, color, forces_color, quiet }
     }
 
     /// The output format.
@@ -73,20 +77,23 @@ impl Terminal {
     /// Prints a status message on stderr, unless `--quiet` is set.
     pub fn info(&self, line: impl AsRef<str>) {
         if !self.quiet {
-            eprintln!("{}", line.as_ref());
+            write_stderr(&format!("{}\n", line.as_ref()));
         }
     }
 
     /// Warns on stderr.
     pub fn warn(&self, line: impl AsRef<str>) {
-        eprintln!("{} {}", self.paint("33", "warning:"), line.as_ref());
+        write_stderr(&format!("{} {}\n", self.paint("33", "warning:"), line.as_ref()));
     }
 
-    /// Reports a failure on stderr.
+    /// Reports a failure on stderr. One with [`Exit::Ok`] only means that stdout was closed early, as by `| head`.
     pub fn report_failure(&self, failure: &Failure) {
-        eprintln!("{} {}", self.paint("1;31", "error:"), failure.message);
+        if failure.exit == Exit::Ok {
+            return;
+        }
+        write_stderr(&format!("{} {}\n", self.paint("1;31", "error:"), failure.message));
         if let Some(hint) = &failure.hint {
-            eprintln!("{}", hint);
+            write_stderr(&format!("{hint}\n"));
         }
     }
 
@@ -97,7 +104,12 @@ impl Terminal {
 
     /// Whether results on stdout may be coloured.
     pub(crate) fn colors_stdout(&self) -> bool {
-        self.color && io::stdout().is_terminal()
+        self.forces_color || self.color && io::stdout().is_terminal()
+    }
+
+    /// Whether messages on stderr may be coloured.
+    pub fn colors_stderr(&self) -> bool {
+        self.color
     }
 
     /// A progress bar with an indicatif template; hidden if progress is not shown.
@@ -139,8 +151,7 @@ impl Terminal {
             return Err(Failure::usage("cannot ask for confirmation without a terminal")
                 .with_hint("Add --yes to confirm."));
         }
-        eprint!("{question} [y/N] ");
-        io::stderr().flush()?;
+        write!(io::stderr(), "{question} [y/N] ")?;
         let mut answer = String::new();
         io::stdin().lock().read_line(&mut answer)?;
         match answer.trim() {

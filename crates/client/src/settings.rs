@@ -67,6 +67,7 @@ const KEYS: &[(&str, Setter)] = &[
     ("buffer.memory", |all, text| parse_value(text).map(|it| all.producer.buffer_bytes = it)),
     ("max.request.size", |all, text| parse_value(text).map(|it| all.producer.request_bytes = it)),
     ("max.in.flight.requests.per.connection", |all, text| parse_value(text).map(|it| all.producer.in_flight_max = it)),
+    ("retries", set_retries),
     ("enable.idempotence", set_idempotence),
     ("delivery.timeout.ms", |all, text| parse_millis(text).map(|it| all.producer.delivery_timeout = it)),
     ("transactional.id", |all, text| parse_value(text).map(|it| all.producer.transactional_id = Some(it))),
@@ -84,6 +85,8 @@ const KEYS: &[(&str, Setter)] = &[
     ("enable.auto.commit", |all, text| parse_bool(text).map(|on| all.group.commit_interval = all.group.commit_interval.filter(|_| on))),
     ("partition.assignment.strategy", |all, text| parse_assignor(text).map(|it| all.group.protocol = it)),
     ("group.protocol", |all, text| parse_group_protocol(text, all.group.protocol).map(|it| all.group.protocol = it)),
+    ("group.instance.id", |all, text| parse_name(text).map(|it| all.group.instance_id = Some(it))),
+    ("group.remote.assignor", |all, text| parse_name(text).map(|it| all.group.remote_assignor = Some(it))),
     ("max.poll.records", |all, text| parse_value::<std::num::NonZeroU32>(text).map(|it| all.share.max_records = it.get())),
     ("share.acquire.mode", |all, text| parse_acquire_mode(text).map(|it| all.share.is_record_limit = it)),
 ];
@@ -157,6 +160,10 @@ fn parse_value<T: FromStr>(text: &str) -> Result<T, &'static str> {
     text.parse().or(Err("a non-negative integer"))
 }
 
+fn parse_name(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() { Err("a non-empty string") } else { Ok(text.to_owned()) }
+}
+
 /// Parses milliseconds, capped at `u32::MAX`: Java's `Long.MAX_VALUE` ("never") would overflow an `Instant`.
 fn parse_millis(text: &str) -> Result<Duration, &'static str> {
     parse_value(text).map(|millis: u64| Duration::from_millis(millis.min(u32::MAX.into())))
@@ -190,10 +197,20 @@ fn parse_compression(text: &str) -> Result<Compression, &'static str> {
     Compression::from_name(&text.to_lowercase()).ok_or("none, gzip, snappy, lz4 or zstd")
 }
 
+/// As in Java, `retries=0` turns idempotence off.
+fn set_retries(settings: &mut Settings, text: &str) -> Result<(), &'static str> {
+    let retries = parse_value(text)?;
+    settings.producer.retries = Some(retries);
+    settings.producer.idempotent &= 0 < retries;
+    Ok(())
+}
+
 fn set_idempotence(settings: &mut Settings, text: &str) -> Result<(), &'static str> {
     settings.producer.idempotent = parse_bool(text)?;
     if settings.producer.idempotent && settings.producer.acks != Acks::All {
         Err("false unless acks=all")
+    } else if settings.producer.idempotent && settings.producer.retries == Some(0) {
+        Err("false unless retries is above 0")
     } else {
         Ok(())
     }
@@ -218,15 +235,18 @@ fn parse_isolation_level(text: &str) -> Result<bool, &'static str> {
 
 /// Parses the first assignor in a list, given as a librdkafka name or a Java class.
 fn parse_assignor(text: &str) -> Result<GroupProtocol, &'static str> {
-    let (eager, sticky) = (GroupProtocol::Eager, GroupProtocol::Cooperative);
     let choices = [
-        ("range", eager),
-        ("RangeAssignor", eager),
-        ("cooperative-sticky", sticky),
-        ("CooperativeStickyAssignor", sticky),
+        ("range", GroupProtocol::Eager),
+        ("RangeAssignor", GroupProtocol::Eager),
+        ("roundrobin", GroupProtocol::RoundRobin),
+        ("RoundRobinAssignor", GroupProtocol::RoundRobin),
+        ("sticky", GroupProtocol::Sticky),
+        ("StickyAssignor", GroupProtocol::Sticky),
+        ("cooperative-sticky", GroupProtocol::Cooperative),
+        ("CooperativeStickyAssignor", GroupProtocol::Cooperative),
     ];
     let first = text.split(',').next().and_then(|class| class.trim().rsplit('.').next());
-    parse_choice(first.unwrap_or(text), &choices, "range or cooperative-sticky")
+    parse_choice(first.unwrap_or(text), &choices, "range, roundrobin, sticky or cooperative-sticky")
 }
 
 fn parse_group_protocol(text: &str, classic: GroupProtocol) -> Result<GroupProtocol, &'static str> {
@@ -272,5 +292,24 @@ mod tests {
                 .unwrap_err()
                 .ends_with("unless acks=all")
         );
+    }
+
+    #[test]
+    fn zero_retries_exclude_idempotence() {
+        let producer =
+            |text| parse_settings(text).map(|all| (all.producer.retries, all.producer.idempotent));
+        assert_eq!(producer("retries=2147483647"), Ok((Some(2_147_483_647), true)));
+        assert_eq!(producer("retries=0"), Ok((Some(0), false)));
+        assert!(producer("retries=0 enable.idempotence=true").unwrap_err().ends_with("above 0"));
+        assert!(producer("retries=-1").is_err());
+    }
+
+    #[test]
+    fn member_options_must_not_be_empty() {
+        let group =
+            parse_settings("group.instance.id=a group.remote.assignor=range").unwrap().group;
+        assert_eq!(group.instance_id.as_deref(), Some("a"));
+        assert_eq!(group.remote_assignor.as_deref(), Some("range"));
+        assert!(parse_settings("group.instance.id=").unwrap_err().ends_with("non-empty string"));
     }
 }

@@ -34,7 +34,7 @@ const LOGGERS: &[&str] = &[
 ];
 
 /// Initializes logging; a second call has no effect. `default` gives the levels if the environment sets none.
-pub(crate) fn init(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
+pub(crate) fn init(format: LogFormat, default: &str, colour: bool) -> Arc<dyn LogLevels> {
     let mut errors = Vec::new();
     let initial = ["OTTLA_LOG", "RUST_LOG"].iter().find_map(|name| {
         let text = std::env::var(name).ok().filter(|text| !text.trim().is_empty())?;
@@ -48,7 +48,6 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Arc<dyn LogLevels> {
     let layer = tracing_subscriber::fmt::layer::<Registry>().with_writer(std::io::stderr);
     let layer = match format {
         LogFormat::Text => {
-            let colour = std::io::IsTerminal::is_terminal(&std::io::stderr());
             layer.fmt_fields(EscapedFields).with_ansi(colour).with_target(false).boxed()
         }
         LogFormat::Json => layer.json().flatten_event(true).boxed(),

@@ -3,12 +3,6 @@
 //! The `ottla_cli` crate implements the commands that talk to a cluster, and `ottla_devcluster` runs several nodes for
 //! `ottla dev`. This crate contains the commands that run a single node or write its files.
 
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a command-line program prints to the terminal"
-)]
-
 mod escape;
 mod logging;
 mod node;
@@ -20,7 +14,7 @@ mod storage;
 
 use std::process::ExitCode;
 
-use ottla_cli::{BinaryCommand, Cli, Exit, Failure, Tool};
+use ottla_cli::{BinaryCommand, Cli, Exit, Failure, Tool, write_stderr};
 
 fn main() -> ExitCode {
     ottla_cli::apply_java_trust_store();
@@ -31,11 +25,12 @@ fn main() -> ExitCode {
         }
         Ok(None) => {}
         Err(missing) => {
-            eprintln!("{missing}");
+            write_stderr(&format!("{missing}\n"));
             return ExitCode::FAILURE;
         }
     }
     let cli = Cli::from_arguments(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    cli.warn_about_unused_options();
     block_on(async {
         let exit = match cli.binary_command() {
             None => ottla_cli::run(cli, storage::check_startup).await,
@@ -59,7 +54,7 @@ fn block_on(command: impl Future<Output = u8>) -> ExitCode {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let Ok(runtime) = builder.max_blocking_threads(BLOCKING_THREADS_MAX).enable_all().build()
     else {
-        eprintln!("error: failed to start the async runtime's threads");
+        write_stderr("error: failed to start the async runtime's threads\n");
         return ExitCode::FAILURE;
     };
     let code = runtime.block_on(command);
@@ -70,9 +65,9 @@ fn block_on(command: impl Future<Output = u8>) -> ExitCode {
 
 async fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit, Failure> {
     match local {
-        BinaryCommand::Server(args) => node::run_server(args).await,
+        BinaryCommand::Server(args) => node::run_server(args, terminal).await,
         BinaryCommand::Dev(args) if args.is_cluster() => node::run_dev_cluster(args).await,
-        BinaryCommand::Dev(args) => node::run_dev_node(args).await,
+        BinaryCommand::Dev(args) => node::run_dev_node(args, terminal).await,
         BinaryCommand::StorageFormat(args) => storage::format(&args, terminal).await,
         BinaryCommand::QuorumRecover(args) => quorum::recover(&args, terminal).await,
         BinaryCommand::QuorumRejoin(args) => quorum::rejoin(&args, terminal).await,

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ottla_broker::{Node, StartError, StartOptions};
-use ottla_cli::{DevArgs, DevFormat, Exit, Failure, ServerArgs, read_settings};
+use ottla_cli::{
+    DevArgs, DevFormat, Exit, Failure, ServerArgs, Terminal, Text, read_settings, write_stderr,
+};
 
 use crate::logging;
 use crate::restart::{RETRY_BACKOFF, StartRetries, StoppingMarker};
@@ -19,8 +21,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 const LOW_OPEN_FILE_LIMIT: u64 = 4096;
 
 /// Runs a node until it receives a shutdown signal.
-pub(crate) async fn run_server(args: ServerArgs) -> Result<Exit, Failure> {
-    let levels = logging::init(args.log_format, "info");
+pub(crate) async fn run_server(args: ServerArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    let levels = logging::init(args.log_format, "info", terminal.colors_stderr());
     if let Some(parent) = args.parent {
         ottla_sys::kill_on_parent_exit(parent)
             .map_err(|error| Failure::new(Exit::Failed, format!("--parent {parent}: {error}")))?;
@@ -105,8 +107,8 @@ pub(crate) async fn run_dev_cluster(args: DevArgs) -> Result<Exit, Failure> {
 }
 
 /// Runs a development node until it receives a shutdown signal.
-pub(crate) async fn run_dev_node(args: DevArgs) -> Result<Exit, Failure> {
-    let levels = logging::init(ottla_cli::LogFormat::Text, "warn");
+pub(crate) async fn run_dev_node(args: DevArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    let levels = logging::init(ottla_cli::LogFormat::Text, "warn", terminal.colors_stderr());
     let mut signals = ShutdownSignals::new()?;
     let data = DataDir::new(args.data)?;
     let mut overrides = vec![
@@ -127,7 +129,7 @@ pub(crate) async fn run_dev_node(args: DevArgs) -> Result<Exit, Failure> {
     tokio::select! {
         biased;
         () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
-        () = node.ready() => print_dev_endpoints(&node, &data.path, args.format),
+        () = node.ready() => print_dev_endpoints(&node, &data.path, args.format, terminal),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
@@ -213,11 +215,12 @@ async fn try_start(
     }
 }
 
-fn print_dev_endpoints(node: &Node, data: &std::path::Path, format: DevFormat) {
+fn print_dev_endpoints(node: &Node, data: &std::path::Path, format: DevFormat, terminal: Terminal) {
     let bootstrap: Vec<String> =
         node.bootstrap_addresses().iter().map(ToString::to_string).collect();
     let bootstrap = bootstrap.join(",");
     let http = node.http_address().map(|address| address.to_string());
+    let mut text = Text::default();
     match format {
         DevFormat::Json => {
             let line = serde_json::json!({
@@ -227,17 +230,21 @@ fn print_dev_endpoints(node: &Node, data: &std::path::Path, format: DevFormat) {
                 "data": data.display().to_string(),
                 "pid": std::process::id(),
             });
-            println!("{line}");
+            text.line(line.to_string());
         }
         DevFormat::Text => {
-            println!("Ottla is ready.");
-            println!("  bootstrap.servers  {bootstrap}");
+            text.line("Ottla is ready.");
+            text.line(format!("  bootstrap.servers  {bootstrap}"));
             if let Some(http) = http {
-                println!("  metrics            http://{http}/metrics");
+                text.line(format!("  metrics            http://{http}/metrics"));
             }
-            println!("  data               {}", data.display());
-            println!("Press Ctrl-C to stop.");
+            text.line(format!("  data               {}", data.display()));
+            text.line("Press Ctrl-C to stop.");
         }
+    }
+    if let Err(failure) = terminal.write_raw(text.into_string().as_bytes()) {
+        terminal
+            .warn(format!("the node is ready at {bootstrap}, but printing that failed: {failure}"));
     }
 }
 
@@ -287,7 +294,7 @@ impl Drop for DataDir {
         if self.is_temporary
             && let Err(error) = std::fs::remove_dir_all(&self.path)
         {
-            eprintln!("warning: failed to remove {}: {error}", self.path.display());
+            write_stderr(&format!("warning: failed to remove {}: {error}\n", self.path.display()));
         }
     }
 }

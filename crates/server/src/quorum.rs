@@ -6,7 +6,7 @@ use ottla_broker::storage::{
 };
 use ottla_cli::{
     Exit, Failure, QuorumRecoverArgs, QuorumRepairArgs, Render, Table, Terminal, Text,
-    format_with_causes, read_settings,
+    format_with_causes, read_settings, write_stderr,
 };
 use ottla_config::{BrokerConfig, Loaded};
 use ottla_log::DirectoryError;
@@ -59,7 +59,7 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
         if !yes {
             let mut text = Text::default();
             report.describe_plan(&mut text);
-            eprint!("{}", text.into_string());
+            write_stderr(&text.into_string());
         }
         terminal.confirm(*yes, &format!("Make node {} the only voter?", report.node))?;
         let backup = node.recover(&plan, election, wall_time()).map_err(to_failure)?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_broker::storage::{self, FormatOptions, InitialVoterSource};
 use ottla_cli::{
     BinaryCommand, Cli, Exit, Failure, FormatRequest, InitialVoters, Render, StorageFormatArgs,
-    StorageFormatter, StorageInfoArgs, Terminal, Text, read_settings,
+    StorageFormatter, StorageInfoArgs, Terminal, Text, read_secrets, read_settings,
 };
 use ottla_config::{BrokerConfig, Loaded};
 use ottla_log::{DirectoryError, FsStorage, LogDirectory};
@@ -94,9 +94,9 @@ fn format_options(
     let dynamic = voters != InitialVoterSource::Static;
     let mut bootstrap = Bootstrap::new(release, &levels, dynamic)
         .map_err(|error| Failure::usage(error.to_string()))?;
-    for user in read_credentials(&args.add_scram)? {
+    for (place, user) in read_credentials(&args.add_scram)? {
         let added = bootstrap.add_scram(&user, storage::random_uuid().bytes());
-        added.map_err(|error| Failure::usage(error.to_string()))?;
+        added.map_err(|error| Failure::usage(format!("{place}{error}")))?;
     }
     let mut options = FormatOptions::new(args.cluster_id.clone(), voters, bootstrap);
     options.ignore_formatted = args.ignore_formatted;
@@ -104,18 +104,20 @@ fn format_options(
 }
 
 /// Expands the `--add-scram` arguments. `@FILE` stands for the credentials in that file, one per line, which keeps
-/// passwords out of the process list.
-fn read_credentials(arguments: &[String]) -> Result<Vec<String>, Failure> {
+/// passwords out of the process list. Each credential comes with the prefix for its errors.
+fn read_credentials(arguments: &[String]) -> Result<Vec<(String, String)>, Failure> {
     let mut all = Vec::new();
     for argument in arguments {
         let Some(file) = argument.strip_prefix('@') else {
-            all.push(argument.clone());
+            all.push((String::new(), argument.clone()));
             continue;
         };
-        let text = std::fs::read_to_string(file)
+        let text = read_secrets(file.as_ref())
             .map_err(|error| Failure::usage(format!("--add-scram {argument}: {error}")))?;
-        let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
-        all.extend(lines.filter(|line| !line.trim().is_empty()).map(str::to_owned));
+        let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
+        all.extend(
+            lines.map(|(number, line)| (format!("{file}, line {number}: "), line.to_owned())),
+        );
     }
     Ok(all)
 }

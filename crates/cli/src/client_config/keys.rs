@@ -78,9 +78,7 @@ fn describe_unknown(key: &str) -> String {
         Some(similar) => {
             format!("{key} is not a supported client config (did you mean {similar}?)")
         }
-        None if is_key_like
-            && (key.contains('.') || ["retries", "debug", "partitioner"].contains(&key)) =>
-        {
+        None if is_key_like && (key.contains('.') || ["debug", "partitioner"].contains(&key)) => {
             format!("{key} is not a supported client config")
         }
         None => "the key is not a supported client config".to_owned(),

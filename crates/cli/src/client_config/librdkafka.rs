@@ -8,12 +8,13 @@ use ottla_config::properties::Property;
 use super::Properties;
 
 /// librdkafka's names for keys that have the same meaning in Java.
-const ALIASES: [(&str, &str); 13] = [
+const ALIASES: [(&str, &str); 14] = [
     ("metadata.broker.list", "bootstrap.servers"),
     ("compression.codec", "compression.type"),
     ("request.required.acks", "acks"),
     ("queue.buffering.max.ms", "linger.ms"),
     ("message.timeout.ms", "delivery.timeout.ms"),
+    ("message.send.max.retries", "retries"),
     ("socket.timeout.ms", "request.timeout.ms"),
     ("max.in.flight", "max.in.flight.requests.per.connection"),
     ("fetch.wait.max.ms", "fetch.max.wait.ms"),
@@ -94,14 +95,13 @@ pub(super) fn parse_file(text: &str) -> Option<Vec<Property>> {
     (entries.iter().any(is_own) && !entries.iter().any(is_java)).then_some(entries)
 }
 
-/// Adds `overrides`. A credential in librdkafka's form replaces the same credential in Java's form.
-pub(crate) fn override_with(properties: &mut Properties, overrides: Properties) {
+/// Removes the Java form of each credential that `overrides` has in librdkafka's form.
+pub(super) fn remove_overridden(properties: &mut Properties, overrides: &Properties) {
     for (own, java) in CREDENTIALS {
         if own.iter().any(|key| overrides.contains_key(*key)) {
             properties.retain(|key, _| !key.starts_with(java));
         }
     }
-    properties.extend(overrides);
 }
 
 /// Keeps only Java's form of a credential that is given in both forms.
@@ -217,7 +217,8 @@ mod tests {
     fn login(file: &str) -> Result<Login, String> {
         let text =
             format!("security.protocol=sasl_plaintext\r{}\r\n", file.replace(" | ", "\r\n\r\n"));
-        let (mut properties, ignored) = select_supported(super::super::parse_file(&text).unwrap());
+        let (mut properties, ignored) =
+            select_supported(super::super::parse_file(&text).unwrap(), false);
         assert_eq!(ignored, [""; 0]);
         remove_shadowed(&mut properties);
         convert_security(&mut properties).map_err(|error| error.to_string())?;

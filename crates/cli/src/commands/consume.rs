@@ -1,5 +1,6 @@
 //! `ottla consume`: prints records, standalone or as a member of a consumer group or share group.
 
+mod group;
 mod output;
 mod range;
 mod share;
@@ -88,6 +89,44 @@ impl ConsumeArgs {
     fn record_limit(&self) -> usize {
         self.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX)
     }
+
+    /// The client configs, overridden by the options.
+    fn settings(
+        &self,
+        connection: &ConnectionArgs,
+        terminal: Terminal,
+    ) -> Result<Settings, Failure> {
+        let mut settings = build_settings(connection)?;
+        settings.consumer.read_committed |= self.read_committed;
+        if self.from_beginning {
+            settings.consumer.reset = Some(OffsetSpec::Earliest);
+        }
+        let protocol = self.group.as_ref().map(|_| settings.group.protocol);
+        group::check_configs(&connection.configs.properties, protocol, terminal)?;
+        Ok(settings)
+    }
+
+    fn range(&self, reset: Option<OffsetSpec>) -> Result<OffsetRange, Failure> {
+        match (&self.offset, reset) {
+            (Some(text), _) => OffsetRange::parse(text),
+            (None, Some(OffsetSpec::Earliest)) => {
+                Ok(OffsetRange { start: Position::Earliest, end: None })
+            }
+            (None, _) => Ok(OffsetRange { start: Position::Latest, end: None }),
+        }
+    }
+
+    fn printer(&self, terminal: Terminal) -> Result<Printer, Failure> {
+        let format = RecordFormat::parse(&self.format)?;
+        if self.format != DEFAULT_FORMAT && terminal.format() != OutputFormat::Text {
+            terminal.warn("--format has no effect on JSON or YAML output");
+        }
+        Ok(Printer { format, terminal })
+    }
+
+    fn is_bounded(&self, range: &OffsetRange) -> bool {
+        self.exit_at_end || range.end.is_some()
+    }
 }
 
 pub(crate) async fn run(
@@ -95,23 +134,11 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let printer = Printer { format: RecordFormat::parse(&args.format)?, terminal };
-    if args.format != DEFAULT_FORMAT && terminal.format() != OutputFormat::Text {
-        terminal.warn("--format has no effect on JSON or YAML output");
-    }
-    let mut settings = build_settings(connection)?;
-    settings.consumer.read_committed |= args.read_committed;
-    if args.from_beginning {
-        settings.consumer.reset = Some(OffsetSpec::Earliest);
-    }
-    let range = match (&args.offset, settings.consumer.reset) {
-        (Some(text), _) => OffsetRange::parse(text)?,
-        (None, Some(OffsetSpec::Earliest)) => OffsetRange { start: Position::Earliest, end: None },
-        (None, _) => OffsetRange { start: Position::Latest, end: None },
-    };
+    let printer = args.printer(terminal)?;
+    let settings = args.settings(connection, terminal)?;
+    let range = args.range(settings.consumer.reset)?;
     let admin = &Admin::new(start_client(settings.client.clone(), connection));
-    let is_bounded = args.exit_at_end || range.end.is_some();
-    let subscription = &Subscription::resolve(admin, &args, !is_bounded).await?;
+    let subscription = &Subscription::resolve(admin, &args, !args.is_bounded(&range)).await?;
     if let Some(group) = args.group.as_ref().or(args.share_group.as_ref()) {
         // Fail after `--timeout` if the group has no coordinator, instead of waiting forever.
         admin.client().connect_to_coordinator(group).await?;
@@ -121,72 +148,8 @@ pub(crate) async fn run(
         let share = ShareRun { admin, args: &args, group, subscription, terminal };
         return share.run(settings.share, &printer).await;
     }
-    let starts_at_end =
-        args.offset.is_none() && range.start == Position::Latest && args.group.is_none();
-    if starts_at_end && args.exit_at_end {
-        terminal.warn(
-            "consuming starts at the end of the log; add --from-beginning for existing records",
-        );
-    }
-    let read_committed = settings.consumer.read_committed;
-    let source = match &args.group {
-        Some(group) => join_group(admin, group, subscription, settings, terminal),
-        None => RecordSource::Standalone(Box::new(
-            Standalone::new(
-                admin,
-                subscription,
-                &args.partitions,
-                &range,
-                settings.consumer,
-                terminal,
-            )
-            .await?,
-        )),
-    };
-    // A bounded command must terminate, so outages are limited by the timeout.
-    let outage = Outage::new(is_bounded.then(|| admin.client().options().api_timeout));
-    let mut run = ConsumeRun {
-        admin,
-        args: &args,
-        subscription,
-        source,
-        outage,
-        read_committed,
-        starts_at_end,
-        terminal,
-    };
-    let mut signals = Signals::new()?;
-    let result = tokio::select! {
-        result = run.print_records(&printer) => result,
-        _ = signals.next() => Ok(Exit::Interrupted),
-    };
-    if let RecordSource::GroupMember(member) = run.source {
-        let leave_result = member.leave().await;
-        if result.is_ok() {
-            leave_result?;
-        }
-    }
-    result
-}
-
-fn join_group(
-    admin: &Admin,
-    group: &str,
-    subscription: &Subscription,
-    settings: Settings,
-    terminal: Terminal,
-) -> RecordSource {
-    let Settings { consumer, group: mut options, .. } = settings;
-    if options.commit_interval.is_none() {
-        terminal.warn("no offsets are committed, because enable.auto.commit is false");
-    }
-    if consumer.reset.is_none() {
-        terminal.warn("despite auto.offset.reset=none, a partition without a committed offset starts at its end");
-    }
-    options.pattern = subscription.pattern.as_ref().map(ToString::to_string);
-    let topics = if options.pattern.is_some() { Vec::new() } else { subscription.names() };
-    let member = GroupConsumer::new(admin.client().clone(), group, topics, consumer, options);
-    RecordSource::GroupMember(Box::new(member))
+    let run = ConsumeRun::start(admin, &args, subscription, &range, settings, terminal).await?;
+    run.run_until_signal(&printer).await
 }
 
 /// A running standalone consumer or consumer group member.
@@ -202,7 +165,63 @@ struct ConsumeRun<'a> {
     terminal: Terminal,
 }
 
-impl ConsumeRun<'_> {
+impl<'a> ConsumeRun<'a> {
+    async fn start(
+        admin: &'a Admin,
+        args: &'a ConsumeArgs,
+        subscription: &'a Subscription,
+        range: &OffsetRange,
+        settings: Settings,
+        terminal: Terminal,
+    ) -> Result<Self, Failure> {
+        let starts_at_end =
+            args.offset.is_none() && range.start == Position::Latest && args.group.is_none();
+        if starts_at_end && args.exit_at_end {
+            terminal.warn(
+                "consuming starts at the end of the log; add --from-beginning for existing records",
+            );
+        }
+        let read_committed = settings.consumer.read_committed;
+        let source = if let Some(name) = &args.group {
+            let member = group::join(admin, name, subscription, settings, terminal);
+            RecordSource::GroupMember(Box::new(member))
+        } else {
+            let (partitions, options) = (&args.partitions, settings.consumer);
+            let standalone =
+                Standalone::new(admin, subscription, partitions, range, options, terminal);
+            RecordSource::Standalone(Box::new(standalone.await?))
+        };
+        // A bounded command must terminate, so outages are limited by the timeout.
+        let outage =
+            Outage::new(args.is_bounded(range).then(|| admin.client().options().api_timeout));
+        Ok(Self {
+            admin,
+            args,
+            subscription,
+            source,
+            outage,
+            read_committed,
+            starts_at_end,
+            terminal,
+        })
+    }
+
+    /// Prints records until the command is done or interrupted, and then leaves the group.
+    async fn run_until_signal(mut self, printer: &Printer) -> Result<Exit, Failure> {
+        let mut signals = Signals::new()?;
+        let result = tokio::select! {
+            result = self.print_records(printer) => result,
+            _ = signals.next() => Ok(Exit::Interrupted),
+        };
+        if let RecordSource::GroupMember(member) = self.source {
+            let leave_result = member.leave().await;
+            if result.is_ok() {
+                leave_result?;
+            }
+        }
+        result
+    }
+
     /// Cancel-safe: there is no await between receiving records and printing them.
     async fn print_records(&mut self, printer: &Printer) -> Result<Exit, Failure> {
         let mut remaining = self.args.record_limit();

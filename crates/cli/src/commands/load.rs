@@ -12,11 +12,11 @@ use ottla_kafka_tools::PerfTool;
 use ottla_load::{LoadError, Output, Overrides, Plan, RunOptions, RunOutcome, Segment, Summary};
 use serde::Serialize;
 
-use crate::args::{ConnectionArgs, OutputFormat};
+use crate::args::{ConnectionArgs, Origin, OutputFormat};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
-use progress::{Messages, ProgressDisplay};
+use progress::ProgressDisplay;
 use stop_signals::StopSignals;
 
 #[derive(Debug, Subcommand)]
@@ -143,38 +143,45 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let (tool, ToolArgs { mut words }) = match command {
         LoadCommand::Run(args) => {
-            let messages = Messages::new(terminal, connection.quiet);
-            let result =
-                Box::pin(run_scenarios(*args, connection.clone(), terminal, messages)).await;
-            return Ok(result.unwrap_or_else(|failure| messages.report_failure(&failure)));
+            return Box::pin(run_scenarios(*args, connection.clone(), terminal)).await;
         }
         LoadCommand::Producer(args) => (PerfTool::Producer, args),
         LoadCommand::Consumer(args) => (PerfTool::Consumer, args),
         LoadCommand::E2e(args) => (PerfTool::EndToEnd, args),
     };
+    add_connection_flags(&mut words, connection, terminal);
+    Ok(if Box::pin(tool.run(&words)).await == 0 { Exit::Ok } else { Exit::Failed })
+}
+
+/// Passes the brokers and the client config file on to a tool, unless its own arguments name them.
+fn add_connection_flags(words: &mut Vec<String>, connection: &ConnectionArgs, terminal: Terminal) {
     words
         .iter_mut()
         .filter(|word| *word == "-b" || *word == "--brokers")
         .for_each(|word| *word = "--bootstrap-server".to_owned());
-    if words.first().is_some_and(|first| first.starts_with('-')) {
-        let has_file = words.iter().any(|word| word.starts_with("--") && word.contains("config"));
-        let has_brokers =
-            words.iter().any(|word| word.trim_start_matches('-').starts_with("bootstrap"));
-        if !has_brokers && (connection.brokers_given || !has_file) {
-            words.extend(["--bootstrap-server".to_owned(), connection.brokers.clone()]);
-        }
-        if let Some(file) = connection.command_config.as_ref().filter(|_| !has_file) {
-            words.extend(["--command-config".to_owned(), file.display().to_string()]);
-        }
+    let takes_flags = words.first().is_some_and(|first| first.starts_with('-'));
+    let has_file = words.iter().any(|word| word.starts_with("--") && word.contains("config"));
+    let has_brokers =
+        words.iter().any(|word| word.trim_start_matches('-').starts_with("bootstrap"));
+    let origins = connection.origins;
+    if takes_flags && !has_brokers && (connection.brokers_given || !has_file) {
+        words.extend(["--bootstrap-server".to_owned(), connection.brokers.clone()]);
+    } else if origins.brokers == Origin::CommandLine {
+        terminal.warn("--brokers has no effect: the tool's own arguments name the brokers");
     }
-    Ok(if Box::pin(tool.run(&words)).await == 0 { Exit::Ok } else { Exit::Failed })
+    if let Some(file) = connection.command_config.as_ref().filter(|_| takes_flags && !has_file) {
+        words.extend(["--command-config".to_owned(), file.display().to_string()]);
+    } else if origins.file.max(origins.profile) == Origin::CommandLine {
+        terminal.warn(
+            "the client configs of --command-config or --profile have no effect: the tool's own arguments set them",
+        );
+    }
 }
 
 async fn run_scenarios(
     args: RunArgs,
     mut connection: ConnectionArgs,
     terminal: Terminal,
-    messages: Messages,
 ) -> Result<Exit, Failure> {
     let (tags, mut overrides) = (args.tag.into_iter().collect(), Overrides::default());
     (overrides.vus, overrides.duration, overrides.iterations) =
@@ -199,11 +206,11 @@ async fn run_scenarios(
     options.protected_files.extend(connection.command_config.clone());
     let is_stdout_taken = options.outputs.iter().any(Output::is_stdout);
     let verb = if args.dry_run { "Would run" } else { "Running" };
-    messages.info(format!("{verb} load against {}:", connection.brokers));
+    terminal.info(format!("{verb} load against {}:", connection.brokers));
     plan.describe()
-        .for_each(|(name, description)| messages.info(format!("  * {name}: {description}")));
+        .for_each(|(name, description)| terminal.info(format!("  * {name}: {description}")));
     if args.dry_run {
-        plan.warnings().iter().for_each(|warning| messages.warn(warning));
+        plan.warnings().iter().for_each(|warning| terminal.warn(warning));
         return Ok(Exit::Ok);
     }
     // Raise the open file limit if possible, because every simulated client opens its own connections.
@@ -211,15 +218,15 @@ async fn run_scenarios(
     let (mut signals, (interrupt, interrupted)) =
         (StopSignals::new()?, tokio::sync::oneshot::channel());
     let (mut display, skip_checks) =
-        (ProgressDisplay::new(terminal, messages), Arc::clone(&options.skip_checks));
+        (ProgressDisplay::new(terminal), Arc::clone(&options.skip_checks));
     let third_signal = async {
         signals.next().await;
-        messages.info(
+        terminal.info(
             "Stopping the load and verifying the log; press Ctrl-C again to skip the verification.",
         );
         let _ = interrupt.send(());
         signals.next().await;
-        messages.info("Reverting faults and tearing down; press Ctrl-C again to exit immediately.");
+        terminal.info("Reverting faults and tearing down; press Ctrl-C again to exit immediately.");
         skip_checks.notify_one();
         signals.next().await;
     };
@@ -228,20 +235,19 @@ async fn run_scenarios(
         () = third_signal => return Ok(Exit::LoadInterrupted),
     };
     drop(display);
-    print_summary(&summary.map_err(to_failure)?, is_stdout_taken, terminal, messages)
+    print_summary(&summary.map_err(to_failure)?, is_stdout_taken, terminal)
 }
 
 fn print_summary(
     summary: &Summary,
     is_stdout_taken: bool,
     terminal: Terminal,
-    messages: Messages,
 ) -> Result<Exit, Failure> {
     let results =
         LoadResults { text: summary.text(terminal.colors_stdout()), json: summary.json() };
     let printed = if is_stdout_taken { Ok(()) } else { terminal.print(&results) };
     if is_stdout_taken {
-        messages.info(&results.text);
+        terminal.info(&results.text);
     }
     match summary.outcome() {
         RunOutcome::Passed => printed.map(|()| Exit::Ok),

@@ -44,7 +44,7 @@ pub(crate) struct ProduceArgs {
     #[arg(short = 'P', long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Format of each line
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORM", conflicts_with_all = ["whole", "key", "key_separator"])]
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORM")]
     input: InputFormat,
     /// With --input json, send each record to the partition that its `partition` field names
     #[arg(long, requires = "input", conflicts_with = "partition")]
@@ -84,6 +84,22 @@ pub(crate) struct ProduceArgs {
     /// or all
     #[arg(long, value_enum)]
     acks: Option<AcksArg>,
+}
+
+impl ProduceArgs {
+    /// Rejects the options that do not apply to the value of `--input`.
+    fn check_input_format(&self) -> Result<(), Failure> {
+        let message = match self.input {
+            InputFormat::Text if self.keep_partition => "--keep-partition requires --input json",
+            InputFormat::Json
+                if self.whole || self.key.is_some() || self.key_separator.is_some() =>
+            {
+                "--input json cannot be used with --key, -K or --whole"
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(message))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -129,9 +145,7 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    if args.keep_partition && args.input != InputFormat::Json {
-        return Err(Failure::usage("--keep-partition requires --input json"));
-    }
+    args.check_input_format()?;
     let settings = build_settings(connection)?;
     let request_timeout = settings.client.connection.request_timeout;
     let client = start_client(settings.client, connection);

@@ -6,8 +6,11 @@ use clap::{Args, Subcommand};
 use ottla_cli_support::{pluralize, read_properties};
 use serde::Serialize;
 
+use crate::args::{ConnectionArgs, Origin};
 use crate::client_config::profiles::{Profiles, file_failure};
-use crate::client_config::{Properties, keys, librdkafka, parse_file, select_supported};
+use crate::client_config::{
+    Properties, keys, librdkafka, override_with, parse_file, select_supported,
+};
 use crate::exit::{Exit, Failure};
 use crate::output::{TableRow, format_or_dash};
 use crate::suggest::with_suggestion;
@@ -51,8 +54,8 @@ pub(crate) enum ProfileCommand {
 pub(crate) struct SetArgs {
     /// Profile name
     name: String,
-    /// Client configs, such as bootstrap.servers=HOST:PORT
-    #[arg(value_name = "KEY=VALUE", required_unless_present_any = ["from", "delete"])]
+    /// Client configs, such as linger.ms=50; -b sets bootstrap.servers
+    #[arg(value_name = "KEY=VALUE")]
     configs: Vec<String>,
     /// First import the configs of this Java or librdkafka client config file
     #[arg(long, value_name = "FILE")]
@@ -62,11 +65,20 @@ pub(crate) struct SetArgs {
     delete: Vec<String>,
 }
 
-pub(crate) fn run(command: ProfileCommand, terminal: Terminal) -> Result<Exit, Failure> {
+pub(crate) fn run(
+    command: ProfileCommand,
+    connection: &ConnectionArgs,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
     match command {
         ProfileCommand::List => list(&Profiles::locate()?, terminal)?,
         ProfileCommand::Show { name } => show(&Profiles::locate()?, name, terminal)?,
-        ProfileCommand::Set(args) => set(&Profiles::locate()?, &args, terminal)?,
+        ProfileCommand::Set(mut args) => {
+            if connection.origins.brokers == Origin::CommandLine {
+                args.configs.push(format!("bootstrap.servers={}", connection.brokers));
+            }
+            set(&Profiles::locate()?, &args, terminal)?;
+        }
         ProfileCommand::Use { name, .. } => {
             select(&Profiles::locate()?, name.as_deref(), terminal)?
         }
@@ -160,6 +172,10 @@ fn show(profiles: &Profiles, name: Option<String>, terminal: Terminal) -> Result
 }
 
 fn set(profiles: &Profiles, args: &SetArgs, terminal: Terminal) -> Result<(), Failure> {
+    if args.configs.is_empty() && args.from.is_none() && args.delete.is_empty() {
+        return Err(Failure::usage("there is nothing to set")
+            .with_hint("Give KEY=VALUE, -b HOST:PORT, --from FILE or --delete KEY."));
+    }
     let (name, path) = (&args.name, profiles.path(&args.name)?);
     let exists = path.exists();
     let mut configs = if exists { profiles.read(name)? } else { Properties::new() };
@@ -171,9 +187,9 @@ fn set(profiles: &Profiles, args: &SetArgs, terminal: Terminal) -> Result<(), Fa
         }
     }
     if let Some(file) = &args.from {
-        librdkafka::override_with(&mut configs, import(file, terminal)?);
+        override_with(&mut configs, import(file, terminal)?);
     }
-    librdkafka::override_with(&mut configs, keys::parse_arguments(&args.configs)?);
+    override_with(&mut configs, keys::parse_arguments(&args.configs)?);
     make_paths_absolute(&mut configs)?;
     profiles.write(name, &configs)?;
     let (verb, count) =
@@ -185,7 +201,7 @@ fn set(profiles: &Profiles, args: &SetArgs, terminal: Terminal) -> Result<(), Fa
 fn import(file: &Path, terminal: Terminal) -> Result<Properties, Failure> {
     let text = read_properties(file).map_err(|error| file_failure(file, &error))?;
     let entries = parse_file(&text).map_err(|error| file_failure(file, &error))?;
-    let (configs, ignored) = select_supported(entries);
+    let (configs, ignored) = select_supported(entries, false);
     for reason in ignored {
         terminal.warn(format!("{}, {reason}; ignoring it", file.display()));
     }

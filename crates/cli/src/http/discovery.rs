@@ -21,6 +21,14 @@ fn has_client_configs(connection: &ConnectionArgs) -> bool {
         || matches!(Profiles::locate().and_then(|profiles| profiles.current()), Ok(Some(_)))
 }
 
+impl ConnectionArgs {
+    /// Whether the command line names a broker that can be asked for its HTTP listener.
+    pub(crate) fn names_broker(&self) -> bool {
+        self.origins.brokers.max(self.origins.profile) == Origin::CommandLine
+            || !self.properties.is_empty()
+    }
+}
+
 impl HttpArgs {
     /// Takes the address from the broker that the command line names, unless `--http` or `OTTLA_HTTP` sets it.
     pub(crate) async fn select_node(
@@ -29,10 +37,12 @@ impl HttpArgs {
         terminal: Terminal,
     ) -> Result<(), Failure> {
         let origins = connection.origins;
-        let names_broker = origins.brokers.max(origins.profile) == Origin::CommandLine
-            || !connection.properties.is_empty();
+        // A token is preferred to a password, but not one from the environment to one on the command line.
+        if origins.http_token < origins.http_password {
+            self.http_token_file = None;
+        }
         match origins.http {
-            Origin::Default if names_broker => {
+            Origin::Default if connection.names_broker() => {
                 connection.load_configs(false, terminal)?;
                 let id = self.discover(connection).await.map_err(|failure| {
                     let hint = failure.hint.as_ref().map(|hint| format!(" {hint}")).unwrap_or_default();
@@ -48,10 +58,6 @@ impl HttpArgs {
                     self.http
                 ));
             }
-            Origin::Environment if names_broker => terminal.warn(format!(
-                "showing the node at {}, because OTTLA_HTTP takes precedence over -b",
-                self.http
-            )),
             _ => {}
         }
         Ok(())

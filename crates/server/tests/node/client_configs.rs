@@ -30,6 +30,10 @@ fn profile_and_overrides_follow_their_precedence() -> Result<()> {
     check(&[("OTTLA_BROKERS", bad), ("OTTLA_PROFILE", "local")], "topic list", 2, bad)?;
     check(&[], &format!("--profile local -b {bad} topic list"), 2, bad)?;
     check(&[], "--profile locla topic list", 6, "Did you mean local?")?;
+    check(&[], &format!("profile set other -b {good}"), 0, "created: 1 config")?;
+    ensure!(check(&[], "profile show other", 0, "")?.contains(good));
+    check(&[("OTTLA_BROKERS", good)], "profile set third", 2, "nothing to set")?;
+    check(&[], &format!("version -b {good}"), 0, "warning: --brokers has no effect")?;
     check(&[], "profile use local", 0, "")?;
     ensure!(check(&[], "topic list --no-header", 0, "")?.starts_with("t "));
 
@@ -58,6 +62,34 @@ fn profile_and_overrides_follow_their_precedence() -> Result<()> {
     Ok(())
 }
 
+/// UTF-16 with a byte order mark, CRLF and blank lines.
+fn to_utf16(text: &str) -> Vec<u8> {
+    let text = format!("\u{feff}{}", text.replace('\n', "\r\n\r\n"));
+    text.encode_utf16().flat_map(u16::to_be_bytes).collect()
+}
+
+#[test]
+fn errors_in_a_credentials_file_name_the_line() -> Result<()> {
+    let node = ottla_testkit::Node::prepare(NodeOptions::default())?;
+    let (file, config) = (node.dir().join("users"), crate::support::properties_path(&node));
+    let text = "SCRAM-SHA-256=[name=ada,password=hunter2]\nSCRAM-SHA-256=[name=bob]\n";
+    for (bytes, expected) in [
+        (format!("\u{feff}{text}").into_bytes(), "users, line 2: "),
+        (text.replace('\n', "\r").into_bytes(), "users, line 2: "),
+        (to_utf16(text), "users, line 3: "),
+        (b"\nSCRAM-SHA-256=[name=ada,password=hunter2\xfc]".to_vec(), "line 2 is not UTF-8"),
+        (b"S\0\0\0C\0\0\0".to_vec(), "line 1 is not UTF-8"),
+    ] {
+        fs::write(&file, bytes)?;
+        let mut format =
+            command(&["storage", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", &config]);
+        let result = run_with_timeout(format.arg(format!("-S@{}", file.display())), "", TIMEOUT)?;
+        check_failure(expected, &result, 2, &[expected])?;
+        ensure!(!result.stderr.contains("hunter2"));
+    }
+    Ok(())
+}
+
 #[test]
 fn librdkafka_file_and_password_work_in_any_encoding() -> Result<()> {
     let dir = TempDir::new("librdkafka")?;
@@ -75,6 +107,11 @@ fn librdkafka_file_and_password_work_in_any_encoding() -> Result<()> {
     let overrides = Vec::from_iter(overrides.iter().flat_map(|set| ["--override", set]));
     let cluster = generated["clusterId"].as_str().context("no cluster id")?;
     let (file, users) = (path("node-1/server.properties"), path("node-1/first-users"));
+    // The users and the CA are also saved as on Windows.
+    for file in [&users, &path("ca.pem"), &path("ca-key.pem")] {
+        fs::write(file, to_utf16(&fs::read_to_string(file)?))?;
+    }
+    run_ok(&["security", "renew", &path("")], "")?;
     let format = ["storage", "format", "-t", cluster, "-c", &file, "-S", &format!("@{users}")];
     run_ok(&[&format[..], &overrides].concat(), "")?;
     let server = [&["server", &file][..], &overrides].concat();
@@ -91,13 +128,19 @@ fn librdkafka_file_and_password_work_in_any_encoding() -> Result<()> {
     let run = |line: &str, stdin| {
         run_with_timeout(command(&["-F", &config]).args(line.split(' ')), stdin, TIMEOUT)
     };
-    let utf16 = format!("\u{feff}{}", text.replace('\n', "\r\n\r\n"));
-    let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let utf16 = to_utf16(&text);
     for bytes in [text.as_bytes(), text.replace('\n', "\r").as_bytes(), &utf16] {
         fs::write(&config, bytes)?;
         let ignored = "socket.keepalive.enable is not a supported client config";
         check_failure("a librdkafka file", &run("user list", "")?, 0, &[ignored])?;
     }
+    let other_ca = run("user list -X ssl.ca.pem=none", "")?;
+    check_failure(
+        "-X over the file's ssl.ca.location",
+        &other_ca,
+        2,
+        &["ssl.truststore.certificates"],
+    )?;
     check_failure("a new user", &run("user add bob", "\u{feff}a\\\"b\r")?, 0, &[])?;
     let as_bob = || run("topic list -X sasl.username=bob -X sasl.password=a\\\"b", "");
     wait_until("bob to authenticate", TIMEOUT, || as_bob().is_ok_and(|it| it.code == Some(0)))?;
@@ -112,8 +155,25 @@ fn http_commands_show_the_broker_that_is_named() -> Result<()> {
         let brokers = cluster.bootstrap_of(node);
         let info = check_line(brokers, "metrics get kafka_broker_info", "", "showing broker")?;
         ensure!(info.contains(&format!("id=\"{node}\"")), "{info}");
+        check_line(brokers, "top --seconds 1", "", &format!("showing broker {node} at "))?;
     }
     let node = running_node(NodeOptions::default())?;
     let result = crate::support::run_line(node.bootstrap(), "top", "")?;
     check_failure("no listener", &result, 6, &["broker 1 has no HTTP listener"])
+}
+
+#[test]
+fn http_commands_say_which_options_do_not_select_the_node() -> Result<()> {
+    // The missing file stops each command before it connects.
+    for (variable, options, expected) in [
+        ("OTTLA_BROKERS", "", "showing the node at 127.0.0.1:9404; select another with -b"),
+        ("OTTLA_HTTP", "-b localhost:1", "--brokers has no effect: OTTLA_HTTP selects the node"),
+        ("OTTLA_HTTP", "-b localhost:1 --http localhost:1", "no effect: --http selects the node"),
+        ("OTTLA_HTTP_TOKEN_FILE", "", "--http-password-file /nonexistent"),
+    ] {
+        let mut top = command(&["top", "--http-password-file", "/nonexistent"]);
+        top.args(options.split_whitespace()).env(variable, "localhost:1");
+        check_failure(options, &run_with_timeout(&mut top, "", TIMEOUT)?, 2, &[expected])?;
+    }
+    Ok(())
 }

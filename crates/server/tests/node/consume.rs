@@ -61,7 +61,7 @@ fn offsets_and_times_select_records() -> Result<()> {
         ("--offset -2:end", "45", ""),
         ("--offset :end -n 3", "012", ""),
         ("--offset @2024-01-31T02:00:2h", "23", ""),
-        ("--offset @1706673600:-1d", "45", "as seconds since the Unix epoch"),
+        ("--offset @1706673600:@-1d", "45", "as seconds since the Unix epoch"),
         ("-p 0 --offset 9:end", "", "t-0 has no offset 9: it ends at 6"),
         ("-e", "", "add --from-beginning"),
     ] {
@@ -164,4 +164,31 @@ fn idle_consumer_says_what_it_waits_for() -> Result<()> {
     wait_for_output(&member, "still waiting for records that share group g")?;
     check_line(node.bootstrap(), "topic delete gone --yes", "", "")?;
     wait_for_output(&member, "still waiting for topic gone, which no longer exists")
+}
+
+#[test]
+fn member_configs_reach_the_coordinator() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+    let run = |line: &str, stdin, text| check_line(node.bootstrap(), line, stdin, text);
+    run("produce t", "a\n", "created")?;
+    let consume = "consume t --from-beginning -n 1 -X group.instance.id=reader-1";
+    let assignor = "-X group.remote.assignor=range";
+    // A static member stays in its group after the command exits.
+    run(&format!("{consume} -g classic"), "", "creating it")?;
+    assert!(run("group describe classic --json", "", "")?.contains("\"reader-1\""));
+    let ignored = "session.timeout.ms has no effect";
+    let new_protocol = "-X group.protocol=consumer -X session.timeout.ms=9s";
+    run(&format!("{consume} -g new {new_protocol} {assignor}"), "", ignored)?;
+    let group = run("group describe new --json", "", "")?;
+    assert!(group.contains("\"reader-1\"") && group.contains("\"range\""), "{group}");
+
+    let classic = run_line(node.bootstrap(), &format!("{consume} -g g {assignor}"), "")?;
+    check_failure("classic", &classic, 2, &["Add -X group.protocol=consumer"])?;
+    run(consume, "", "group.instance.id has no effect without --group")?;
+    let file = node.dir().join("application.properties");
+    std::fs::write(&file, "group.instance.id=reader-1")?;
+    let shared = format!("consume t --from-beginning -n 1 -g shared -F {}", file.display());
+    run(&shared, "", "could fence an application")?;
+    assert!(!run("group describe shared --json", "", "")?.contains("reader-1"));
+    Ok(())
 }

@@ -1,9 +1,11 @@
 //! `ottla produce`: JSON input, separators, and input that is too large.
 
-use anyhow::Result;
-use ottla_testkit::NodeOptions;
+use std::time::Duration;
 
-use crate::support::{check_failure, check_line, run_line, running_node};
+use anyhow::Result;
+use ottla_testkit::{Cluster, NodeOptions, wait_until};
+
+use crate::support::{binary, check_failure, check_line, run_line, running_node};
 
 #[test]
 fn json_output_of_consume_is_copied_exactly() -> Result<()> {
@@ -65,5 +67,45 @@ fn oversized_input_is_rejected_with_the_reason() -> Result<()> {
     }
     // The limit of a topic applies after compression.
     check_line(node.bootstrap(), "produce t -X compression.codec=zstd", &large, "")?;
+    Ok(())
+}
+
+#[test]
+fn text_input_takes_keys_and_reports_a_conversion() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+    let run = |line: &str, stdin, text| check_line(node.bootstrap(), line, stdin, text);
+    run("topic create t -p 1", "", "")?;
+    for (options, stdin) in [("-k a", "1\n"), ("-K :", "b:2\n"), ("--whole", "3")] {
+        check_line(node.bootstrap(), &format!("produce t --input text {options}"), stdin, "")?;
+        let json = run_line(node.bootstrap(), &format!("produce t --input json {options}"), "")?;
+        check_failure(options, &json, 2, &["--input json cannot be used with"])?;
+    }
+    let file = node.dir().join("utf16.txt");
+    std::fs::write(&file, b"\xff\xfe4\0;\x005\0")?;
+    let from_file = format!("produce t -P {}", file.display());
+    run(&format!("{from_file} -D ;"), "", "UTF-16 byte order mark, and is converted")?;
+    // Lines are text, so converting them needs no warning.
+    run(&from_file, "", "")?;
+    let records = run("consume t --offset :end -f %k=%v,", "", "")?;
+    assert_eq!(records, "a=1,b=2,=3,=4,=5,=4;5,");
+    Ok(())
+}
+
+#[test]
+fn retries_limit_the_attempts() -> Result<()> {
+    binary();
+    let cluster = Cluster::start(3, &[])?;
+    let brokers = cluster.bootstrap_of(1);
+    check_line(brokers, "topic create t -p 1 -r 3 -c min.insync.replicas=3", "", "")?;
+    cluster.stop_node(3)?;
+    // Without the limit, the command would retry for longer than the test's timeout.
+    for config in ["retries=0", "message.send.max.retries=2"] {
+        let line = format!("produce t --timeout 5m -X {config}");
+        // While the leader moves, the last attempt may fail with another error.
+        wait_until(&line, Duration::from_secs(20), || {
+            run_line(brokers, &line, "a\n")
+                .is_ok_and(|it| it.code == Some(1) && it.stderr.contains("NOT_ENOUGH_REPLICAS"))
+        })?;
+    }
     Ok(())
 }

@@ -43,21 +43,30 @@ impl OffsetRange {
             _ => false,
         };
         if is_reversed {
-            return Err(Failure::usage(format!("the range {text} ends before it starts")));
+            let failure = Failure::usage(format!("the range {text} ends before it starts"));
+            return Err(match range.start {
+                Position::Time(_) => failure.with_hint(
+                    "A duration after a date counts from that date. To end an hour ago, write @DATE:@-1h.",
+                ),
+                _ => failure,
+            });
         }
         Ok(range)
     }
 
-    /// As in rpk, a leading `@` makes both sides times, and the end may be a duration after a date.
+    /// As in rpk, a leading `@` makes both sides times, and a duration after a date, even a negative one, counts from
+    /// that date.
     fn parse_pair(start_text: &str, end_text: &str) -> Option<Self> {
         let start = match start_text {
             "" | "@" => Position::Earliest,
             text => Position::parse(text)?,
         };
-        let end = match (&start, parse_duration(end_text)) {
+        let (sign, duration) = end_text.strip_prefix('-').map_or((1, end_text), |rest| (-1, rest));
+        let millis = parse_duration(duration).and_then(|millis| i64::try_from(millis).ok());
+        let end = match (&start, millis) {
             _ if end_text.is_empty() => None,
             (Position::Time(time), Some(millis)) if !start_text.starts_with("@-") => {
-                Some(Position::Time(Time::from_millis(time.millis.checked_add_unsigned(millis)?)))
+                Some(Position::Time(Time::from_millis(time.millis.checked_add(sign * millis)?)))
             }
             _ if start_text.starts_with('@') && !end_text.starts_with('@') && end_text != "end" => {
                 Some(Position::Time(Time::parse(end_text).ok()?))
@@ -114,5 +123,16 @@ mod tests {
         {
             assert!(OffsetRange::parse(invalid).is_err(), "{invalid:?}");
         }
+    }
+
+    #[test]
+    fn negative_duration_after_a_date_is_rejected() {
+        for start in ["@2024-01-31", "@2024-01-31T10:00", "@2024-01-31T10:00:00Z", "@1706659200000"]
+        {
+            let failure = OffsetRange::parse(&format!("{start}:-1h")).unwrap_err();
+            assert!(failure.message.ends_with("ends before it starts"), "{failure}");
+            assert!(OffsetRange::parse(&format!("{start}:@-1h")).is_ok());
+        }
+        assert!(OffsetRange::parse("@-2h:-1h").is_ok() && OffsetRange::parse("@:-1h").is_ok());
     }
 }

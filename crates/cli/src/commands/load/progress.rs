@@ -1,59 +1,15 @@
-//! What `ottla load run` writes to standard error: progress, warnings and its failure.
+//! What `ottla load run` writes to standard error: progress and warnings.
 
-use std::io::Write;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar};
 use ottla_load::{Event, Progress};
 
-use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
-
-/// Writes to standard error and ignores write errors: after a pipe or terminal is closed, the run must still revert
-/// its faults, tear down and exit with its verdict.
-#[derive(Clone, Copy)]
-pub(super) struct Messages {
-    color: bool,
-    quiet: bool,
-}
-
-impl Messages {
-    pub(super) fn new(terminal: Terminal, quiet: bool) -> Self {
-        Self { color: terminal.colors_stdout(), quiet }
-    }
-
-    pub(super) fn info(self, line: impl AsRef<str>) {
-        if !self.quiet {
-            write_line(line.as_ref());
-        }
-    }
-
-    pub(super) fn warn(self, line: &str) {
-        write_line(&format!("{} {line}", self.paint("33", "warning:")));
-    }
-
-    /// Returns the failure's exit code.
-    pub(super) fn report_failure(self, failure: &Failure) -> Exit {
-        if failure.exit != Exit::Ok {
-            write_line(&format!("{} {}", self.paint("1;31", "error:"), failure.message));
-            failure.hint.iter().for_each(|hint| write_line(hint));
-        }
-        failure.exit
-    }
-
-    fn paint(self, style: &str, text: &str) -> String {
-        if self.color { format!("\x1b[{style}m{text}\x1b[0m") } else { text.to_owned() }
-    }
-}
-
-fn write_line(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
-}
 
 /// Shows progress: one bar per scenario on a terminal, otherwise a periodic log line.
 pub(super) struct ProgressDisplay {
     terminal: Terminal,
-    messages: Messages,
     multi: MultiProgress,
     bars: Vec<ProgressBar>,
     verify_bar: Option<ProgressBar>,
@@ -61,10 +17,9 @@ pub(super) struct ProgressDisplay {
 }
 
 impl ProgressDisplay {
-    pub(super) fn new(terminal: Terminal, messages: Messages) -> Self {
+    pub(super) fn new(terminal: Terminal) -> Self {
         Self {
             terminal,
-            messages,
             multi: MultiProgress::new(),
             bars: Vec::new(),
             verify_bar: None,
@@ -74,14 +29,14 @@ impl ProgressDisplay {
 
     pub(super) fn show(&mut self, event: &Event<'_>) {
         match *event {
-            Event::Warning(text) => self.multi.suspend(|| self.messages.warn(text)),
+            Event::Warning(text) => self.multi.suspend(|| self.terminal.warn(text)),
             Event::Running(time, scenarios) if self.terminal.shows_progress() => {
                 self.draw(time, scenarios)
             }
             Event::Running(time, scenarios) if self.next_line_at <= time => {
                 self.next_line_at += PROGRESS_LINE_INTERVAL;
                 scenarios.iter().for_each(|it| {
-                    self.messages.info(format!(
+                    self.terminal.info(format!(
                         "{} [{:3.0}%] {}",
                         it.name,
                         it.fraction * 100.0,
@@ -90,7 +45,7 @@ impl ProgressDisplay {
                 });
             }
             Event::Checking(_, 0) => {
-                self.multi.suspend(|| self.messages.info("Verifying the log."))
+                self.multi.suspend(|| self.terminal.info("Verifying the log."))
             }
             Event::Checking(read, sent) if self.terminal.shows_progress() => {
                 let bar = || {
