@@ -5,9 +5,12 @@
 //! processes the previous records.
 
 pub(crate) mod records;
+mod resets;
 mod session;
 mod tasks;
 mod validation;
+
+pub use resets::{PositionReset, ResetCause};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -141,6 +144,7 @@ pub struct Consumer {
     /// Topics whose metadata is being fetched.
     refreshing_topics: BTreeSet<Arc<str>>,
     hindered: Option<BlockedPartitions>,
+    resets: BTreeMap<PartitionKey, PositionReset>,
 }
 
 type PartitionKey = (Arc<str>, PartitionIndex);
@@ -161,6 +165,10 @@ struct FetchPosition {
     validated_epoch: Option<LeaderEpoch>,
     /// The topic that `validated_epoch` belongs to: the epochs of a recreated topic start over.
     validated_topic_id: Uuid,
+    /// The number of metadata refreshes because the metadata's leader epoch was below `last_epoch`.
+    stale_refreshes: u8,
+    /// While an invalid position is being reset: the cause, and that position.
+    reset_from: Option<(ResetCause, Offset)>,
     high_watermark: Option<Offset>,
     state: FetchState,
     /// The replica that the leader told this consumer to fetch from (KIP-392), and when to return to the leader.
@@ -174,6 +182,8 @@ impl FetchPosition {
             last_epoch: None,
             validated_epoch: None,
             validated_topic_id: Uuid::ZERO,
+            stale_refreshes: 0,
+            reset_from: None,
             high_watermark: None,
             state,
             preferred_replica: None,
@@ -216,6 +226,7 @@ impl Consumer {
             stats: ConsumerStats::default(),
             refreshing_topics: BTreeSet::new(),
             hindered: None,
+            resets: BTreeMap::new(),
         }
     }
 

@@ -21,7 +21,9 @@ use tokio::time::Instant;
 
 use crate::admin::OffsetSpec;
 use crate::client::{Client, CoordinatorType};
-use crate::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets};
+use crate::consumer::{
+    ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets, PositionReset,
+};
 use crate::coordinator::Coordinator;
 use crate::error::{BrokerError, ClientError};
 use crate::retry::{Retrier, RetryPolicy};
@@ -48,6 +50,18 @@ pub enum GroupProtocol {
     /// The coordinator computes the assignment, and sets the session timeout and heartbeat interval (KIP-848, since
     /// Kafka 4.0).
     Consumer,
+    /// Like [`Eager`](Self::Eager), with the `roundrobin` assignor.
+    RoundRobin,
+    /// Like [`Eager`](Self::Eager), with the `sticky` assignor: members get their previous partitions back if the
+    /// balance allows it.
+    Sticky,
+}
+
+impl GroupProtocol {
+    /// Whether a member revokes all its partitions before it rejoins.
+    fn is_eager(self) -> bool {
+        matches!(self, Self::Eager | Self::RoundRobin | Self::Sticky)
+    }
 }
 
 /// A member's consumed offsets and group metadata, for [`Producer::send_offsets`](crate::Producer::send_offsets).
@@ -66,7 +80,8 @@ pub struct GroupPosition {
 pub struct GroupOptions {
     /// How long the coordinator waits for a heartbeat before it removes the member.
     pub session_timeout: Duration,
-    /// How long the coordinator waits for this member in a rebalance.
+    /// How long the coordinator waits for this member in a rebalance, and how long the member keeps sending heartbeats
+    /// without a poll (`max.poll.interval.ms`).
     pub rebalance_timeout: Duration,
     /// The heartbeat interval.
     pub heartbeat_interval: Duration,
@@ -87,7 +102,7 @@ impl Default for GroupOptions {
     fn default() -> Self {
         Self {
             session_timeout: Duration::from_secs(45),
-            rebalance_timeout: Duration::from_secs(60),
+            rebalance_timeout: Duration::from_secs(300),
             heartbeat_interval: Duration::from_secs(3),
             commit_interval: Some(Duration::from_secs(5)),
             protocol: GroupProtocol::default(),
@@ -177,6 +192,11 @@ impl GroupConsumer {
     /// See [`Consumer::stats`].
     pub fn stats(&self) -> ConsumerStats {
         self.consumer.stats()
+    }
+
+    /// See [`Consumer::take_resets`].
+    pub fn take_resets(&mut self) -> Vec<PositionReset> {
+        self.consumer.take_resets()
     }
 
     /// Like [`Consumer::lag`], for this member's partitions.

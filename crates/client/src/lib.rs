@@ -41,7 +41,9 @@ pub use admin::{
 pub use api::Request;
 pub use client::{Client, ClientOptions};
 pub use connection::{Connection, ConnectionOptions};
-pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets};
+pub use consumer::{
+    ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets, PositionReset, ResetCause,
+};
 pub use error::{BrokerError, ClientError, hint};
 pub use group::{GroupConsumer, GroupOptions, GroupPosition, GroupProtocol, RebalanceEvent};
 pub use login::{KerberosLogin, Login, LoginError};

@@ -14,7 +14,7 @@ use super::session::FetchOffsets;
 use super::validation::Validation;
 use super::{
     BlockedPartitions, ConsumedRecord, Consumer, FetchPosition, FetchState, PartitionKey,
-    look_up_offset_once,
+    ResetCause, look_up_offset_once,
 };
 use crate::admin::OffsetSpec;
 use crate::client::partition_range_message;
@@ -130,6 +130,12 @@ impl Consumer {
         let exists = |index: PartitionIndex| usize::try_from(index.0).is_ok_and(|it| it < count);
         self.positions.retain(|(name, index), _| name != topic || exists(*index));
         for (_, position) in self.positions.iter_mut().filter(|(key, _)| key.0 == *topic) {
+            let is_resetting =
+                matches!(position.state, FetchState::AwaitingReset(_) | FetchState::Resetting(_));
+            // A position that has not been looked up yet loses nothing.
+            if !is_resetting || position.reset_from.is_some() {
+                position.reset_from = Some((ResetCause::TopicRecreated, position.next));
+            }
             position.high_watermark = None;
             position.state = FetchState::AwaitingReset(OffsetSpec::Earliest);
         }
@@ -236,7 +242,12 @@ impl Consumer {
             TaskResult::Offset { key, result } => {
                 if let Some(position) = self.positions.get_mut(&key) {
                     match (&result, position.state) {
-                        (Ok(next), _) => *position = FetchPosition::new(*next, FetchState::Ready),
+                        (Ok(next), _) => {
+                            let ready = FetchPosition::new(*next, FetchState::Ready);
+                            if let Some(from) = std::mem::replace(position, ready).reset_from {
+                                self.record_reset(&key, from, *next);
+                            }
+                        }
                         (Err(_), FetchState::Resetting(spec)) => {
                             position.state = FetchState::AwaitingReset(spec)
                         }
@@ -372,6 +383,7 @@ impl Consumer {
             (ErrorCode::OffsetOutOfRange, _) if is_from_follower => Ok(false),
             (ErrorCode::OffsetOutOfRange, Some(spec)) => {
                 if let Some(position) = self.positions.get_mut(key) {
+                    position.reset_from.get_or_insert((ResetCause::OutOfRange, position.next));
                     position.state = FetchState::AwaitingReset(spec);
                 }
                 // Also refresh the metadata, to detect a recreated topic, which must be read from its earliest offset.

@@ -13,9 +13,13 @@ use ottla_protocol::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
 
 use super::tasks::{TaskResult, partition_name};
-use super::{Consumer, FetchPosition, FetchState, PartitionKey};
+use super::{Consumer, FetchPosition, FetchState, PartitionKey, ResetCause};
 use crate::error::{BrokerError, ClientError};
 use crate::metadata::TopicMetadata;
+
+/// How often the metadata is refreshed while its leader epoch is below a committed offset's. The number is limited
+/// because the offset may have been committed for an earlier topic with the same name.
+const MAX_STALE_REFRESHES: u8 = 20;
 
 /// The outcome of one OffsetForLeaderEpoch request.
 #[derive(Debug)]
@@ -34,6 +38,7 @@ impl Consumer {
             return;
         }
         let mut by_leader: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+        let mut stale = Vec::new();
         let all =
             (Arc::clone(topic), PartitionIndex(0))..=(Arc::clone(topic), PartitionIndex(u32::MAX));
         for ((_, index), position) in self.positions.range_mut(all) {
@@ -58,9 +63,19 @@ impl Consumer {
                         leader_epoch: last.to_wire(),
                     });
                 }
+                Some((last, current))
+                    if current < last && position.stale_refreshes < MAX_STALE_REFRESHES =>
+                {
+                    position.stale_refreshes += 1;
+                    stale.push((Arc::clone(topic), *index));
+                }
                 // No later leader is known. If the metadata is stale, the broker rejects the fetch for its epoch.
                 _ => position.validated_epoch = partition.leader_epoch,
             }
+        }
+        if let Some(first) = stale.first() {
+            let (what, code) = (partition_name(first), ErrorCode::UnknownLeaderEpoch);
+            self.block_partitions(&stale, &BrokerError { what, code, message: None }.into());
         }
         for (leader, requested) in by_leader {
             self.spawn_validation(leader, Arc::clone(topic), requested);
@@ -162,6 +177,7 @@ impl Consumer {
             });
         };
         self.stats.truncations += 1;
+        let from = (ResetCause::Truncated, position.next);
         *position = match end_offset {
             Some(next) => FetchPosition {
                 last_epoch,
@@ -169,8 +185,14 @@ impl Consumer {
                 validated_topic_id: position.validated_topic_id,
                 ..FetchPosition::new(next, FetchState::Ready)
             },
-            None => FetchPosition::new(position.next, FetchState::AwaitingReset(reset)),
+            None => FetchPosition {
+                reset_from: Some(from),
+                ..FetchPosition::new(position.next, FetchState::AwaitingReset(reset))
+            },
         };
+        if let Some(to) = end_offset {
+            self.record_reset(key, from, to);
+        }
         Ok(())
     }
 }
@@ -180,7 +202,9 @@ mod tests {
     use super::*;
     use crate::{Client, ClientOptions, ConsumerOptions, PartitionMetadata};
 
-    /// Returns the epoch that fetches carry after each `(topic id, leader epoch)` in the metadata.
+    const NO_FETCH: i32 = -2;
+
+    /// Returns the epoch that fetches carry after each `(topic id, leader epoch)` in the metadata, or [`NO_FETCH`].
     fn fetch_epochs(last_epoch: Option<i32>, updates: &[(u64, i32)]) -> Vec<i32> {
         let client = Client::new(ClientOptions::new(Vec::new()));
         let mut consumer = Consumer::new(client, ConsumerOptions::default());
@@ -202,9 +226,12 @@ mod tests {
                 &key.0,
                 &TopicMetadata { id, partitions, ..Default::default() },
             );
-            let position = consumer.positions[&key];
-            assert_eq!(position.state, FetchState::Ready);
-            LeaderEpoch::option_to_wire(position.validated_epoch)
+            let position = consumer.positions.get_mut(&key).unwrap();
+            match std::mem::replace(&mut position.state, FetchState::Ready) {
+                FetchState::Ready => LeaderEpoch::option_to_wire(position.validated_epoch),
+                FetchState::AwaitingMetadata => NO_FETCH,
+                other => panic!("{other:?}"),
+            }
         };
         updates.iter().map(apply).collect()
     }
@@ -212,6 +239,12 @@ mod tests {
     #[test]
     fn stale_metadata_does_not_lower_the_fetch_epoch() {
         assert_eq!(fetch_epochs(Some(3), &[(7, 3), (7, 2), (7, 3)]), [3, 3, 3]);
+    }
+
+    #[test]
+    fn metadata_older_than_a_committed_offset_is_refreshed_a_limited_number_of_times() {
+        assert_eq!(fetch_epochs(Some(3), &[(7, 2), (7, 3)]), [NO_FETCH, 3]);
+        assert_eq!(fetch_epochs(Some(3), &[(7, 0); 21])[19..], [NO_FETCH, 0]);
     }
 
     #[test]

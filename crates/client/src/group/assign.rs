@@ -1,9 +1,10 @@
-//! Range assignment for the leader of a classic group, and the encoding of subscriptions and assignments.
+//! The `range` and `roundrobin` assignors for the leader of a classic group, and the encoding of subscriptions and
+//! assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ottla_codec::{Message, Reader, Sink, Str, Writer};
+use ottla_codec::{Message, Reader, Sink, Str, Writer, wire};
 use ottla_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
     consumer_protocol_subscription, sync_group_request::SyncGroupRequestAssignment,
@@ -43,6 +44,28 @@ pub(super) fn range_assign<K: Clone + Ord>(
     assignments
 }
 
+/// Kafka's `RoundRobinAssignor`. The partitions, sorted by topic, go to the members in turn, sorted by key; a member
+/// that does not subscribe to the topic loses its turn.
+pub(super) fn round_robin_assign<K: Clone + Ord>(
+    members: &BTreeMap<K, BTreeSet<String>>,
+    partitions: &BTreeMap<String, u32>,
+) -> BTreeMap<K, MemberAssignment> {
+    let mut assignments = vec![MemberAssignment::new(); members.len()];
+    let mut next = 0;
+    for (topic, count) in partitions {
+        let subscribed = members.values().enumerate().filter(|(_, topics)| topics.contains(topic));
+        let mut subscribers = Vec::from_iter(subscribed.map(|(position, _)| position));
+        let passed = subscribers.partition_point(|position| *position < next);
+        subscribers.rotate_left(passed);
+        for (index, position) in (0..*count).zip(subscribers.into_iter().cycle()) {
+            let Some(assignment) = assignments.get_mut(position) else { continue };
+            assignment.entry(topic.clone()).or_default().push(PartitionIndex(index));
+            next = position + 1;
+        }
+    }
+    members.keys().cloned().zip(assignments).collect()
+}
+
 pub(super) fn encode_assignment(
     member: &str,
     topics: MemberAssignment,
@@ -70,6 +93,7 @@ pub(super) struct Subscription {
     /// The partitions that the member still owns; `generation` is the generation that assigned them.
     pub(super) owned: Partitions,
     pub(super) generation: i32,
+    pub(super) user_data: Option<Bytes>,
 }
 
 impl Subscription {
@@ -83,7 +107,30 @@ impl Subscription {
             all.map(|index| (it.topic.as_str().to_owned(), index))
         });
         let topics = decoded.topics.iter().map(|topic| topic.as_str().to_owned()).collect();
-        Some(Self { topics, owned: owned.collect(), generation: decoded.generation_id })
+        Some(Self {
+            topics,
+            owned: owned.collect(),
+            generation: decoded.generation_id,
+            user_data: decoded.user_data,
+        })
+    }
+
+    /// Takes `owned` and `generation` from the user data of the `sticky` assignor, whose members own nothing when they
+    /// join. As in Kafka, unreadable user data counts as no previous assignment.
+    pub(super) fn apply_sticky_user_data(&mut self) {
+        let mut reader = Reader::new(self.user_data.clone().unwrap_or_default());
+        let topics: Result<Vec<(Str, Vec<i32>)>, _> =
+            wire::array(&mut reader, "previous_assignment", false, 6, |r| {
+                let topic = r.string("topic")?;
+                Ok((topic, wire::array(r, "partitions", false, 4, |r| r.i32("partitions"))?))
+            });
+        let owned = topics.unwrap_or_default().into_iter().flat_map(|(topic, all)| {
+            let all = all.into_iter().filter_map(PartitionIndex::from_wire);
+            all.map(move |index| (topic.as_str().to_owned(), index))
+        });
+        self.owned = owned.collect();
+        // Version 0 has no generation.
+        self.generation = reader.i32("generation").unwrap_or(-1);
     }
 
     pub(super) fn encode(&self) -> Bytes {
@@ -97,10 +144,25 @@ impl Subscription {
             topics: self.topics.iter().map(|topic| Str::from(topic.as_str())).collect(),
             owned_partitions: owned.collect(),
             generation_id: self.generation,
+            user_data: self.user_data.clone(),
             ..ConsumerProtocolSubscription::default()
         };
         encode_versioned(&subscription, SUBSCRIPTION_VERSION)
     }
+}
+
+/// Encodes an assignment as version 1 of the user data of Kafka's `StickyAssignor`.
+pub(super) fn encode_sticky_user_data(assigned: &Partitions, generation: i32) -> Option<Bytes> {
+    let mut writer = Writer::default();
+    let topics = Vec::from_iter(group_by_topic(assigned));
+    wire::put_array(&mut writer, "previous_assignment", false, &topics, |writer, (topic, all)| {
+        wire::put_string(writer, "topic", false, &Str::from(topic.as_str()))?;
+        let all = Vec::from_iter(all.iter().copied().map(PartitionIndex::to_wire));
+        wire::put_i32s(writer, "partitions", false, &all)
+    })
+    .ok()?;
+    writer.put_i32(generation);
+    Some(writer.into_bytes())
 }
 
 pub(super) fn group_by_topic(partitions: &Partitions) -> MemberAssignment {
@@ -136,12 +198,26 @@ const ASSIGNMENT_VERSION: i16 = 1;
 mod tests {
     use super::*;
 
-    fn assign(members: &[(&str, &[&str])], partitions: &[(&str, u32)]) -> Vec<String> {
+    type Members<'a> = &'a [(&'a str, &'a [&'a str])];
+    type Assignor = fn(
+        &BTreeMap<String, BTreeSet<String>>,
+        &BTreeMap<String, u32>,
+    ) -> BTreeMap<String, MemberAssignment>;
+
+    fn assign(members: Members<'_>, partitions: &[(&str, u32)]) -> Vec<String> {
+        assign_with(range_assign, members, partitions)
+    }
+
+    fn assign_with(
+        assignor: Assignor,
+        members: Members<'_>,
+        partitions: &[(&str, u32)],
+    ) -> Vec<String> {
         let members = members.iter().map(|(member, topics)| {
             ((*member).to_owned(), topics.iter().map(|topic| (*topic).to_owned()).collect())
         });
         let partitions = partitions.iter().map(|(topic, count)| ((*topic).to_owned(), *count));
-        let assignments = range_assign(&members.collect(), &partitions.collect());
+        let assignments = assignor(&members.collect(), &partitions.collect());
         let describe = |(member, topics): (String, MemberAssignment)| {
             let topics = topics.iter().map(|(topic, range)| {
                 let range: Vec<String> = range.iter().map(ToString::to_string).collect();
@@ -172,12 +248,48 @@ mod tests {
     }
 
     #[test]
+    fn round_robin_assignment_matches_kafka() {
+        let assign = |members, partitions| assign_with(round_robin_assign, members, partitions);
+        // The two examples in the documentation of Kafka's RoundRobinAssignor.
+        assert_eq!(
+            assign(&[("b", &["s", "t"]), ("a", &["s", "t"])], &[("s", 3), ("t", 3)]),
+            ["a s:0,2 t:1", "b s:1 t:0,2"]
+        );
+        assert_eq!(
+            assign(
+                &[("a", &["s"]), ("b", &["s", "t"]), ("c", &["s", "t", "u"])],
+                &[("s", 1), ("t", 2), ("u", 3)]
+            ),
+            ["a s:0", "b t:0", "c t:1 u:0,1,2"]
+        );
+        // A topic without subscribers.
+        assert_eq!(assign(&[("a", &["t"])], &[("s", 2), ("t", 1)]), ["a t:0"]);
+    }
+
+    #[test]
+    fn sticky_user_data_has_kafkas_layout_in_both_versions() {
+        let owned: Partitions = [("t".to_owned(), PartitionIndex(3))].into();
+        let encoded = encode_sticky_user_data(&owned, 7).unwrap();
+        assert_eq!(*encoded, *b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03\0\0\0\x07");
+        let apply = |user_data| {
+            let mut subscription = Subscription { user_data, ..Subscription::default() };
+            subscription.apply_sticky_user_data();
+            (subscription.owned, subscription.generation)
+        };
+        assert_eq!(apply(Some(encoded.clone())), (owned.clone(), 7));
+        assert_eq!(apply(Some(encoded.slice(..15))), (owned, -1));
+        assert_eq!(apply(Some(encoded.slice(..13))).0, Partitions::new());
+        assert_eq!(apply(None), (Partitions::new(), -1));
+    }
+
+    #[test]
     fn subscription_round_trips() {
         let topics = ["b", "a"].map(str::to_owned).into();
         let subscription = Subscription {
             topics,
             owned: [("a".to_owned(), PartitionIndex(3))].into(),
             generation: 4,
+            user_data: Some(Bytes::from_static(b"x")),
         };
         assert_eq!(&subscription.encode()[..8], [0, 2, 0, 0, 0, 2, 0, 1]);
         assert_eq!(Subscription::decode(&subscription.encode()), Some(subscription));

@@ -13,10 +13,11 @@ use ottla_types::ErrorCode;
 
 use super::GroupProtocol;
 use super::assign::{
-    MemberAssignment, Subscription, encode_assignment, flatten_assignment, range_assign,
+    MemberAssignment, Subscription, encode_assignment, encode_sticky_user_data, flatten_assignment,
+    range_assign, round_robin_assign,
 };
 use super::member::{Member, Membership, Offsets, Partitions, is_fenced, is_transient};
-use super::sticky::cooperative_assign;
+use super::sticky::{cooperative_assign, sticky_assign};
 use crate::admin::duration_to_wire_ms;
 use crate::error::ClientError;
 use crate::retry::{Retrier, RetryPolicy};
@@ -107,10 +108,9 @@ async fn join_once(
         ..MetadataSnapshot::default()
     };
     let Membership { id, generation } = member.membership().clone();
-    let subscription =
-        Subscription { topics: snapshot.subscribed.clone(), owned: owned.clone(), generation };
-    let is_cooperative = options.protocol == GroupProtocol::Cooperative;
-    let assignor = Str::from_static(if is_cooperative { "cooperative-sticky" } else { "range" });
+    let (topics, user_data) = (snapshot.subscribed.clone(), member.sticky_user_data().clone());
+    let subscription = Subscription { topics, owned: owned.clone(), generation, user_data };
+    let assignor = Str::from_static(assignor_name(options.protocol));
     let request = JoinGroupRequest {
         group_id: member.group_id(),
         session_timeout_ms: duration_to_wire_ms(options.session_timeout),
@@ -148,10 +148,21 @@ async fn join_once(
     };
     let synced = connection.send_capped(&request, i16::MAX, timeout).await?;
     coordinator.check_error_code(synced.error_code, None)?;
-    Ok((
-        flatten_assignment(crate::admin::decode_assignment(&synced.assignment).unwrap_or_default()),
-        snapshot,
-    ))
+    let assigned =
+        flatten_assignment(crate::admin::decode_assignment(&synced.assignment).unwrap_or_default());
+    if options.protocol == GroupProtocol::Sticky {
+        *member.sticky_user_data() = encode_sticky_user_data(&assigned, joined.generation_id);
+    }
+    Ok((assigned, snapshot))
+}
+
+fn assignor_name(protocol: GroupProtocol) -> &'static str {
+    match protocol {
+        GroupProtocol::Eager | GroupProtocol::Consumer => "range",
+        GroupProtocol::RoundRobin => "roundrobin",
+        GroupProtocol::Sticky => "sticky",
+        GroupProtocol::Cooperative => "cooperative-sticky",
+    }
 }
 
 /// Assigns partitions to the members, as the leader.
@@ -161,7 +172,7 @@ async fn assign(
     snapshot: &mut MetadataSnapshot,
 ) -> Result<BTreeMap<String, MemberAssignment>, ClientError> {
     let members = joined.members.iter();
-    let members: BTreeMap<_, _> = members
+    let mut members: BTreeMap<_, _> = members
         .map(|it| {
             (
                 it.member_id.as_str().to_owned(),
@@ -177,13 +188,22 @@ async fn assign(
         // (KIP-814).
         _ if joined.skip_assignment => BTreeMap::new(),
         GroupProtocol::Cooperative => cooperative_assign(&members, &snapshot.partition_counts),
-        _ => {
+        GroupProtocol::Sticky => {
+            members.values_mut().for_each(Subscription::apply_sticky_user_data);
+            sticky_assign(&members, &snapshot.partition_counts)
+        }
+        protocol => {
             // Static members come first, ordered by instance id, because their member ids change with every restart.
             let ordered = joined.members.iter().filter_map(|it| {
                 let (instance_id, id) = (it.group_instance_id.as_deref(), it.member_id.as_str());
                 Some(((instance_id.is_none(), instance_id, id), members.get(id)?.topics.clone()))
             });
-            let assignments = range_assign(&ordered.collect(), &snapshot.partition_counts);
+            let assignor = if protocol == GroupProtocol::RoundRobin {
+                round_robin_assign
+            } else {
+                range_assign
+            };
+            let assignments = assignor(&ordered.collect(), &snapshot.partition_counts);
             assignments.into_iter().map(|((.., id), topics)| (id.to_owned(), topics)).collect()
         }
     })

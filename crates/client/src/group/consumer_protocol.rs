@@ -38,6 +38,7 @@ pub(super) async fn send_heartbeat(
         let partitions = all.into_iter().map(PartitionIndex::to_wire).collect();
         Some(TopicPartitions { topic_id: *ids.get(&topic)?, partitions })
     });
+    let heartbeat_guard = member.heartbeat_lock.lock().await;
     let request = ConsumerGroupHeartbeatRequest {
         rack_id: member.rack.clone(),
         server_assignor: member.options.remote_assignor.as_deref().map(Str::from),
@@ -52,6 +53,7 @@ pub(super) async fn send_heartbeat(
     let response = member.coordinator.send(&request, i16::MAX).await?;
     member.coordinator.check_error_code(response.error_code, response.error_message.as_deref())?;
     member.membership().generation = response.member_epoch;
+    drop(heartbeat_guard);
     let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
     let Some(assignment) = response.assignment else {
         return Ok(HeartbeatOutcome { interval, assigned: None });
@@ -78,6 +80,16 @@ pub(super) async fn send_heartbeat(
         all.map(|index| (topic.clone(), index))
     });
     Ok(HeartbeatOutcome { interval, assigned: Some((assigned.collect(), ids)) })
+}
+
+/// Sends a heartbeat that only renews the session. An assignment in the response is ignored: the coordinator repeats it
+/// in its response to [`send_heartbeat`], which sends all fields.
+pub(super) async fn renew_session(member: &Member) -> Result<(), ClientError> {
+    let _heartbeat_guard = member.heartbeat_lock.lock().await;
+    let response = member.coordinator.send(&base_request(member), i16::MAX).await?;
+    member.coordinator.check_error_code(response.error_code, response.error_message.as_deref())?;
+    member.membership().generation = response.member_epoch;
+    Ok(())
 }
 
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {

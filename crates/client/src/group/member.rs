@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use ottla_codec::Str;
 use ottla_protocol::OffsetCommitRequest;
 use ottla_protocol::offset_commit_request::{
@@ -28,6 +29,10 @@ pub(super) struct Member {
     pub(super) options: GroupOptions,
     pub(super) rack: Option<Str>,
     membership: Mutex<Membership>,
+    /// With the `sticky` assignor: the last assignment, encoded as the next subscription's user data.
+    sticky_user_data: Mutex<Option<Bytes>>,
+    /// Held during a heartbeat of the consumer protocol, because its response may change the epoch for the next one.
+    pub(super) heartbeat_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,6 +56,8 @@ impl Member {
             options,
             rack: rack.map(Str::from),
             membership: Mutex::default(),
+            sticky_user_data: Mutex::default(),
+            heartbeat_lock: tokio::sync::Mutex::default(),
         })
     }
 
@@ -65,6 +72,10 @@ impl Member {
     pub(super) fn membership(&self) -> MutexGuard<'_, Membership> {
         // Each field is replaced in a single assignment, so both are valid even after a panic.
         self.membership.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn sticky_user_data(&self) -> MutexGuard<'_, Option<Bytes>> {
+        self.sticky_user_data.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The explicitly subscribed topics, plus those that currently match the pattern.

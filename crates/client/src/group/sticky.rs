@@ -1,5 +1,4 @@
-//! The `cooperative-sticky` assignor (KIP-429), which balances the group while moving few partitions. A partition that
-//! must move is first left unassigned; its owner revokes it and rejoins, and the next rebalance assigns it.
+//! The `sticky` and `cooperative-sticky` assignors, which balance the group while moving few partitions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,11 +14,27 @@ struct Balancer<'a> {
     loads: BTreeSet<(usize, &'a String)>,
 }
 
+/// A partition that must move is first left unassigned; its owner revokes it and rejoins, and the next rebalance
+/// assigns it (KIP-429).
 pub(super) fn cooperative_assign(
     members: &BTreeMap<String, Subscription>,
     partition_counts: &BTreeMap<String, u32>,
 ) -> BTreeMap<String, MemberAssignment> {
-    // If two members claim a partition, the later generation wins.
+    let owners = owners(members);
+    let mut assignments = sticky_assign(members, partition_counts);
+    for (id, assignment) in &mut assignments {
+        assignment.retain(|topic, all| {
+            all.retain(|index| {
+                owners.get(&(topic.as_str(), *index)).is_none_or(|owner| *owner == id)
+            });
+            !all.is_empty()
+        });
+    }
+    assignments
+}
+
+/// If two members claim a partition, the later generation wins.
+fn owners(members: &BTreeMap<String, Subscription>) -> BTreeMap<(&str, PartitionIndex), &String> {
     let mut newest_first: Vec<_> = members.iter().collect();
     newest_first.sort_by_key(|(_, it)| Reverse(it.generation));
     let mut owners = BTreeMap::new();
@@ -28,6 +43,14 @@ pub(super) fn cooperative_assign(
             owners.entry((topic.as_str(), *index)).or_insert(id);
         }
     }
+    owners
+}
+
+pub(super) fn sticky_assign(
+    members: &BTreeMap<String, Subscription>,
+    partition_counts: &BTreeMap<String, u32>,
+) -> BTreeMap<String, MemberAssignment> {
+    let owners = owners(members);
     let assignments = members.keys().map(|id| (id, MemberAssignment::new())).collect();
     let mut balancer =
         Balancer { members, assignments, loads: members.keys().map(|id| (0, id)).collect() };
@@ -53,13 +76,8 @@ pub(super) fn cooperative_assign(
         let index = balancer.update_assignment(from, &topic, Vec::pop);
         balancer.update_assignment(to, &topic, |all| all.extend(index));
     }
-    for (id, assignment) in &mut balancer.assignments {
-        assignment.retain(|topic, all| {
-            all.retain(|index| {
-                owners.get(&(topic.as_str(), *index)).is_none_or(|owner| owner == id)
-            });
-            !all.is_empty()
-        });
+    for assignment in balancer.assignments.values_mut() {
+        assignment.retain(|_, all| !all.is_empty());
     }
     balancer.assignments.into_iter().map(|(id, assignment)| (id.clone(), assignment)).collect()
 }
@@ -105,6 +123,22 @@ impl<'a> Balancer<'a> {
 mod tests {
     use super::super::assign::flatten_assignment;
     use super::*;
+
+    #[test]
+    fn sticky_assignment_moves_only_the_new_members_share_in_one_round() {
+        let partition_counts: BTreeMap<String, u32> = [("t".into(), 12)].into();
+        let subscription = Subscription { topics: ["t".into()].into(), ..Default::default() };
+        let mut members = BTreeMap::new();
+        for (id, share) in [("d", 12), ("c", 6), ("b", 4), ("a", 3)] {
+            members.insert(id.to_owned(), subscription.clone());
+            for (member, assignment) in sticky_assign(&members, &partition_counts) {
+                let owned = flatten_assignment(assignment);
+                assert_eq!(owned.len(), share);
+                assert!(member == id || owned.is_subset(&members[&member].owned));
+                members.get_mut(&member).unwrap().owned = owned;
+            }
+        }
+    }
 
     #[test]
     fn balances_in_two_rounds_and_revokes_before_reassigning() {

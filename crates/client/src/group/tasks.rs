@@ -24,6 +24,7 @@ pub(super) struct Tasks {
     last_commit: Instant,
     commit: Option<AbortHandle>,
     lookup: Option<AbortHandle>,
+    keep_alive: Option<AbortHandle>,
 }
 
 #[derive(Debug)]
@@ -33,6 +34,7 @@ pub(super) enum TaskResult {
     OffsetsFetched(Result<Offsets, ClientError>),
     Committed(Result<Offsets, ClientError>),
     MetadataChecked { has_changed: bool },
+    KeepAliveEnded,
 }
 
 type JoinedTask = Result<(Id, TaskResult), JoinError>;
@@ -47,6 +49,7 @@ impl Tasks {
             last_commit: now,
             commit: None,
             lookup: None,
+            keep_alive: None,
         }
     }
 
@@ -196,7 +199,9 @@ impl GroupConsumer {
                 Ok(offsets) => self.committed.extend(offsets),
                 Err(error) => return self.handle_coordinator_error(error),
             },
-            TaskResult::OffsetsFetched(_) | TaskResult::Committed(_) => {}
+            TaskResult::OffsetsFetched(_)
+            | TaskResult::Committed(_)
+            | TaskResult::KeepAliveEnded => {}
             TaskResult::MetadataChecked { has_changed: true } => self.rejoin(),
             TaskResult::MetadataChecked { has_changed: false } => self.schedule_metadata_check(),
         }
@@ -215,10 +220,12 @@ impl GroupConsumer {
         self.snapshot = snapshot;
         self.schedule_metadata_check();
         self.tasks.next_heartbeat = Some(Instant::now() + self.member.options.heartbeat_interval);
+        self.restart_keep_alive(self.member.options.heartbeat_interval);
     }
 
     fn on_heartbeat(&mut self, HeartbeatOutcome { mut interval, assigned }: HeartbeatOutcome) {
         self.generation = self.member.membership().generation;
+        self.restart_keep_alive(interval);
         if let Some((assigned, ids)) = assigned {
             self.topic_ids = ids;
             if self.state == MemberState::Unjoined || assigned != self.owned {
@@ -229,6 +236,27 @@ impl GroupConsumer {
             }
         }
         self.tasks.next_heartbeat = Some(Instant::now() + interval);
+    }
+
+    /// Only a poll starts a regular heartbeat. This task renews the session while the application is busy between two
+    /// polls, for at most `max.poll.interval.ms`.
+    fn restart_keep_alive(&mut self, interval: Duration) {
+        self.tasks.keep_alive.take().iter().for_each(AbortHandle::abort);
+        let member = Arc::clone(&self.member);
+        self.tasks.keep_alive = Some(self.tasks.running.spawn(async move {
+            let (start, interval) = (Instant::now(), interval.max(HEARTBEAT_RETRY_BACKOFF));
+            // The first renewal comes later than a regular heartbeat would, which then restarts this task.
+            tokio::time::sleep(interval + interval / 2).await;
+            while start.elapsed() < member.options.rebalance_timeout {
+                // The next regular heartbeat gets the same error, and handles it.
+                let _ = match member.options.protocol {
+                    GroupProtocol::Consumer => consumer_protocol::renew_session(&member).await,
+                    _ => classic::heartbeat(&member).await,
+                };
+                tokio::time::sleep(interval).await;
+            }
+            TaskResult::KeepAliveEnded
+        }));
     }
 
     fn schedule_metadata_check(&mut self) {
@@ -312,7 +340,7 @@ impl GroupConsumer {
     }
 
     fn rejoin(&mut self) {
-        if self.member.options.protocol == GroupProtocol::Eager {
+        if self.member.options.protocol.is_eager() {
             self.revoke_all_but(Partitions::new());
         }
         (self.state, self.tasks) = (MemberState::Unjoined, Tasks::new());

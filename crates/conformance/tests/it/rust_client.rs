@@ -220,26 +220,28 @@ async fn check_pattern_subscription(
 async fn check_group_with_java_member(
     cluster: TargetCluster<'_>,
     driver: &mut Driver,
+    assignor: &str,
 ) -> Result<()> {
-    const STICKY: &str = "org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
-    cluster.create_topic("mixed", 4).await?;
-    let config = json!({"partition.assignment.strategy": STICKY, "heartbeat.interval.ms": "100"});
+    let class = format!("org.apache.kafka.clients.consumer.{assignor}");
+    // The assignor's name serves as the topic, the group and the Java member's name.
+    cluster.create_topic(assignor, 4).await?;
+    let config = json!({"partition.assignment.strategy": class, "heartbeat.interval.ms": "100"});
     for leads in [true, false] {
         let mut rust_member =
-            cluster.group_consumer("mixed", &format!("partition.assignment.strategy={STICKY}"))?;
+            cluster.group_consumer(assignor, &format!("partition.assignment.strategy={class}"))?;
         while leads && rust_member.positions().count() < 4 {
             rust_member.poll(POLL_TIMEOUT).await?;
         }
         if leads {
-            driver.call(&json!({"do": "member.start", "member": "j", "group": "mixed", "topics": ["mixed"], "config": config}))?;
+            driver.call(&json!({"do": "member.start", "member": assignor, "group": assignor, "topics": [assignor], "config": config}))?;
         }
         loop {
             rust_member.poll(POLL_TIMEOUT).await?;
-            let java_assignment =
-                driver.call(&json!({"do": "member.state", "member": "j"}))?["assigned"]
-                    .as_array()
-                    .cloned()
-                    .unwrap_or_default();
+            let java_assignment = driver
+                .call(&json!({"do": "member.state", "member": assignor}))?["assigned"]
+                .as_array()
+                .cloned()
+                .unwrap_or_default();
             ensure!(rust_member.positions().all(|(topic, index, _)| {
                 !java_assignment.contains(&json!(format!("{topic}-{index}")))
             }));
@@ -247,6 +249,9 @@ async fn check_group_with_java_member(
                 break;
             }
         }
+        let indexes = Vec::from_iter(rust_member.positions().map(|(_, index, _)| index.0));
+        let alternates = indexes[0].abs_diff(indexes[1]) == 2;
+        ensure!(assignor != "RoundRobinAssignor" || alternates, "{indexes:?}");
         rust_member.leave().await?;
     }
     Ok(())
@@ -319,7 +324,10 @@ fn run_all_steps(kind: NodeKind) -> Result<()> {
         run_step(&format!("pattern, {name}"), check_pattern_subscription(cluster, name, configs))?;
         run_step(&format!("static, {name}"), static_membership::check(cluster, name, configs))?;
     }
-    run_step("with Java", check_group_with_java_member(cluster, &mut Driver::start(cluster.0)?))?;
+    let mut driver = Driver::start(cluster.0)?;
+    for assignor in ["RoundRobinAssignor", "StickyAssignor", "CooperativeStickyAssignor"] {
+        run_step(assignor, check_group_with_java_member(cluster, &mut driver, assignor))?;
+    }
     run_step("transactions", check_transactions(cluster, "implicit"))?;
     crate::load::check_every_action(cluster.0)?;
     run_step("transactions before KIP-890", async {
