@@ -168,7 +168,7 @@ impl Worker {
                     reader.poll().await?;
                 }
                 if let Some(reader) = slot.take() {
-                    reader.close().await;
+                    reader.leave().await?;
                 }
             }
         }

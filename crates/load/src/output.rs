@@ -62,6 +62,12 @@ const FORMATS: [(&str, OutputFormat, &str); 10] = [
 ];
 
 const REMOTE_WRITE_URL_ENV_VAR: &str = "K6_PROMETHEUS_RW_SERVER_URL";
+/// k6's environment variables for the CSV options. Options on the command line override them.
+const CSV_ENV_VARS: [(&str, &str); 3] = [
+    ("K6_CSV_FILENAME", "fileName"),
+    ("K6_CSV_SAVE_INTERVAL", "saveInterval"),
+    ("K6_CSV_TIME_FORMAT", "timeFormat"),
+];
 
 impl FromStr for Output {
     type Err = String;
@@ -79,6 +85,9 @@ impl FromStr for Output {
             target: from_environment.unwrap_or_else(|| (*default_target).to_owned()),
             time_format: TimeFormat::default(),
         };
+        if *format == OutputFormat::Csv {
+            output.apply_csv_variables(|name| std::env::var(name).ok())?;
+        }
         // A path such as `out/day=1.csv` is not a list of options.
         let has_options = target.split_once('=').is_some_and(|(key, _)| !key.contains(['/', '.']));
         if *format == OutputFormat::Csv && has_options {
@@ -101,6 +110,16 @@ impl Output {
     /// Whether this output writes to standard output.
     pub fn is_stdout(&self) -> bool {
         self.target == "-"
+    }
+
+    fn apply_csv_variables(&mut self, get: impl Fn(&str) -> Option<String>) -> Result<(), String> {
+        for (variable, key) in CSV_ENV_VARS {
+            if let Some(value) = get(variable).filter(|value| !value.is_empty()) {
+                let applied = self.set_csv_option(&format!("{key}={value}"));
+                applied.map_err(|error| format!("{variable}: {error}"))?;
+            }
+        }
+        Ok(())
     }
 
     fn set_csv_option(&mut self, option: &str) -> Result<(), String> {
@@ -225,4 +244,20 @@ impl Outputs {
 /// Formats a Unix time in UTC with a chrono format string.
 fn format_date(time: Duration, format: &str) -> impl fmt::Display {
     (chrono::DateTime::UNIX_EPOCH + time).format(format)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn csv_options_are_read_from_k6s_environment_variables() {
+        let mut output: Output = "csv".parse().unwrap();
+        let mut apply = |variable: &str, value: &str| {
+            output.apply_csv_variables(|name| (name == variable).then(|| value.to_owned()))
+        };
+        apply("K6_CSV_FILENAME", "a,b.csv").unwrap();
+        assert!(apply("K6_CSV_TIME_FORMAT", "x").unwrap_err().starts_with("K6_CSV_TIME_FORMAT: "));
+        assert_eq!(output.target, "a,b.csv");
+    }
 }

@@ -129,11 +129,18 @@ impl Reader {
     }
 
     pub(super) async fn close(self) {
+        let runner = Arc::clone(&self.runner);
+        if let Err(error) = self.leave().await {
+            runner.record_error(&error);
+        }
+    }
+
+    /// Like [`Self::close`], but returns the error, so that it fails an iteration.
+    pub(super) async fn leave(self) -> Result<(), ClientError> {
         self.runner.lag.fetch_sub(self.lag, Relaxed);
-        if let ConsumerKind::Member(member) = self.source
-            && let Err(error) = member.leave().await
-        {
-            self.runner.record_error(&error);
+        match self.source {
+            ConsumerKind::Member(member) => member.leave().await,
+            _ => Ok(()),
         }
     }
 

@@ -112,10 +112,16 @@ impl ShareWorker {
             // Releasing a record only once keeps it below the delivery count limit.
             let rate = if shared.deliveries == 1 { self.release_rate } else { 0.0 };
             self.release_accumulator = self.release_accumulator.fract() + rate;
+            let record = &shared.record;
+            let key = (Arc::clone(&record.topic), record.partition, record.offset.0);
             if self.release_accumulator < 1.0 {
+                if 1 < shared.deliveries {
+                    runner.accepted.lock().released.remove(&key);
+                }
                 member.acknowledge(shared, Acknowledgement::Accept);
-                accepted.push(&shared.record);
+                accepted.push(record);
             } else {
+                runner.accepted.lock().released.insert(key);
                 member.acknowledge(shared, Acknowledgement::Release);
             }
         }

@@ -3,7 +3,7 @@
 //! An offset that no member accepted may be a transaction marker or a deleted record, so only reading the log tells
 //! whether a record is missing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,9 +24,21 @@ pub(crate) struct AcceptedOffsets {
     /// The broker may or may not have stored the acknowledgement.
     pub(crate) sent: OffsetSets,
     pub(crate) confirmed: OffsetSets,
+    /// Offsets that were released and have not been accepted since.
+    pub(crate) released: BTreeSet<(Arc<str>, PartitionIndex, u64)>,
 }
 
-/// Whether a partition has a record after the last one that was accepted.
+impl AcceptedOffsets {
+    /// The first offset that the group must still deliver: a released one, or the one after the last accepted.
+    fn backlog_start(&self, topic: &str, index: PartitionIndex) -> u64 {
+        let topic: Arc<str> = Arc::from(topic);
+        let partition = (topic.clone(), index, 0)..=(topic.clone(), index, u64::MAX);
+        let end = self.sent.get(&(topic, index)).map_or(0, RangeSet::end);
+        self.released.range(partition).next().map_or(end, |first| end.min(first.2))
+    }
+}
+
+/// Whether a partition has a released record, or one after the last that was accepted.
 pub(crate) async fn has_backlog(
     runner: &ScenarioRunner,
     client: &Client,
@@ -35,9 +47,10 @@ pub(crate) async fn has_backlog(
     for topic in &runner.scenario.topics {
         for (index, end) in list_offsets(&admin, topic, OffsetSpec::Latest).await? {
             let accepted = accepted_offsets(runner, topic, index);
-            let mut reader = LogReader::new(client, topic, index, accepted.end()..end.0);
+            let start = runner.accepted.lock().backlog_start(topic, index);
+            let mut reader = LogReader::new(client, topic, index, start..end.0);
             while let Some(offsets) = reader.poll().await? {
-                if !offsets.is_empty() {
+                if offsets.iter().any(|offset| !accepted.contains(*offset)) {
                     return Ok(true);
                 }
             }
@@ -104,5 +117,20 @@ impl LogReader {
             polled => polled?,
         };
         Ok(Some(records.iter().map(|it| it.offset.0).filter(|it| *it < self.end).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backlog_starts_at_a_released_record_below_the_accepted_ones() {
+        let (mut offsets, first) = (AcceptedOffsets::default(), PartitionIndex(0));
+        offsets.sent.entry(("t".into(), first)).or_default().insert(5..9);
+        offsets.released.insert(("t".into(), PartitionIndex(1), 2));
+        assert_eq!(offsets.backlog_start("t", first), 9);
+        offsets.released.insert(("t".into(), first, 4));
+        assert_eq!(offsets.backlog_start("t", first), 4);
     }
 }

@@ -116,6 +116,8 @@ fn unitless_durations(node: &Node<'_>) -> Vec<String> {
     warnings
 }
 
+pub(super) const INSTANCE_ID: &str = "group.instance.id";
+
 /// Adds the client configs under `node` to the inherited `configs`, overriding them, and validates the result.
 pub(super) fn parse_client_configs(
     node: &Node<'_>,
@@ -124,6 +126,11 @@ pub(super) fn parse_client_configs(
     configs.extend(node.flatten_to_map()?);
     if let Some(key) = configs.keys().find(|key| !Settings::supports_key(key)) {
         return Err(node.error(unknown_name_error("key", key, Settings::keys())));
+    }
+    if configs.contains_key(INSTANCE_ID) {
+        return Err(node.error(format!(
+            "{INSTANCE_ID} is not supported: consumers that share an instance id fence each other"
+        )));
     }
     Settings::new(ClientOptions::new(Vec::new()), &configs).map_err(|error| node.error(error))?;
     Ok(configs)

@@ -46,8 +46,8 @@ impl Driver {
             .into_iter()
             .chain(properties("consumerConfig")?)
             .chain(properties("producerConfig")?);
-        let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            all.partition(|(key, _)| Settings::supports_key(key));
+        let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) = all
+            .partition(|(key, _)| Settings::supports_key(key) && key != super::file::INSTANCE_ID);
         // Ignore `enable.auto.commit`: when it is off, the benchmark's consumers commit manually instead.
         client.remove("enable.auto.commit");
         Settings::new(ClientOptions::new(Vec::new()), &client)

@@ -16,11 +16,11 @@ fn open_messaging_workloads_run() -> Result<()> {
     load.write(
         "d.yaml",
         "name: d\ndriverClass: io.openmessaging.benchmark.driver.kafka.KafkaBenchmarkDriver\nreplicationFactor: 1\n\
-         producerConfig: |\n  acks=all\n  retries=5\nconsumerConfig: |\n  heartbeat.interval.ms=100\n",
+         producerConfig: |\n  acks=all\n  reconnect.backoff.ms=5\nconsumerConfig: |\n  heartbeat.interval.ms=100\n",
     )?;
     let output =
         load.run_expecting(0, "run --omb-workload plan.yaml --omb-driver d.yaml --out omb --json")?;
-    ensure!(output.stderr.contains("no effect here: retries"), output.stderr);
+    ensure!(output.stderr.contains("no effect here: reconnect.backoff.ms"), output.stderr);
     assert_eq!(
         serde_json::from_str::<Value>(&output.stdout)?["metrics"]["kafka_records_received"]["count"],
         300
