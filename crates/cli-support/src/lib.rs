@@ -7,6 +7,7 @@
 #![doc = include_str!("../README.md")]
 
 mod controller_file;
+mod membership;
 mod messages;
 mod metadata_files;
 pub mod offset_reset;
@@ -22,11 +23,12 @@ pub mod throttle;
 mod wait;
 
 pub use controller_file::ControllerFile;
+pub use membership::warn_if_fenced;
 pub use messages::{pluralize, unknown_topic, write_stderr};
 pub use metadata_files::{MetadataFiles, UnusableFile};
 pub use outage::Outage;
 pub use random::random_uuid;
-pub use signals::Signals;
+pub use signals::{EnforcedSignals, Signals};
 pub use system_lookup::{SystemLookup, apply_java_trust_store, is_revocation_check_enabled};
 pub use text_file::{
     LineError, decode_text, read_partition_list, read_properties, read_secrets, read_text,

@@ -1,7 +1,7 @@
 //! A running dev cluster: its nodes and the network between them. One task on the main thread owns the cluster, starts
 //! and stops its nodes, and executes control commands.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -126,7 +126,10 @@ impl Cluster {
         for node in &mut self.nodes {
             if let Some(status) = node.take_exit_status() {
                 let (id, log) = (node.spec.id, node.spec.log_file());
-                eprintln!("node {id} exited with {status}; see {}", log.display());
+                ottla_cli::write_stderr(&format!(
+                    "node {id} exited with {status}; see {}\n",
+                    log.display()
+                ));
             }
         }
     }
@@ -187,7 +190,7 @@ impl Cluster {
         tokio::select! {
             () = all_exited => return Exit::Ok,
             () = tokio::time::sleep(SHUTDOWN_TIMEOUT) => {
-                eprintln!("warning: some nodes did not shut down in time; killing them");
+                ottla_cli::write_stderr("warning: some nodes did not shut down in time; killing them\n");
             }
             Some(()) = stops.recv() => {}
         }
@@ -238,8 +241,7 @@ impl Cluster {
                 line.insert("data".to_owned(), json!(data.display().to_string()));
                 line.insert("pid".to_owned(), json!(std::process::id()));
             }
-            println!("{line}");
-            return;
+            return write_stdout(&format!("{line}\n"));
         }
         let mut table = Table::new(&["node", "roles", "clients", "metrics", "pid"]);
         for node in &self.nodes {
@@ -254,11 +256,20 @@ impl Cluster {
                 node.pid().map_or_else(|| "-".to_owned(), |pid| pid.to_string()),
             ]);
         }
-        println!("Ottla is ready: a cluster of {} nodes.", self.nodes.len());
-        print!("{}", table.render(true));
-        println!("  bootstrap.servers  {}", self.bootstrap_servers());
-        println!("  faults             curl http://{faults}/help");
-        println!("  data               {}", data.display());
-        println!("Press Ctrl-C to stop.");
+        write_stdout(&format!(
+            "Ottla is ready: a cluster of {} nodes.\n{}  bootstrap.servers  {}\n  faults             curl \
+             http://{faults}/help\n  data               {}\nPress Ctrl-C to stop.\n",
+            self.nodes.len(),
+            table.render(true),
+            self.bootstrap_servers(),
+            data.display()
+        ));
+    }
+}
+
+/// The cluster keeps running if stdout is closed or full.
+fn write_stdout(text: &str) {
+    if let Err(error) = io::stdout().write_all(text.as_bytes()) {
+        ottla_cli::write_stderr(&format!("warning: failed to write to standard output: {error}\n"));
     }
 }

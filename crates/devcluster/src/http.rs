@@ -20,7 +20,9 @@ pub(crate) async fn listen(commands: mpsc::Sender<ControlRequest>) -> io::Result
     let routes = Router::new().fallback(respond).with_state(commands);
     tokio::spawn(async move {
         if let Err(error) = axum::serve(listener, routes).await {
-            eprintln!("warning: the fault injection endpoint has stopped: {error}");
+            ottla_cli::write_stderr(&format!(
+                "warning: the fault injection endpoint has stopped: {error}\n"
+            ));
         }
     });
     Ok(address)

@@ -82,6 +82,12 @@ impl Properties {
         self.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
+    /// A consumer's `allow.auto.create.topics`.
+    pub(crate) fn allows_topic_creation(&self) -> bool {
+        let key = "allow.auto.create.topics";
+        self.get(key).is_none() || self.is_true(key)
+    }
+
     /// Parses the value of `key` as a duration in milliseconds.
     pub(crate) fn millis(&self, key: &str) -> ToolResult<Option<Duration>> {
         let parse = |text: &str| {

@@ -186,7 +186,8 @@ const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
 fn read_rules(path: &str) -> Result<MetricsRules, HttpError> {
     let to_error = |source| HttpError::Rules { path: path.to_owned(), source };
-    let text = std::fs::read_to_string(path).map_err(|error| to_error(error.into()))?;
+    let bytes = std::fs::read(path).map_err(|error| to_error(error.into()))?;
+    let text = ottla_config::properties::decode(&bytes);
     MetricsRules::parse(&text).map_err(|error| to_error(error.into()))
 }
 

@@ -125,6 +125,16 @@ impl Profiles {
             file_failure(path, &error)
         })
     }
+
+    /// Locks the directory until the result is dropped, so that concurrent updates do not overwrite each other.
+    pub(crate) fn lock(&self) -> Result<fs::File, Failure> {
+        let lock = || {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+            let dir = fs::File::open(&self.dir)?;
+            dir.lock().map(|()| dir)
+        };
+        lock().map_err(|error| file_failure(&self.dir, &error))
+    }
 }
 
 pub(crate) fn file_failure(path: &Path, error: &dyn std::error::Error) -> Failure {

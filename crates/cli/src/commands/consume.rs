@@ -11,7 +11,7 @@ mod waits;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_cli_support::{Outage, Signals};
+use ottla_cli_support::{EnforcedSignals, Outage};
 use ottla_client::{
     Admin, ClientError, ConsumedRecord, EndOffsets, GroupConsumer, OffsetSpec, PendingOperation,
     Settings, TopicPartition,
@@ -208,7 +208,7 @@ impl<'a> ConsumeRun<'a> {
 
     /// Prints records until the command is done or interrupted, and then leaves the group.
     async fn run_until_signal(mut self, printer: &Printer) -> Result<Exit, Failure> {
-        let mut signals = Signals::new()?;
+        let mut signals = EnforcedSignals::new()?;
         let result = tokio::select! {
             result = self.print_records(printer) => result,
             _ = signals.next() => Ok(Exit::Interrupted),
@@ -241,6 +241,9 @@ impl<'a> ConsumeRun<'a> {
             }
             printed?;
             remaining -= wanted.len();
+            if let (RecordSource::Standalone(standalone), []) = (&self.source, &*polled) {
+                standalone.check_range_exists(self.admin).await?;
+            }
             if self.args.exit_at_end && self.source.has_reached_end(&mut ends).await? {
                 break;
             }
@@ -264,6 +267,7 @@ impl<'a> ConsumeRun<'a> {
             }
             RecordSource::GroupMember(member) => member.poll(POLL_TIMEOUT).await,
         };
+        self.report_resets()?;
         match polled {
             Ok(records) => {
                 // The outage is over only once the partition leaders have responded.
@@ -283,6 +287,19 @@ impl<'a> ConsumeRun<'a> {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Warns of skipped or repeated offsets. A range fails instead, because its output would be incomplete.
+    fn report_resets(&mut self) -> Result<(), Failure> {
+        let (resets, has_range) = match &mut self.source {
+            RecordSource::Standalone(it) => (it.consumer.take_resets(), it.has_range()),
+            RecordSource::GroupMember(member) => (member.take_resets(), false),
+        };
+        if let Some(reset) = resets.first().filter(|_| has_range) {
+            return Err(Failure::new(Exit::Failed, format!("the range is incomplete: {reset}")));
+        }
+        resets.iter().for_each(|reset| self.terminal.warn(reset.to_string()));
+        Ok(())
     }
 
     async fn report_wait(&self, idle: &mut IdleTimer) {

@@ -249,7 +249,7 @@ impl LineProducer {
         bar: &ProgressBar,
     ) -> Result<(), Failure> {
         let mut parser = RecordParser::new(args);
-        while let Some(items) = lines.recv().await {
+        while let Some(items) = self.next_items(&mut lines).await {
             for item in items {
                 if self.first_error.is_some() {
                     return Ok(());
@@ -265,6 +265,18 @@ impl LineProducer {
             }
         }
         Ok(())
+    }
+
+    /// Waits for input. Returns `None` at its end, and as soon as a record fails, because the input may stay idle.
+    async fn next_items(&mut self, lines: &mut Lines) -> Option<Vec<Item>> {
+        while self.first_error.is_none() {
+            tokio::select! {
+                biased;
+                items = lines.recv() => return items,
+                () = self.await_oldest(), if !self.pending.is_empty() => {}
+            }
+        }
+        None
     }
 
     /// Counts and returns the line in `item`, or reports the warning or error in it.

@@ -177,6 +177,7 @@ fn set(profiles: &Profiles, args: &SetArgs, terminal: Terminal) -> Result<(), Fa
             .with_hint("Give KEY=VALUE, -b HOST:PORT, --from FILE or --delete KEY."));
     }
     let (name, path) = (&args.name, profiles.path(&args.name)?);
+    let _lock = profiles.lock()?;
     let exists = path.exists();
     let mut configs = if exists { profiles.read(name)? } else { Properties::new() };
     for key in &args.delete {

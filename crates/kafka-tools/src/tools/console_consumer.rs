@@ -5,11 +5,12 @@
 
 pub(super) mod formatter;
 
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::time::Duration;
 
+use ottla_cli_support::EnforcedSignals;
 use ottla_cli_support::Outage;
-use ottla_cli_support::Signals;
 use ottla_client::{
     Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
     OffsetSpec,
@@ -371,7 +372,8 @@ impl ConsoleConsumer {
         let Some(group) = &settings.group else {
             return Self::open_standalone(settings, client, &topics, options).await;
         };
-        let member = GroupConsumer::new(client, group.as_str(), topics, options, membership);
+        let mut member = GroupConsumer::new(client, group.as_str(), topics, options, membership);
+        ottla_cli_support::warn_if_fenced(&mut member, |text| print_error(&format!("WARN {text}")));
         Ok(Self::Member(Box::new(member)))
     }
 
@@ -383,7 +385,7 @@ impl ConsoleConsumer {
     ) -> ToolResult<Self> {
         let mut consumer = Consumer::new(client.clone(), options);
         for topic in topics {
-            let metadata = client.topic(topic, true).await?;
+            let metadata = client.topic(topic, settings.properties.allows_topic_creation()).await?;
             let all = metadata.partitions.iter().map(|partition| partition.index);
             let selected: Vec<_> =
                 settings.partition.map_or_else(|| all.collect(), |partition| vec![partition]);
@@ -414,6 +416,11 @@ impl ConsoleConsumer {
             Self::Standalone(consumer) => consumer.poll(timeout).await,
             Self::Member(member) => member.poll(timeout).await,
         };
+        let resets = match self {
+            Self::Standalone(consumer) => consumer.take_resets(),
+            Self::Member(member) => member.take_resets(),
+        };
+        resets.iter().for_each(|reset| print_error(&format!("WARN {reset}")));
         match polled {
             Err(error) if is_transient(&error) => {
                 outage.back_off(error, |text| print_error(&format!("WARN {text}"))).await?;
@@ -451,7 +458,7 @@ fn membership_options(mut properties: Properties) -> ToolResult<GroupOptions> {
 async fn selected_topics(settings: &ConsumerSettings, client: &Client) -> ToolResult<Vec<String>> {
     if let Some(topic) = &settings.topic {
         // The Metadata request may auto-create the topic, so wait for `HINT_DELAY` before reporting it as missing.
-        let mut request = pin!(client.topic(topic, true));
+        let mut request = pin!(client.topic(topic, settings.properties.allows_topic_creation()));
         match tokio::time::timeout(HINT_DELAY, request.as_mut()).await {
             Ok(metadata) => metadata?,
             Err(_) => {
@@ -476,7 +483,7 @@ async fn selected_topics(settings: &ConsumerSettings, client: &Client) -> ToolRe
 }
 
 async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()> {
-    let mut signals = Signals::new()?;
+    let mut signals = EnforcedSignals::new()?;
     let mut deadline = settings.timeout.map(|timeout| Instant::now() + timeout);
     let mut consumer = tokio::select! {
         consumer = ConsoleConsumer::open(settings) => consumer?,
@@ -513,13 +520,12 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         }
         deadline = settings.timeout.map(|timeout| Instant::now() + timeout);
         let count_to_print = settings.max_messages.map_or(u64::MAX, |max| max - *count);
-        let count_to_print =
-            usize::try_from(count_to_print).unwrap_or(usize::MAX).min(polled.len());
-        let (to_print, excess) = polled.split_at(count_to_print);
-        unread = excess.to_vec();
-        if !print_records(settings, to_print, count)? {
-            print_error("Unable to write to standard out, closing consumer.");
-            unread = polled;
+        let to_print = polled.iter().take(usize::try_from(count_to_print).unwrap_or(usize::MAX));
+        let (printed, flow) = print_records(settings, to_print);
+        *count += printed as u64;
+        unread = polled.into_iter().skip(printed).collect();
+        if let ControlFlow::Break(outcome) = flow {
+            result = outcome;
             break;
         }
     }
@@ -551,27 +557,34 @@ pub(super) async fn sleep_until_deadline(deadline: Option<Instant>) {
     }
 }
 
-/// Prints records; returns false when stdout is closed.
-fn print_records(
+/// Prints records, and returns how many may be committed. Stops when stdout is closed or the formatter fails; as in
+/// Kafka, the record on which it failed counts as processed.
+fn print_records<'a>(
     settings: &ConsumerSettings,
-    records: &[ConsumedRecord],
-    count: &mut u64,
-) -> ToolResult<bool> {
-    let mut out = Vec::new();
-    for record in records {
-        *count += 1;
-        match settings.formatter.write(record, None, &mut out) {
-            Err(_) if settings.skip_on_error => {}
-            Err(exit) => {
-                print_bytes(&out);
-                return Err(exit);
-            }
-            Ok(()) => {}
+    records: impl ExactSizeIterator<Item = &'a ConsumedRecord>,
+) -> (usize, ControlFlow<ToolResult<()>>) {
+    let (mut out, mut printed, total) = (Vec::new(), 0, records.len());
+    for (count, record) in (1..).zip(records) {
+        let formatted = settings.formatter.write(record, None, &mut out);
+        let error = formatted.err().filter(|_| !settings.skip_on_error);
+        if out.len() < WRITE_BYTES && count < total && error.is_none() {
+            continue;
+        }
+        if !print_bytes(&out) {
+            print_error("Unable to write to standard out, closing consumer.");
+            return (printed, ControlFlow::Break(Ok(())));
+        }
+        out.clear();
+        printed = count;
+        if let Some(exit) = error {
+            return (printed, ControlFlow::Break(Err(exit)));
         }
     }
-    Ok(print_bytes(&out))
+    (printed, ControlFlow::Continue(()))
 }
 
+/// Output is written once this much is buffered. No record of a failed write is committed, so writes are kept small.
+const WRITE_BYTES: usize = 4096;
 /// Timeout of one poll; Ctrl-C interrupts it.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for committing offsets and leaving the group on exit, as in Kafka's consumer.

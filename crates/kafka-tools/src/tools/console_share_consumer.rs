@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_cli_support::Signals;
+use ottla_cli_support::EnforcedSignals;
 use ottla_client::{Acknowledgement, Client, ShareConsumer};
 use tokio::time::{Instant, timeout};
 
@@ -152,7 +152,7 @@ async fn consume(
         Some(_) => Acknowledgement::Release,
         None => Acknowledgement::Accept,
     };
-    let (mut signals, mut last_received) = (Signals::new()?, Instant::now());
+    let (mut signals, mut last_received) = (EnforcedSignals::new()?, Instant::now());
     while *count < max_messages {
         let records = tokio::select! {
             biased;

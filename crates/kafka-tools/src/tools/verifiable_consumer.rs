@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_cli_support::{Outage, Signals};
+use ottla_cli_support::{EnforcedSignals, Outage};
 use ottla_client::{Admin, Client, ConsumedRecord, GroupConsumer, RebalanceEvent};
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde_json::json;
@@ -52,7 +52,7 @@ const GRAMMAR: Grammar = Grammar {
             string_argument(&["--reset-policy"], "earliest (the default), latest or none"),
             string_argument(
                 &["--assignment-strategy"],
-                "RangeAssignor (the default) or CooperativeStickyAssignor, with the classic protocol",
+                "assignor class, with the classic protocol (default: RangeAssignor)",
             ),
             string_argument(&["--command-config"], "properties file with consumer configs"),
             string_argument(&["--consumer.config"], "(deprecated) use --command-config"),
@@ -76,7 +76,7 @@ struct VerifiableConsumer<'a> {
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse_or_help(arguments)?;
     let mut consumer = VerifiableConsumer::new(&args)?;
-    let mut signals = Signals::new()?;
+    let mut signals = EnforcedSignals::new()?;
     print_event("startup_complete", &[]);
     let (mut result, is_signalled) = tokio::select! {
         result = consumer.consume() => (result, false),
@@ -157,8 +157,7 @@ impl<'a> VerifiableConsumer<'a> {
         member.set_rebalance_listener(print_rebalance);
         let remaining =
             args.number("max-messages").and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
-        let key = "allow.auto.create.topics";
-        let may_create_topic = properties.get(key).is_none() || properties.is_true(key);
+        let may_create_topic = properties.allows_topic_creation();
         Ok(Self { args, client, member, may_create_topic, remaining, uncommitted: BTreeMap::new() })
     }
 

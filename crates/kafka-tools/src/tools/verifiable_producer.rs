@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use ottla_cli_support::{Signals, pluralize, wait_until_sent};
+use ottla_cli_support::{EnforcedSignals, pluralize, wait_until_sent};
 use ottla_client::{Acks, Client, ClientError, Producer, ProducerOptions, Receipt};
 use ottla_record::NewRecord;
 use ottla_types::{Offset, Timestamp};
@@ -74,7 +74,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let (acks, shared) = (options.acks, Arc::clone(&workload));
     let mut producer =
         Producer::with_receipts(client.clone(), options, move |it| shared.print_receipt(it));
-    let (mut signals, start) = (Signals::new()?, Instant::now());
+    let (mut signals, start) = (EnforcedSignals::new()?, Instant::now());
     print_event("startup_complete", &[]);
     let result = tokio::select! {
         result = workload.send_all(&mut producer) => result,
@@ -118,14 +118,15 @@ fn client_and_options(args: &ParsedArgs) -> ToolResult<(Client, ProducerOptions)
     properties.set("acks", &acks.to_string());
     let file = load_config_file(&GRAMMAR, args, "producer.config")?;
     file.entries().for_each(|(key, value)| properties.set(key, value));
-    let (client, settings) = client_and_settings(&properties, "producer-1")?;
-    let mut options = settings.producer;
     let retries = properties.get("retries").unwrap_or("0");
-    options.retries = Some(retries.trim().parse().map_err(|_| {
+    let retries = Some(retries.trim().parse().map_err(|_| {
         EarlyExit::config_exception(format!(
             "Invalid value {retries} for configuration retries: Not a number of type INT"
         ))
     })?);
+    let (client, settings) = client_and_settings(&properties, "producer-1")?;
+    let mut options = settings.producer;
+    options.retries = retries;
     if options.retries == Some(0) {
         if properties.is_true("enable.idempotence") {
             return Err(EarlyExit::config_exception(

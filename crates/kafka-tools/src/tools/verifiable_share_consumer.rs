@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cli_support::Signals;
+use ottla_cli_support::EnforcedSignals;
 use ottla_client::{
     Acknowledgement, Admin, AlterOp, ConfigAlteration, ConfigResource, ResourceType, ShareConsumer,
     SharedRecord,
@@ -74,7 +74,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             .await?;
         print_event("offset_reset_strategy_set", &[&json!({"offsetResetStrategy": strategy})]);
     }
-    let mut signals = Signals::new()?;
+    let mut signals = EnforcedSignals::new()?;
     let result = tokio::select! {
         result = consume(&mut member, &args) => result,
         code = signals.next() => Err(EarlyExit::from_signal(code)),

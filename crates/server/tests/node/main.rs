@@ -12,8 +12,10 @@
 mod bad_input;
 mod brokers;
 mod client_configs;
+mod closed_output;
 mod cluster;
 mod common_mistakes;
+mod console_consumer;
 mod consume;
 mod containers;
 mod controllers;
@@ -41,6 +43,7 @@ mod recovery;
 mod security;
 mod security_init;
 mod shared_host;
+mod slow_output;
 mod startup_errors;
 mod support;
 mod tokens;

@@ -67,8 +67,8 @@ fn load_secret(
         Some(SecretSource::File(path)) => path,
     };
     let to_error = |reason: String| HttpError::Credentials { key, path: path.clone(), reason };
-    let text = std::fs::read_to_string(path).map_err(|error| to_error(error.to_string()))?;
-    match text.trim() {
+    let bytes = std::fs::read(path).map_err(|error| to_error(error.to_string()))?;
+    match ottla_config::properties::decode(&bytes).trim() {
         "" => Err(to_error("the file is empty".to_owned())),
         secret => Ok(Some(secret.into())),
     }
@@ -94,6 +94,17 @@ pub(super) async fn authenticate(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secret_files_may_be_saved_by_windows() {
+        let dir = ottla_testkit::TempDir::new("secret").unwrap();
+        let path = dir.path().join("token");
+        for content in [&b"ab\n"[..], b"\xEF\xBB\xBFab\r\n", b"\xFF\xFEa\0b\0\r\0\n\0"] {
+            std::fs::write(&path, content).unwrap();
+            let source = SecretSource::File(path.display().to_string());
+            assert_eq!(load_secret(Some(&source), "key").unwrap(), Some(Secret::from("ab")));
+        }
+    }
 
     #[test]
     fn only_configured_credentials_are_accepted() {

@@ -51,5 +51,7 @@ pub(super) fn join(
     }
     options.pattern = subscription.pattern.as_ref().map(ToString::to_string);
     let topics = if options.pattern.is_some() { Vec::new() } else { subscription.names() };
-    GroupConsumer::new(admin.client().clone(), group, topics, consumer, options)
+    let mut member = GroupConsumer::new(admin.client().clone(), group, topics, consumer, options);
+    ottla_cli_support::warn_if_fenced(&mut member, move |text| terminal.warn(text));
+    member
 }

@@ -1,7 +1,7 @@
 //! Consuming as a share group member: each record is acknowledged after it is printed.
 
 use clap::ValueEnum;
-use ottla_cli_support::Signals;
+use ottla_cli_support::EnforcedSignals;
 use ottla_cli_support::offset_reset::{LeaderlessPolicy, lookup_offsets};
 use ottla_client::{Acknowledgement, Admin, ClientError, OffsetSpec, ShareConsumer, ShareOptions};
 
@@ -44,7 +44,7 @@ impl ShareRun<'_> {
                 options.max_records.min(u32::try_from(count).unwrap_or(u32::MAX)).max(1);
             options.is_record_limit = true;
         }
-        let mut signals = Signals::new()?;
+        let mut signals = EnforcedSignals::new()?;
         let client = self.admin.client().clone();
         let mut consumer =
             ShareConsumer::new(client, self.group, self.subscription.names(), options);
@@ -53,7 +53,14 @@ impl ShareRun<'_> {
             _ = signals.next() => Ok(Exit::Interrupted),
         };
         tokio::select! {
-            closed = consumer.close() => result.and_then(|exit| Ok(closed.map(|()| exit)?)),
+            closed = consumer.close() => match closed {
+                // The error may be old: a leader may have failed at any time during the run.
+                Err(error) if error.is_retriable() || error.is_connection_failure() => {
+                    self.terminal.warn("some acknowledgements were not confirmed, because a leader failed or moved; their records may be delivered again");
+                    result
+                }
+                closed => result.and_then(|exit| Ok(closed.map(|()| exit)?)),
+            },
             _ = signals.next() => Ok(Exit::Interrupted),
         }
     }

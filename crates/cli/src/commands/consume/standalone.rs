@@ -13,7 +13,7 @@ use super::POLL_TIMEOUT;
 use super::range::{OffsetRange, Position};
 use super::subscription::Subscription;
 use crate::commands::topic::requested_partitions;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::suggest::is_missing;
 use crate::terminal::Terminal;
 use crate::units::{Time, format_time};
@@ -24,6 +24,8 @@ pub(super) struct Standalone {
     pub(super) consumer: Consumer,
     /// For a range, the end offset of each partition that has not reached it.
     ends: Option<PartitionOffsets>,
+    /// Whether the log had reached `ends` at the start. An explicit end offset may lie in the future.
+    ends_existed: bool,
     /// For a pattern, when to look for new topics and partitions.
     next_refresh: Option<Instant>,
     assigned: BTreeSet<Partition>,
@@ -73,8 +75,10 @@ impl Standalone {
         };
         let next_refresh = (subscription.pattern.is_some() && ends.is_none())
             .then(|| Instant::now() + admin.client().options().metadata_max_age);
-        let mut this =
-            Self { consumer, ends, next_refresh, assigned: assigned.into_iter().collect() };
+        let ends_existed =
+            !matches!(range.end, Some(Position::Offset(_) | Position::AfterStart(_)));
+        let assigned = assigned.into_iter().collect();
+        let mut this = Self { consumer, ends, ends_existed, next_refresh, assigned };
         this.unassign_finished();
         Ok(this)
     }
@@ -100,6 +104,31 @@ impl Standalone {
         }
         self.unassign_finished();
         Ok(records)
+    }
+
+    pub(super) fn has_range(&self) -> bool {
+        self.ends.is_some()
+    }
+
+    /// Fails if a log has been truncated below the end of the range, which would then never be reached.
+    pub(super) async fn check_range_exists(&self, admin: &Admin) -> Result<(), Failure> {
+        let is_waiting = self.ends_existed && !self.is_finished() && self.consumer.is_at_end();
+        let Some(ends) = self.ends.as_ref().filter(|_| is_waiting) else { return Ok(()) };
+        let partitions = Vec::from_iter(ends.keys().cloned());
+        let lookup = lookup_offsets(admin, &partitions, OffsetSpec::Latest, LeaderlessPolicy::Fail);
+        // The polls report connection errors.
+        let Ok(Ok(latest)) = tokio::time::timeout(POLL_TIMEOUT, lookup).await else {
+            return Ok(());
+        };
+        for (key @ (topic, index), end) in ends {
+            if let Some(latest) = latest.get(key).filter(|latest| *latest < end) {
+                let message = format!(
+                    "the range is incomplete: {topic}-{index} was truncated from {end} to {latest}"
+                );
+                return Err(Failure::new(Exit::Failed, message));
+            }
+        }
+        Ok(())
     }
 
     /// Whether every partition has reached the end of the range.
