@@ -1,4 +1,4 @@
-//! Record encoding, batching and timers, which the scripts do not cover.
+//! Record encoding, batching, timers and memory use, which the scripts do not cover.
 
 #![allow(clippy::unwrap_used, reason = "a setup error fails the test")]
 
@@ -11,9 +11,12 @@ use ottla_metadata::controller::*;
 use ottla_metadata::features::*;
 use ottla_metadata::generated::{FeatureLevelRecord, NoOpRecord, TopicRecord};
 use ottla_metadata::*;
-use ottla_testkit::{FieldEncoding, check_example, hex_dump};
+use ottla_testkit::{CountingAllocator, FieldEncoding, check_example, hex_dump};
 use ottla_types::*;
 use script::{ScriptRunner, TestConfigRules};
+
+#[global_allocator]
+static MEMORY: CountingAllocator = CountingAllocator;
 
 #[test]
 fn record_framing_matches_kafka() {
@@ -501,4 +504,42 @@ fn expired_tokens_are_removed_in_batches() {
     }
     assert_eq!(remaining, [(3_600_000, 1), (3_600_010, 0)]);
     assert_eq!(controller.poll_timeout(), Some(MonoTime::from_millis(7_200_010)));
+}
+
+/// A cluster of three brokers with one topic, `t`.
+fn cluster_with_partitions(count: usize) -> ScriptRunner {
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
+    let brokers =
+        "activate 1\nregister 1\nregister 2\nregister 3\nheartbeat 1\nheartbeat 2\nheartbeat 3";
+    brokers.lines().for_each(|line| runner.run_line(line));
+    let orders = ["1,2,3", "2,3,1", "3,1,2", "1,3,2"].into_iter().cycle().take(count);
+    runner.run_line(&format!("create t assign={}", orders.collect::<Vec<_>>().join(";")));
+    assert_eq!(runner.committed.stats().partitions, count);
+    runner
+}
+
+#[test]
+fn image_takes_under_64_bytes_per_partition() {
+    let mut runner = cluster_with_partitions(2_000);
+    runner.run_line("heartbeat 1 fence");
+    let (image, memory) = CountingAllocator::measure(|| {
+        ClusterImage::from_snapshot(&runner.log, Offset(1), LeaderEpoch(1)).unwrap()
+    });
+    assert_eq!(image.stats().imbalanced_partitions, 1_000);
+    // Imbalanced partitions are also in an index.
+    assert!(memory.peak < 2_000 * 64 + 1_000 * 64, "{memory:?}");
+}
+
+#[test]
+fn controller_shares_the_committed_image_only_if_it_is_current() {
+    let mut runner = cluster_with_partitions(4);
+    let is_shared = |runner: &ScriptRunner| {
+        runner.controller.image().unwrap().topics().ptr_eq(runner.committed.topics())
+    };
+    assert!(!is_shared(&runner));
+    runner.controller.share_committed_image(&runner.committed);
+    assert!(is_shared(&runner));
+    runner.send("delete t");
+    runner.controller.share_committed_image(&runner.committed);
+    assert!(runner.controller.image().unwrap().topics().is_empty());
 }

@@ -90,8 +90,7 @@ pub(super) fn share_times(config: &ShareGroupConfig) -> ConsumerTimes {
 pub(crate) fn configured_groups<'a>(
     image: &'a ClusterImage,
 ) -> impl Iterator<Item = (&'a str, impl Fn(&str) -> Option<&'a str>)> {
-    let groups = image.configs().iter().filter(|(resource, _)| resource.kind == ConfigKind::Group);
-    groups.map(|(resource, group_config)| {
+    image.configs_of_kind(ConfigKind::Group).map(|(resource, group_config)| {
         (resource.name.as_str(), |key: &str| group_config.get(key).map(|it| &**it))
     })
 }

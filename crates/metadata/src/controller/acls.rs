@@ -51,14 +51,14 @@ impl ControllerOperation<'_> {
                 continue;
             }
             let mut deleted = Vec::new();
-            for (id, acl) in self.image.acls().iter().filter(|(_, acl)| filter.matches(acl)) {
+            for (id, acl) in self.image.matching_acls(filter) {
                 if matched_ids.len() >= RECORDS_MAX {
                     let text = format!(
                         "Cannot remove more than {RECORDS_MAX} acls in a single delete operation."
                     );
                     return Err(invalid_request_error(text));
                 }
-                matched_ids.insert(*id);
+                matched_ids.insert(id);
                 deleted.push(Arc::clone(acl));
             }
             results.push(Ok(deleted));

@@ -75,7 +75,7 @@ impl ControllerOperation<'_> {
         if !mode.applies_to(&self.image, node) || !self.image.indexes().has_leaderships(node) {
             return;
         }
-        for (id, partition) in self.image.indexes().partitions_with_isr_member(node) {
+        for (id, partition) in self.image.partitions_with_isr_member(node) {
             let state =
                 self.image.topic_by_id(id).and_then(|topic| topic.partitions.get(&partition));
             if let Some(state) = state.filter(|state| state.leader == Some(node))

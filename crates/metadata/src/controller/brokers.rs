@@ -160,12 +160,12 @@ impl ControllerOperation<'_> {
     /// Removes a broker from all leaderships and ISRs because a new incarnation has registered with its id. After an
     /// unclean shutdown, also removes it from all ELRs.
     fn handle_previous_shutdown(&mut self, node: NodeId, clean: bool) {
-        let in_isr = self.image.indexes().partitions_with_isr_member(node);
+        let in_isr = self.image.partitions_with_isr_member(node);
         if clean || !self.image.elr_enabled() {
             self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
             return;
         }
-        let in_elr = self.image.indexes().partitions_with_elr_member(node);
+        let in_elr = self.image.partitions_with_elr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_isr);
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_elr);
     }
@@ -243,9 +243,9 @@ impl ControllerOperation<'_> {
             let text = format!("Broker ID {node} is not currently registered");
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, text));
         };
-        let in_isr = self.image.indexes().partitions_with_isr_member(node);
+        let in_isr = self.image.partitions_with_isr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
-        let in_elr = self.image.indexes().partitions_with_elr_member(node);
+        let in_elr = self.image.partitions_with_elr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_elr);
         self.push_v0(UnregisterBrokerRecord {
             broker_id: node.to_wire(),
@@ -258,7 +258,7 @@ impl ControllerOperation<'_> {
     /// Fences a broker and removes it from all leaderships and ISRs.
     pub(super) fn fence(&mut self, node: NodeId) {
         let Some(epoch) = self.image.broker(node).map(|broker| broker.epoch) else { return };
-        let in_isr = self.image.indexes().partitions_with_isr_member(node);
+        let in_isr = self.image.partitions_with_isr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
         self.change_registration(node, epoch, 0, |record| record.fenced = 1);
         assert!(
@@ -277,7 +277,7 @@ impl ControllerOperation<'_> {
         if !self.image.broker(node).is_some_and(|broker| broker.in_controlled_shutdown) {
             self.change_registration(node, epoch, 1, |record| record.in_controlled_shutdown = 1);
         }
-        let in_isr = self.image.indexes().partitions_with_isr_member(node);
+        let in_isr = self.image.partitions_with_isr_member(node);
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
     }
 
@@ -293,8 +293,8 @@ impl ControllerOperation<'_> {
         if failed.is_empty() {
             return;
         }
-        let mut affected = self.image.indexes().partitions_with_isr_member(node);
-        affected.extend(self.image.indexes().partitions_with_elr_member(node));
+        let mut affected = self.image.partitions_with_isr_member(node);
+        affected.extend(self.image.partitions_with_elr_member(node));
         affected.retain(|(topic, partition)| {
             let topic = self.image.topic_by_id(*topic);
             let state = topic.and_then(|topic| topic.partitions.get(partition));
@@ -349,9 +349,10 @@ impl ControllerOperation<'_> {
         partitions: Vec<(TopicId, PartitionIndex)>,
     ) {
         for (topic, partition) in partitions {
-            let Some(image) = self.image.topic_by_id(topic).cloned() else { continue };
-            let Some(state) = image.partitions.get(&partition).cloned() else { continue };
-            let mut change = PartitionChangeBuilder::new(&state, topic, partition);
+            // A clone of the topic would make `push` copy the topic's map nodes for every partition.
+            let Some(image) = self.image.topic_by_id(topic) else { continue };
+            let Some(state) = image.partitions.get(&partition) else { continue };
+            let mut change = PartitionChangeBuilder::new(state, topic, partition);
             let mut filter = LeaderFilter::default();
             match event {
                 BrokerEvent::LeftIsr(node) => {

@@ -343,6 +343,19 @@ impl Controller {
         self.release_responses();
     }
 
+    /// Replaces the controller's image with a clone of `committed` if that has all of the controller's records. The two
+    /// then share their memory; otherwise the node holds all metadata twice.
+    pub fn share_committed_image(&mut self, committed: &ClusterImage) {
+        let Some(active) = &mut self.active else { return };
+        if (committed.end(), committed.epoch()) == (active.next_offset, active.epoch) {
+            debug_assert!(
+                active.image == *committed,
+                "the log differs from the controller's image"
+            );
+            active.image = committed.clone();
+        }
+    }
+
     /// Deprecated alias of [`Self::mark_committed`].
     #[deprecated(since = "0.1.2", note = "renamed to `mark_committed`")]
     pub fn committed(&mut self, end: Offset) {

@@ -204,12 +204,11 @@ impl ControllerOperation<'_> {
 
     /// Elects the preferred replica of each imbalanced partition; returns whether there may be more to do.
     pub(super) fn balance_leaders(&mut self) -> bool {
-        let imbalanced: Vec<_> = self.image.indexes().imbalanced().iter().copied().collect();
-        for (id, partition) in imbalanced {
+        for &(id, partition) in &self.image.indexes().imbalanced().clone() {
             if self.records.len() >= ELECTIONS_MAX {
                 return true;
             }
-            let Some(topic) = self.image.topic_by_id(id).cloned() else { continue };
+            let Some(topic) = self.image.topic_by_id(id) else { continue };
             let Some(state) = topic.partitions.get(&partition) else { continue };
             let mut change = PartitionChangeBuilder::new(state, id, partition);
             change.election = Election::Preferred;
@@ -222,8 +221,7 @@ impl ControllerOperation<'_> {
 
     /// Elects any live replica for leaderless partitions whose topic allows unclean elections.
     pub(super) fn elect_unclean_leaders(&mut self) -> bool {
-        let leaderless: Vec<_> = self.image.indexes().leaderless().iter().copied().collect();
-        for (id, partition) in leaderless {
+        for &(id, partition) in &self.image.indexes().leaderless().clone() {
             if self.records.len() >= ELECTIONS_MAX {
                 return true;
             }

@@ -221,7 +221,7 @@ impl ClusterImage {
         state: PartitionState,
     ) -> Result<(), ApplyError> {
         let topic = self.topics.get_mut(&id).ok_or(ApplyError::NoTopic { record, id })?;
-        let state = Arc::new(state);
+        let state = self.shared_states.intern(state);
         let old = Arc::make_mut(topic).partitions.insert(partition, Arc::clone(&state));
         self.indexes.update(id, partition, old.as_deref(), Some(&state));
         Ok(())

@@ -1,21 +1,25 @@
 //! Indexes of partitions by broker: leaderships, ISRs and eligible leader replicas.
 //!
-//! They are derived from the topics and updated with them, so the cost of fencing a broker depends on its partitions
-//! and not on the size of the cluster. Image comparisons and snapshots ignore them.
+//! They are derived from the topics and updated with them, so the cost of fencing a broker depends on the topics that
+//! it hosts and not on the size of the cluster. Image comparisons and snapshots ignore them.
 
 use imbl::{OrdMap, OrdSet};
 use ottla_types::{NodeId, PartitionIndex, TopicId, TopicName};
 
+use super::ClusterImage;
 use super::topic::PartitionState;
 
-type PartitionsByBroker = OrdSet<(NodeId, TopicId, PartitionIndex)>;
+/// How many partitions of each topic have a broker in some role. Counts are never zero. An entry per partition would
+/// take more memory than the partitions themselves.
+#[derive(Clone, Debug, Default)]
+struct BrokerTopics(OrdMap<(NodeId, TopicId), usize>);
 
 /// Secondary indexes over all partitions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PartitionIndexes {
-    leader: PartitionsByBroker,
-    isr: PartitionsByBroker,
-    elr: PartitionsByBroker,
+    leader: BrokerTopics,
+    isr: BrokerTopics,
+    elr: BrokerTopics,
     leaderless: OrdSet<(TopicId, PartitionIndex)>,
     imbalanced: OrdSet<(TopicId, PartitionIndex)>,
     reassigning: OrdSet<(TopicId, PartitionIndex)>,
@@ -32,37 +36,20 @@ impl PartitionIndexes {
         old: Option<&PartitionState>,
         new: Option<&PartitionState>,
     ) {
-        if let Some(old) = old {
-            for node in &old.isr {
-                self.isr.remove(&(*node, topic, partition));
-            }
-            for node in &old.elr {
-                self.elr.remove(&(*node, topic, partition));
-            }
-            if let Some(leader) = old.leader {
-                self.leader.remove(&(leader, topic, partition));
-            }
-            self.leaderless.remove(&(topic, partition));
-            self.imbalanced.remove(&(topic, partition));
-            self.reassigning.remove(&(topic, partition));
-        }
-        let Some(new) = new else { return };
-        self.isr.extend(new.isr.iter().map(|node| (*node, topic, partition)));
-        self.elr.extend(new.elr.iter().map(|node| (*node, topic, partition)));
-        match new.leader {
-            Some(leader) => {
-                self.leader.insert((leader, topic, partition));
-            }
-            None => {
-                self.leaderless.insert((topic, partition));
-            }
-        }
-        if !new.has_preferred_leader() {
-            self.imbalanced.insert((topic, partition));
-        }
-        if new.is_reassigning() {
-            self.reassigning.insert((topic, partition));
-        }
+        let states = [old, new];
+        self.leader.update(topic, states, |state| state.leader.as_slice());
+        self.isr.update(topic, states, |state| &state.isr);
+        self.elr.update(topic, states, |state| &state.elr);
+        let update_set = |set: &mut OrdSet<_>, is_member: fn(&PartitionState) -> bool| {
+            match states.map(|state| state.is_some_and(is_member)) {
+                [false, true] => set.insert((topic, partition)),
+                [true, false] => set.remove(&(topic, partition)),
+                _ => None,
+            };
+        };
+        update_set(&mut self.leaderless, |state| state.leader.is_none());
+        update_set(&mut self.imbalanced, |state| !state.has_preferred_leader());
+        update_set(&mut self.reassigning, PartitionState::is_reassigning);
     }
 
     pub(super) fn add_topic_name(&mut self, name: &TopicName) {
@@ -85,24 +72,8 @@ impl PartitionIndexes {
         self.colliding.get(&normalize_name(name)?)?.get_min()
     }
 
-    /// Partitions with the broker in their ISR.
-    pub(crate) fn partitions_with_isr_member(
-        &self,
-        broker: NodeId,
-    ) -> Vec<(TopicId, PartitionIndex)> {
-        broker_partitions(&self.isr, broker)
-    }
-
-    /// Partitions with the broker in their eligible leader replicas.
-    pub(crate) fn partitions_with_elr_member(
-        &self,
-        broker: NodeId,
-    ) -> Vec<(TopicId, PartitionIndex)> {
-        broker_partitions(&self.elr, broker)
-    }
-
     pub(crate) fn has_leaderships(&self, broker: NodeId) -> bool {
-        entries_of_broker(&self.leader, broker).next().is_some()
+        self.leader.topics_of(broker).next().is_some()
     }
 
     pub(crate) fn leaderless(&self) -> &OrdSet<(TopicId, PartitionIndex)> {
@@ -120,16 +91,69 @@ impl PartitionIndexes {
     }
 }
 
-fn broker_partitions(set: &PartitionsByBroker, broker: NodeId) -> Vec<(TopicId, PartitionIndex)> {
-    entries_of_broker(set, broker).map(|(_, topic, partition)| (*topic, *partition)).collect()
+impl ClusterImage {
+    /// Partitions with the broker in their ISR.
+    pub(crate) fn partitions_with_isr_member(
+        &self,
+        broker: NodeId,
+    ) -> Vec<(TopicId, PartitionIndex)> {
+        self.find_partitions(self.indexes.isr.topics_of(broker), |state| {
+            state.isr.contains(&broker)
+        })
+    }
+
+    /// Partitions with the broker in their eligible leader replicas.
+    pub(crate) fn partitions_with_elr_member(
+        &self,
+        broker: NodeId,
+    ) -> Vec<(TopicId, PartitionIndex)> {
+        self.find_partitions(self.indexes.elr.topics_of(broker), |state| {
+            state.elr.contains(&broker)
+        })
+    }
+
+    fn find_partitions(
+        &self,
+        topics: impl Iterator<Item = TopicId>,
+        matches: impl Fn(&PartitionState) -> bool,
+    ) -> Vec<(TopicId, PartitionIndex)> {
+        let mut found = Vec::new();
+        for topic in topics.filter_map(|id| self.topic_by_id(id)) {
+            let partitions = topic.partitions.iter().filter(|(_, state)| matches(state));
+            found.extend(partitions.map(|(partition, _)| (topic.id, *partition)));
+        }
+        found
+    }
 }
 
-fn entries_of_broker(
-    set: &PartitionsByBroker,
-    broker: NodeId,
-) -> impl Iterator<Item = &(NodeId, TopicId, PartitionIndex)> {
-    let first = (broker, TopicId::default(), PartitionIndex(0));
-    set.range(first..).take_while(move |(node, _, _)| *node == broker)
+impl BrokerTopics {
+    /// Counts the change of one partition. `brokers` selects the brokers that have the role.
+    fn update(
+        &mut self,
+        topic: TopicId,
+        states: [Option<&PartitionState>; 2],
+        brokers: fn(&PartitionState) -> &[NodeId],
+    ) {
+        let [old, new] = states.map(|state| state.map(brokers).unwrap_or_default());
+        if old == new {
+            return;
+        }
+        for broker in new {
+            *self.0.entry((*broker, topic)).or_default() += 1;
+        }
+        for broker in old {
+            let count = self.0.get_mut(&(*broker, topic)).expect("the old state was counted");
+            *count -= 1;
+            if *count == 0 {
+                self.0.remove(&(*broker, topic));
+            }
+        }
+    }
+
+    fn topics_of(&self, broker: NodeId) -> impl Iterator<Item = TopicId> {
+        let keys = self.0.range((broker, TopicId::default())..).map(|(key, _)| *key);
+        keys.take_while(move |(node, _)| *node == broker).map(|(_, topic)| topic)
+    }
 }
 
 /// Replaces `.` with `_`, to detect topic name collisions. Returns `None` if `name` contains neither character.

@@ -11,6 +11,7 @@ mod hash;
 pub(crate) mod index;
 mod resource;
 pub(crate) mod security;
+mod shared_states;
 mod snapshot;
 mod stats;
 pub(crate) mod topic;
@@ -42,6 +43,7 @@ pub use view::{PartitionView, ReplicaProblem};
 use crate::features::{Feature, METADATA_VERSION, MetadataVersion};
 use index::PartitionIndexes;
 use security::SecurityImage;
+use shared_states::SharedStates;
 
 /// The state described by the metadata log. See the module documentation.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +58,7 @@ pub struct ClusterImage {
     next_producer_id: Option<ProducerId>,
     security: SecurityImage,
     indexes: PartitionIndexes,
+    shared_states: SharedStates,
     elections: Elections,
     /// Offset of each broker's registration; a broker has caught up when it has applied that record.
     registered_at: OrdMap<NodeId, Offset>,
@@ -197,6 +200,15 @@ impl ClusterImage {
     /// Dynamic configs of all resources that have any.
     pub fn configs(&self) -> &OrdMap<ConfigResource, Arc<BTreeMap<String, String>>> {
         &self.configs
+    }
+
+    /// Dynamic configs of the resources of one kind, without visiting those of other kinds.
+    pub fn configs_of_kind(
+        &self,
+        kind: ConfigKind,
+    ) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<String, String>>)> {
+        let from_first = self.configs.range(ConfigResource::new(kind, "")..);
+        from_first.take_while(move |(resource, _)| resource.kind == kind)
     }
 
     /// Dynamic configs of one resource; `None` if it has none.

@@ -99,6 +99,12 @@ impl AclFilter {
             && code(self.permission_type, acl.permission_type)
     }
 
+    /// The resource name, if the filter matches only ACLs with that name and one resource type.
+    pub(super) fn exact_resource_name(&self) -> Option<&str> {
+        let is_exact = self.resource_type != ANY && self.pattern_type != MATCH;
+        self.resource_name.as_deref().filter(|_| is_exact)
+    }
+
     fn matches_name(&self, acl: &Acl) -> bool {
         let name = self.resource_name.as_deref();
         match (

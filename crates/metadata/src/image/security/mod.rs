@@ -117,6 +117,34 @@ impl ClusterImage {
         from.next().is_some_and(|(found, _)| found == acl)
     }
 
+    /// The ACLs that match `filter`, ordered by id. A filter for one resource examines only that resource's ACLs.
+    pub fn matching_acls(&self, filter: &AclFilter) -> Vec<(Uuid, &Arc<Acl>)> {
+        let Some(name) = filter.exact_resource_name() else {
+            let matching = self.acls().iter().filter(|(_, acl)| filter.matches(acl));
+            return matching.map(|(id, acl)| (*id, acl)).collect();
+        };
+        // The index is sorted by resource, pattern type and principal, in that order.
+        let principal = filter.principal.as_ref().filter(|_| filter.pattern_type != codes::ANY);
+        let first = Acl {
+            resource_type: filter.resource_type,
+            resource_name: name.to_owned(),
+            pattern_type: principal.map_or(i8::MIN, |_| filter.pattern_type),
+            principal: principal.cloned().unwrap_or_default(),
+            host: String::new(),
+            operation: i8::MIN,
+            permission_type: i8::MIN,
+        };
+        let from_first = self.security.by_content.range((Arc::new(first), Uuid::ZERO)..);
+        let candidates = from_first.take_while(|(acl, _)| {
+            (acl.resource_type, acl.resource_name.as_str()) == (filter.resource_type, name)
+                && principal.is_none_or(|principal| *principal == acl.principal)
+        });
+        let matching = candidates.filter(|(acl, _)| filter.matches(acl));
+        let mut matching: Vec<_> = matching.map(|(acl, id)| (*id, acl)).collect();
+        matching.sort_unstable_by_key(|(id, _)| *id);
+        matching
+    }
+
     /// SCRAM credentials by mechanism and user.
     pub fn scram_credentials(&self) -> &OrdMap<ScramKey, Arc<ScramCredential>> {
         &self.security.scram
@@ -153,6 +181,40 @@ mod tests {
             permission_type,
         }
         .into()
+    }
+
+    #[test]
+    fn indexed_search_finds_the_same_acls_as_a_scan() {
+        let mut image = ClusterImage::new();
+        let (names, principals) = (["*", "ord", "orders"], ["User:ada", "User:bob"]);
+        for number in 0..48_u8 {
+            let pick = |stride: u8, count: u8| usize::from(number / stride % count);
+            let record = AccessControlEntryRecord {
+                id: Uuid::from_parts(1, u64::from(number) * 29 % 48),
+                resource_type: [2, 3][pick(1, 2)],
+                pattern_type: [3, 4][pick(2, 2)],
+                principal: principals[pick(4, 2)].into(),
+                operation: [3, 4][pick(8, 2)],
+                resource_name: names[pick(16, 3)].into(),
+                host: "*".into(),
+                permission_type: 3,
+            };
+            image.apply(&record.into(), Offset(1)).unwrap();
+        }
+        for number in 0..144_u8 {
+            let pick = |stride: u8, count: u8| usize::from(number / stride % count);
+            let filter = AclFilter {
+                resource_type: [1, 2, 3][pick(1, 3)],
+                pattern_type: [1, 2, 3, 4][pick(3, 4)],
+                principal: principals.get(pick(12, 3)).map(|it| (*it).to_owned()),
+                resource_name: names.get(pick(36, 4)).map(|it| (*it).to_owned()),
+                ..AclFilter::ALL
+            };
+            let scanned = image.acls().iter().filter(|(_, acl)| filter.matches(acl));
+            let scanned: Vec<_> = scanned.map(|(id, acl)| (*id, acl)).collect();
+            assert!(!scanned.is_empty(), "{filter:?}");
+            assert_eq!(image.matching_acls(&filter), scanned, "{filter:?}");
+        }
     }
 
     fn scram(name: &str, mechanism: i8, iterations: i32) -> MetadataRecord {
