@@ -99,12 +99,16 @@ pub(crate) struct ConsumerGroup {
     resolved: BTreeMap<Arc<str>, ResolvedRegex>,
     /// How many members prefer each assignor.
     assignors: BTreeMap<String, usize>,
+    /// How many members are reconciled to each epoch.
+    reconciled: BTreeMap<Epoch, usize>,
     /// The member epoch of each partition's current owner. A partition has an owner until its revocation completes.
     partition_epochs: HashMap<TopicId, PartitionMap<Epoch>>,
     has_legacy_metadata: bool,
     /// When the next topic metadata refresh is due, and the group epoch at the previous refresh. `None` forces a
     /// refresh.
     metadata_refresh_deadline: Option<(MonoTime, Epoch)>,
+    /// The `change_count` of the topic metadata at the previous refresh.
+    refreshed_change_count: u64,
     /// Regular expressions that are being resolved.
     resolving: BTreeSet<Arc<str>>,
     /// The topics visible to the member that triggered the regex resolution.
@@ -130,9 +134,11 @@ impl EditableGroup for ConsumerGroup {
             regexes: BTreeMap::new(),
             resolved: BTreeMap::new(),
             assignors: BTreeMap::new(),
+            reconciled: BTreeMap::new(),
             partition_epochs: HashMap::new(),
             has_legacy_metadata: false,
             metadata_refresh_deadline: None,
+            refreshed_change_count: 0,
             resolving: BTreeSet::new(),
             view: TopicView::default(),
         }
@@ -258,6 +264,7 @@ impl ConsumerGroup {
         };
         if let Some(member) = &before {
             self.count_subscription(&member.subscription, false);
+            self.count_reconciled(&member.current, false);
             self.release_partitions(&member.current);
             if let Some(instance) = &member.subscription.instance
                 && self.static_members.get(instance) == Some(id)
@@ -267,6 +274,7 @@ impl ConsumerGroup {
         }
         if let Some(member) = &after {
             self.count_subscription(&member.subscription, true);
+            self.count_reconciled(&member.current, true);
             self.claim_partitions(&member.current);
             if let Some(instance) = &member.subscription.instance {
                 self.static_members.insert(instance.clone(), id.clone());
@@ -276,6 +284,12 @@ impl ConsumerGroup {
             self.static_members.len() <= self.members.len(),
             "every instance id must map to a member"
         );
+    }
+
+    fn count_reconciled(&mut self, current: &CurrentAssignment, increment: bool) {
+        if current.is_reconciled_to(current.epoch) {
+            adjust_count(&mut self.reconciled, &current.epoch, increment);
+        }
     }
 
     fn count_subscription(&mut self, subscription: &Subscription, increment: bool) {
@@ -372,7 +386,7 @@ impl ConsumerGroup {
     }
 
     /// Forces a topic metadata refresh on the next heartbeat.
-    pub(crate) fn request_metadata_refresh(&mut self) {
+    fn request_metadata_refresh(&mut self) {
         self.metadata_refresh_deadline = None;
     }
 
@@ -382,7 +396,7 @@ impl ConsumerGroup {
             "Empty"
         } else if self.target_epoch < self.epoch {
             "Assigning"
-        } else if self.members.values().all(|m| m.current.is_reconciled_to(self.target_epoch)) {
+        } else if self.reconciled.get(&self.target_epoch) == Some(&self.members.len()) {
             "Stable"
         } else {
             "Reconciling"

@@ -47,6 +47,8 @@ type PendingOffsets = BTreeMap<OffsetKey, OffsetEntry>;
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     newest: HashMap<GroupId, GroupOffsets>,
+    /// The groups that have offsets of each topic in the newest view.
+    groups_by_topic: BTreeSet<(Topic, GroupId)>,
     versions: HashMap<GroupId, BTreeMap<(Topic, PartitionIndex), OffsetVersions>>,
     transactions: BTreeMap<ProducerId, PendingOffsets>,
     /// Number of open transactions that have written each offset.
@@ -119,9 +121,16 @@ impl Offsets {
         self.newest.get(group)
     }
 
-    /// The groups that have offsets in the newest view.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&GroupId, &GroupOffsets)> {
-        self.newest.iter()
+    /// The offsets of a topic in the newest view, without visiting the groups that have none.
+    pub(crate) fn of_topic(
+        &self,
+        topic: &Topic,
+    ) -> impl Iterator<Item = (&GroupId, PartitionIndex, &OffsetValue)> {
+        let from_first = self.groups_by_topic.range((topic.clone(), GroupId::default())..);
+        from_first.take_while(move |(other, _)| other == topic).flat_map(|(topic, group)| {
+            let offsets = self.newest.get(group).and_then(|topics| topics.get(topic));
+            offsets.into_iter().flatten().map(move |(index, entry)| (group, *index, &entry.value))
+        })
     }
 
     /// Sets or removes an offset; the write is committed or undone later.
@@ -199,7 +208,11 @@ impl Offsets {
         let old = match entry {
             Some(entry) => {
                 let topics = self.newest.entry(group.clone()).or_default();
-                topics.entry(topic.clone()).or_default().insert(partition, entry)
+                let partitions = topics.entry(topic.clone()).or_default();
+                if partitions.is_empty() {
+                    self.groups_by_topic.insert((topic.clone(), group.clone()));
+                }
+                partitions.insert(partition, entry)
             }
             None => {
                 let topics = self.newest.get_mut(group)?;
@@ -207,6 +220,7 @@ impl Offsets {
                 let old = partitions.remove(&partition);
                 if partitions.is_empty() {
                     topics.remove(topic);
+                    self.groups_by_topic.remove(&(topic.clone(), group.clone()));
                 }
                 if topics.is_empty() {
                     self.newest.remove(group);

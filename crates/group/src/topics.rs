@@ -65,12 +65,20 @@ pub(crate) struct TopicMetadata {
     pub(crate) image: Arc<dyn Topics>,
     /// The metadata version of the most recent topic creation; initially that of the first image.
     pub(crate) last_creation_version: Option<u64>,
+    /// Counts the metadata updates that changed a topic. A group compares it at its next heartbeat, so that an update
+    /// does not have to visit every group.
+    pub(crate) change_count: u64,
     hashes: BTreeMap<Topic, u64>,
 }
 
 impl Default for TopicMetadata {
     fn default() -> Self {
-        Self { image: Arc::new(NoTopics), last_creation_version: None, hashes: BTreeMap::new() }
+        Self {
+            image: Arc::new(NoTopics),
+            last_creation_version: None,
+            change_count: 0,
+            hashes: BTreeMap::new(),
+        }
     }
 }
 
@@ -80,6 +88,7 @@ impl TopicMetadata {
         for topic in changed {
             self.hashes.remove(topic);
         }
+        self.change_count += u64::from(!changed.is_empty());
         if created || self.last_creation_version.is_none() {
             self.last_creation_version = Some(image.version());
         }

@@ -19,6 +19,7 @@ use crate::config::GroupConfig;
 use crate::editor::GroupEditor;
 use crate::effects::Effects;
 use crate::timers::{Timer, TimerKey};
+use crate::topics::TopicMetadata;
 use crate::types::{Epoch, InstanceId, MemberId, Now};
 
 /// The time between topic metadata refreshes if no topic changes: `i32::MAX` milliseconds, as in Kafka.
@@ -308,7 +309,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             self.schedule_regex_resolution(regex_changed && new_to_group, view);
         }
         let bump = names_changed || resolved;
-        if bump || self.group.needs_metadata_refresh(self.now) {
+        if bump || self.group.needs_metadata_refresh(self.now, self.topics) {
             self.refresh_topic_metadata(bump);
         }
         if target_update == TargetUpdate::Recompute {
@@ -375,7 +376,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         if bump || hash != self.group.metadata_hash {
             self.bump_epoch(hash);
         }
-        self.group.mark_metadata_refreshed(self.now);
+        self.group.mark_metadata_refreshed(self.now, self.topics);
         if self.group.has_legacy_metadata {
             self.apply(Change::LegacyMetadata(false));
         }
@@ -446,14 +447,17 @@ impl ConsumerGroup {
         }
     }
 
-    pub(super) fn mark_metadata_refreshed(&mut self, now: Now) {
+    pub(super) fn mark_metadata_refreshed(&mut self, now: Now, topics: &TopicMetadata) {
+        self.refreshed_change_count = topics.change_count;
         self.metadata_refresh_deadline =
             Some((now.mono.after(METADATA_REFRESH_INTERVAL), self.epoch));
     }
 
-    fn needs_metadata_refresh(&self, now: Now) -> bool {
-        self.metadata_refresh_deadline
-            .is_none_or(|(until, epoch)| until <= now.mono || self.epoch < epoch)
+    fn needs_metadata_refresh(&self, now: Now, topics: &TopicMetadata) -> bool {
+        self.refreshed_change_count != topics.change_count
+            || self
+                .metadata_refresh_deadline
+                .is_none_or(|(until, epoch)| until <= now.mono || self.epoch < epoch)
     }
 }
 

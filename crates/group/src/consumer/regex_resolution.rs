@@ -67,7 +67,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
         if bump || hash != self.group.metadata_hash {
             self.bump_epoch(hash);
-            self.group.mark_metadata_refreshed(self.now);
+            self.group.mark_metadata_refreshed(self.now, self.topics);
         }
     }
 }

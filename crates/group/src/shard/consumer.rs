@@ -129,11 +129,6 @@ impl GroupShard {
     /// true if any of them is new.
     pub fn topics_changed(&mut self, topics: Arc<dyn Topics>, changed: &[Topic], created: bool) {
         self.topics.replace(topics, changed, created);
-        for group in self.groups.all_of_type_mut::<ConsumerGroup>() {
-            if changed.iter().any(|topic| group.is_subscribed_to(topic)) {
-                group.request_metadata_refresh();
-            }
-        }
     }
 
     /// Fences a member that did not revoke its partitions within the rebalance timeout.

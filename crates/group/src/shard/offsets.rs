@@ -257,12 +257,10 @@ impl GroupShard {
             ids.is_some_and(|ids| value.topic_id.0.is_zero() || ids.contains(&value.topic_id))
         };
         let mut obsolete = BTreeSet::new();
-        for (group, offsets) in self.offsets.groups() {
-            for topic in deleted.keys().copied() {
-                let stored = offsets.get(topic).into_iter().flatten();
-                let stored = stored.filter(|(_, entry)| is_for_deleted_topic(topic, &entry.value));
-                obsolete.extend(stored.map(|(index, _)| (group.clone(), topic.clone(), *index)));
-            }
+        for topic in deleted.keys().copied() {
+            let stored = self.offsets.of_topic(topic);
+            let stored = stored.filter(|(_, _, value)| is_for_deleted_topic(topic, value));
+            obsolete.extend(stored.map(|(group, index, _)| (group.clone(), topic.clone(), index)));
         }
         for (key, value) in self.offsets.pending() {
             let (group, topic, partition) = key;

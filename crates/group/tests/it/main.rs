@@ -9,6 +9,7 @@
 )]
 
 mod churn;
+mod complexity;
 mod consumer;
 mod formatting;
 mod golden;
