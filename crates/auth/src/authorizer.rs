@@ -5,7 +5,6 @@
 
 mod table;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::BuildHasherDefault;
 use std::sync::Arc;
@@ -92,6 +91,10 @@ impl Rules {
         self.0.get(table_index(kind)).map(|table| &**table)
     }
 
+    fn change(&mut self, kind: ResourceType, change: impl Fn(&mut Table)) {
+        self.0.get_mut(table_index(kind)).map(Arc::make_mut).into_iter().for_each(change);
+    }
+
     fn is_empty(&self) -> bool {
         self.0.iter().all(|table| table.is_empty())
     }
@@ -156,41 +159,38 @@ impl Authorizer {
     }
 
     /// Removes and adds ACLs. Unknown ids in `removed` are ignored; an added ACL replaces any ACL with the same id.
-    ///
-    /// Each call rebuilds the affected tables, at a cost proportional to their size, so pass many changes in one call.
     pub fn apply_changes(
         &mut self,
         removed: impl IntoIterator<Item = Uuid>,
         added: impl IntoIterator<Item = (Uuid, Acl)>,
     ) {
-        let mut delta = Delta::default();
-        for id in removed {
-            delta.remove(self.by_id.remove(&id));
-        }
+        removed.into_iter().for_each(|id| self.remove(id));
         for (id, acl) in added {
+            self.remove(id);
             let stored = Arc::new(StoredAcl { id, acl });
-            delta.remove(self.by_id.insert(id, Arc::clone(&stored)));
-            delta.additions_for(&stored).insert(id, stored);
+            self.change_tables(&stored.acl, |table| table.insert(Arc::clone(&stored)));
+            self.by_id.insert(id, stored);
         }
-        for ((principal, kind), added) in &delta.added {
-            if principal.is_everyone() {
-                delta.apply(&mut self.everyone, *kind, added.values());
-                continue;
-            }
-            let rules = self.by_principal.entry(principal.clone()).or_default();
-            delta.apply(rules, *kind, added.values());
-            if rules.is_empty() {
-                self.by_principal.remove(principal);
-            }
+    }
+
+    fn remove(&mut self, id: Uuid) {
+        if let Some(stored) = self.by_id.remove(&id) {
+            self.change_tables(&stored.acl, |table| table.remove(&stored));
         }
+    }
+
+    /// Changes the tables that `acl` belongs in.
+    fn change_tables(&mut self, acl: &Acl, change: impl Fn(&mut Table)) {
         if let Some(all) = &mut self.all_principals {
-            for &kind in ResourceType::ALL {
-                let added = delta.added.iter().filter(|((_, added_kind), _)| *added_kind == kind);
-                let mut added = added.peekable();
-                if added.peek().is_some() {
-                    delta.apply(all, kind, added.flat_map(|(_, added)| added.values()));
-                }
-            }
+            all.change(acl.resource_type, &change);
+        }
+        if acl.principal.is_everyone() {
+            return self.everyone.change(acl.resource_type, change);
+        }
+        let rules = self.by_principal.entry(acl.principal.clone()).or_default();
+        rules.change(acl.resource_type, change);
+        if rules.is_empty() {
+            self.by_principal.remove(&acl.principal);
         }
     }
 
@@ -290,39 +290,5 @@ impl Authorizer {
     fn tables(&self, principal: &Principal, kind: ResourceType) -> impl Iterator<Item = &Table> {
         let own_rules = self.by_principal.get(principal);
         own_rules.into_iter().chain([&self.everyone]).filter_map(move |rules| rules.table(kind))
-    }
-}
-
-/// Pending changes, grouped by table.
-#[derive(Default)]
-struct Delta {
-    removed: BTreeSet<Uuid>,
-    /// The ACLs to add to each table. A table with only removals has an empty entry, so that it is rebuilt too.
-    added: BTreeMap<(Principal, ResourceType), BTreeMap<Uuid, Arc<StoredAcl>>>,
-}
-
-impl Delta {
-    fn additions_for(&mut self, stored: &StoredAcl) -> &mut BTreeMap<Uuid, Arc<StoredAcl>> {
-        let Acl { principal, resource_type, .. } = &stored.acl;
-        self.added.entry((principal.clone(), *resource_type)).or_default()
-    }
-
-    /// Records the removal of `stored`. `None` means that no ACL had the id, and is ignored.
-    fn remove(&mut self, stored: Option<Arc<StoredAcl>>) {
-        let Some(stored) = stored else { return };
-        // Cancel the pending addition, if this ACL was added earlier in the same batch.
-        self.additions_for(&stored).remove(&stored.id);
-        self.removed.insert(stored.id);
-    }
-
-    fn apply<'a>(
-        &self,
-        rules: &mut Rules,
-        kind: ResourceType,
-        added: impl Iterator<Item = &'a Arc<StoredAcl>>,
-    ) {
-        if let Some(table) = rules.0.get_mut(table_index(kind)) {
-            *table = Arc::new(table.with_changes(|id| self.removed.contains(&id), added.cloned()));
-        }
     }
 }

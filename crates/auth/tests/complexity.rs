@@ -1,14 +1,14 @@
-//! Checks that parsing cost, measured in allocated bytes, grows linearly with the input size.
+//! Checks that the cost of parsing and of ACL changes, measured in allocations, grows linearly with the input size.
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ottla_auth::{
-    JaasModule, JsonWebKeys, KerberosRules, OAuthMessage, Operation, PlainMessage, Principal,
-    ScramMechanism, ScramServer, TlsNameRules, UnsecuredTokens,
+    Acl, Authorizer, JaasModule, JsonWebKeys, KerberosRules, OAuthMessage, Operation, PlainMessage,
+    Principal, ResourceType, ScramMechanism, ScramServer, TlsNameRules, UnsecuredTokens,
 };
 use ottla_testkit::CountingAllocator;
-use ottla_types::WallTime;
+use ottla_types::{Uuid, WallTime};
 
 #[global_allocator]
 static MEMORY: CountingAllocator = CountingAllocator;
@@ -116,4 +116,26 @@ fn allocations_grow_linearly_with_input() {
             "{before}{repeated}{after}: {allocated:?} bytes"
         );
     }
+    // In the same test, because the byte counts above include the allocations of all threads.
+    let [few, many] = [300, 3_000].map(allocations_to_add_and_remove_acls);
+    assert!(many < 15 * few, "{few} and {many} allocations for ACL changes");
+}
+
+/// Changes one ACL at a time, each in a clone of the authorizer, as a broker does.
+fn allocations_to_add_and_remove_acls(count: u64) -> u64 {
+    let mut authorizer = Authorizer::new([], true);
+    let ((), stats) = CountingAllocator::measure(|| {
+        for number in (0..count).chain(0..count) {
+            let (id, name) = (Uuid::from_parts(1, number), format!("topic-{number}"));
+            let acl = Acl::allow(Principal::user("a"), Operation::Read, ResourceType::Topic, &name);
+            let mut next = authorizer.clone();
+            next.apply_changes([id], []);
+            if next.len() == authorizer.len() {
+                next.apply_changes([], [(id, acl)]);
+            }
+            authorizer = next;
+        }
+    });
+    assert!(authorizer.is_empty());
+    stats.count
 }

@@ -1,6 +1,8 @@
-//! The rules for one resource type, sorted so that one search finds all rules that apply to a name.
+//! The rules for one resource type, in a radix tree of resource names.
+//!
+//! One descent finds all rules that apply to a name. Clones share their nodes, and a change copies only the path to its
+//! name. Clients choose the names and therefore the depth of the tree, so nothing here recurses.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 use ottla_types::Uuid;
@@ -51,161 +53,161 @@ impl Rule {
     }
 }
 
-/// The rules for one resource name or name prefix.
-struct Entry {
-    name: Box<str>,
+/// The rules for one resource name or name prefix. Only the root may have neither rules nor children.
+#[derive(Clone, Default)]
+struct Node {
+    /// The part of the name after the parent's name; empty only for the root.
+    label: Box<[u8]>,
     literal: Vec<Rule>,
     prefixed: Vec<Rule>,
-    /// The index of the parent entry. Among the entries that have prefixed rules, the parent is the one whose name is
-    /// the longest proper prefix of `name`.
-    parent: Option<usize>,
+    /// Sorted by the first byte of the child's label.
+    children: Vec<(u8, Arc<Self>)>,
+}
+
+impl Node {
+    fn rules_mut(&mut self, pattern_type: PatternType) -> &mut Vec<Rule> {
+        match pattern_type {
+            PatternType::Literal => &mut self.literal,
+            PatternType::Prefixed => &mut self.prefixed,
+        }
+    }
+
+    fn search(&self, first: u8) -> Result<usize, usize> {
+        self.children.binary_search_by_key(&first, |(first, _)| *first)
+    }
+
+    /// The child whose label starts `rest`, and what remains of `rest` after that label.
+    fn child<'n>(&self, rest: &'n [u8]) -> Option<(&Self, &'n [u8])> {
+        let (_, child) = self.children.get(self.search(*rest.first()?).ok()?)?;
+        Some((child, rest.strip_prefix(&*child.label)?))
+    }
+
+    /// The descendant with this name, which is created if needed.
+    fn descend_or_create(&mut self, name: &[u8]) -> &mut Self {
+        let (mut node, mut rest) = (self, name);
+        while let Some(&first) = rest.first() {
+            let at = node.search(first).unwrap_or_else(|at| {
+                let mut leaf = Self::default();
+                leaf.label = rest.into();
+                node.children.insert(at, (first, Arc::new(leaf)));
+                at
+            });
+            node = Arc::make_mut(&mut node.children.get_mut(at).expect("the child exists").1);
+            let common = node.label.iter().zip(rest).take_while(|(a, b)| a == b).count();
+            node.split_label(common);
+            rest = rest.split_at(common).1;
+        }
+        node
+    }
+
+    /// Shortens the label to `len` bytes, by moving the node's content to a new child.
+    fn split_label(&mut self, len: usize) {
+        let Some(&first) = self.label.get(len) else { return };
+        let mut child = std::mem::take(self);
+        let (head, tail) = child.label.split_at(len);
+        (self.label, child.label) = (head.into(), tail.into());
+        self.children.push((first, Arc::new(child)));
+    }
+
+    fn has_rules(&self) -> bool {
+        !self.literal.is_empty() || !self.prefixed.is_empty()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let mut orphans = std::mem::take(&mut self.children);
+        while let Some((_, child)) = orphans.pop() {
+            if let Some(mut child) = Arc::into_inner(child) {
+                orphans.append(&mut child.children);
+            }
+        }
+    }
 }
 
 /// Rules for one type of resource.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Table {
     /// Rules for the name `*`.
     wildcard_rules: Vec<Rule>,
-    /// Sorted by name.
-    entries: Vec<Entry>,
-    /// The common prefix of all names.
-    common_prefix: Box<str>,
-    /// For each entry, the first eight bytes of its name after the common prefix, packed by [`prefix_sort_key`]. The
-    /// binary search runs on this compact array, which avoids most string comparisons.
-    heads: Vec<u64>,
-}
-
-/// Packs the first eight bytes into an integer that sorts like the string.
-fn prefix_sort_key(text: &[u8]) -> u64 {
-    let bytes = std::array::from_fn(|at| text.get(at).copied().unwrap_or_default());
-    u64::from_be_bytes(bytes)
-}
-
-fn common_prefix<'a>(a: &'a str, b: &str) -> &'a str {
-    let mismatch = a.char_indices().zip(b.chars()).find(|&((_, a), b)| a != b);
-    let end = mismatch.map_or_else(|| a.len().min(b.len()), |((at, _), _)| at);
-    a.get(..end).unwrap_or_default()
+    root: Node,
 }
 
 impl Table {
-    pub(super) fn with_changes(
-        &self,
-        is_removed: impl Fn(Uuid) -> bool,
-        added: impl Iterator<Item = Arc<StoredAcl>>,
-    ) -> Self {
-        let retained = self.rules().map(|rule| &rule.stored).filter(|rule| !is_removed(rule.id));
-        let mut all: Vec<_> = retained.cloned().chain(added).collect();
-        all.sort_by(|a, b| a.acl.resource_name.cmp(&b.acl.resource_name));
-        let mut table = Self::default();
-        for stored in all {
-            if stored.acl.is_for_all_names() {
-                table.wildcard_rules.push(Rule::new(stored));
-            } else {
-                table.push(stored);
-            }
-        }
-        table.link_parents();
-        table.build_index();
-        table
+    pub(super) fn insert(&mut self, stored: Arc<StoredAcl>) {
+        let rules = self.rules_mut(&stored.acl);
+        rules.push(Rule::new(stored));
     }
 
-    /// Appends a rule. Rules must be pushed in name order.
-    fn push(&mut self, stored: Arc<StoredAcl>) {
-        let name = &stored.acl.resource_name;
-        if self.entries.last().is_none_or(|last| *last.name != **name) {
-            let name = name.as_str().into();
-            self.entries.push(Entry { name, literal: vec![], prefixed: vec![], parent: None });
-        }
-        let Some(entry) = self.entries.last_mut() else { return };
-        match stored.acl.pattern_type {
-            PatternType::Literal => entry.literal.push(Rule::new(stored)),
-            PatternType::Prefixed => entry.prefixed.push(Rule::new(stored)),
+    pub(super) fn remove(&mut self, stored: &StoredAcl) {
+        self.rules_mut(&stored.acl).retain(|rule| rule.stored.id != stored.id);
+        if !stored.acl.is_for_all_names() {
+            self.prune(stored.acl.resource_name.as_bytes());
         }
     }
 
-    /// Sets each entry's `parent` in one pass. This works because, in sorted order, a prefix is directly followed by
-    /// all the names that start with it.
-    fn link_parents(&mut self) {
-        let mut ancestors: Vec<(usize, Box<str>)> = Vec::new();
-        for (at, entry) in self.entries.iter_mut().enumerate() {
-            while ancestors.pop_if(|(_, prefix)| !entry.name.starts_with(&**prefix)).is_some() {}
-            entry.parent = ancestors.last().map(|&(at, _)| at);
-            if !entry.prefixed.is_empty() {
-                ancestors.push((at, entry.name.clone()));
-            }
+    fn rules_mut(&mut self, acl: &Acl) -> &mut Vec<Rule> {
+        if acl.is_for_all_names() {
+            return &mut self.wildcard_rules;
         }
+        self.root.descend_or_create(acl.resource_name.as_bytes()).rules_mut(acl.pattern_type)
     }
 
-    fn build_index(&mut self) {
-        let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else { return };
-        self.common_prefix = common_prefix(&first.name, &last.name).into();
-        let suffixes =
-            self.entries.iter().map(|entry| entry.name.as_bytes().get(self.common_prefix.len()..));
-        self.heads = suffixes.map(|rest| prefix_sort_key(rest.unwrap_or_default())).collect();
+    /// Removes the node of `name` if it is empty, along with the ancestors that lead to nothing else.
+    fn prune(&mut self, name: &[u8]) {
+        let is_needed = |(node, rest): &(&Node, &[u8])| {
+            node.has_rules() || usize::from(!rest.is_empty()) < node.children.len()
+        };
+        let unneeded = self.path(name).filter(is_needed).last().map_or(name, |(_, rest)| rest);
+        let Some(&first) = unneeded.first() else { return };
+        let needed = name.strip_suffix(unneeded).unwrap_or_default();
+        self.root.descend_or_create(needed).children.retain(|(other, _)| *other != first);
     }
 
-    /// Returns the last entry that sorts at or before `name`, and whether it is an exact match. Returns `None` if there
-    /// is no such entry, or if `name` does not start with `common_prefix`.
-    fn entry_at_or_before(&self, name: &str) -> Option<(&Entry, bool)> {
-        let head = prefix_sort_key(name.strip_prefix(&*self.common_prefix)?.as_bytes());
-        let after = self.heads.partition_point(|&other| other <= head);
-        let last = self.entries.get(after.checked_sub(1)?)?;
-        match (*last.name).cmp(name) {
-            Ordering::Equal => return Some((last, true)),
-            Ordering::Less => return Some((last, false)),
-            Ordering::Greater => {}
-        }
-        // Only entries with the same eight-byte head can sort after `name`.
-        let first_equal = self.heads.partition_point(|&other| other < head);
-        let equal = self.entries.get(first_equal..after)?;
-        let after = first_equal.checked_add(equal.partition_point(|entry| *entry.name <= *name))?;
-        let last = self.entries.get(after.checked_sub(1)?)?;
-        Some((last, *last.name == *name))
+    /// The nodes whose names are prefixes of `name`, shortest first, each with the rest of `name`.
+    fn path<'n>(&self, name: &'n [u8]) -> impl Iterator<Item = (&Node, &'n [u8])> {
+        std::iter::successors(Some((&self.root, name)), |&(node, rest)| node.child(rest))
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.wildcard_rules.is_empty() && self.entries.is_empty()
+        self.wildcard_rules.is_empty() && !self.root.has_rules() && self.root.children.is_empty()
     }
 
+    /// All rules, sorted by name.
     fn rules(&self) -> impl Iterator<Item = &Rule> {
-        let entries =
-            self.entries.iter().flat_map(|entry| entry.literal.iter().chain(&entry.prefixed));
-        self.wildcard_rules.iter().chain(entries)
+        let (mut root, mut stack) = (Some(&self.root), Vec::new());
+        let nodes = std::iter::from_fn(move || {
+            let node = root.take().or_else(|| stack.pop())?;
+            stack.extend(node.children.iter().rev().map(|(_, child)| &**child));
+            Some(node)
+        });
+        self.wildcard_rules
+            .iter()
+            .chain(nodes.flat_map(|node| node.literal.iter().chain(&node.prefixed)))
     }
 
-    /// Calls `visit` with the rules that apply to `name`, most specific first, until it returns `Some`.
-    fn find_in_applicable_rules<'a, T>(
-        &'a self,
-        name: &str,
-        mut visit: impl FnMut(&'a [Rule]) -> Option<T>,
-    ) -> Option<T> {
-        // Every prefix of `name` that has rules is either the nearest entry or one of its ancestors.
-        let nearest = if self.entries.is_empty() { None } else { self.entry_at_or_before(name) };
-        if let Some((nearest, is_exact)) = nearest {
-            if is_exact && let Some(found) = visit(&nearest.literal) {
-                return Some(found);
-            }
-            let mut current = Some(nearest);
-            while let Some(entry) = current {
-                if !entry.prefixed.is_empty()
-                    && name.starts_with(&*entry.name)
-                    && let Some(found) = visit(&entry.prefixed)
-                {
-                    return Some(found);
-                }
-                current = entry.parent.and_then(|parent_index| self.entries.get(parent_index));
+    /// Calls `visit` with the rules that apply to `name`, in ascending precedence: the least specific first, and among
+    /// equally specific ones the newest first.
+    fn visit_applicable_rules<'a>(&'a self, name: &str, mut visit: impl FnMut(&'a Rule)) {
+        self.wildcard_rules.iter().rev().for_each(&mut visit);
+        for (node, rest) in self.path(name.as_bytes()) {
+            node.prefixed.iter().rev().for_each(&mut visit);
+            if rest.is_empty() {
+                node.literal.iter().rev().for_each(&mut visit);
             }
         }
-        visit(&self.wildcard_rules)
     }
 
     /// Whether any rule applies to `name`, regardless of operation, host and permission type.
     pub(super) fn has_rules_for(&self, name: &str) -> bool {
-        self.find_in_applicable_rules(name, |rules| rules.first()).is_some()
+        !self.wildcard_rules.is_empty()
+            || self.path(name.as_bytes()).any(|(node, rest)| {
+                !node.prefixed.is_empty() || (rest.is_empty() && !node.literal.is_empty())
+            })
     }
 
-    /// Returns the ACL that denies the operation, if any. Otherwise sets `allowed` to the most specific ACL that allows
-    /// it, unless `allowed` is already set.
+    /// Returns the most specific ACL that denies the operation, if any. Also sets `allowed` to the most specific ACL
+    /// that allows it, unless `allowed` is already set.
     pub(super) fn find_deny_or_record_allow<'a>(
         &'a self,
         name: &str,
@@ -213,25 +215,23 @@ impl Table {
         host: &str,
         allowed: &mut Option<&'a Acl>,
     ) -> Option<&'a Acl> {
-        self.find_in_applicable_rules(name, |rules| {
-            for rule in rules.iter().filter(|rule| rule.applies_to(operation, host)) {
-                match rule.permission {
-                    Permission::Deny => return Some(&rule.stored.acl),
-                    Permission::Allow => *allowed = allowed.or(Some(&rule.stored.acl)),
-                }
-            }
-            None
-        })
+        let (mut denying, mut allowing) = (None, None);
+        self.visit_applicable_rules(name, |rule| match rule.permission {
+            _ if !rule.applies_to(operation, host) => {}
+            Permission::Deny => denying = Some(&rule.stored.acl),
+            Permission::Allow => allowing = Some(&rule.stored.acl),
+        });
+        *allowed = allowed.or(allowing);
+        denying
     }
 
     /// The ACLs that apply to this name, operation and host, most specific first.
     pub(super) fn matching_acls(&self, name: &str, operation: Operation, host: &str) -> Vec<&Acl> {
         let mut acls = Vec::new();
-        self.find_in_applicable_rules(name, |rules| {
-            let rules = rules.iter().filter(|rule| rule.applies_to(operation, host));
-            acls.extend(rules.map(|rule| &rule.stored.acl));
-            None::<()>
+        self.visit_applicable_rules(name, |rule| {
+            acls.extend(rule.applies_to(operation, host).then_some(&rule.stored.acl));
         });
+        acls.reverse();
         acls
     }
 
@@ -257,5 +257,31 @@ impl Table {
             };
             acl.permission == Permission::Deny && covers_pattern
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Principal, ResourceType};
+
+    fn stored(number: u64, name: &str) -> Arc<StoredAcl> {
+        let acl = Acl::allow(Principal::user("ada"), Operation::Read, ResourceType::Topic, name);
+        Arc::new(StoredAcl { id: Uuid::from_parts(1, number), acl })
+    }
+
+    #[test]
+    fn removing_all_rules_frees_all_nodes() {
+        let names = ["orders", "ord", "orders-eu", "orders-us", "other", "*", "", "é", "è"];
+        let acls: Vec<_> = (0..).zip(names).map(|(number, name)| stored(number, name)).collect();
+        for first in 0..acls.len() {
+            let mut table = Table::default();
+            acls.iter().for_each(|acl| table.insert(acl.clone()));
+            for (removed, acl) in acls.iter().cycle().skip(first).take(acls.len()).enumerate() {
+                assert_eq!(table.rules().count(), acls.len() - removed);
+                table.remove(acl);
+            }
+            assert!(table.is_empty());
+        }
     }
 }
