@@ -17,9 +17,7 @@ use ottla_metadata::controller::{
     Activation, Controller, Output as Decision, Proposal, Response, Token,
 };
 use ottla_node_context::{Clock, ControllerView, NodeContext};
-use ottla_quorum::{
-    CommittedBatch, ControlState, Input, Now, Output, Quorum, ReplicaKey, SnapshotId,
-};
+use ottla_quorum::{CommittedBatch, Input, Now, Output, Quorum, ReplicaKey, SnapshotId};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::{ErrorOrigin, LeaderEpoch, MonoTime, Timestamp};
 use tokio::sync::oneshot;
@@ -41,6 +39,7 @@ mod observer;
 mod probe;
 mod quorum_metrics;
 mod raft_logger;
+mod snapshots;
 mod voters;
 
 pub use disk::{
@@ -58,6 +57,7 @@ pub use probe::{ControllerReport, check_controller_address, probe_controllers};
 use quorum_metrics::MetricsRecorder;
 pub use quorum_metrics::{ChannelMetrics, QuorumMetrics, RequestTimes};
 pub use raft_logger::TracingRaftLogger;
+use snapshots::SnapshotThread;
 use voters::VoterChanges;
 pub use voters::VoterRequest;
 
@@ -133,6 +133,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         recorder: MetricsRecorder::start(metrics, clock.now()),
         handover_waiter: None,
         busy: handle.busy.clone(),
+        snapshot_thread: None,
         stopping: false,
     };
     let thread =
@@ -161,6 +162,7 @@ struct QuorumDriver {
     /// Dropped once another node is the leader, which wakes the caller of [`QuorumHandle::transfer_leadership`].
     handover_waiter: Option<oneshot::Sender<()>>,
     busy: BusyFlag,
+    snapshot_thread: Option<SnapshotThread>,
     stopping: bool,
 }
 
@@ -202,6 +204,7 @@ impl QuorumDriver {
             controller.resign();
         }
         self.drain_outputs();
+        self.wait_for_snapshot();
         self.disk.close(self.clock.wall())
     }
 
@@ -253,6 +256,7 @@ impl QuorumDriver {
             }
         }
         self.execute_crash_events();
+        self.start_snapshot_if_due();
         let changing = self.voter_changes.is_in_progress();
         let status = build_status(&self.quorum, self.controller.as_ref(), &self.disk, changing);
         let leader = status.leader;
@@ -407,9 +411,10 @@ impl QuorumDriver {
                 exit_on_error("syncing the metadata log", self.disk.sync_log(self.clock.wall()));
                 self.notify_quorum(Input::LogSynced(up_to));
             }
-            Output::SnapshotNeeded => self.take_snapshot(),
+            Output::SnapshotNeeded => self.write_snapshot_for_peer(),
             Output::FetchSnapshot { from, id } => self.fetch_snapshot(from, id),
             Output::InstallSnapshot(id) => {
+                self.wait_for_snapshot();
                 exit_on_error("installing a metadata snapshot", self.disk.install_snapshot(id));
                 self.publisher.publish(Arc::new(self.disk.image.stable().clone()));
             }
@@ -457,38 +462,11 @@ impl QuorumDriver {
             // The controller's next offset may not include the quorum's control batches yet, so do not commit past it.
             let next = controller.next_offset().unwrap_or(committed.end);
             controller.mark_committed(committed.end.min(next));
+            controller.share_committed_image(&self.disk.image);
         }
         self.watch_brokers();
         self.maybe_reactivate();
-        if self.disk.is_snapshot_due(self.clock.now()) {
-            self.take_snapshot();
-        }
     }
-
-    fn take_snapshot(&mut self) {
-        let now = self.now();
-        if let Some(id) = write_snapshot(&mut self.disk, now, self.quorum.control()) {
-            self.notify_quorum(Input::SnapshotWritten(id));
-        }
-    }
-}
-
-/// Writes a snapshot of the committed metadata and enforces metadata retention. Failures are only logged, because a
-/// missing snapshot merely slows down the next startup.
-fn write_snapshot(disk: &mut MetadataDisk, now: Now, control: &ControlState) -> Option<SnapshotId> {
-    let written = disk.write_snapshot(now, control);
-    match &written {
-        Ok(None) => return None,
-        Ok(Some(id)) => tracing::info!(%id, "wrote metadata snapshot"),
-        Err(error) => {
-            let error: &(dyn std::error::Error + 'static) = error;
-            tracing::error!(error, "failed to write a metadata snapshot");
-        }
-    }
-    if let Err(error) = disk.enforce_retention(now.wall) {
-        tracing::error!(%error, "failed to delete old metadata");
-    }
-    written.ok().flatten()
 }
 
 fn exit_on_error(operation: &str, result: Result<(), MetadataDiskError>) {

@@ -75,6 +75,7 @@ impl QuorumDriver {
                 self.notify_quorum(Input::SnapshotFetched { id, control });
             }
             Command::SnapshotFetched(id, None) => self.notify_quorum(Input::SnapshotFailed(id)),
+            Command::SnapshotThreadDone(id) => self.on_snapshot_thread_done(id),
             Command::ChangeVoters(request, responder) => {
                 self.propose_decisions();
                 self.handle_voter_request(request, responder);

@@ -6,7 +6,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_log::storage::if_exists;
@@ -20,7 +19,7 @@ use ottla_metadata::{ApplyError, ClusterImage, Record};
 use ottla_partitions::{FsLog, METADATA_TOPIC};
 use ottla_quorum::{
     CommittedBatch, ControlError, ControlState, DiskContents, FileWrite, LogEnds, Now,
-    OffsetAndEpoch, PersistRequest, SnapshotBuilder, SnapshotError, SnapshotId,
+    OffsetAndEpoch, PersistRequest, SnapshotError, SnapshotId,
 };
 use ottla_record::{Batch, BatchError, Batches, DecompressLimits};
 use ottla_types::{MonoTime, Offset, Timestamp, WallTime};
@@ -33,6 +32,7 @@ mod observer_log;
 mod replace;
 mod retention;
 mod snapshot;
+mod snapshot_job;
 mod space;
 #[cfg(test)]
 mod testing;
@@ -49,6 +49,7 @@ pub use replace::{
 pub use retention::Retention;
 use snapshot::LoadedSnapshot;
 pub(crate) use snapshot::PartialSnapshot;
+pub(super) use snapshot_job::SnapshotJob;
 pub use space::MetadataSpace;
 
 /// Name of the write-ahead log in the metadata directory.
@@ -58,8 +59,6 @@ const STATE_FILE: &str = "ottla-quorum.state";
 pub const QUORUM_STATE_FILE: &str = "quorum-state";
 /// Number of log bytes replayed at a time.
 const REPLAY_BYTES: usize = 4 << 20;
-/// Backoff after a failed snapshot write.
-const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(60);
 
 /// A failure to read or write the metadata directory.
 #[expect(missing_docs, reason = "the error messages document the variants")]
@@ -144,8 +143,8 @@ pub struct MetadataDisk {
     snapshot: Option<SnapshotId>,
     oldest_snapshot: Option<SnapshotId>,
     trigger: SnapshotTrigger,
-    /// Earliest time for the next snapshot after a failed one.
-    next_snapshot_time: MonoTime,
+    /// When to retry a failed snapshot.
+    snapshot_retry_time: Option<MonoTime>,
     retention: Retention,
     wal: Option<(<FsStorage as Storage>::File, u64)>,
     last_timestamp: Timestamp,
@@ -213,7 +212,7 @@ impl MetadataDisk {
             snapshot: newest,
             oldest_snapshot: None,
             trigger,
-            next_snapshot_time: MonoTime::ZERO,
+            snapshot_retry_time: None,
             retention,
             wal,
             last_timestamp,
@@ -367,35 +366,6 @@ impl MetadataDisk {
 
     pub(super) fn sync_log(&mut self, now: WallTime) -> Result<(), MetadataDiskError> {
         self.modify_log(now, |log| Ok(log.flush()?)).map(drop)
-    }
-
-    pub(super) fn is_snapshot_due(&self, now: MonoTime) -> bool {
-        let is_needed = self.trigger.is_due(now) || self.bootstrap.is_applied();
-        self.next_snapshot_time <= now && is_needed && !self.image.in_transaction()
-    }
-
-    /// Writes a snapshot of the committed metadata. Returns `None` if nothing has changed or a metadata transaction is
-    /// open.
-    pub(super) fn write_snapshot(
-        &mut self,
-        now: Now,
-        control: &ControlState,
-    ) -> Result<Option<SnapshotId>, MetadataDiskError> {
-        let id = SnapshotId { end: self.image.end(), epoch: self.image.epoch() };
-        if self.image.in_transaction() || self.snapshot.is_some_and(|newest| id <= newest) {
-            return Ok(None);
-        }
-        let builder = SnapshotBuilder::new(id, now.wall, self.last_timestamp, control);
-        // Flush first, so that the snapshot is not ahead of the log after a crash.
-        self.log
-            .modify(now.wall, |log| Ok(log.flush()?))
-            .and_then(|_| snapshot::write(&self.storage, &self.directory, id, builder, &self.image))
-            .inspect_err(|_| self.next_snapshot_time = now.mono.after(SNAPSHOT_BACKOFF))?;
-        self.snapshot = Some(id);
-        self.oldest_snapshot.get_or_insert(id);
-        self.bootstrap = BootstrapImage::default();
-        self.trigger.record_snapshot(now.mono);
-        Ok(Some(id))
     }
 
     /// Fully truncates the metadata log and restarts it at the snapshot's end offset.

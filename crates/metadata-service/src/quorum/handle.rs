@@ -82,6 +82,8 @@ pub(crate) enum Command {
     PeerExited(NodeId),
     /// The result of a snapshot fetch; `None` if it failed.
     SnapshotFetched(SnapshotId, Option<ControlState>),
+    /// The thread that writes this snapshot has its result.
+    SnapshotThreadDone(SnapshotId),
     ChangeVoters(VoterRequest, VoterChangeResponder),
     /// A hello message from a controller that has no contact with a leader.
     Hello(Bytes),

@@ -23,8 +23,7 @@ use super::fetch_snapshot::{self, FetchError};
 use super::handle::{BusyFlag, Command};
 use super::log_fetcher::{FetchResult, LogFetcher};
 use super::{
-    MetadataDisk, QuorumHandle, QuorumMetrics, QuorumStatus, QuorumThread, exit_on_error,
-    write_snapshot,
+    MetadataDisk, QuorumHandle, QuorumMetrics, QuorumStatus, QuorumThread, exit_on_error, snapshots,
 };
 use crate::publisher::Publisher;
 
@@ -135,6 +134,7 @@ impl ObserverDriver {
                 | Command::ObserverFetched(..)
                 | Command::PeerMessage(_)
                 | Command::PeerExited(_)
+                | Command::SnapshotThreadDone(_)
                 | Command::Hello(_)
                 | Command::HandOver(_) => {}
                 Command::ChangeVoters(_, responder) => {
@@ -243,7 +243,9 @@ impl ObserverDriver {
         self.args.controllers.set_committed(last.end);
         let args = &mut self.args;
         if args.disk.is_snapshot_due(args.node.clock.now()) {
-            let _ = write_snapshot(&mut args.disk, args.node.clock.mono_and_wall(), &args.control);
+            let now = args.node.clock.mono_and_wall();
+            let written = args.disk.write_snapshot(now, &args.control);
+            snapshots::log_and_enforce_retention(&mut args.disk, now.wall, written);
         }
     }
 

@@ -28,7 +28,9 @@ impl MetadataDisk {
         &mut self,
         now: WallTime,
     ) -> Result<(), MetadataDiskError> {
-        let snapshots = snapshot::list(&self.storage, &self.directory)?;
+        let mut snapshots = snapshot::list(&self.storage, &self.directory)?;
+        // A snapshot that was fetched but is not installed yet is ahead of the log.
+        snapshots.retain(|(id, _)| Some(*id) <= self.snapshot);
         let mut total: u64 = snapshots.iter().map(|(_, bytes)| bytes).sum();
         for pair in snapshots.windows(2) {
             let [(oldest, bytes), (next, _)] = pair else { continue };
@@ -161,6 +163,17 @@ mod tests {
             assert_eq!(disk.oldest_snapshot(), Some(id), "{crash_at}");
             assert_eq!(snapshot_ends_and_log_start(&disk), (vec![50], 50), "{crash_at}");
         }
+    }
+
+    #[test]
+    fn fetched_snapshot_is_ignored_until_it_is_installed() {
+        let dir = TempDir::new("metadata-retention").unwrap();
+        let mut disk = open(dir.path(), Retention { bytes: Some(1), age: None });
+        append_and_snapshot(&mut disk, &[1_000, 2_000]);
+        let fetched = SnapshotId { end: Offset(50), epoch: LeaderEpoch(4) };
+        write_snapshot_file(dir.path(), fetched, &ClusterImage::new());
+        disk.enforce_retention(WallTime::from_millis(3_000)).unwrap();
+        assert_eq!(snapshot_ends_and_log_start(&disk), (vec![2, 50], 2));
     }
 
     #[test]
