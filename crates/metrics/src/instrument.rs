@@ -4,8 +4,10 @@
 //! allocates only on first use. Rates and windows are updated only when metrics are read, using the time that the
 //! reader passes in.
 
+mod counter;
+mod shard;
+
 use std::{
-    cell::Cell,
     sync::{
         OnceLock,
         atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -15,64 +17,8 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// A monotonically increasing value.
-#[derive(Debug)]
-pub struct Counter {
-    cells: CounterCells,
-}
-
-#[derive(Debug)]
-enum CounterCells {
-    Single(AtomicU64),
-    Sharded(Box<[PaddedCell; SHARDS]>),
-}
-
-/// A cell on its own cache line, to avoid false sharing between cores.
-#[derive(Debug, Default)]
-#[repr(align(64))]
-struct PaddedCell(AtomicU64);
-
-impl Counter {
-    /// Creates a counter backed by a single atomic, for rarely updated series.
-    pub fn small() -> Self {
-        Self { cells: CounterCells::Single(AtomicU64::new(0)) }
-    }
-
-    /// Creates a counter sharded across threads, for series that every request updates.
-    pub fn hot() -> Self {
-        Self { cells: CounterCells::Sharded(Box::default()) }
-    }
-
-    /// Adds `amount` to the counter.
-    pub fn add(&self, amount: u64) {
-        match &self.cells {
-            CounterCells::Single(cell) => cell,
-            CounterCells::Sharded(cells) => &cells[shard()].0,
-        }
-        .fetch_add(amount, Relaxed);
-    }
-
-    /// The current value.
-    pub fn get(&self) -> u64 {
-        match &self.cells {
-            CounterCells::Single(cell) => cell.load(Relaxed),
-            CounterCells::Sharded(cells) => {
-                cells.iter().fold(0, |sum: u64, cell| sum.wrapping_add(cell.0.load(Relaxed)))
-            }
-        }
-    }
-}
-
-const SHARDS: usize = 8;
-
-/// The current thread's shard; shards are assigned round-robin.
-fn shard() -> usize {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    thread_local! {
-        static THREAD_SHARD: Cell<usize> = Cell::new(NEXT.fetch_add(1, Relaxed) % SHARDS);
-    }
-    THREAD_SHARD.with(Cell::get)
-}
+pub use counter::Counter;
+use shard::Padded;
 
 /// Counts events and tracks their rate per second over the last 1, 5 and 15 minutes.
 #[derive(Debug)]
@@ -192,13 +138,21 @@ impl Gauge {
 /// on first use: about 2.5 KiB for each of two windows, the active one and the previous one.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    windows: [OnceLock<Box<[AtomicU32]>>; 2],
+    /// The values, unless the histogram is sharded.
+    unsharded: HistogramShard,
+    /// Empty unless the histogram is sharded. A shard is allocated when a thread first records in it.
+    shards: Box<[OnceLock<Box<Padded<HistogramShard>>>]>,
     active: AtomicUsize,
+    rotated_at: Mutex<Option<Duration>>,
+}
+
+#[derive(Debug, Default)]
+struct HistogramShard {
+    windows: [OnceLock<Box<[AtomicU32]>>; 2],
     count: AtomicU64,
     sum: AtomicU64,
     min: OnceLock<AtomicU64>,
     max: AtomicU64,
-    rotated_at: Mutex<Option<Duration>>,
 }
 
 /// A snapshot of a histogram.
@@ -222,10 +176,88 @@ pub struct Distribution {
 pub const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
 
 impl Histogram {
+    /// Creates a histogram sharded across threads, for series that every request updates.
+    pub(crate) fn hot() -> Self {
+        Self { shards: shard::new_shards(), ..Self::default() }
+    }
+
     /// Records a value.
     pub fn record(&self, value: u64) {
-        let active = self.active.load(Relaxed) % 2;
-        let window = self.windows[active].get_or_init(new_window);
+        let shard = match self.shards.is_empty() {
+            true => &self.unsharded,
+            false => &self.shards[shard::current()].get_or_init(Box::default).0,
+        };
+        shard.record(self.active.load(Relaxed) % 2, value);
+    }
+
+    /// Records a duration in microseconds.
+    pub fn record_time(&self, time: Duration) {
+        self.record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+    }
+
+    /// The number of values ever recorded.
+    pub fn count(&self) -> u64 {
+        self.used_shards().map(|shard| shard.count.load(Relaxed)).sum()
+    }
+
+    /// Takes a snapshot at `now`, measured from any fixed origin.
+    pub fn read(&self, now: Duration) -> Distribution {
+        Self::read_merged(&[self], now)
+    }
+
+    /// The distribution of the values of all these histograms.
+    pub(crate) fn read_merged(histograms: &[&Self], now: Duration) -> Distribution {
+        histograms.iter().for_each(|histogram| histogram.rotate(now));
+        let shards = || histograms.iter().flat_map(|histogram| histogram.used_shards());
+        let mut counts = vec![0_u64; BUCKETS];
+        for window in shards().flat_map(|shard| &shard.windows).filter_map(OnceLock::get) {
+            for (sum, bucket) in counts.iter_mut().zip(window) {
+                *sum += u64::from(bucket.load(Relaxed));
+            }
+        }
+        let minima = shards().filter_map(|shard| shard.min.get());
+        Distribution {
+            count: shards().map(|shard| shard.count.load(Relaxed)).sum(),
+            sum: shards().map(|shard| shard.sum.load(Relaxed)).fold(0, u64::wrapping_add),
+            min: minima.map(|min| min.load(Relaxed)).min().unwrap_or(0),
+            max: shards().map(|shard| shard.max.load(Relaxed)).max().unwrap_or(0),
+            quantiles: QUANTILES.map(|quantile| value_at_quantile(&counts, quantile)),
+            deviation: standard_deviation(&counts),
+        }
+    }
+
+    fn used_shards(&self) -> impl Iterator<Item = &HistogramShard> {
+        let allocated = self.shards.iter().filter_map(OnceLock::get);
+        allocated.map(|shard| &shard.0).chain([&self.unsharded])
+    }
+
+    /// Starts a new window if the active one has expired.
+    fn rotate(&self, now: Duration) {
+        let mut rotated_at = self.rotated_at.lock();
+        let start = *rotated_at.get_or_insert(now);
+        let age = now.saturating_sub(start);
+        if age < WINDOW {
+            return;
+        }
+        let next = (self.active.load(Relaxed) + 1) % 2;
+        let clear = |window: usize| {
+            for bucket in self.used_shards().filter_map(|it| it.windows[window].get()).flatten() {
+                bucket.store(0, Relaxed);
+            }
+        };
+        clear(next);
+        self.active.store(next, Relaxed);
+        if WINDOW * 2 <= age {
+            // The last read was so long ago that the other window has expired too.
+            clear(1 - next);
+        }
+        *rotated_at = Some(now);
+    }
+}
+
+impl HistogramShard {
+    fn record(&self, window: usize, value: u64) {
+        let window = self.windows[window].get_or_init(new_window);
         window[bucket_index(value)].fetch_add(1, Relaxed);
         self.count.fetch_add(1, Relaxed);
         // Skip atomic writes that would change nothing; most values are neither a new minimum nor a new maximum.
@@ -239,58 +271,6 @@ impl Histogram {
         if value < min.load(Relaxed) {
             min.fetch_min(value, Relaxed);
         }
-    }
-
-    /// Records a duration in microseconds.
-    pub fn record_time(&self, time: Duration) {
-        self.record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
-    }
-
-    /// The number of values ever recorded.
-    pub fn count(&self) -> u64 {
-        self.count.load(Relaxed)
-    }
-
-    /// Takes a snapshot at `now`, measured from any fixed origin.
-    pub fn read(&self, now: Duration) -> Distribution {
-        self.rotate(now);
-        let mut counts = vec![0_u64; BUCKETS];
-        for window in self.windows.iter().filter_map(OnceLock::get) {
-            for (sum, bucket) in counts.iter_mut().zip(window) {
-                *sum += u64::from(bucket.load(Relaxed));
-            }
-        }
-        Distribution {
-            count: self.count(),
-            sum: self.sum.load(Relaxed),
-            min: self.min.get().map_or(0, |min| min.load(Relaxed)),
-            max: self.max.load(Relaxed),
-            quantiles: QUANTILES.map(|quantile| value_at_quantile(&counts, quantile)),
-            deviation: standard_deviation(&counts),
-        }
-    }
-
-    /// Starts a new window if the active one has expired.
-    fn rotate(&self, now: Duration) {
-        let mut rotated_at = self.rotated_at.lock();
-        let start = *rotated_at.get_or_insert(now);
-        let age = now.saturating_sub(start);
-        if age < WINDOW {
-            return;
-        }
-        let next = (self.active.load(Relaxed) + 1) % 2;
-        let clear = |window: usize| {
-            for bucket in self.windows[window].get().into_iter().flatten() {
-                bucket.store(0, Relaxed);
-            }
-        };
-        clear(next);
-        self.active.store(next, Relaxed);
-        if WINDOW * 2 <= age {
-            // The last read was so long ago that the other window has expired too.
-            clear(1 - next);
-        }
-        *rotated_at = Some(now);
     }
 }
 
@@ -406,15 +386,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_sum_across_threads() {
-        for counter in [Counter::small(), Counter::hot()] {
+    fn sharded_histogram_equals_an_unsharded_one() {
+        let (sharded, unsharded) = (Histogram::hot(), Histogram::default());
+        assert_eq!(sharded.used_shards().count(), 1, "shards must be allocated lazily");
+        for (round, seconds) in [0, 300, 301, 600, 2000].into_iter().enumerate() {
+            // The threads are alive at the same time, so they cannot all get the same shard.
+            let all_recorded = std::sync::Barrier::new(32);
+            let record = |thread: u64| {
+                for value in (1..100).map(|value| (value * value * thread) << round) {
+                    sharded.record(value);
+                    unsharded.record(value);
+                }
+                all_recorded.wait();
+            };
             std::thread::scope(|scope| {
-                for _ in 0..4 {
-                    scope.spawn(|| (0..1000).for_each(|_| counter.add(2)));
+                for thread in 1..=32 {
+                    scope.spawn(move || record(thread));
                 }
             });
-            assert_eq!(counter.get(), 8000);
+            let now = Duration::from_secs(seconds);
+            assert_eq!(sharded.read(now), unsharded.read(now), "at {seconds} s");
         }
+        assert_eq!(sharded.count(), 5 * 32 * 99);
+        assert!(2 < sharded.used_shards().count());
+        assert_eq!(sharded.unsharded.count.load(Relaxed), 0);
     }
 
     #[test]

@@ -94,7 +94,7 @@ impl Jolokia {
             .and_then(|options| Request::from_path(path, options));
         match request {
             Ok(request) => {
-                let beans = Beans::new(registry, now);
+                let beans = Beans::new(registry, now, std::slice::from_ref(&request));
                 reply(
                     request.options,
                     self.handle_request(&request, &beans, since_epoch).to_string(),
@@ -136,17 +136,18 @@ impl Jolokia {
                 "A bulk request may contain at most {MAX_BULK_REQUESTS} requests"
             ));
         }
-        let beans = Beans::new(registry, now);
+        let requests = requests.iter().map(|request| Request::from_json(request, options));
+        let requests = match requests.collect::<Result<Vec<_>, _>>() {
+            Ok(requests) => requests,
+            Err(message) => return bad_request(&message),
+        };
+        let beans = Beans::new(registry, now, &requests);
         let mut responses = String::new();
-        for request in requests {
-            let request = match Request::from_json(request, options) {
-                Ok(request) => request,
-                Err(message) => return bad_request(&message),
-            };
+        for request in &requests {
             if !responses.is_empty() {
                 responses.push(',');
             }
-            responses.push_str(&self.handle_request(&request, &beans, since_epoch).to_string());
+            responses.push_str(&self.handle_request(request, &beans, since_epoch).to_string());
             if MAX_RESPONSE_BYTES < responses.len() {
                 return bad_request(
                     "The response is too large; split the request into smaller ones",

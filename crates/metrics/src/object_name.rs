@@ -1,5 +1,7 @@
 //! Object names and patterns, with the rules of `javax.management.ObjectName`.
 
+use crate::definition::Definition;
+
 /// A JMX object name: `domain:key=value,...`. The domain and the values may contain wildcards, and a `*` property
 /// matches any additional properties.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +54,17 @@ impl ObjectName {
                     .iter()
                     .any(|(other, found)| key == other && glob_matches(value, found))
             })
+    }
+
+    /// Whether a series of this definition can match, whatever its labels.
+    pub(crate) fn may_match(&self, definition: &Definition) -> bool {
+        let may_have = |(key, value): &(String, String)| match key.as_str() {
+            key if definition.tags.contains(&key) => true,
+            "type" => glob_matches(value, definition.kind),
+            "name" => !definition.is_attribute && glob_matches(value, definition.name),
+            _ => false,
+        };
+        glob_matches(&self.domain, definition.domain) && self.properties.iter().all(may_have)
     }
 
     pub(crate) fn domain(&self) -> &str {
@@ -113,6 +126,9 @@ fn tokenize(pattern: &str) -> Vec<GlobToken> {
 }
 
 fn glob_matches(pattern: &str, text: &str) -> bool {
+    if !pattern.contains(['*', '?']) {
+        return pattern == text;
+    }
     let (pattern, text) = (tokenize(pattern), text.chars().collect::<Vec<_>>());
     let (mut pattern_pos, mut text_pos) = (0, 0);
     // Backtracking point: where to resume if the last `*` has to match one more character.

@@ -292,6 +292,20 @@ ottla_metrics_dropped_series_total 0
     }
 
     #[test]
+    fn numbers_sort_before_other_names() {
+        let registry = Registry::default();
+        let names =
+            (0..500).map(|at| at * 37 % 500).flat_map(|it| [format!("{it}"), format!("{it}a")]);
+        let rows: Vec<crate::Row> =
+            names.map(|name| (vec![("topic", Arc::from(name))], vec![1.0])).collect();
+        registry.register_gauge_table(&[&table::LOG_SIZE], move || rows.iter().cloned().collect());
+        let all = registry.read(Duration::ZERO);
+        let numbers: Vec<u32> =
+            all.map_while(|series| series.labels().next()?.1.parse().ok()).collect();
+        assert_eq!(numbers, Vec::from_iter(0..500));
+    }
+
+    #[test]
     fn listed_series_are_recomputed_on_each_read() {
         let registry = Registry::default();
         let partitions = Arc::new(AtomicU32::new(2));

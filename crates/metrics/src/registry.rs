@@ -4,6 +4,8 @@
 //! handle. A reader copies the handles under a short lock and works on the copies, so a slow reader does not block
 //! writers.
 
+mod read;
+
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration, vec};
 
 use parking_lot::RwLock;
@@ -11,7 +13,7 @@ use parking_lot::RwLock;
 use crate::{
     definition::{Definition, MetricType},
     instrument::{Counter, Gauge, Histogram, Meter, MovingRates},
-    snapshot::{self, Columns, Labels, Reading, Series, Snapshot},
+    snapshot::{self, Columns, Labels, Series, Snapshot},
     table,
 };
 
@@ -19,6 +21,8 @@ use crate::{
 #[derive(Clone)]
 pub struct Registry {
     shared: Arc<RegistryInner>,
+    /// See [`Self::summed_over`].
+    summed_tag: Option<&'static str>,
 }
 
 struct RegistryInner {
@@ -31,6 +35,8 @@ struct RegistryInner {
 struct Family {
     definition: &'static Definition,
     series: BTreeMap<Labels, SeriesEntry>,
+    /// The tags that a series has had after its first label. Series are not ordered by them.
+    later_tags: Vec<&'static str>,
 }
 
 #[derive(Clone)]
@@ -85,9 +91,17 @@ impl Registry {
             series_max,
             dropped: dropped.clone(),
         };
-        let registry = Self { shared: Arc::new(shared) };
+        let registry = Self { shared: Arc::new(shared), summed_tag: None };
         registry.insert_or_replace(&table::DROPPED_SERIES, &[], Instrument::Counter(dropped));
         registry
+    }
+
+    /// Returns a view of the same series for reading with less detail: series that differ only in the label `tag` are
+    /// read as one series without it. Values and rates are added, and histograms are merged. States and gauge tables are
+    /// read unchanged.
+    #[must_use]
+    pub fn summed_over(&self, tag: &'static str) -> Self {
+        Self { shared: self.shared.clone(), summed_tag: Some(tag) }
     }
 
     /// Returns the meter with these labels, creating it if necessary.
@@ -96,12 +110,19 @@ impl Registry {
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
     ) -> Arc<Meter> {
+        // Shard the counter of a series without labels: it is a node-wide total that all threads update.
+        let counter = if labels.is_empty() { Counter::hot } else { Counter::small };
+        self.meter_with(definition, labels, counter)
+    }
+
+    pub(crate) fn meter_with(
+        &self,
+        definition: &'static Definition,
+        labels: &[(&'static str, &str)],
+        counter: fn() -> Counter,
+    ) -> Arc<Meter> {
         assert_eq!(definition.shape, MetricType::Meter, "{} is not a meter", definition.name);
-        let create = || {
-            // Shard the counter of a series without labels: it is a node-wide total that all threads update.
-            let count = if labels.is_empty() { Counter::hot() } else { Counter::small() };
-            Instrument::Meter(Arc::new(Meter::new(count)))
-        };
+        let create = || Instrument::Meter(Arc::new(Meter::new(counter())));
         match self.get_or_insert(definition, labels, create) {
             Instrument::Meter(meter) => meter,
             _ => unreachable!("a meter family contains only meters"),
@@ -144,9 +165,18 @@ impl Registry {
         definition: &'static Definition,
         labels: &[(&'static str, &str)],
     ) -> Arc<Histogram> {
+        self.histogram_with(definition, labels, Histogram::default)
+    }
+
+    pub(crate) fn histogram_with(
+        &self,
+        definition: &'static Definition,
+        labels: &[(&'static str, &str)],
+        histogram: fn() -> Histogram,
+    ) -> Arc<Histogram> {
         let has_valid_shape = matches!(definition.shape, MetricType::Histogram | MetricType::Timer);
         assert!(has_valid_shape, "{} is not a histogram", definition.name);
-        let create = || Instrument::Histogram(Arc::new(Histogram::default()));
+        let create = || Instrument::Histogram(Arc::new(histogram()));
         match self.get_or_insert(definition, labels, create) {
             Instrument::Histogram(histogram) => histogram,
             _ => unreachable!("a histogram family contains only histograms"),
@@ -229,12 +259,9 @@ impl Registry {
 
     /// Removes all series with this label, such as those of a deleted topic.
     pub fn remove_by_label(&self, tag: &str, value: &str) {
-        let has_label = |labels: &Labels| {
-            labels.iter().any(|(other, text)| *other == tag && text.as_ref() == value)
-        };
         let mut families = self.shared.families.write();
         for family in families.values_mut() {
-            family.series.retain(|labels, _| !has_label(labels));
+            family.remove_by_label(tag, value);
         }
         families.retain(|_, family| !family.series.is_empty());
     }
@@ -252,32 +279,31 @@ impl Registry {
 
     /// Like [`read`](Self::read), but grouped by family.
     pub(crate) fn families(&self, now: Duration) -> vec::IntoIter<snapshot::Family> {
+        self.selected_families(now, |_| true)
+    }
+
+    /// Like [`families`](Self::families), but may skip those that are not selected. Only gauges are skipped, because
+    /// the rates and windows of other types advance when they are read.
+    pub(crate) fn selected_families(
+        &self,
+        now: Duration,
+        is_selected: impl Fn(&Definition) -> bool,
+    ) -> vec::IntoIter<snapshot::Family> {
+        let is_read = |it: &Definition| it.shape != MetricType::Gauge || is_selected(it);
         let copied: Vec<FamilyCopy> = {
             let families = self.shared.families.read();
             let pairs = |family: &Family| {
                 family.series.iter().map(|(labels, it)| (labels.clone(), it.clone())).collect()
             };
-            let entries = families.iter();
+            let entries = families.iter().filter(|(_, family)| is_read(family.definition));
             entries.map(|(name, family)| (name.clone(), family.definition, pairs(family))).collect()
         };
         let mut snapshot = Snapshot::default();
         for (name, definition, series) in copied {
-            let read =
-                |(labels, SeriesEntry { instrument, moving_rates }): (Labels, SeriesEntry)| {
-                    let reading = read_instrument(definition, &instrument, now);
-                    let count = match &reading {
-                        Reading::Counter(value) => *value as u64,
-                        Reading::Histogram(distribution) => distribution.count,
-                        _ => 0,
-                    };
-                    let rates = moving_rates
-                        .map(|moving_rates| Box::new(moving_rates.rates_at(now, count)));
-                    Series::new(definition, labels, reading, rates)
-                };
-            snapshot.add(name, series.into_iter().map(read).collect());
+            snapshot.add(name, read::read_family(definition, series, self.summed_tag, now));
         }
         let lists = self.shared.lists.read().clone();
-        for list in lists {
+        for list in lists.iter().filter(|list| list.definitions.iter().any(|it| is_read(it))) {
             snapshot.add_columns(&list.definitions, (list.columns)());
         }
         snapshot.into_families()
@@ -326,16 +352,39 @@ impl Registry {
         labels: Labels,
         instrument: Instrument,
     ) {
-        let new = || Family { definition, series: BTreeMap::new() };
+        let new = || Family { definition, series: BTreeMap::new(), later_tags: Vec::new() };
         let family = families.entry(name).or_insert_with(new);
         if self.shared.series_max <= family.series.len() && !family.series.contains_key(&labels) {
             self.shared.dropped.add(1);
             return;
         }
+        for (tag, _) in labels.iter().skip(1) {
+            if !family.later_tags.contains(tag) {
+                family.later_tags.push(tag);
+            }
+        }
         let has_rates = definition.shape == MetricType::Timer || definition.rate.is_some();
         family
             .series
             .insert(labels, SeriesEntry { instrument, moving_rates: has_rates.then(Arc::default) });
+    }
+}
+
+impl Family {
+    /// Takes logarithmic time if `tag` is absent or first, as `topic` is in all families that grow with the topics.
+    fn remove_by_label(&mut self, tag: &str, value: &str) {
+        let is_label = |label: &(&str, Arc<str>)| label.0 == tag && &*label.1 == value;
+        if self.later_tags.contains(&tag) {
+            return self.series.retain(|labels, _| !labels.iter().any(is_label));
+        }
+        let Some(tag) = self.definition.tags.iter().find(|known| **known == tag) else { return };
+        let candidates =
+            self.series.range(vec![(*tag, Arc::from(value))]..).map(|(labels, _)| labels);
+        let found: Vec<Labels> =
+            candidates.take_while(|labels| labels.first().is_some_and(is_label)).cloned().collect();
+        for labels in &found {
+            self.series.remove(labels);
+        }
     }
 }
 
@@ -351,19 +400,40 @@ fn sorted_labels(definition: &Definition, labels: &[(&'static str, &str)]) -> La
     sorted_labels
 }
 
-fn read_instrument(definition: &Definition, instrument: &Instrument, now: Duration) -> Reading {
-    match instrument {
-        Instrument::Meter(meter) => {
-            let rates = Box::new(meter.rates(now));
-            Reading::Meter { count: meter.count(), rates }
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const TAGS: [&str; 4] = ["group", "topic", "partition", "unknown"];
+    /// Some values are prefixes of others.
+    const VALUES: [&str; 4] = ["", "a", "ab", "b"];
+
+    proptest! {
+        /// A series may lack any of its definition's tags, so every tag can be the first.
+        #[test]
+        fn remove_by_label_removes_exactly_the_series_with_it(
+            all in prop::collection::vec(prop::array::uniform3(0..=VALUES.len()), 0..12),
+            tag in prop::sample::select(&TAGS[..]),
+            value in prop::sample::select(&VALUES[..]),
+        ) {
+            let (registry, expected) = (Registry::default(), Registry::default());
+            for series in all {
+                let pairs = TAGS.into_iter().zip(series);
+                let labels: Vec<_> = pairs.filter_map(|(tag, at)| Some((tag, *VALUES.get(at)?))).collect();
+                for definition in [&table::SHARE_LOCKS_EXPIRED, &table::BYTES_IN] {
+                    let mut labels = labels.clone();
+                    labels.retain(|(name, _)| definition.tags.contains(name));
+                    registry.meter(definition, &labels);
+                    if !labels.contains(&(tag, value)) {
+                        expected.meter(definition, &labels);
+                    }
+                }
+            }
+            registry.remove_by_label(tag, value);
+            let render = |registry| crate::render(registry, Duration::ZERO);
+            prop_assert_eq!(render(&registry), render(&expected));
         }
-        Instrument::Counter(counter) => Reading::Counter(counter.get() as f64 * definition.scale),
-        Instrument::Gauge(gauge) => Reading::Gauge(gauge.get() as f64 * definition.scale),
-        Instrument::Histogram(histogram) => Reading::Histogram(Box::new(histogram.read(now))),
-        Instrument::Computed(compute) if definition.shape == MetricType::Counter => {
-            Reading::Counter(compute() * definition.scale)
-        }
-        Instrument::Computed(compute) => Reading::Gauge(compute() * definition.scale),
-        Instrument::State(compute_state) => Reading::State(compute_state()),
     }
 }

@@ -1,4 +1,4 @@
-//! Request metrics, by request type.
+//! Request metrics, by request type. Every request updates them, so they are sharded across threads.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
 use parking_lot::RwLock;
 
 use crate::{
-    instrument::{Histogram, Meter},
+    instrument::{Counter, Histogram, Meter},
     label,
     registry::Registry,
     table,
@@ -92,8 +92,8 @@ impl RequestMetrics {
 
 impl RequestTypeMetrics {
     fn new(registry: &Registry, name: &'static str) -> Self {
-        let histogram =
-            |definition| registry.histogram(definition, &label::Request { request: name }.pairs());
+        let labels = label::Request { request: name }.pairs();
+        let histogram = |definition| registry.histogram_with(definition, &labels, Histogram::hot);
         Self {
             registry: registry.clone(),
             name,
@@ -114,7 +114,7 @@ impl RequestTypeMetrics {
         let at = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
         let meter = self.versions[at].get_or_init(|| {
             let labels = label::RequestVersion { request: self.name, version: &*at.to_string() };
-            self.registry.meter(&table::REQUESTS_TOTAL, &labels.pairs())
+            self.registry.meter_with(&table::REQUESTS_TOTAL, &labels.pairs(), Counter::hot)
         });
         meter.mark(1);
         self.bytes.record(bytes);
@@ -133,17 +133,17 @@ impl RequestTypeMetrics {
 
     /// Records `count` occurrences of an error in a response. `error` is Kafka's error name, or `NONE` for success.
     pub fn record_errors(&self, error: &'static str, count: u64) {
-        let create_meter = || {
+        let create_meter = |counter: fn() -> Counter| {
             let labels = label::RequestError { request: self.name, error };
-            self.registry.meter(&table::ERRORS_TOTAL, &labels.pairs())
+            self.registry.meter_with(&table::ERRORS_TOTAL, &labels.pairs(), counter)
         };
         if error == SUCCESS {
-            return self.successes.get_or_init(create_meter).mark(count);
+            return self.successes.get_or_init(|| create_meter(Counter::hot)).mark(count);
         }
         if let Some(meter) = self.errors.read().get(error) {
             return meter.mark(count);
         }
-        let meter = create_meter();
+        let meter = create_meter(Counter::small);
         meter.mark(count);
         self.errors.write().insert(error, meter);
     }

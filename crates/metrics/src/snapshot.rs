@@ -287,20 +287,17 @@ fn label_pairs(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|(tag, value)| (*tag, value.as_ref()))
 }
 
-/// Compares label values, numerically where possible, so that partition 10 sorts after partition 9.
+/// Compares label values. Numbers come first and are compared numerically, so that partition 10 sorts after partition 9.
 fn compare_labels<'a, 'b>(
     one: impl Iterator<Item = (&'a str, &'a str)>,
     mut other: impl Iterator<Item = (&'b str, &'b str)>,
 ) -> Ordering {
-    let value = |text: &str| text.parse::<u64>().ok();
+    // Comparing a number with other text as text would not be a total order: 9 < 10 < 1a < 9.
+    let number = |text: &str| text.parse::<u64>().map_err(drop);
     for (_, one) in one {
         let Some((_, other)) = other.next() else { return Ordering::Greater };
-        let order = match (value(one), value(other)) {
-            (Some(one), Some(other)) => one.cmp(&other),
-            _ => one.cmp(other),
-        };
-        if order.is_ne() {
-            return order;
+        if one != other {
+            return (number(one), one).cmp(&(number(other), other));
         }
     }
     if other.next().is_some() { Ordering::Less } else { Ordering::Equal }

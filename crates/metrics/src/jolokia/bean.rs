@@ -6,16 +6,19 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
+use super::request::Request;
 use crate::attribute::AttributeValue;
 use crate::definition::{Definition, MetricType};
 use crate::object_name::ObjectName;
 use crate::registry::Registry;
 use crate::snapshot::Series;
 
-/// A snapshot of all MBeans, taken on first access.
+/// A snapshot of the MBeans that some requests select, taken on first access. Others are left out, because a broker
+/// with many partitions has millions.
 pub(super) struct Beans<'a> {
     registry: &'a Registry,
     now: Duration,
+    requests: &'a [Request],
     /// Keyed by canonical name.
     by_name: OnceCell<BTreeMap<String, Bean>>,
 }
@@ -27,8 +30,8 @@ pub(super) struct Bean {
 }
 
 impl<'a> Beans<'a> {
-    pub(super) fn new(registry: &'a Registry, now: Duration) -> Self {
-        Self { registry, now, by_name: OnceCell::new() }
+    pub(super) fn new(registry: &'a Registry, now: Duration, requests: &'a [Request]) -> Self {
+        Self { registry, now, requests, by_name: OnceCell::new() }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Bean> {
@@ -47,7 +50,17 @@ impl<'a> Beans<'a> {
     fn by_name(&self) -> &BTreeMap<String, Bean> {
         self.by_name.get_or_init(|| {
             let mut by_name: BTreeMap<String, Bean> = BTreeMap::new();
-            for series in self.registry.read(self.now) {
+            let is_selected =
+                |it: &Definition| self.requests.iter().any(|request| request.action.selects(it));
+            let selected =
+                self.registry.selected_families(self.now, is_selected).filter_map(|family| {
+                    let mut family = family.peekable();
+                    family
+                        .peek()
+                        .is_some_and(|first| is_selected(first.definition))
+                        .then_some(family)
+                });
+            for series in selected.flatten() {
                 // Metrics that do not exist in Kafka have no object name.
                 let Ok(name) = ObjectName::parse(&series.object_name()) else { continue };
                 let new = || Bean { name: name.clone(), series: Vec::new() };

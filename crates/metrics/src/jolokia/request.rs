@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::options::{Options, java_to_string};
+use crate::definition::Definition;
 use crate::object_name::ObjectName;
 
 #[derive(Debug)]
@@ -22,6 +23,18 @@ pub(super) enum Action {
 }
 
 impl Action {
+    /// Whether the result may depend on the MBeans of this definition.
+    pub(super) fn selects(&self, definition: &Definition) -> bool {
+        match self {
+            Self::Version => false,
+            Self::List(path) => path.first().is_none_or(|domain| domain == definition.domain),
+            Self::Search(name)
+            | Self::Read { name, .. }
+            | Self::Write { name, .. }
+            | Self::Exec { name, .. } => name.may_match(definition),
+        }
+    }
+
     /// The function that converts lists and maps beyond the maximum depth to strings, as in Jolokia's agent.
     pub(super) fn stringifier(&self) -> fn(&Value) -> String {
         match self {

@@ -212,3 +212,34 @@ fn parameters_apply_from_query_and_request_config() {
     let path = [("p".to_owned(), "/read/kafka.server:type=raft-metrics/current-state".to_owned())];
     assert_reply_contains(&jolokia().get(&registry(), NOW, "", &path), r#"{"value": "leader"}"#);
 }
+
+#[test]
+fn partition_gauges_are_computed_only_for_requests_that_select_them() {
+    let (registry, reads) = (registry(), std::sync::Arc::new(crate::Counter::small()));
+    let counted = reads.clone();
+    registry.register_gauge_table(&[&table::LOG_SIZE], move || {
+        counted.add(1);
+        [(vec![("topic", "t".into()), ("partition", "0".into())], vec![7.0])].into_iter().collect()
+    });
+    for (path, is_selected) in [
+        ("read/kafka.server:type=ReplicaManager,name=LeaderCount", false),
+        ("read/kafka.log:type=Log,name=LogEndOffset,*", false),
+        ("search/*:request=Produce,*", false),
+        ("list/kafka.server", false),
+        ("read/kafka.log:partition=0,name=Size,topic=t,type=Log", true),
+        ("read/kafka.l?g:type=L*,name=S*,*", true),
+        ("search/*:topic=t,*", true),
+        ("list/kafka.log", true),
+        ("list", true),
+    ] {
+        let before = reads.get();
+        let body =
+            jolokia().get(&registry, NOW, path, &[("includeRequest".into(), "false".into())]).body;
+        assert_eq!(reads.get() - before, u64::from(is_selected), "{path}");
+        assert_eq!(
+            body.contains("partition=0") || body.contains("\"Value\":7"),
+            is_selected,
+            "{body}"
+        );
+    }
+}
