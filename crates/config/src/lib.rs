@@ -30,6 +30,7 @@ mod jaas_file;
 mod java_options;
 mod key;
 mod load;
+mod metrics_detail;
 pub mod properties;
 mod provider;
 mod reader;
@@ -68,6 +69,7 @@ pub use key::{Check, Importance, Key, KeyDefault, Kind, Scope, Status, Synonym, 
 pub use load::{
     Input, Loaded, Notice, Problem, Rejected, is_loopback, load, parse_override, settings_of,
 };
+pub use metrics_detail::MetricsDetail;
 pub use ottla_types::HostPort;
 pub use provider::{Lookup, NoLookup};
 pub use revocation::RevocationConfig;

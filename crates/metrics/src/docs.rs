@@ -62,6 +62,8 @@ give to Kafka's metrics. A series appears once it has its first value. Besides c
 - A **summary** has a cumulative count and sum, and the quantiles 0.5 to 0.999 over the last five to ten minutes.
 - A **state** is exported as a label on a series whose value is 1.
 
+With `ottla.metrics.detail=topic`, series are [aggregated per topic](monitoring.md#many-partitions) and have no `partition` label.
+
 For JMX tools, `/jolokia/` on the same listener behaves like a Jolokia agent attached to Kafka, with the same object names and
 attributes ([mbeans.md](mbeans.md) lists the differences). For example: `/jolokia/read/kafka.server:type=ReplicaManager,name=LeaderCount`.
 It supports `read`, `search`, `list` and `version` over GET and POST, including bulk requests; `write` and `exec` are not supported.

@@ -17,6 +17,9 @@ use regex::Regex;
 /// Minimum time a client is retained after its last request.
 const MIN_RETENTION: Duration = Duration::from_secs(60);
 
+/// How often inactive clients are looked for.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How often clients push metrics and request subscriptions, unless a subscription sets another interval.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -47,6 +50,8 @@ struct State {
     /// Approximate memory used by `clients`, in bytes.
     bytes: usize,
     counts: TelemetryCounts,
+    /// When inactive clients were last evicted.
+    expired_at: Option<MonoTime>,
 }
 
 /// Counters since startup.
@@ -211,7 +216,7 @@ impl State {
         now: MonoTime,
     ) -> (&mut ClientInstance, &mut TelemetryCounts, ClientSubscription) {
         self.evict(now);
-        let Self { subscriptions, clients, bytes, counts } = self;
+        let Self { subscriptions, clients, bytes, counts, .. } = self;
         let client = clients.entry(id).or_insert_with(|| {
             let client = ClientInstance::new(attributes, now);
             *bytes += client.size();
@@ -225,6 +230,22 @@ impl State {
     /// Evicts clients that have been inactive for three intervals and, if there are still too many, the least recently
     /// active ones. Called on each request, so no timer is needed.
     fn evict(&mut self, now: MonoTime) {
+        // A scan on every request would take time quadratic in the number of clients.
+        if self.expired_at.is_none_or(|at| EXPIRY_INTERVAL <= now.since(at)) {
+            self.expired_at = Some(now);
+            self.evict_inactive(now);
+        }
+        while MAX_CLIENTS <= self.clients.len() || MAX_TOTAL_BYTES < self.bytes {
+            let oldest = self.clients.iter().min_by_key(|(_, client)| client.last_seen);
+            let Some(evicted) = oldest.map(|(id, _)| *id).and_then(|id| self.clients.remove(&id))
+            else {
+                return;
+            };
+            self.bytes -= evicted.size();
+        }
+    }
+
+    fn evict_inactive(&mut self, now: MonoTime) {
         let bytes = &mut self.bytes;
         self.clients.retain(|_, client| {
             let interval = client
@@ -237,14 +258,6 @@ impl State {
             }
             is_live
         });
-        while MAX_CLIENTS <= self.clients.len() || MAX_TOTAL_BYTES < self.bytes {
-            let oldest = self.clients.iter().min_by_key(|(_, client)| client.last_seen);
-            let Some(evicted) = oldest.map(|(id, _)| *id).and_then(|id| self.clients.remove(&id))
-            else {
-                return;
-            };
-            self.bytes -= evicted.size();
-        }
     }
 }
 

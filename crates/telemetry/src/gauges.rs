@@ -1,13 +1,16 @@
 //! Gauges that are computed when metrics are rendered.
 
+use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
 
-use ottla_metrics::{Columns, Definition, label, table as names};
+use ottla_metrics::{label, table as names};
 use ottla_partitions::{MoveView, PartitionStats, QuotaSide};
 use ottla_types::{Offset, TopicPartition};
 
 use crate::overview::{LeaderSnapshot, PartitionOverview, PartitionSnapshot};
+use crate::partition_table::PartitionTable;
+use crate::partition_table::PerTopic::{Max, Omitted, Sum};
+use crate::scrape::Scrape;
 use crate::{Telemetry, register_gauge, register_gauge_table};
 
 type LeaderPredicate = fn(&LeaderSnapshot) -> bool;
@@ -121,11 +124,12 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::FETCHER_DEAD, &fetchers, |s| {
         usize_to_f64(s.replicas.fetchers.dead_fetcher_count())
     });
-    let definitions = PARTITION_METRICS.map(|(definition, _)| definition);
-    register_gauge_table(telemetry, &definitions, |s| {
-        PartitionOverview::current(s).columns(&PARTITION_METRICS.map(|(_, metric)| metric))
+    register_gauge_table(telemetry, &PARTITIONS.definitions(), |s| {
+        PARTITIONS.columns(&PartitionOverview::current(s).partitions, Scrape::current(s).detail)
     });
-    register_gauge_table(telemetry, &[&names::FETCHER_LAG], fetcher_lags);
+    register_gauge_table(telemetry, &FOLLOWERS.definitions(), |s| {
+        FOLLOWERS.columns(&followers(s), Scrape::current(s).detail)
+    });
     let rates = [
         (&names::LEADER_REPLICATION_RATE, QuotaSide::Leader),
         (&names::FOLLOWER_REPLICATION_RATE, QuotaSide::Follower),
@@ -148,49 +152,62 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
     });
 }
 
-type PartitionMetric = fn(&PartitionSnapshot) -> f64;
-
 /// Per-partition metrics. As in Kafka, only the leader reports replication state. The last seven have the names that
 /// Kafka Exporter uses, for compatibility.
-const PARTITION_METRICS: [(&Definition, PartitionMetric); 19] = [
-    (&names::LOG_SIZE, |snapshot| u64_to_f64(snapshot.stats.bytes)),
-    (&names::LOG_START_OFFSET, |snapshot| u64_to_f64(snapshot.stats.log_start.0)),
-    (&names::LOG_END_OFFSET, |snapshot| u64_to_f64(snapshot.stats.log_end.0)),
-    (&names::LOG_SEGMENTS, |snapshot| usize_to_f64(snapshot.stats.segments)),
-    (&names::LOG_RETENTION_SHARE, |snapshot| u64_to_f64(snapshot.stats.retention_percent)),
-    (&names::PARTITION_STABLE_LAG, |snapshot| u64_to_f64(snapshot.stats.unstable)),
-    (&names::PARTITION_UNDER_REPLICATED, |snapshot| {
-        leader_flag(snapshot, |leader| leader.isr < leader.replicas)
-    }),
-    (&names::PARTITION_UNDER_MIN_ISR, |snapshot| {
-        leader_flag(snapshot, |leader| leader.isr < leader.min_isr)
-    }),
-    (&names::PARTITION_AT_MIN_ISR, |snapshot| {
-        leader_flag(snapshot, |leader| leader.isr == leader.min_isr)
-    }),
-    (&names::PARTITION_ISR, |snapshot| usize_to_f64(snapshot.leader.unwrap_or_default().isr)),
-    (&names::PARTITION_REPLICAS, |snapshot| {
-        usize_to_f64(snapshot.leader.unwrap_or_default().replicas)
-    }),
-    (&names::REPLICA_LAG_SECONDS, |snapshot| {
-        snapshot.replica_lag.map_or(f64::NAN, |lag| lag.as_secs_f64())
-    }),
-    (&names::EXPORTED_LEADER, |snapshot| {
-        leader_value(snapshot, |leader| f64::from(leader.id.to_wire()))
-    }),
-    (&names::EXPORTED_REPLICAS, |snapshot| {
-        leader_value(snapshot, |leader| usize_to_f64(leader.replicas))
-    }),
-    (&names::EXPORTED_ISR, |snapshot| leader_value(snapshot, |leader| usize_to_f64(leader.isr))),
-    (&names::EXPORTED_UNDER_REPLICATED, |snapshot| {
-        leader_value(snapshot, |leader| bool_to_f64(leader.isr < leader.replicas))
-    }),
-    (&names::EXPORTED_PREFERRED, |snapshot| {
-        leader_value(snapshot, |leader| bool_to_f64(leader.preferred))
-    }),
-    (&names::CURRENT_OFFSET, |snapshot| offset_if_leader(snapshot, snapshot.stats.high_watermark)),
-    (&names::OLDEST_OFFSET, |snapshot| offset_if_leader(snapshot, snapshot.stats.log_start)),
-];
+const PARTITIONS: PartitionTable<PartitionSnapshot> = PartitionTable {
+    labels: |snapshot, push| {
+        let TopicPartition { topic, partition } = snapshot.partition.topic_partition();
+        push(&label::Partition::<&dyn Display> { topic, partition }.pairs());
+    },
+    is_same_topic: |one, other| one.partition.topic() == other.partition.topic(),
+    metrics: &[
+        (&names::LOG_SIZE, Sum, |snapshot| u64_to_f64(snapshot.stats.bytes)),
+        (&names::LOG_START_OFFSET, Omitted, |snapshot| u64_to_f64(snapshot.stats.log_start.0)),
+        (&names::LOG_END_OFFSET, Omitted, |snapshot| u64_to_f64(snapshot.stats.log_end.0)),
+        (&names::LOG_SEGMENTS, Sum, |snapshot| usize_to_f64(snapshot.stats.segments)),
+        (&names::LOG_RETENTION_SHARE, Max, |snapshot| u64_to_f64(snapshot.stats.retention_percent)),
+        (&names::PARTITION_STABLE_LAG, Sum, |snapshot| u64_to_f64(snapshot.stats.unstable)),
+        (&names::PARTITION_UNDER_REPLICATED, Sum, |snapshot| {
+            leader_flag(snapshot, |leader| leader.isr < leader.replicas)
+        }),
+        (&names::PARTITION_UNDER_MIN_ISR, Sum, |snapshot| {
+            leader_flag(snapshot, |leader| leader.isr < leader.min_isr)
+        }),
+        (&names::PARTITION_AT_MIN_ISR, Sum, |snapshot| {
+            leader_flag(snapshot, |leader| leader.isr == leader.min_isr)
+        }),
+        (&names::PARTITION_ISR, Sum, |snapshot| {
+            usize_to_f64(snapshot.leader.unwrap_or_default().isr)
+        }),
+        (&names::PARTITION_REPLICAS, Sum, |snapshot| {
+            usize_to_f64(snapshot.leader.unwrap_or_default().replicas)
+        }),
+        (&names::REPLICA_LAG_SECONDS, Max, |snapshot| {
+            snapshot.replica_lag.map_or(f64::NAN, |lag| lag.as_secs_f64())
+        }),
+        (&names::EXPORTED_LEADER, Omitted, |snapshot| {
+            leader_value(snapshot, |leader| f64::from(leader.id.to_wire()))
+        }),
+        (&names::EXPORTED_REPLICAS, Sum, |snapshot| {
+            leader_value(snapshot, |leader| usize_to_f64(leader.replicas))
+        }),
+        (&names::EXPORTED_ISR, Sum, |snapshot| {
+            leader_value(snapshot, |leader| usize_to_f64(leader.isr))
+        }),
+        (&names::EXPORTED_UNDER_REPLICATED, Sum, |snapshot| {
+            leader_value(snapshot, |leader| bool_to_f64(leader.isr < leader.replicas))
+        }),
+        (&names::EXPORTED_PREFERRED, Sum, |snapshot| {
+            leader_value(snapshot, |leader| bool_to_f64(leader.preferred))
+        }),
+        (&names::CURRENT_OFFSET, Sum, |snapshot| {
+            offset_if_leader(snapshot, snapshot.stats.high_watermark)
+        }),
+        (&names::OLDEST_OFFSET, Sum, |snapshot| {
+            offset_if_leader(snapshot, snapshot.stats.log_start)
+        }),
+    ],
+};
 
 fn leader_flag(snapshot: &PartitionSnapshot, predicate: LeaderPredicate) -> f64 {
     bool_to_f64(snapshot.leader.as_ref().is_some_and(predicate))
@@ -204,34 +221,33 @@ fn offset_if_leader(snapshot: &PartitionSnapshot, offset: Offset) -> f64 {
     if snapshot.stats.is_leader { u64_to_f64(offset.0) } else { f64::NAN }
 }
 
-/// For each partition that this broker follows, how many records it lags behind the leader.
-fn fetcher_lags(telemetry: &Telemetry) -> Columns {
-    let row = |PartitionSnapshot { partition, stats, .. }: &PartitionSnapshot| {
-        if stats.is_leader {
-            return None;
-        }
-        let key = (partition.topic_id(), partition.topic_partition().partition);
-        let name = telemetry.replicas.fetchers.fetcher_name(key)?;
-        let TopicPartition { topic, partition } = partition.topic_partition();
-        let labels = label::FetcherPartition {
-            client: Arc::from(name),
-            topic: Arc::from(topic.as_str()),
-            partition: Arc::from(partition.to_string()),
-        };
-        Some((labels.pairs().into(), vec![u64_to_f64(stats.lag)]))
-    };
-    PartitionOverview::current(telemetry).partitions.iter().filter_map(row).collect()
+/// A partition that this broker follows.
+struct Follower {
+    fetcher: String,
+    name: TopicPartition,
+    /// How many records it lags behind the leader.
+    lag: u64,
 }
 
-/// Updates the fetch session eviction meter; call it before rendering metrics. Returns the monotonic time, the Unix
-/// time and the partition overview. Hold the overview until rendering ends, or each gauge will recompute it.
-pub(crate) fn prepare_render(
-    telemetry: &Telemetry,
-) -> ((Duration, Duration), Arc<PartitionOverview>) {
-    let registry = &telemetry.node.metrics;
-    let evictions = registry.meter(&names::FETCH_SESSION_EVICTIONS, &[]);
-    evictions.mark(telemetry.server.fetch_sessions().evictions.saturating_sub(evictions.count()));
-    let wall = u64::try_from(telemetry.node.clock.wall().as_millis()).unwrap_or_default();
-    let now = Duration::from_nanos(telemetry.node.clock.now().as_nanos());
-    ((now, Duration::from_millis(wall)), PartitionOverview::current(telemetry))
+const FOLLOWERS: PartitionTable<Follower> = PartitionTable {
+    labels: |Follower { fetcher: client, name: TopicPartition { topic, partition }, .. }, push| {
+        push(&label::FetcherPartition::<&dyn Display> { client, topic, partition }.pairs());
+    },
+    is_same_topic: |one, other| one.fetcher == other.fetcher && one.name.topic == other.name.topic,
+    metrics: &[(&names::FETCHER_LAG, Max, |follower| u64_to_f64(follower.lag))],
+};
+
+/// The followers, sorted by fetcher and topic.
+fn followers(telemetry: &Telemetry) -> Vec<Follower> {
+    let follower = |PartitionSnapshot { partition, stats, .. }: &PartitionSnapshot| {
+        let name = partition.topic_partition();
+        let fetcher =
+            telemetry.replicas.fetchers.fetcher_name((partition.topic_id(), name.partition))?;
+        Some(Follower { fetcher, name: name.clone(), lag: stats.lag })
+    };
+    let overview = PartitionOverview::current(telemetry);
+    let followed = overview.partitions.iter().filter(|snapshot| !snapshot.stats.is_leader);
+    let mut followers: Vec<_> = followed.filter_map(follower).collect();
+    followers.sort_by(|one, other| one.fetcher.cmp(&other.fetcher));
+    followers
 }

@@ -7,6 +7,7 @@ use ottla_group::{Counters, Stats};
 use ottla_metrics::{label, table as names};
 
 use crate::gauges::{u64_to_f64, usize_to_f64};
+use crate::scrape::Scrape;
 use crate::{Telemetry, register_gauge};
 
 type GroupMetric = fn(&GroupMetrics) -> usize;
@@ -132,7 +133,7 @@ fn register_streams_groups(telemetry: &Arc<Telemetry>) {
 }
 
 fn group_metrics(telemetry: &Telemetry) -> GroupMetrics {
-    telemetry.coordinators.groups.metrics()
+    *Scrape::current(telemetry).groups.get_or_init(|| telemetry.coordinators.groups.metrics())
 }
 
 /// Registers the classic group metrics a second time, under the names that Kafka used before KIP-848.

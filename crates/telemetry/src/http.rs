@@ -7,23 +7,20 @@
 
 mod auth;
 mod connections;
+mod stream;
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{io, iter};
 
 use axum::Router;
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
-use hyper::body::Frame;
 use ottla_config::BrokerConfig;
 use ottla_group::{GroupChange, GroupEvent, MemberId};
 use ottla_metrics::{Format, Jolokia, JolokiaReply, MetricsRules, Registry};
@@ -34,9 +31,11 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::scrape::Scrape;
 use crate::{Telemetry, storage};
 use auth::HttpCredentials;
 use connections::HttpAcceptor;
+use stream::{TextChunks, TextStream};
 
 /// A failure to start the HTTP listener.
 #[derive(Debug, thiserror::Error)]
@@ -135,10 +134,10 @@ impl HttpServer {
             .route("/jolokia", get(jolokia_version).post(jolokia_post))
             .route("/jolokia/", get(jolokia_version).post(jolokia_post))
             .route("/jolokia/{*path}", get(jolokia_get).post(jolokia_post))
-            .route("/scrub", get(get_scrub_results))
-            .route("/clients", get(get_clients))
-            .route("/quotas", get(get_quota_usage))
-            .route("/groups/history", get(group_history));
+            .route("/scrub", json_route(scrub_results))
+            .route("/clients", json_route(clients))
+            .route("/quotas", json_route(quota_usage))
+            .route("/groups/history", json_route(group_history));
         if let Some(credentials) = credentials {
             let credentials = Arc::new(credentials);
             routes =
@@ -198,40 +197,30 @@ fn metrics_route(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
     get(async move |State(telemetry): State<Arc<Telemetry>>, headers: HeaderMap| {
         let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
         let format = Format::negotiate(accept.unwrap_or_default());
-        // Use a blocking thread, because rendering many partitions is slow.
-        let rendered = tokio::task::spawn_blocking(move || {
-            let ((now, _), _overview) = crate::prepare_render(&telemetry);
-            let registry = &telemetry.node.metrics;
+        let encodings = headers.get_all(header::ACCEPT_ENCODING).iter();
+        let encodings: Vec<_> = encodings.filter_map(|line| line.to_str().ok()).collect();
+        let is_gzip = stream::prefers_gzip(&encodings.join(","));
+        // Use a blocking thread, because a snapshot of many partitions is slow.
+        let snapshot = tokio::task::spawn_blocking(move || {
+            let scrape = Scrape::start(&telemetry);
+            let (registry, now) = (&scrape.registry, scrape.now);
             let clients = telemetry.client_metrics.render(format, telemetry.node.clock.now());
             let broker_text: TextChunks = match &*rules {
                 Some(rules) => Box::new(iter::once(rules.render(registry, now, format))),
                 None => Box::new(format.render_chunks(registry, now)),
             };
-            Body::new(ChunkedBody(Box::new(iter::once(clients).chain(broker_text))))
+            let text = Box::new(iter::once(clients).chain(broker_text));
+            TextStream::new(text, is_gzip, telemetry.memory.clone()).into_body()
         });
-        match rendered.await {
-            Ok(text) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
-            Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-        }
+        let Ok(body) = snapshot.await else {
+            return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+        };
+        let headers = [
+            (header::CONTENT_TYPE, format.content_type()),
+            (header::VARY, "Accept, Accept-Encoding"),
+        ];
+        (headers, is_gzip.then_some([(header::CONTENT_ENCODING, "gzip")]), body).into_response()
     })
-}
-
-type TextChunks = Box<dyn Iterator<Item = String> + Send>;
-
-/// A response body that is rendered lazily as the client reads it.
-struct ChunkedBody(TextChunks);
-
-impl HttpBody for ChunkedBody {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let chunk = self.0.find(|chunk| !chunk.is_empty());
-        Poll::Ready(chunk.map(|chunk| Ok(Frame::data(Bytes::from(chunk)))))
-    }
 }
 
 async fn jolokia_version(state: State<Arc<Telemetry>>, query: Query<Parameters>) -> Response {
@@ -271,8 +260,10 @@ async fn run_jolokia_handler(
         let product_version = env!("CARGO_PKG_VERSION").to_owned();
         let jolokia =
             Jolokia { product_version, agent_id: format!("ottla-{}", telemetry.node.id()) };
-        let (now, _overview) = crate::prepare_render(&telemetry);
-        handler(&jolokia, &telemetry.node.metrics, now)
+        let scrape = Scrape::start(&telemetry);
+        let reply = handler(&jolokia, &scrape.registry, (scrape.now, scrape.unix_time));
+        telemetry.memory.note_freed(reply.body.len());
+        reply
     });
     let Ok(JolokiaReply { status, content_type, body }) = reply.await else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
@@ -281,8 +272,23 @@ async fn run_jolokia_handler(
     (status, [(header::CONTENT_TYPE, content_type)], body).into_response()
 }
 
+/// A route for a status page. It is built on a blocking thread, because it grows with the partitions or clients.
+fn json_route(page: fn(&Telemetry) -> Value) -> MethodRouter<Arc<Telemetry>> {
+    get(async move |State(telemetry): State<Arc<Telemetry>>| {
+        let rendered = tokio::task::spawn_blocking(move || {
+            let text = format!("{}\n", page(&telemetry));
+            telemetry.memory.note_freed(text.len());
+            text
+        });
+        match rendered.await {
+            Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
+            Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        }
+    })
+}
+
 /// The last scrub result of each partition.
-async fn get_scrub_results(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
+fn scrub_results(telemetry: &Telemetry) -> Value {
     let results = telemetry.replicas.scrub.results();
     let partitions = results.iter().map(|(partition, (at, result))| {
         let findings: Vec<_> = result.findings.iter().map(ToString::to_string).collect();
@@ -296,18 +302,17 @@ async fn get_scrub_results(State(telemetry): State<Arc<Telemetry>>) -> impl Into
             "findings": findings,
         })
     });
-    let report = json!({
+    json!({
         "passes": telemetry.replicas.scrub.completed_passes(),
         "partitions": partitions.collect::<Vec<_>>(),
-    });
-    json_response(&report)
+    })
 }
 
-async fn get_clients(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
-    json_response(&telemetry.clients.to_json(telemetry.node.clock.now()))
+fn clients(telemetry: &Telemetry) -> Value {
+    telemetry.clients.to_json(telemetry.node.clock.now())
 }
 
-async fn get_quota_usage(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
+fn quota_usage(telemetry: &Telemetry) -> Value {
     let usages = telemetry.server.quota_usage();
     let entries = usages.into_iter().map(|usage| {
         json!({
@@ -319,13 +324,13 @@ async fn get_quota_usage(State(telemetry): State<Arc<Telemetry>>) -> impl IntoRe
             "throttledMs": usage.throttled_ms,
         })
     });
-    json_response(&entries.collect())
+    entries.collect()
 }
 
 /// The recent history of the groups that this broker coordinates.
-async fn group_history(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResponse {
+fn group_history(telemetry: &Telemetry) -> Value {
     let events = telemetry.coordinators.groups.history();
-    json_response(&events.iter().map(group_event_to_json).collect())
+    events.iter().map(group_event_to_json).collect()
 }
 
 fn group_event_to_json(event: &GroupEvent) -> Value {
@@ -358,10 +363,6 @@ fn group_event_to_json(event: &GroupEvent) -> Value {
         "member": member.map(MemberId::as_str),
         "why": why,
     })
-}
-
-fn json_response(value: &Value) -> impl IntoResponse + use<> {
-    ([(header::CONTENT_TYPE, "application/json")], format!("{value}\n"))
 }
 
 /// The startup probe: succeeds once log recovery and metadata loading have finished. Restarting the node before then

@@ -4,40 +4,68 @@
 //! Only the coordinator has a group's committed offsets, and only a replica has a partition's end offset. So the lag in
 //! records and the age of the oldest unconsumed record are reported only if the coordinator also hosts a replica.
 
-use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::HostPort;
+use ottla_config::{HostPort, MetricsDetail};
 use ottla_group::{CommittedOffset, GroupId, Topic};
 use ottla_metadata::BrokerRegistration;
-use ottla_metrics::{Columns, Labels, Row, label, table as names};
+use ottla_metrics::{Columns, Row, label, table as names};
 use ottla_partitions::Partition;
-use ottla_types::{Offset, PartitionIndex, TopicName, TopicPartition};
+use ottla_types::{Offset, PartitionIndex, TopicName, TopicPartition, WallTime};
 
 use crate::gauges::{u64_to_f64, usize_to_f64};
 use crate::overview::{LeaderSnapshot, PartitionOverview, PartitionSnapshot};
+use crate::partition_table::PartitionTable;
+use crate::partition_table::PerTopic::{Max, Sum};
+use crate::scrape::Scrape;
 use crate::{Telemetry, register_gauge_table};
 
+/// A group's committed offset for a partition.
+pub(crate) struct GroupOffset {
+    group: GroupId,
+    topic: Topic,
+    index: PartitionIndex,
+    committed: CommittedOffset,
+    replica: Option<Arc<Partition>>,
+    read_at: WallTime,
+}
+
+const OFFSETS: PartitionTable<GroupOffset> = PartitionTable {
+    labels: |offset, push| {
+        let (group, topic): (&str, &str) = (&offset.group, &offset.topic);
+        let partition = &offset.index;
+        push(
+            &label::GroupPartition::<&dyn Display> { group: &group, topic: &topic, partition }
+                .pairs(),
+        );
+    },
+    is_same_topic: |one, other| one.group == other.group && one.topic == other.topic,
+    metrics: &[
+        (&names::GROUP_OFFSET, Sum, GroupOffset::value),
+        (&names::GROUP_LAG, Sum, GroupOffset::lag),
+        (&names::GROUP_LAG_SECONDS, Max, GroupOffset::lag_seconds),
+    ],
+};
+
+/// Reported per topic at every level of detail.
+const OFFSET_SUMS: PartitionTable<GroupOffset> = PartitionTable {
+    metrics: &[
+        (&names::GROUP_OFFSET_SUM, Sum, GroupOffset::value),
+        (&names::GROUP_LAG_SUM, Sum, GroupOffset::lag),
+    ],
+    ..OFFSETS
+};
+
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
-    register_gauge_table(telemetry, &[&names::GROUP_OFFSET], |s| {
-        rows_per_offset(s, |labels, _, offset| Some((labels, vec![signed_to_f64(offset.0)])))
-    });
-    register_gauge_table(telemetry, &[&names::GROUP_LAG, &names::GROUP_LAG_SECONDS], |s| {
-        rows_per_offset(s, |labels, partition, offset| {
-            let partition = partition?;
-            let lag = lag(&partition, offset);
-            let offset = Offset::from_wire(offset.0).unwrap_or_default();
-            let age = if lag == 0 { Duration::ZERO } else { record_age_at(s, &partition, offset) };
-            Some((labels, vec![u64_to_f64(lag), age.as_secs_f64()]))
-        })
-    });
-    register_gauge_table(telemetry, &[&names::GROUP_OFFSET_SUM], |s| {
-        sum_by_topic(s, |_, offset| Some(signed_to_f64(offset.0)))
-    });
-    register_gauge_table(telemetry, &[&names::GROUP_LAG_SUM], |s| {
-        sum_by_topic(s, |partition, offset| Some(u64_to_f64(lag(partition?, offset))))
-    });
+    for (table, detail) in [(OFFSETS, None), (OFFSET_SUMS, Some(MetricsDetail::Topic))] {
+        register_gauge_table(telemetry, &table.definitions(), move |s| {
+            let scrape = Scrape::current(s);
+            let offsets = scrape.offsets.get_or_init(|| group_offsets(s));
+            table.columns(offsets, detail.unwrap_or(scrape.detail))
+        });
+    }
     register_gauge_table(telemetry, &[&names::GROUP_MEMBERS], |s| {
         let sizes = s.coordinators.groups.member_counts();
         let row = |(group, members): (GroupId, usize)| {
@@ -89,69 +117,50 @@ fn partition_counts(telemetry: &Telemetry) -> Columns {
     PartitionOverview::current(telemetry).led_partitions().filter_map(row).collect()
 }
 
-/// Calls `row` for each committed offset, with its labels and the local replica, if any. The offsets are copied first,
-/// so that the coordinator is not blocked while `row` reads from disk.
-fn rows_per_offset(
-    telemetry: &Telemetry,
-    row: impl Fn(Labels, Option<Arc<Partition>>, CommittedOffset) -> Option<Row>,
-) -> Columns {
-    let offsets = telemetry.coordinators.groups.offsets();
-    let row = |(group, topic, index, offset): (GroupId, Topic, PartitionIndex, _)| {
-        let name = TopicName::parse(&topic).ok()?;
-        let labels = label::GroupPartition {
-            group: Arc::from(&*group),
-            topic: Arc::from(&*topic),
-            partition: Arc::from(index.to_string()),
-        };
-        row(
-            labels.pairs().into(),
-            telemetry.replicas.partitions.get(&TopicPartition::new(name, index)),
-            offset,
-        )
+/// All committed offsets, sorted by group, topic and partition. They are copied, so that the coordinator is not blocked
+/// while record timestamps are read from disk.
+fn group_offsets(telemetry: &Telemetry) -> Vec<GroupOffset> {
+    let mut offsets = telemetry.coordinators.groups.offsets();
+    offsets.sort();
+    let read_at = telemetry.node.clock.wall();
+    let with_replica = |(group, topic, index, committed): (GroupId, Topic, _, _)| {
+        let name = TopicPartition::new(TopicName::parse(&topic).ok()?, index);
+        let replica = telemetry.replicas.partitions.get(&name);
+        Some(GroupOffset { group, topic, index, committed, replica, read_at })
     };
-    offsets.into_iter().filter_map(row).collect()
+    offsets.into_iter().filter_map(with_replica).collect()
 }
 
-/// Sums a value over the partitions of each group and topic.
-fn sum_by_topic(
-    telemetry: &Telemetry,
-    value: impl Fn(Option<&Partition>, CommittedOffset) -> Option<f64>,
-) -> Columns {
-    let offsets = telemetry.coordinators.groups.offsets();
-    let mut sums: BTreeMap<(GroupId, Topic), f64> = BTreeMap::new();
-    for (group, topic, index, offset) in offsets {
-        let Some(name) = TopicName::parse(&topic).ok() else { continue };
-        let partition = telemetry.replicas.partitions.get(&TopicPartition::new(name, index));
-        if let Some(value) = value(partition.as_deref(), offset) {
-            *sums.entry((group, topic)).or_default() += value;
-        }
+impl GroupOffset {
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
+    fn value(&self) -> f64 {
+        self.committed.0 as f64
     }
-    let row = |((group, topic), sum): ((GroupId, Topic), f64)| {
-        let labels = label::GroupTopic { group: Arc::from(&*group), topic: Arc::from(&*topic) };
-        (labels.pairs().into(), vec![sum])
-    };
-    sums.into_iter().map(row).collect()
-}
 
-/// Number of records between a committed offset and the high watermark; 0 if the client committed an offset beyond the
-/// high watermark.
-fn lag(partition: &Partition, offset: CommittedOffset) -> u64 {
-    let offset = Offset::from_wire(offset.0).unwrap_or_default();
-    partition.high_watermark().0.saturating_sub(offset.0)
-}
+    fn offset(&self) -> Offset {
+        Offset::from_wire(self.committed.0).unwrap_or_default()
+    }
 
-#[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
-fn signed_to_f64(value: i64) -> f64 {
-    value as f64
-}
+    /// Number of records between the offset and the high watermark; 0 if the client committed an offset beyond the high
+    /// watermark.
+    fn lag(&self) -> f64 {
+        let Some(replica) = &self.replica else { return f64::NAN };
+        u64_to_f64(replica.high_watermark().0.saturating_sub(self.offset().0))
+    }
 
-/// The age of the record at an offset, based on its timestamp.
-fn record_age_at(telemetry: &Telemetry, partition: &Partition, offset: Offset) -> Duration {
-    // If the record has been deleted, use the oldest remaining one.
-    let at = partition
-        .with_log_unless_hung(|log| log.timestamp_at(offset.max(log.log_start_offset())).ok());
-    let timestamp = at.flatten().flatten().map(|time| time.0).filter(|time| *time >= 0);
-    let now = telemetry.node.clock.wall().as_millis();
-    let millis = timestamp.map_or(0, |timestamp| now.saturating_sub(timestamp).max(0));
-    Duration::from_millis(millis.unsigned_abs())
+    /// The age of the first unconsumed record, based on its timestamp.
+    fn lag_seconds(&self) -> f64 {
+        let Some(replica) = &self.replica else { return f64::NAN };
+        let offset = self.offset();
+        if replica.high_watermark() <= offset {
+            return 0.0;
+        }
+        // If the record has been deleted, use the oldest remaining one.
+        let at = replica
+            .with_log_unless_hung(|log| log.timestamp_at(offset.max(log.log_start_offset())).ok());
+        let timestamp = at.flatten().flatten().map(|time| time.0).filter(|time| *time >= 0);
+        let now = self.read_at.as_millis();
+        let millis = timestamp.map_or(0, |timestamp| now.saturating_sub(timestamp).max(0));
+        Duration::from_millis(millis.unsigned_abs()).as_secs_f64()
+    }
 }

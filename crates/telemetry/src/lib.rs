@@ -27,12 +27,15 @@ mod gauges;
 mod groups;
 mod http;
 mod lag;
+mod memory;
 mod otlp_push;
 mod overview;
+mod partition_table;
 mod process;
 mod quorum;
 mod quotas;
 mod requests;
+mod scrape;
 mod shares;
 mod storage;
 mod traces;
@@ -40,7 +43,6 @@ mod transactions;
 
 pub use client_metrics::{ClientAttributes, ClientMetrics, ClientSubscription, check_patterns};
 pub use clients::{ClientConnection, ClientConnections};
-use gauges::prepare_render;
 pub use gauges::register;
 pub use http::{BoundHttpPort, HttpError, HttpServer};
 pub use otlp_push::start as push;
@@ -65,8 +67,8 @@ pub struct Telemetry {
     pub client_metrics: ClientMetrics,
     /// Metrics maintained by the server.
     pub server: Arc<dyn ServerMetrics>,
-    /// The snapshot of all partitions that is shared while metrics are being rendered.
-    overview: overview::CachedOverview,
+    scrapes: scrape::ActiveScrapes,
+    memory: Arc<memory::MemoryReleaser>,
     /// Time of each broker's last heartbeat, while this node is the active controller.
     heartbeats: Mutex<BTreeMap<NodeId, MonoTime>>,
 }
@@ -141,7 +143,8 @@ impl Telemetry {
             clients: ClientConnections::default(),
             client_metrics: ClientMetrics::default(),
             server,
-            overview: overview::CachedOverview::default(),
+            scrapes: Mutex::default(),
+            memory: memory::MemoryReleaser::new(),
             heartbeats: Mutex::default(),
         }
     }

@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use self::collector::{Collector, PushOutcome};
+use crate::scrape::Scrape;
 use crate::{Telemetry, VERSION};
 
 mod collector;
@@ -85,7 +86,8 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
 
 /// Encodes all metrics and the collected traces.
 fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> Vec<ExportRequest> {
-    let ((now, time), _overview) = crate::prepare_render(telemetry);
+    let scrape = Scrape::start(telemetry);
+    let (now, time) = (scrape.now, scrape.unix_time);
     let started = ottla_sys::process_usage().map_or(time, |usage| usage.started);
     let instance = telemetry.node.identity.instance_id();
     let resource = [
@@ -94,12 +96,17 @@ fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> V
         ("service.instance.id", instance.as_str()),
         ("kafka.cluster.id", telemetry.node.cluster_id()),
     ];
-    let registry = &telemetry.node.metrics;
-    let metrics = write_otlp_parts(registry, &resource, now, (started, time), part_bytes);
+    let metrics = write_otlp_parts(&scrape.registry, &resource, now, (started, time), part_bytes);
+    drop(scrape);
+    let mut encoded_bytes = 0;
+    let metrics = metrics.inspect(|body| encoded_bytes += body.len());
     let spans = telemetry.requests.traces.take_spans();
     let traces = spans.chunks(SPANS_PER_PART).map(|spans| write_spans(&resource, spans));
     let metrics = metrics.map(|body| ExportRequest::new("metrics", body, compressed));
-    metrics.chain(traces.map(|body| ExportRequest::new("traces", body, compressed))).collect()
+    let traces = traces.map(|body| ExportRequest::new("traces", body, compressed));
+    let requests = metrics.chain(traces).collect();
+    telemetry.memory.note_freed(encoded_bytes);
+    requests
 }
 
 impl ExportRequest {

@@ -1,27 +1,20 @@
 //! A snapshot of all partitions on this broker. All gauges share it, so a scrape locks each partition only once.
 
-use std::fmt::Display;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::TopicImage;
-use ottla_metrics::{Columns, LabelTable, label};
 use ottla_partitions::{Partition, PartitionStats};
 use ottla_types::NodeId;
-use parking_lot::Mutex;
 
 use crate::Telemetry;
+use crate::scrape::Scrape;
 
-/// A snapshot of all partitions. It is freed when the last scrape that uses it has finished.
+/// A snapshot of all partitions, sorted by topic.
 #[derive(Debug)]
 pub(crate) struct PartitionOverview {
     pub(crate) partitions: Vec<PartitionSnapshot>,
-    /// Topic and partition labels of each row.
-    labels: Arc<LabelTable>,
 }
-
-/// The snapshot that a scrape in progress holds, if there is one.
-pub(crate) type CachedOverview = Mutex<Weak<PartitionOverview>>;
 
 #[derive(Debug)]
 pub(crate) struct PartitionSnapshot {
@@ -47,21 +40,20 @@ pub(crate) struct LeaderSnapshot {
 }
 
 impl PartitionOverview {
-    /// Returns the current snapshot, or takes a new one.
+    /// The snapshot of the current scrape.
     pub(crate) fn current(telemetry: &Telemetry) -> Arc<Self> {
-        let mut current = telemetry.overview.lock();
-        if let Some(cached) = current.upgrade() {
-            return cached;
-        }
+        Scrape::current(telemetry)
+            .partitions
+            .get_or_init(|| Arc::new(Self::take(telemetry)))
+            .clone()
+    }
+
+    fn take(telemetry: &Telemetry) -> Self {
         let (image, now) = (telemetry.node.image.load(), telemetry.node.clock.now());
-        let mut labels = LabelTable::default();
         // Partitions are sorted by topic, so the previous topic lookup can usually be reused.
         let mut last: Option<&Arc<TopicImage>> = None;
         let mut snapshot = |partition: Arc<Partition>| {
             let name = partition.topic_partition();
-            let partition_labels: label::Partition<&dyn Display> =
-                label::Partition { topic: &name.topic, partition: &name.partition };
-            labels.push(&partition_labels.pairs());
             last =
                 last.filter(|last| *last.name == *name.topic).or_else(|| image.topic(&name.topic));
             PartitionSnapshot {
@@ -74,21 +66,7 @@ impl PartitionOverview {
         };
         let partitions =
             telemetry.replicas.partitions.all().into_iter().map(&mut snapshot).collect();
-        let new = Arc::new(Self { partitions, labels: Arc::new(labels) });
-        *current = Arc::downgrade(&new);
-        new
-    }
-
-    /// Computes these metrics for every partition. A metric returns NaN to be omitted for a partition.
-    pub(crate) fn columns(&self, metrics: &[fn(&PartitionSnapshot) -> f64]) -> Columns {
-        let rows = self.partitions.len();
-        let mut values = vec![f64::NAN; metrics.len() * rows];
-        for (row, entry) in self.partitions.iter().enumerate() {
-            // `values` is column-major, so this partition's cells are `rows` apart.
-            let cells = values.iter_mut().skip(row).step_by(rows);
-            cells.zip(metrics).for_each(|(cell, metric)| *cell = metric(entry));
-        }
-        Columns::new(self.labels.clone(), values)
+        Self { partitions }
     }
 
     pub(crate) fn led_partitions(

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_metrics::{Definition, Labels, Row, label, table as names};
+use ottla_metrics::{Columns, Definition, Labels, Row, label, table as names};
 use ottla_quota::QuotaKind;
 
+use crate::scrape::Scrape;
 use crate::{QuotaUsage, Telemetry, register_gauge, register_gauge_table};
 
 /// The metrics for each quota kind.
@@ -25,8 +26,7 @@ const KINDS: [(QuotaKind, &[&Definition]); 4] = [
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     for (kind, definitions) in KINDS {
         register_gauge_table(telemetry, definitions, move |s| {
-            let matching = quota_usage(s).into_iter().filter(|usage| usage.kind == kind);
-            let row = |usage: QuotaUsage| -> Row {
+            let row = |usage: &QuotaUsage| -> Row {
                 let values = [usage.throttled_ms, usage.rate, usage.tokens];
                 let labels = label::Quota { user: &*usage.user, client: &*usage.client_id };
                 (
@@ -34,22 +34,23 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
                     values.into_iter().take(definitions.len()).collect(),
                 )
             };
-            matching.map(row).collect()
+            rows_per_quota(s, |usage| (usage.kind == kind).then(|| row(usage)))
         });
     }
     register_gauge_table(telemetry, &[&names::QUOTA_LIMIT, &names::QUOTA_USED], |s| {
-        let row = |usage: QuotaUsage| -> Row {
+        let row = |usage: &QuotaUsage| -> Row {
             let (resource, user, client) = (usage.kind.name(), &*usage.user, &*usage.client_id);
             let labels = label::QuotaLimit { resource, user, client };
             (non_empty_labels(&labels.pairs()), vec![usage.limit, usage.utilization()])
         };
-        quota_usage(s).into_iter().map(row).collect()
+        rows_per_quota(s, |usage| Some(row(usage)))
     });
     register_gauge(telemetry, &names::REQUEST_TIME_EXEMPT, &[], |s| s.server.exempt_request_time());
 }
 
-fn quota_usage(telemetry: &Telemetry) -> Vec<QuotaUsage> {
-    telemetry.server.quota_usage()
+fn rows_per_quota(telemetry: &Telemetry, row: impl Fn(&QuotaUsage) -> Option<Row>) -> Columns {
+    let scrape = Scrape::current(telemetry);
+    scrape.quotas.get_or_init(|| telemetry.server.quota_usage()).iter().filter_map(row).collect()
 }
 
 /// Drops empty labels: as in Kafka's MBean names, a quota for any user or client id omits that label.

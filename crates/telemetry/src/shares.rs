@@ -1,11 +1,15 @@
 //! Gauges for this broker's share-partitions and share coordinator.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use ottla_coordinator_service::{SHARE_TOPIC, SharePartitionMetrics, ShareStore};
-use ottla_metrics::{Columns, Row, label, table as names};
+use ottla_metrics::{label, table as names};
 
 use crate::gauges::{u64_to_f64, usize_to_f64};
+use crate::partition_table::PartitionTable;
+use crate::partition_table::PerTopic::Sum;
+use crate::scrape::Scrape;
 use crate::{Telemetry, register_gauge, register_gauge_table};
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
@@ -35,39 +39,37 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             },
         );
     }
-    register_gauge_table(
-        telemetry,
-        &[&names::SHARE_IN_FLIGHT, &names::SHARE_IN_FLIGHT_BATCHES],
-        |s| {
-            rows_per_share_partition(
-                s,
-                |SharePartitionMetrics {
-                     group,
-                     topic,
-                     partition,
-                     in_flight,
-                     in_flight_batches,
-                     ..
-                 }| {
-                    (
-                        label::SharePartition { group, topic, partition }.pairs().into(),
-                        vec![u64_to_f64(in_flight), usize_to_f64(in_flight_batches)],
-                    )
-                },
-            )
-        },
-    );
-    register_gauge_table(telemetry, &[&names::SHARE_LAG], |s| {
-        rows_per_share_partition(
-            s,
-            |SharePartitionMetrics { group, topic, partition, lag, .. }| {
-                (
-                    label::GroupPartition { group, topic, partition }.pairs().into(),
-                    vec![u64_to_f64(lag)],
-                )
-            },
-        )
-    });
+    for table in [IN_FLIGHT, LAG] {
+        register_gauge_table(telemetry, &table.definitions(), move |s| {
+            let mut rows = s.coordinators.shares.partitions.metrics();
+            rows.sort_by(|one, other| sort_key(one).cmp(&sort_key(other)));
+            table.columns(&rows, Scrape::current(s).detail)
+        });
+    }
+}
+
+const IN_FLIGHT: PartitionTable<SharePartitionMetrics> = PartitionTable {
+    labels: |SharePartitionMetrics { group, topic, partition, .. }, push| {
+        push(&label::SharePartition::<&dyn Display> { group, topic, partition }.pairs());
+    },
+    is_same_topic: |one, other| one.group == other.group && one.topic == other.topic,
+    metrics: &[
+        (&names::SHARE_IN_FLIGHT, Sum, |row| u64_to_f64(row.in_flight)),
+        (&names::SHARE_IN_FLIGHT_BATCHES, Sum, |row| usize_to_f64(row.in_flight_batches)),
+    ],
+};
+
+const LAG: PartitionTable<SharePartitionMetrics> = PartitionTable {
+    labels: |SharePartitionMetrics { group, topic, partition, .. }, push| {
+        push(&label::GroupPartition::<&dyn Display> { group, topic, partition }.pairs());
+    },
+    metrics: &[(&names::SHARE_LAG, Sum, |row| u64_to_f64(row.lag))],
+    ..IN_FLIGHT
+};
+
+/// Orders partitions numerically.
+fn sort_key(row: &SharePartitionMetrics) -> (&str, &str, usize, &str) {
+    (&row.group, &row.topic, row.partition.len(), &row.partition)
 }
 
 fn register_store(telemetry: &Arc<Telemetry>) {
@@ -96,11 +98,4 @@ fn register_store(telemetry: &Arc<Telemetry>) {
             });
         rows.collect()
     });
-}
-
-fn rows_per_share_partition(
-    telemetry: &Telemetry,
-    row: fn(SharePartitionMetrics) -> Row,
-) -> Columns {
-    telemetry.coordinators.shares.partitions.metrics().into_iter().map(row).collect()
 }

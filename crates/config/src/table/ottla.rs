@@ -66,6 +66,9 @@ pub(super) const KEYS: &[Key] = &[
     boolean("ottla.ssl.crl.fetch.enable").default_to("false")
         .doc("Whether to check certificates against CRLs from their distribution points. Also enabled by Java's \
              checkRevocation in KAFKA_OPTS."),
+    string("ottla.metrics.detail").default_to("partition").one_of(&["partition", "topic"]).cluster_wide()
+        .doc("Whether partition metrics, including consumer lag, are reported for each partition or aggregated per \
+             topic. Applies to /metrics, Jolokia and OTLP."),
     string("ottla.metrics.rules").default_to("")
         .doc("The path of a Prometheus JMX exporter rules file that names the metrics at /metrics. If empty, \
              Strimzi's names are used."),

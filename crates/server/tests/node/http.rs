@@ -2,13 +2,17 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
-use ottla_testkit::{DevNode, Node, NodeOptions, TempDir, free_port};
+use ottla_record::{Compression, DecompressLimits, decompress};
+use ottla_testkit::{DevNode, Node, NodeOptions, TempDir, free_port, wait_for};
 
 use crate::support::{
     binary, check_failure, formatted_node, http_get, properties_path, run_ok, run_ottla,
     running_node,
 };
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with two records in the topic `counted`, and the address of its HTTP listener.
 fn node_with_two_records() -> (Node, String) {
@@ -47,6 +51,92 @@ fn metrics_and_health_are_served() {
             text.lines().filter(|found| found.contains(&line[..line.len().min(20)])).collect();
         assert!(text.contains(line), "{line:?} is missing; similar: {similar:#?}");
     }
+}
+
+#[test]
+fn metrics_are_compressed_on_request() {
+    let (_node, address) = node_with_two_records();
+    for (path, accept_encoding, is_gzip) in [
+        ("/metrics", "Accept-Encoding: br\r\nAccept-Encoding: gzip\r\n", true),
+        ("/metrics/raw", "Accept-Encoding: gzip\r\n", true),
+        ("/metrics", "Accept-Encoding: gzip;q=0\r\n", false),
+        ("/metrics", "", false),
+    ] {
+        let mut stream = TcpStream::connect(&address).unwrap();
+        let accept = "Accept: application/openmetrics-text";
+        write!(stream, "GET {path} HTTP/1.0\r\n{accept}\r\n{accept_encoding}\r\n").unwrap();
+        let head = read_head(&mut stream);
+        assert!(head.contains("vary: accept, accept-encoding\r\n"), "{head}");
+        assert_eq!(head.contains("content-encoding: gzip\r\n"), is_gzip, "{head}");
+        let mut body = Vec::new();
+        stream.read_to_end(&mut body).unwrap();
+        let codec = if is_gzip { Compression::Gzip } else { Compression::None };
+        let text = decompress(codec, &body.into(), &DecompressLimits::UNLIMITED).unwrap();
+        let text = str::from_utf8(&text).unwrap();
+        assert!(text.contains("topic=\"counted\"") && text.ends_with("\n# EOF\n"), "{text}");
+    }
+}
+
+#[test]
+fn topic_detail_aggregates_partitions_in_every_output() {
+    let collector = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let options = NodeOptions::default()
+        .with_property("ottla.http.listener", &address)
+        .with_property(
+            "ottla.otlp.endpoint",
+            &format!("http://{}", collector.local_addr().unwrap()),
+        )
+        .with_property("ottla.otlp.interval.ms", "500");
+    let node = running_node(options).unwrap();
+    let run = |line: &str, stdin| {
+        run_ok(&Vec::from_iter(["-b", node.bootstrap()].into_iter().chain(line.split(' '))), stdin)
+            .unwrap()
+    };
+    let produce = || {
+        run("produce t --partition 0", "one\n");
+        run("produce t --partition 2", "two\nthree\n");
+    };
+    run("topic create t --partitions 3", "");
+    produce();
+    run("consume t --from-beginning -e --group g", "");
+    produce();
+    let scrape_with = |detail: &str, has_partitions| {
+        run(&format!("config alter broker --set ottla.metrics.detail={detail}"), "");
+        let scrape = || http_get(&address, "/metrics").ok().map(|(_, text)| text);
+        let is_applied = |text: &String| text.contains("partition=\"") == has_partitions;
+        wait_for("the level of detail to change", WAIT_TIMEOUT, || scrape().filter(is_applied))
+            .unwrap()
+    };
+    let text = scrape_with("topic", false);
+    for line in [
+        "kafka_log_log_numlogsegments{topic=\"t\"} 3\n",
+        "kafka_topic_partition_current_offset{topic=\"t\"} 6\n",
+        "kafka_cluster_partition_underreplicated{topic=\"t\"} 0\n",
+        "kafka_consumergroup_current_offset{consumergroup=\"g\",topic=\"t\"} 3\n",
+        "kafka_consumergroup_lag{consumergroup=\"g\",topic=\"t\"} 3\n",
+        "kafka_consumergroup_lag_sum{consumergroup=\"g\",topic=\"t\"} 3\n",
+        "kafka_consumergroup_lag_seconds{consumergroup=\"g\",topic=\"t\"} ",
+    ] {
+        assert!(text.contains(line), "{line:?} is missing from {text}");
+    }
+    assert!(!http_get(&address, "/metrics/raw").unwrap().1.contains("partition=\""));
+    let read = "/jolokia/read/kafka.log:type=Log,name=NumLogSegments,topic=t/Value";
+    assert!(http_get(&address, read).unwrap().1.contains("\"value\":3,"));
+    // Earlier pushes have the previous level of detail, and may have timed out.
+    let pushed_segments = || {
+        let (mut stream, _) = collector.accept().unwrap();
+        let body = read_push(&mut stream, "metrics").into();
+        let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n");
+        let body = decompress(Compression::Gzip, &body, &DecompressLimits::UNLIMITED).unwrap();
+        let points = ottla_metrics::read_otlp(&body, 64 << 20).unwrap();
+        let mut segments =
+            points.into_iter().filter(|it| it.name == "kafka_log_log_numlogsegments");
+        segments.find(|it| it.labels["topic"] == "t" && !it.labels.contains_key("partition"))
+    };
+    assert_eq!(wait_for("a push by topic", WAIT_TIMEOUT, pushed_segments).unwrap().value, 3.0);
+    let lag = "kafka_consumergroup_lag{consumergroup=\"g\",topic=\"t\",partition=\"2\"} 2\n";
+    assert!(scrape_with("partition", true).contains(lag));
 }
 
 #[test]
@@ -191,20 +281,30 @@ fn otlp_collector_receives_metrics_and_traces() {
     }
 }
 
-/// Responds to the next OTLP push, and returns its body.
-fn receive_push(stream: &mut TcpStream, signal: &str, status: &str) -> Vec<u8> {
+/// Reads the head of an HTTP message, and returns it in lower case.
+fn read_head(stream: &mut TcpStream) -> String {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
         stream.read_exact(&mut byte).unwrap();
         head.extend(byte);
     }
-    let head = String::from_utf8(head).unwrap().to_lowercase();
+    String::from_utf8(head).unwrap().to_lowercase()
+}
+
+/// Responds to the next OTLP push, and returns its body.
+fn receive_push(stream: &mut TcpStream, signal: &str, status: &str) -> Vec<u8> {
+    let body = read_push(stream, signal);
+    write!(stream, "HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").unwrap();
+    body
+}
+
+fn read_push(stream: &mut TcpStream, signal: &str) -> Vec<u8> {
+    let head = read_head(stream);
     assert!(head.starts_with(&format!("post /v1/{signal}")), "{head}");
     let length = head.split("content-length: ").nth(1).and_then(|rest| rest.lines().next());
     let mut body = vec![0; length.unwrap().parse().unwrap()];
     stream.read_exact(&mut body).unwrap();
-    write!(stream, "HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").unwrap();
     body
 }
 
