@@ -1,8 +1,8 @@
 //! `cargo xtask bench`: the benchmarks.
 //!
 //! Without an argument it runs the criterion benchmarks of individual layers. `compare` measures Ottla against Apache
-//! Kafka, `log` the segment log in isolation, and `overload` a node beyond its capacity. Raw data is written to
-//! benches/runs.
+//! Kafka, `log` the segment log in isolation, `overload` a node beyond its capacity, and `scale` how costs grow with the
+//! size of a cluster. Raw data is written to benches/runs.
 
 mod compare;
 mod contestant;
@@ -16,6 +16,7 @@ mod overload;
 mod producers;
 mod raw_data;
 mod results;
+mod scale;
 mod scenarios;
 
 use anyhow::Result;
@@ -42,6 +43,8 @@ enum Benchmark {
     Overload(overload::Arguments),
     /// Compare the segment log with raw file I/O, other embedded stores and Kafka's log cleaner.
     Log(log::Arguments),
+    /// Compare the CPU time of each operation at N and 10 N topics, partitions, groups and so on.
+    Scale(scale::Arguments),
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
@@ -54,16 +57,23 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Compare(arguments)) => compare::run(&workspace, arguments),
         Some(Benchmark::Overload(arguments)) => overload::run(&workspace, arguments),
         Some(Benchmark::Log(arguments)) => log::run(&workspace, arguments),
+        Some(Benchmark::Scale(arguments)) => scale::run(&workspace, arguments),
     }
 }
 
-/// Fetches the peers and builds the release binary (unless `OTTLA_BIN` is set), and makes the testkit use them.
+/// Fetches the peers and builds the release binary, and makes the testkit use them.
 fn use_release_binary(workspace: &Workspace) -> Result<()> {
+    build_release_binary(workspace)?;
+    ottla_testkit::set_peers_dir(workspace::peers_dir(workspace));
+    eprintln!("{}", peers::format_status_table(&peers::prepare_all(workspace)));
+    Ok(())
+}
+
+/// Builds the release binary and makes the testkit use it, unless `OTTLA_BIN` is set.
+fn build_release_binary(workspace: &Workspace) -> Result<()> {
     if std::env::var_os("OTTLA_BIN").is_none() {
         process::run(&mut process::cargo(&workspace.root, &["build", "--release"]))?;
         ottla_testkit::set_ottla_binary(workspace.target.join("release/ottla"));
     }
-    ottla_testkit::set_peers_dir(workspace::peers_dir(workspace));
-    eprintln!("{}", peers::format_status_table(&peers::prepare_all(workspace)));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Lowers the file descriptor limit of a running child process, so that it gets EMFILE.
+//! Lowers the file descriptor limit of a running child process, so that it gets EMFILE, or raises our own.
 
 use anyhow::{Context as _, Result};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
@@ -28,6 +28,13 @@ impl DescriptorLimit {
     pub fn restore(self) -> Result<()> {
         prlimit(Some(self.pid), Resource::Nofile, self.previous).map(drop).context("prlimit")
     }
+}
+
+/// Raises this process's soft `RLIMIT_NOFILE` to the hard limit.
+pub fn raise_own_descriptor_limit() -> Result<()> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let raised = Rlimit { current: maximum, maximum };
+    prlimit(None, Resource::Nofile, raised).map(drop).context("prlimit")
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Test helpers: reproducible seeds, waits with timeouts, and Ottla or Apache Kafka as child processes.
 //!
-//! Not part of any release. Tests of any crate may use it. Its only Ottla dependency is the schema table parser, so it
+//! Not part of any release. Tests of any crate may use it. Of Ottla it uses only the schema tables and their reader, so it
 //! controls the `ottla` binary and Apache Kafka only as a user would: through files, arguments, signals and sockets.
 #![allow(clippy::print_stderr, reason = "reports failing seeds and missing peers")]
 #![allow(
@@ -20,6 +20,7 @@ mod http;
 mod hung_disk;
 mod identity_provider;
 mod java;
+mod json_client;
 mod memory;
 mod node;
 mod peer;
@@ -38,7 +39,7 @@ pub mod wire;
 
 pub use binary::{ottla_binary, set_ottla_binary};
 pub use cluster::{Cluster, PartitionState, run_ottla_at};
-pub use descriptors::DescriptorLimit;
+pub use descriptors::{DescriptorLimit, raise_own_descriptor_limit};
 pub use dev::DevNode;
 pub use disk_errors::{DiskCall, fail_disk_call};
 pub use disk_filler::{DiskFiller, free_bytes};
@@ -47,6 +48,7 @@ pub use http::{http_exchange, http_get};
 pub use hung_disk::HungDisk;
 pub use identity_provider::IdentityProvider;
 pub use java::{Java, ProgramOutput, run_with_timeout};
+pub use json_client::JsonClient;
 pub use memory::{AllocationStats, CountingAllocator};
 pub use node::{Node, NodeKind, NodeOptions};
 pub use peer::{is_ci, peers_dir, report_skip, set_peers_dir};

@@ -6,10 +6,10 @@ use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use crate::usage::ResourceUsage;
-use crate::wait::wait_for;
+use crate::usage::{ResourceUsage, exact_cpu_time};
+use crate::wait::{wait_for, wait_until};
 
 /// Number of bytes from the end of the output to include in an error message.
 const TAIL_BYTES: usize = 6000;
@@ -82,6 +82,21 @@ impl Process {
         ResourceUsage::of(self.pid())
     }
 
+    /// The CPU time that the process has used so far, to the nanosecond.
+    pub fn cpu_time(&self) -> Result<Duration> {
+        exact_cpu_time(self.pid())
+    }
+
+    /// Waits for the process to exit, and returns its total CPU time. [`Self::wait`] still gets the exit status.
+    pub fn cpu_time_at_exit(&self, timeout: Duration) -> Result<Duration> {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let has_exited =
+            || !matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), options), Ok(None));
+        wait_until("the process to exit", timeout, has_exited)
+            .with_context(|| self.output_tail())?;
+        self.cpu_time()
+    }
+
     /// Everything that the process has printed.
     pub fn output(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
@@ -137,7 +152,8 @@ mod tests {
         let dir = TempDir::new("process").unwrap();
         let mut process =
             Process::start(Command::new("echo").arg("hello"), &dir.path().join("log")).unwrap();
-        process.wait(Duration::from_secs(10)).unwrap();
+        assert!(Duration::ZERO < process.cpu_time_at_exit(Duration::from_secs(10)).unwrap());
+        assert!(process.wait(Duration::from_secs(10)).unwrap().success());
         assert_eq!(process.output(), "hello\n");
     }
 }

@@ -317,7 +317,7 @@ impl MessageVersion<'_> {
 }
 
 /// Converts a schema field name to Kafka's JSON name by lowercasing the first letter.
-fn to_camel_case(name: &str) -> String {
+pub(crate) fn to_camel_case(name: &str) -> String {
     let mut chars = name.chars();
     let first = chars.next().map(|first| first.to_ascii_lowercase());
     first.into_iter().chain(chars).collect()

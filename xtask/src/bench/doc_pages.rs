@@ -33,6 +33,19 @@ pub(super) fn update_docs(root: &Path, raw: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Rewrites one section of docs/benchmarks.md with a table, followed by the setup and a link to the raw data.
+pub(super) fn update_section(root: &Path, name: &str, table: &str, raw: &Path) -> Result<()> {
+    let data: Value = serde_json::from_str(&std::fs::read_to_string(raw)?)?;
+    let setup = describe_setup(&data);
+    let setup = setup.split("; Kafka").next().unwrap_or_default();
+    let link = format!("../benches/runs/{}", raw.file_name().unwrap_or_default().display());
+    let mut manual = std::fs::read_to_string(root.join(MANUAL))?;
+    replace_section(&mut manual, name, &format!("{table}\n{setup}.\n[Raw data]({link}).\n"))?;
+    std::fs::write(root.join(MANUAL), manual)?;
+    println!("updated {MANUAL}");
+    Ok(())
+}
+
 fn render(root: &Path, raw: &Path) -> Result<[(&'static str, String); 2]> {
     let data: Value = serde_json::from_str(&std::fs::read_to_string(raw)?)?;
     let results = Results::deserialize(&data["runs"])?;
@@ -90,7 +103,7 @@ fn color_index(contestant: &str) -> usize {
 }
 
 /// Formats a number with thousands separators.
-fn format_number(value: f64) -> String {
+pub(super) fn format_number(value: f64) -> String {
     let mut text = value.to_string();
     let digits = text.find('.').unwrap_or(text.len());
     (1..digits)
