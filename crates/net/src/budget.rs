@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use crate::permits::{Charge, PermitPool};
 
 /// A shared limit on the bytes that in-flight requests hold.
 ///
@@ -14,14 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// on a busy broker.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
-    common: MemoryPool,
-    small: MemoryPool,
-}
-
-#[derive(Clone, Debug)]
-struct MemoryPool {
-    permits: Arc<Semaphore>,
-    total: usize,
+    common: Arc<PermitPool>,
+    small: Arc<PermitPool>,
 }
 
 impl MemoryBudget {
@@ -29,65 +23,43 @@ impl MemoryBudget {
     pub fn new(total: usize) -> Self {
         let total = total.clamp(1, u32::MAX as usize);
         let small = total / 8;
-        Self { common: MemoryPool::new(total - small), small: MemoryPool::new(small) }
+        Self { common: PermitPool::new(total - small), small: PermitPool::new(small) }
     }
 
     /// The total budget, in bytes.
     pub fn total(&self) -> usize {
-        self.common.total + self.small.total
+        self.common.total() + self.small.total()
     }
 
     /// Bytes currently held by requests.
     pub fn used(&self) -> usize {
-        self.common.used() + self.small.used()
+        self.total() - self.common.available() - self.small.available()
     }
 
     /// Acquires `bytes` if they are available now. A request larger than the common pool (7/8 of the budget) is charged
     /// only that pool's size.
     pub fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
-        let small = (bytes <= SMALL_REQUEST_MAX.min(self.small.total)).then_some(&self.small);
-        small
-            .and_then(|reserve| reserve.try_acquire(bytes))
-            .or_else(|| self.try_acquire_common(bytes))
+        let small = (bytes <= SMALL_REQUEST_MAX.min(self.small.total())).then_some(&self.small);
+        let reserved = small.and_then(|reserve| reserve.try_acquire(bytes));
+        let charge = reserved.or_else(|| self.common.try_acquire(bytes))?;
+        Some(MemoryPermit { held: Some(charge), bytes })
     }
 
     /// Like [`Self::try_acquire`], but uses only the common pool, never the reserve for small requests. Use it for
     /// permits that will be merged, because those must come from the same pool.
     pub(crate) fn try_acquire_common(&self, bytes: usize) -> Option<MemoryPermit> {
-        self.common.try_acquire(bytes)
+        Some(MemoryPermit { held: Some(self.common.try_acquire(bytes)?), bytes })
     }
 
     /// Acquires `bytes` for an optional buffer, but only if at least half of the common pool stays free.
     pub(crate) fn try_acquire_if_half_free(&self, bytes: usize) -> Option<MemoryPermit> {
-        let free = self.common.permits.available_permits();
-        (self.common.total / 2 + bytes <= free).then(|| self.common.try_acquire(bytes))?
+        let is_half_free = self.common.total() / 2 + bytes <= self.common.available();
+        is_half_free.then(|| self.try_acquire_common(bytes))?
     }
 
     /// Waits until `bytes` are available; callers are served in order.
     pub async fn acquire(self, bytes: usize) -> MemoryPermit {
-        let charge = self.common.capped_charge(bytes);
-        // The semaphore is never closed; if it were, the request would proceed uncharged.
-        let held = self.common.permits.acquire_many_owned(charge).await.ok();
-        MemoryPermit { held, bytes }
-    }
-}
-
-impl MemoryPool {
-    fn new(total: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(total)), total }
-    }
-
-    fn used(&self) -> usize {
-        self.total - self.permits.available_permits().min(self.total)
-    }
-
-    fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
-        let held = self.permits.clone().try_acquire_many_owned(self.capped_charge(bytes)).ok()?;
-        Some(MemoryPermit { held: Some(held), bytes })
-    }
-
-    fn capped_charge(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes.min(self.total)).unwrap_or(u32::MAX)
+        MemoryPermit { held: Some(self.common.acquire(bytes).await), bytes }
     }
 }
 
@@ -97,7 +69,7 @@ const SMALL_REQUEST_MAX: usize = 4 << 10;
 /// Bytes acquired from a [`MemoryBudget`]; they are released when the permit is dropped.
 #[derive(Debug)]
 pub struct MemoryPermit {
-    held: Option<OwnedSemaphorePermit>,
+    held: Option<Charge>,
     bytes: usize,
 }
 

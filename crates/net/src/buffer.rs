@@ -2,24 +2,35 @@
 //!
 //! A large frame's buffer returns to the pool when its last slice is dropped; a read buffer returns when its connection
 //! has nothing to read. The pool is bounded: beyond its limits, buffers are allocated and freed as usual.
+//! The limits apply to each shard, so the pool grows with the number of worker threads.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
+use crate::shards::WorkerShards;
+
 #[derive(Debug, Default)]
-pub(crate) struct BufferPool {
-    frames: Mutex<Vec<Vec<u8>>>,
+pub(crate) struct BufferPool(WorkerShards<PoolShard>);
+
+#[derive(Debug, Default)]
+struct PoolShard {
+    frames: Arc<FrameBuffers>,
     chunks: Mutex<Vec<BytesMut>>,
     scratch_buffers: Mutex<Vec<Box<[u8]>>>,
 }
+
+/// Aligned, so that the separate allocations of two shards never share a cache line.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct FrameBuffers(Mutex<Vec<Vec<u8>>>);
 
 impl BufferPool {
     /// Returns an empty buffer with a capacity of at least `capacity` bytes.
     pub(crate) fn take(&self, capacity: usize) -> Vec<u8> {
         let found = {
-            let mut pooled = self.frames.lock();
+            let mut pooled = self.0.local().frames.0.lock();
             // Accept at most twice the requested size, so that a small frame does not occupy a large buffer.
             let fits = |len: usize| capacity <= len && len / 2 <= capacity;
             pooled.iter().position(|b| fits(b.capacity())).map(|at| pooled.swap_remove(at))
@@ -28,25 +39,18 @@ impl BufferPool {
     }
 
     /// Turns a filled buffer into shared bytes, whose memory returns to the pool when the last slice is dropped.
-    pub(crate) fn freeze(self: &Arc<Self>, data: Vec<u8>) -> Bytes {
-        Bytes::from_owner(PooledBuffer { data, pool: Arc::clone(self) })
+    pub(crate) fn freeze(&self, data: Vec<u8>) -> Bytes {
+        Bytes::from_owner(PooledBuffer { data, pool: Arc::clone(&self.0.local().frames) })
     }
 
     /// Puts a buffer that was never shared back into the pool.
-    pub(crate) fn put_back(&self, mut data: Vec<u8>) {
-        data.clear();
-        let mut pooled = self.frames.lock();
-        let held: usize = pooled.iter().map(Vec::capacity).sum();
-        if held.saturating_add(data.capacity()) <= POOLED_BYTES_MAX
-            && pooled.len() < POOLED_BUFFERS_MAX
-        {
-            pooled.push(data);
-        }
+    pub(crate) fn put_back(&self, data: Vec<u8>) {
+        self.0.local().frames.put_back(data);
     }
 
     /// Returns an empty read buffer of [`CHUNK_LEN`] bytes.
     pub(crate) fn take_chunk(&self) -> BytesMut {
-        let pooled = self.chunks.lock().pop();
+        let pooled = self.0.local().chunks.lock().pop();
         pooled.unwrap_or_else(|| BytesMut::with_capacity(CHUNK_LEN))
     }
 
@@ -54,7 +58,7 @@ impl BufferPool {
     pub(crate) fn put_back_chunk(&self, mut chunk: BytesMut) {
         chunk.clear();
         let is_standard = chunk.try_reclaim(CHUNK_LEN) && chunk.capacity() < 2 * CHUNK_LEN;
-        let mut chunks = self.chunks.lock();
+        let mut chunks = self.0.local().chunks.lock();
         if is_standard && chunks.len() < CHUNKS_MAX {
             chunks.push(chunk);
         }
@@ -63,10 +67,10 @@ impl BufferPool {
     /// Calls `f` with a scratch buffer of [`SCRATCH_LEN`] bytes, for reading file data before encrypting it. The buffer
     /// is not cleared.
     pub(crate) fn with_scratch<T>(&self, f: impl FnOnce(&mut [u8]) -> T) -> T {
-        let pooled = self.scratch_buffers.lock().pop();
+        let pooled = self.0.local().scratch_buffers.lock().pop();
         let mut scratch = pooled.unwrap_or_else(|| vec![0; SCRATCH_LEN].into());
         let result = f(&mut scratch);
-        let mut scratch_buffers = self.scratch_buffers.lock();
+        let mut scratch_buffers = self.0.local().scratch_buffers.lock();
         if scratch_buffers.len() < SCRATCH_BUFFERS_MAX {
             scratch_buffers.push(scratch);
         }
@@ -75,13 +79,27 @@ impl BufferPool {
 
     #[cfg(test)]
     fn pooled_bytes(&self) -> usize {
-        self.frames.lock().iter().map(Vec::capacity).sum()
+        self.0.local().frames.0.lock().iter().map(Vec::capacity).sum()
+    }
+}
+
+impl FrameBuffers {
+    fn put_back(&self, mut data: Vec<u8>) {
+        data.clear();
+        let mut pooled = self.0.lock();
+        let held: usize = pooled.iter().map(Vec::capacity).sum();
+        if held.saturating_add(data.capacity()) <= POOLED_BYTES_MAX
+            && pooled.len() < POOLED_BUFFERS_MAX
+        {
+            pooled.push(data);
+        }
     }
 }
 
 struct PooledBuffer {
     data: Vec<u8>,
-    pool: Arc<BufferPool>,
+    /// The shard of the thread that read the frame, which will need a buffer again.
+    pool: Arc<FrameBuffers>,
 }
 
 impl AsRef<[u8]> for PooledBuffer {
@@ -133,6 +151,16 @@ mod tests {
         pool.put_back(Vec::with_capacity(8 << 20));
         assert_eq!(pool.take(100_000).capacity(), 131_072);
         assert_eq!(pool.pooled_bytes(), 8 << 20);
+    }
+
+    #[test]
+    fn buffer_dropped_on_another_thread_returns_to_its_own_shard() {
+        let pool = BufferPool(WorkerShards::for_workers(32, PoolShard::default));
+        for _ in 0..4 {
+            let frame = pool.freeze(pool.take(100_000));
+            std::thread::spawn(move || drop(frame)).join().unwrap();
+            assert_eq!(pool.pooled_bytes(), 131_072);
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use tokio::time::{Instant, Sleep};
 
 use crate::budget::{MemoryBudget, MemoryPermit};
 use crate::buffer::BufferPool;
+use crate::drain::DrainSignal;
 use crate::frame::{FrameReader, ReadStep};
 use crate::linger;
 use crate::output::OutputQueue;
@@ -91,9 +92,6 @@ impl LastActivity {
         self.last_us.store(u64::try_from(since.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }
 }
-
-/// Resolves when the server starts to shut down.
-pub(crate) type DrainSignal = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(crate) struct Connection<S: Service> {
     shared: Arc<SharedServerState<S>>,
@@ -260,7 +258,7 @@ impl<S: Service> Connection<S> {
         let mut written = 0;
         let flushed = self.stream.poll_flush(&mut self.output, cx, &mut written);
         if written > 0 {
-            NetStats::add(&self.shared.stats.sent_bytes, written);
+            NetStats::add(&self.shared.stats.traffic.local().sent_bytes, written);
             NetStats::add(&self.context.sent_bytes, written);
             self.record_progress();
         }
@@ -397,7 +395,7 @@ impl<S: Service> Connection<S> {
             Poll::Pending => Ok(ReadOutcome::Blocked),
             Poll::Ready(Ok(0)) => Err(CloseReason::Peer),
             Poll::Ready(Ok(bytes)) => {
-                NetStats::add(&self.shared.stats.received_bytes, bytes);
+                NetStats::add(&self.shared.stats.traffic.local().received_bytes, bytes);
                 NetStats::add(&self.context.received_bytes, bytes);
                 self.record_progress();
                 if let Some((_, arrived)) = &mut self.partial_frame {
@@ -425,7 +423,7 @@ impl<S: Service> Connection<S> {
             }
         };
         let Some(second) = next() else {
-            NetStats::add(&shared.stats.requests, 1);
+            NetStats::add(&shared.stats.traffic.local().requests, 1);
             let handled = shared.service.call(session, &self.context, frame);
             return self.push_slot(handled, memory);
         };
@@ -434,7 +432,7 @@ impl<S: Service> Connection<S> {
             frames.push(frame);
             permits.push(memory);
         }
-        NetStats::add(&shared.stats.requests, frames.len());
+        NetStats::add(&shared.stats.traffic.local().requests, frames.len());
         let results = shared.service.call_run(session, &self.context, frames);
         results.into_iter().zip(permits).any(|(handled, memory)| self.push_slot(handled, memory))
     }

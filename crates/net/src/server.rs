@@ -17,7 +17,8 @@ use crate::acceptors::ListenersHandle;
 use crate::blocking::yield_to_run_queue;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
-use crate::connection::{Connection, DrainSignal, LastActivity, Limits, SharedServerState};
+use crate::connection::{Connection, LastActivity, Limits, SharedServerState};
+use crate::drain::{DrainSignal, drain_signal};
 use crate::handshake::{HandshakeError, TlsPeer};
 use crate::handshake_pool::HandshakePool;
 use crate::listener::{BoundListener, canonical, configure_socket};
@@ -474,10 +475,7 @@ impl<S: Service> Acceptor<S> {
         };
         NetStats::add(&self.shared.stats.accepted, 1);
         let shared = Arc::clone(&self.shared);
-        let mut drained = self.drained.clone();
-        let mut drain: DrainSignal = Box::pin(async move {
-            let _ = drained.wait_for(|draining| *draining).await;
-        });
+        let mut drain = drain_signal(self.drained.clone());
         let activity = Arc::clone(&admission.activity);
         let handshakes = self.listener.handshakes.clone();
         let task = tokio::spawn(async move {

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::shards::WorkerShards;
+
 /// Counters that all connections of a server share.
 #[derive(Debug, Default)]
 pub struct NetStats {
@@ -12,6 +14,12 @@ pub struct NetStats {
     pub(crate) malformed: AtomicU64,
     pub(crate) handshakes: AtomicU64,
     pub(crate) failed_handshakes: AtomicU64,
+    pub(crate) traffic: WorkerShards<Traffic>,
+}
+
+/// The counters that every request updates.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
     pub(crate) requests: AtomicU64,
     pub(crate) received_bytes: AtomicU64,
     pub(crate) sent_bytes: AtomicU64,
@@ -56,9 +64,9 @@ impl NetStats {
             malformed: self.malformed.load(Relaxed),
             handshakes: self.handshakes.load(Relaxed),
             failed_handshakes: self.failed_handshakes.load(Relaxed),
-            requests: self.requests.load(Relaxed),
-            received_bytes: self.received_bytes.load(Relaxed),
-            sent_bytes: self.sent_bytes.load(Relaxed),
+            requests: self.traffic.iter().map(|it| it.requests.load(Relaxed)).sum(),
+            received_bytes: self.traffic.iter().map(|it| it.received_bytes.load(Relaxed)).sum(),
+            sent_bytes: self.traffic.iter().map(|it| it.sent_bytes.load(Relaxed)).sum(),
         }
     }
 
