@@ -6,12 +6,15 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_codec::InlineVec;
 use ottla_partitions::{ChangedPartitions, PartitionKey, TopicKey};
 use ottla_types::{ErrorCode, MonoTime};
 use parking_lot::Mutex;
+
+mod cache;
+
+pub(crate) use cache::FetchSessionCache;
 
 /// The fetch parameters of one partition (raw wire values).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,10 +67,19 @@ pub(crate) struct FetchSession {
     next_position: u64,
     /// Set for a follower, whose fetches read only the partitions that have changed. Consumers read all partitions.
     changed: Option<Arc<ChangedPartitions>>,
+    last_used: MonoTime,
+    /// The number of partitions according to the cache's eviction index.
+    indexed_size: usize,
 }
 
 impl FetchSession {
-    fn new(id: i32, uses_ids: bool, changed: Option<Arc<ChangedPartitions>>) -> Self {
+    fn new(
+        id: i32,
+        uses_ids: bool,
+        changed: Option<Arc<ChangedPartitions>>,
+        now: MonoTime,
+        indexed_size: usize,
+    ) -> Self {
         Self {
             changed,
             id,
@@ -76,7 +88,39 @@ impl FetchSession {
             partitions: HashMap::new(),
             order: BTreeMap::new(),
             next_position: 0,
+            last_used: now,
+            indexed_size,
         }
+    }
+
+    /// Validates an incremental request and applies its changes.
+    fn apply_request(
+        &mut self,
+        now: MonoTime,
+        epoch: i32,
+        uses_ids: bool,
+        targets: InlineVec<FetchTarget>,
+        forget: &[PartitionKey],
+    ) -> Result<(), ErrorCode> {
+        // Another request has emptied the session and is about to close it.
+        if self.partitions.is_empty() {
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+        if self.epoch != epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if self.uses_ids != uses_ids {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        if let Some(changed) = &self.changed {
+            changed.record_fetch(now);
+            targets.iter().for_each(|target| changed.add(target.key.clone()));
+        }
+        targets.into_iter().for_each(|target| self.upsert(target));
+        forget.iter().for_each(|key| self.forget(key));
+        self.last_used = self.last_used.max(now);
+        self.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
+        Ok(())
     }
 
     fn upsert(&mut self, target: FetchTarget) {
@@ -220,171 +264,19 @@ impl FetchContext {
     }
 }
 
-#[derive(Debug)]
-struct CacheSlot {
-    session: Arc<Mutex<FetchSession>>,
-    created: MonoTime,
-    last_used: MonoTime,
-    size: usize,
-    privileged: bool,
-}
-
-/// A broker's fetch sessions; it holds at most `slots` of them.
-#[derive(Debug)]
-pub(crate) struct FetchSessionCache {
-    slots: usize,
-    eviction: Duration,
-    sessions: HashMap<i32, CacheSlot>,
-    /// Total number of evicted sessions.
-    pub(crate) evictions: u64,
-}
-
-impl FetchSessionCache {
-    /// Creates a cache for `slots` sessions. A session that was created or used within `eviction` is not evicted.
-    pub(crate) fn new(slots: usize, eviction: Duration) -> Self {
-        Self { slots, eviction, sessions: HashMap::new(), evictions: 0 }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.sessions.len()
-    }
-
-    /// The total number of partitions in all sessions.
-    pub(crate) fn partition_count(&self) -> usize {
-        self.sessions.values().map(|slot| slot.size).sum()
-    }
-
-    /// Resolves a request's session id and epoch to a fetch context, and updates the session.
-    ///
-    /// # Errors
-    /// Fails with `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR`, each a
-    /// top-level error.
-    pub(crate) fn resolve_context(
-        &mut self,
-        now: MonoTime,
-        (id, epoch): (i32, i32),
-        uses_ids: bool,
-        targets: InlineVec<FetchTarget>,
-        forget: &[PartitionKey],
-    ) -> Result<FetchContext, ErrorCode> {
-        if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
-            self.sessions.remove(&id);
-            return Ok(if epoch == FINAL_EPOCH {
-                FetchContext::Sessionless(targets)
-            } else {
-                FetchContext::Full { targets, uses_ids }
-            });
-        }
-        let slot = self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        let shared = slot.session.clone();
-        let mut session = shared.lock();
-        if session.epoch != epoch {
-            return Err(ErrorCode::InvalidFetchSessionEpoch);
-        }
-        if session.uses_ids != uses_ids {
-            return Err(ErrorCode::FetchSessionTopicIdError);
-        }
-        if let Some(changed) = &session.changed {
-            changed.record_fetch(now);
-            targets.iter().for_each(|target| changed.add(target.key.clone()));
-        }
-        targets.into_iter().for_each(|target| session.upsert(target));
-        forget.iter().for_each(|key| session.forget(key));
-        slot.last_used = now;
-        slot.size = session.partitions.len();
-        if session.partitions.is_empty() {
-            self.sessions.remove(&id);
-            return Ok(FetchContext::Sessionless(InlineVec::new()));
-        }
-        session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        let targets = session.targets();
-        drop(session);
-        Ok(FetchContext::Incremental { session: shared, targets })
-    }
-
-    /// Opens a session if the request asked for one, and returns the session id for the response, or 0 for none.
-    ///
-    /// `summaries` are the results of a full fetch, in order. `changed` tracks the changed partitions of a follower's
-    /// session. `new_id` generates a random positive session id.
-    pub(crate) fn open_session_if_requested(
-        &mut self,
-        now: MonoTime,
-        context: &FetchContext,
-        summaries: &[(PartitionKey, PartitionSummary)],
-        changed: Option<&Arc<ChangedPartitions>>,
-        mut new_id: impl FnMut() -> i32,
-    ) -> i32 {
-        match context {
-            FetchContext::Sessionless(_) | FetchContext::Incremental { .. } => context.session_id(),
-            FetchContext::Full { targets, .. } if targets.is_empty() => 0,
-            FetchContext::Full { targets, uses_ids } => {
-                let privileged = changed.is_some();
-                if !self.try_free_slot(now, targets.len(), privileged) {
-                    return 0;
-                }
-                let id = std::iter::repeat_with(&mut new_id)
-                    .find(|id| *id > 0 && !self.sessions.contains_key(id))
-                    .unwrap_or_default();
-                let mut session = FetchSession::new(id, *uses_ids, changed.cloned());
-                targets.iter().for_each(|target| session.upsert(target.clone()));
-                for (key, summary) in summaries {
-                    session.record_result(key, *summary);
-                }
-                let size = session.partitions.len();
-                let session = Arc::new(Mutex::new(session));
-                let slot = CacheSlot { session, created: now, last_used: now, size, privileged };
-                self.sessions.insert(id, slot);
-                assert!(self.sessions.len() <= self.slots, "more sessions than slots");
-                id
-            }
-        }
-    }
-
-    /// Returns whether a new session fits, evicting one session if the cache is full.
-    ///
-    /// The first choice is a session that has been idle for longer than `self.eviction`. The second is a session that
-    /// was created more than `self.eviction` ago and has a lower priority than the new one. Followers outrank
-    /// consumers; within each kind, larger sessions outrank smaller ones.
-    fn try_free_slot(&mut self, now: MonoTime, size: usize, privileged: bool) -> bool {
-        if self.sessions.len() < self.slots {
-            return true;
-        }
-        let stale = self.sessions.iter().min_by_key(|(_, slot)| slot.last_used);
-        let victim = match stale {
-            Some((&id, slot)) if now.since(slot.last_used) > self.eviction => Some(id),
-            _ => self
-                .sessions
-                .iter()
-                .filter(|(_, slot)| now.since(slot.created) > self.eviction)
-                .min_by_key(|(id, slot)| (slot.privileged, slot.size, **id))
-                .filter(|(_, slot)| (slot.privileged, slot.size) < (privileged, size))
-                .map(|(&id, _)| id),
-        };
-        match victim {
-            Some(id) => {
-                self.sessions.remove(&id);
-                self.evictions += 1;
-                true
-            }
-            None => false,
-        }
-    }
-}
-
-const INITIAL_EPOCH: i32 = 0;
-const FINAL_EPOCH: i32 = -1;
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use ottla_types::NodeId;
 
     use super::*;
 
-    fn key(partition: i32) -> PartitionKey {
+    pub(super) fn key(partition: i32) -> PartitionKey {
         (TopicKey::Name("t".into()), partition)
     }
 
-    fn target(partition: i32, fetch_offset: i64) -> FetchTarget {
+    pub(super) fn target(partition: i32, fetch_offset: i64) -> FetchTarget {
         let params = FetchParams {
             current_leader_epoch: -1,
             fetch_offset,
@@ -399,7 +291,7 @@ mod tests {
         PartitionSummary { high_watermark, log_start_offset: 0, must_send, caught_up: !must_send }
     }
 
-    fn open(cache: &mut FetchSessionCache, now: MonoTime, id: i32, partitions: i32) -> i32 {
+    pub(super) fn open(cache: &FetchSessionCache, now: MonoTime, id: i32, partitions: i32) -> i32 {
         let targets = (0..partitions).map(|p| target(p, 0)).collect();
         let context = cache.resolve_context(now, (0, 0), false, targets, &[]).unwrap();
         let summaries: Vec<_> = (0..partitions).map(|p| (key(p), summary(5, false))).collect();
@@ -408,9 +300,9 @@ mod tests {
 
     #[test]
     fn incremental_responses_include_only_changed_partitions() {
-        let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
+        let cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
-        assert_eq!(open(&mut cache, now, 7, 3), 7);
+        assert_eq!(open(&cache, now, 7, 3), 7);
         let context = cache
             .resolve_context(now, (7, 1), false, InlineVec::from_buf([target(1, 9)]), &[key(2)])
             .unwrap();
@@ -431,7 +323,7 @@ mod tests {
 
     #[test]
     fn follower_session_reads_only_listed_and_changed_partitions() {
-        let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
+        let cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         let changed = ChangedPartitions::new(NodeId(2), now);
         let context = cache
@@ -463,15 +355,15 @@ mod tests {
         changed.add(key(2));
         context.add_changed_partitions();
         assert_eq!(partitions_read(&context), [500, 2]);
-        assert_eq!(cache.partition_count(), 999);
+        assert_eq!(cache.stats().partitions, 999);
     }
 
     #[test]
     fn wrong_id_epoch_and_topic_key_type_get_distinct_errors() {
-        let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
+        let cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
-        open(&mut cache, now, 7, 1);
-        let mut error_for = |session, ids| {
+        open(&cache, now, 7, 1);
+        let error_for = |session, ids| {
             cache.resolve_context(now, session, ids, InlineVec::new(), &[]).unwrap_err()
         };
         assert_eq!(error_for((8, 1), false), ErrorCode::FetchSessionIdNotFound);
@@ -481,32 +373,32 @@ mod tests {
 
     #[test]
     fn closing_or_emptying_a_session_removes_it() {
-        let mut cache = FetchSessionCache::new(10, Duration::from_secs(120));
+        let cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
-        open(&mut cache, now, 7, 1);
+        open(&cache, now, 7, 1);
         let context = cache
             .resolve_context(now, (7, -1), false, InlineVec::from_buf([target(0, 0)]), &[])
             .unwrap();
         assert!(matches!(context, FetchContext::Sessionless(targets) if targets.len() == 1));
-        assert_eq!(cache.len(), 0);
-        open(&mut cache, now, 8, 1);
+        assert_eq!(cache.stats().open, 0);
+        open(&cache, now, 8, 1);
         let context =
             cache.resolve_context(now, (8, 1), false, InlineVec::new(), &[key(0)]).unwrap();
-        assert_eq!((context.targets().len(), cache.len()), (0, 0));
+        assert_eq!((context.targets().len(), cache.stats().open), (0, 0));
     }
 
     #[test]
     fn full_cache_evicts_idle_then_smaller_sessions() {
-        let mut cache = FetchSessionCache::new(2, Duration::from_secs(120));
+        let cache = FetchSessionCache::new(2, Duration::from_secs(120));
         let at = |secs: u64| MonoTime::from_millis(secs * 1000);
-        open(&mut cache, at(0), 1, 5);
-        open(&mut cache, at(0), 2, 1);
-        assert_eq!(open(&mut cache, at(1), 3, 9), 0, "both sessions are too recent to evict");
+        open(&cache, at(0), 1, 5);
+        open(&cache, at(0), 2, 1);
+        assert_eq!(open(&cache, at(1), 3, 9), 0, "both sessions are too recent to evict");
         cache.resolve_context(at(130), (1, 1), false, InlineVec::new(), &[]).unwrap();
-        assert_eq!(open(&mut cache, at(130), 3, 1), 3, "session 2 was idle");
+        assert_eq!(open(&cache, at(130), 3, 1), 3, "session 2 was idle");
         cache.resolve_context(at(251), (1, 2), false, InlineVec::new(), &[]).unwrap();
         cache.resolve_context(at(251), (3, 1), false, InlineVec::new(), &[]).unwrap();
-        assert_eq!(open(&mut cache, at(251), 4, 2), 4, "session 3 is smaller");
-        assert_eq!((cache.evictions, cache.partition_count()), (2, 7));
+        assert_eq!(open(&cache, at(251), 4, 2), 4, "session 3 is smaller");
+        assert_eq!((cache.stats().evictions, cache.stats().partitions), (2, 7));
     }
 }

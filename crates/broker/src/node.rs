@@ -266,6 +266,11 @@ impl Node {
         })
     }
 
+    #[cfg(test)]
+    pub(crate) fn parts(&self) -> &Arc<NodeParts> {
+        &self.parts
+    }
+
     /// Registers with the controller and serves the static listeners in `bound`.
     fn serve(
         parts: &Arc<NodeParts>,

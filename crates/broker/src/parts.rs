@@ -15,7 +15,7 @@ use ottla_log::ReadBuffers;
 use ottla_metadata::ClusterImage;
 use ottla_metadata_service::quorum::balancer::BalancerHandle;
 use ottla_metadata_service::quorum::{ControllerHandle, QuorumHandle};
-use ottla_net::LimitsHandle;
+use ottla_net::{LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{PageCacheLoader, ReplicaManager};
 use ottla_telemetry::Telemetry;
@@ -57,10 +57,10 @@ pub(crate) struct NodeParts {
     /// The group, transaction and share coordinators.
     pub(crate) coordinators: Arc<Coordinators>,
     /// Buffers for small fetch reads.
-    pub(crate) read_buffers: Arc<ReadBuffers>,
+    pub(crate) read_buffers: WorkerShards<Arc<ReadBuffers>>,
     /// Fetch reads that are waiting for the disk.
     pub(crate) disk_reads: PageCacheLoader,
-    pub(crate) sessions: Arc<Mutex<FetchSessionCache>>,
+    pub(crate) sessions: Arc<FetchSessionCache>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) quotas: Arc<Quotas>,
     /// Updates the connection limits.

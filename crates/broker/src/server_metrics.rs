@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use ottla_node_context::NodeContext;
 use ottla_telemetry::{FetchSessionStats, QuotaUsage, ServerMetrics};
-use parking_lot::Mutex;
 
 use crate::fetch_session::FetchSessionCache;
 use crate::quotas::Quotas;
@@ -12,7 +11,7 @@ use crate::quotas::Quotas;
 pub(crate) struct ServerMetricsSource {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) quotas: Arc<Quotas>,
-    pub(crate) sessions: Arc<Mutex<FetchSessionCache>>,
+    pub(crate) sessions: Arc<FetchSessionCache>,
 }
 
 impl ServerMetrics for ServerMetricsSource {
@@ -25,11 +24,6 @@ impl ServerMetrics for ServerMetricsSource {
     }
 
     fn fetch_sessions(&self) -> FetchSessionStats {
-        let sessions = self.sessions.lock();
-        FetchSessionStats {
-            open: sessions.len(),
-            partitions: sessions.partition_count(),
-            evictions: sessions.evictions,
-        }
+        self.sessions.stats()
     }
 }

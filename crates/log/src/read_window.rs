@@ -24,7 +24,11 @@ const SMALL_READ_MAX: usize = 32 << 10;
 const BUFFER_LEN: usize = SMALL_READ_MAX + HEADER_LEN;
 
 /// A bounded pool of buffers for small reads.
+///
+/// A caller with many threads can give each group of them its own pool: a buffer returns to the pool that it came from,
+/// and two pools never share a cache line.
 #[derive(Debug)]
+#[repr(align(128))]
 pub struct ReadBuffers {
     free_list: Mutex<Vec<Box<[u8]>>>,
     in_use: AtomicUsize,

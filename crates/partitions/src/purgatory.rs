@@ -5,26 +5,41 @@
 //! has only an empty list, with no task or timer.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use ottla_types::Offset;
+use ottla_codec::InlineVec;
+use ottla_log::Storage;
+use ottla_types::{MonoTime, NodeId, Offset};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::changed_partitions::SubscribedSessions;
+use crate::changed_partitions::{ChangedPartitions, PartitionKey, SubscribedSessions};
+use crate::partition::Partition;
 
-/// A countdown latch for one delayed request.
+/// A countdown latch for one delayed request. A fetch can instead [watch](Self::watch) its partitions, to learn which of
+/// them have changed.
 #[derive(Debug)]
 pub struct RequestWaiter {
     pending: AtomicUsize,
     notify: Notify,
+    /// Passes the position from [`Self::watch`] to the partition's purgatory; otherwise [`NO_POSITION`].
+    next_position: AtomicUsize,
+    woken: Mutex<InlineVec<usize>>,
+    is_stale: AtomicBool,
 }
 
 impl RequestWaiter {
     /// Creates a latch that completes after `events` calls to [`RequestWaiter::count_down`].
     pub fn new(events: usize) -> Arc<Self> {
         assert!(events > 0, "nothing to wait for");
-        Arc::new(Self { pending: AtomicUsize::new(events), notify: Notify::new() })
+        Arc::new(Self {
+            pending: AtomicUsize::new(events),
+            notify: Notify::new(),
+            next_position: AtomicUsize::new(NO_POSITION),
+            woken: Mutex::default(),
+            is_stale: AtomicBool::new(false),
+        })
     }
 
     /// Counts down one event. Calls after the last event are ignored.
@@ -38,9 +53,40 @@ impl RequestWaiter {
         }
     }
 
-    /// Completes when the last event has happened.
+    /// Completes when the last event has happened, or when a watched partition has changed.
     pub async fn wait_until_done(&self) {
         self.notify.notified().await;
+    }
+
+    /// Like [`Partition::wake_on_next_change`], but the change also adds `position` to [`Self::take_woken`]. Returns
+    /// false if nothing was registered, because the partition's lock is stuck. Only one thread at a time may call this.
+    pub fn watch<S: Storage>(self: &Arc<Self>, partition: &Partition<S>, position: usize) -> bool {
+        self.next_position.store(position, Ordering::Relaxed);
+        partition.wake_on_next_change(self);
+        self.take_position() == NO_POSITION
+    }
+
+    /// The positions of the partitions that have changed since the last call. They are no longer watched.
+    pub fn take_woken(&self) -> InlineVec<usize> {
+        std::mem::take(&mut self.woken.lock())
+    }
+
+    /// Whether, since the last call, a watched partition has changed in a way that does not wake fetches, for example by
+    /// retention. It is still watched.
+    pub fn take_stale_flag(&self) -> bool {
+        self.is_stale.swap(false, Ordering::AcqRel)
+    }
+
+    fn take_position(&self) -> usize {
+        self.next_position.swap(NO_POSITION, Ordering::Relaxed)
+    }
+
+    fn on_change(&self, position: usize) {
+        if position == NO_POSITION {
+            return self.count_down();
+        }
+        self.woken.lock().push(position);
+        self.notify.notify_one();
     }
 }
 
@@ -49,12 +95,43 @@ impl RequestWaiter {
 pub(crate) struct Purgatory {
     // Sorted by ascending offset.
     produce: VecDeque<(Offset, Weak<RequestWaiter>)>,
-    fetch: Vec<Weak<RequestWaiter>>,
-    prune_at: usize,
-    /// Follower fetch sessions, which also see uncommitted records.
-    pub(crate) replicas: SubscribedSessions,
+    pub(crate) replicas: Readers,
     /// This broker's replica fetchers, each waiting until the log is durable up to its next fetch offset.
     durable: Vec<(Offset, Weak<RequestWaiter>)>,
+}
+
+/// The followers and delayed fetches that read a partition.
+#[derive(Debug, Default)]
+pub(crate) struct Readers {
+    /// Follower fetch sessions, which also see uncommitted records.
+    sessions: SubscribedSessions,
+    /// Each delayed fetch, with the position that it has given this partition.
+    fetches: Vec<(Weak<RequestWaiter>, usize)>,
+    prune_at: usize,
+}
+
+impl Readers {
+    /// See [`SubscribedSessions::add`].
+    pub(crate) fn add(&mut self, changed: &Arc<ChangedPartitions>, partition: &PartitionKey) {
+        self.sessions.add(changed, partition);
+    }
+
+    /// Wakes the followers; see [`SubscribedSessions::wake`].
+    pub(crate) fn wake(&mut self, on_last_fetch: impl FnMut(NodeId, MonoTime)) {
+        self.sessions.wake(on_last_fetch);
+    }
+
+    /// Makes the next response of every reader include a change, without waking any.
+    pub(crate) fn mark_changed(&self) {
+        self.sessions.mark_changed();
+        self.mark_fetches_stale();
+    }
+
+    fn mark_fetches_stale(&self) {
+        for wait in self.fetches.iter().filter_map(|(wait, _)| wait.upgrade()) {
+            wait.is_stale.store(true, Ordering::Release);
+        }
+    }
 }
 
 impl Purgatory {
@@ -84,6 +161,7 @@ impl Purgatory {
     /// Wakes the replica fetchers that are waiting for records after `end` to become durable. Those records have been
     /// truncated, so no sync would wake them.
     pub(crate) fn on_truncated(&mut self, end: Offset) {
+        self.replicas.mark_fetches_stale();
         self.durable.retain(|(offset, wait)| {
             let keeps_waiting = *offset <= end;
             if !keeps_waiting {
@@ -95,22 +173,25 @@ impl Purgatory {
 
     /// Wakes `wait` when the partition next changes.
     pub(crate) fn wake_on_change(&mut self, wait: &Arc<RequestWaiter>) {
-        // Requests that timed out leave dead entries. Prune them whenever the list has doubled in length.
-        if self.fetch.len() >= self.prune_at {
-            self.fetch.retain(|wait| wait.strong_count() > 0);
-            self.prune_at = (self.fetch.len() * 2).max(MIN_PRUNE_LEN);
+        let Readers { fetches, prune_at, .. } = &mut self.replicas;
+        // Requests that timed out or were woken by another partition leave dead entries. The last one is usually this
+        // consumer's previous fetch. Prune the others whenever the list has doubled in length.
+        fetches.pop_if(|(wait, _)| wait.strong_count() == 0);
+        if fetches.len() >= *prune_at {
+            fetches.retain(|(wait, _)| wait.strong_count() > 0);
+            *prune_at = (fetches.len() * 2).max(MIN_PRUNE_LEN);
         }
-        self.fetch.push(Arc::downgrade(wait));
+        fetches.push((Arc::downgrade(wait), wait.take_position()));
     }
 
     /// Whether any request may be waiting.
     pub(crate) fn has_waiters(&self) -> bool {
-        !self.produce.is_empty() || !self.fetch.is_empty()
+        !self.produce.is_empty() || !self.replicas.fetches.is_empty()
     }
 
     /// Wakes the requests that are waiting for the high watermark, which has advanced to `to`.
     pub(crate) fn on_high_watermark(&mut self, to: Offset) {
-        self.replicas.mark_changed();
+        self.replicas.sessions.mark_changed();
         while let Some((offset, _)) = self.produce.front()
             && *offset <= to
         {
@@ -123,7 +204,11 @@ impl Purgatory {
 
     /// Wakes all delayed fetches. Call it after a change that they can observe.
     pub(crate) fn wake_fetches(&mut self) {
-        self.fetch.drain(..).for_each(|wait| wake(&wait));
+        for (wait, position) in self.replicas.fetches.drain(..) {
+            if let Some(wait) = wait.upgrade() {
+                wait.on_change(position);
+            }
+        }
     }
 
     /// Wakes all requests, because the partition is out of service. They recheck its state and get the error.
@@ -137,11 +222,12 @@ impl Purgatory {
     /// Number of waiting Produce and Fetch requests.
     pub(crate) fn waiter_counts(&self) -> (usize, usize) {
         let produce = self.produce.iter().filter(|(_, wait)| wait.strong_count() > 0).count();
-        (produce, self.fetch.iter().filter(|wait| wait.strong_count() > 0).count())
+        (produce, self.replicas.fetches.iter().filter(|(wait, _)| wait.strong_count() > 0).count())
     }
 }
 
 const MIN_PRUNE_LEN: usize = 16;
+const NO_POSITION: usize = usize::MAX;
 
 fn wake(wait: &Weak<RequestWaiter>) {
     if let Some(wait) = wait.upgrade() {
@@ -196,10 +282,32 @@ mod tests {
     fn dropped_waiters_are_pruned() {
         let mut waiting = Purgatory::default();
         for _ in 0..1000 {
-            waiting.wake_on_change(&RequestWaiter::new(1));
+            let overlapping = [RequestWaiter::new(1), RequestWaiter::new(1)];
+            overlapping.iter().for_each(|wait| waiting.wake_on_change(wait));
         }
-        assert!(waiting.fetch.len() <= MIN_PRUNE_LEN);
+        assert!(waiting.replicas.fetches.len() <= MIN_PRUNE_LEN);
         assert_eq!(waiting.waiter_counts(), (0, 0));
+    }
+
+    #[test]
+    fn watching_fetch_learns_of_every_kind_of_change() {
+        type Change = fn(&mut Purgatory);
+        let changes: [(Change, bool); 5] = [
+            (|it| it.on_high_watermark(Offset(1)), true),
+            (Purgatory::wake_fetches, true),
+            (Purgatory::wake_all, true),
+            (|it| it.replicas.mark_changed(), false),
+            (|it| it.on_truncated(Offset(0)), false),
+        ];
+        for (change, wakes) in changes {
+            let (mut waiting, wait) = (Purgatory::default(), RequestWaiter::new(1));
+            wait.next_position.store(7, Ordering::Relaxed);
+            waiting.wake_on_change(&wait);
+            change(&mut waiting);
+            assert_eq!(wait.take_woken().pop(), wakes.then_some(7));
+            assert_eq!(wait.take_stale_flag(), !wakes);
+            assert_eq!(waiting.waiter_counts().1, usize::from(!wakes));
+        }
     }
 
     #[test]

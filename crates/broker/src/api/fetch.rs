@@ -17,7 +17,7 @@ use ottla_codec::{FileRange, InlineVec, RecordData, Str};
 use ottla_node_context::NodeContext;
 use ottla_partitions::{
     ChangedPartitions, FetchIsolation, Partition, PartitionKey, PendingCommits, QuotaSide,
-    ReadOutcome, ReadSpec, ReaderKind, RequestWaiter, TopicKey,
+    ReadOutcome, ReadSpec, ReaderKind, TopicKey,
 };
 use ottla_protocol::fetch_request::FetchRequest;
 use ottla_protocol::fetch_response::FetchResponse;
@@ -30,9 +30,11 @@ use crate::parts::NodeParts;
 use crate::quotas::Quotas;
 use crate::request::{Reply, RequestContext};
 use denied_topics::DeniedTopics;
+use watch::PartitionWatch;
 
 mod denied_topics;
 mod response;
+mod watch;
 
 /// First version in which consumers may fetch from a follower (KIP-392).
 const FETCH_FROM_FOLLOWER_VERSION: i16 = 11;
@@ -48,35 +50,25 @@ pub(crate) fn handle(
     let (targets, forgotten) = parse_targets(&request, uses_ids);
     let session = (request.session_id, request.session_epoch);
     let now = parts.node.clock.now();
-    let context =
-        match parts.sessions.lock().resolve_context(now, session, uses_ids, targets, &forgotten) {
-            Ok(context) => context,
-            Err(code) => return Reply::Now(error_response(code)),
-        };
-    let replica = FetchingReplica::from_request(&parts.node, &request, ctx.version);
-    let denied = DeniedTopics::authorize(&parts.node, ctx, replica.is_some(), context.targets());
-    let max_bytes =
-        clamp_size(request.max_bytes, max_response_bytes(&parts.node, &parts.quotas, ctx, replica));
-    let mut fetch = PendingFetch {
-        changed: replica.map(|it| {
-            context.changed_partitions().unwrap_or_else(|| ChangedPartitions::new(it.node, now))
-        }),
-        parts: parts.clone(),
-        ctx: ctx.clone(),
-        context,
-        replica,
-        denied,
-        rack: consumer_rack(&parts.node, &request),
-        isolation: FetchIsolation::for_consumer(request.isolation_level),
-        max_bytes,
-        // `min_bytes` cannot exceed `max_bytes`; if `max_bytes` is 0, the cap is one byte.
-        min_bytes: clamp_size(request.min_bytes, max_bytes.max(1)),
+    let context = match parts.sessions.resolve_context(now, session, uses_ids, targets, &forgotten)
+    {
+        Ok(context) => context,
+        Err(code) => return Reply::Now(error_response(code)),
     };
-    let read = fetch.read(true);
+    let mut fetch = PendingFetch::new(parts, ctx, &request, context, now);
     let deadline =
         now.after(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let no_wait = request.max_wait_ms <= 0;
+    let mut watch =
+        (!no_wait && fetch.is_caught_up_consumer()).then(|| PartitionWatch::new(&fetch));
+    let mut read = match &mut watch {
+        Some(watch) => watch.read_active(&fetch, true),
+        None => fetch.read(true),
+    };
     if read.uncached.is_empty() && (no_wait || fetch.is_ready_to_respond(&read)) {
+        if let Some(watch) = watch {
+            read = watch.add_idle(&fetch, read);
+        }
         return match fetch.pending_commits(&read, true) {
             None => Reply::Now(fetch.build_response(read)),
             Some(pending) => Reply::later(fetch.respond_after(pending)),
@@ -93,7 +85,7 @@ pub(crate) fn handle(
         }
         let mut read = match fetch.changed.clone() {
             Some(changed) => fetch.wait_as_replica(&changed, deadline).await,
-            None => fetch.wait_for_data(deadline).await,
+            None => fetch.wait_for_data(watch, deadline).await,
         };
         // Authorize again: the client chooses how long to wait, and its permissions may have been revoked meanwhile.
         let targets = fetch.context.targets();
@@ -239,7 +231,7 @@ fn dedup_targets(targets: InlineVec<FetchTarget>) -> InlineVec<FetchTarget> {
     unique
 }
 
-/// A fetch request in progress. While it waits, its partitions are read again after each change.
+/// A fetch request in progress. While it waits, it reads again after each change.
 struct PendingFetch {
     parts: Arc<NodeParts>,
     ctx: RequestContext,
@@ -271,7 +263,56 @@ struct ReadResult {
     urgent: bool,
 }
 
+impl ReadResult {
+    /// Adds the result of the next partition.
+    fn push(&mut self, target: &FetchTarget, outcome: Result<ReadOutcome, ErrorCode>) {
+        match &outcome {
+            Ok(found) => {
+                self.bytes +=
+                    found.uncached_range.as_ref().map_or_else(|| found.bytes(), |it| it.len);
+                self.uncached.extend(found.uncached_range.clone());
+                self.throttled += if found.throttled { found.bytes() } else { 0 };
+                self.full |= found.full;
+                self.urgent |= found.diverging.is_some() || found.preferred_read_replica.is_some();
+            }
+            Err(_) => self.urgent = true,
+        }
+        self.outcomes.push((target.key.clone(), outcome));
+    }
+}
+
 impl PendingFetch {
+    fn new(
+        parts: &Arc<NodeParts>,
+        ctx: &RequestContext,
+        request: &FetchRequest,
+        context: FetchContext,
+        now: MonoTime,
+    ) -> Self {
+        let replica = FetchingReplica::from_request(&parts.node, request, ctx.version);
+        let denied =
+            DeniedTopics::authorize(&parts.node, ctx, replica.is_some(), context.targets());
+        let max_bytes = clamp_size(
+            request.max_bytes,
+            max_response_bytes(&parts.node, &parts.quotas, ctx, replica),
+        );
+        Self {
+            changed: replica.map(|it| {
+                context.changed_partitions().unwrap_or_else(|| ChangedPartitions::new(it.node, now))
+            }),
+            parts: parts.clone(),
+            ctx: ctx.clone(),
+            context,
+            replica,
+            denied,
+            rack: consumer_rack(&parts.node, request),
+            isolation: FetchIsolation::for_consumer(request.isolation_level),
+            max_bytes,
+            // `min_bytes` cannot exceed `max_bytes`; if `max_bytes` is 0, the cap is one byte.
+            min_bytes: clamp_size(request.min_bytes, max_bytes.max(1)),
+        }
+    }
+
     /// Reads every partition. `first` is set for the first read of a request. Only that read updates the follower's
     /// fetch state, and only that read skips data that is not in the page cache.
     fn read(&self, first: bool) -> ReadResult {
@@ -279,33 +320,25 @@ impl PendingFetch {
         let outcomes = InlineVec::with_capacity(targets.len());
         let mut read = ReadResult { outcomes, ..ReadResult::default() };
         for target in targets {
-            let remaining = self.max_bytes.saturating_sub(read.bytes);
-            let outcome = self.read_partition(target, remaining, read.bytes == 0, first);
-            match &outcome {
-                Ok(found) => {
-                    read.bytes +=
-                        found.uncached_range.as_ref().map_or_else(|| found.bytes(), |it| it.len);
-                    read.uncached.extend(found.uncached_range.clone());
-                    read.throttled += if found.throttled { found.bytes() } else { 0 };
-                    read.full |= found.full;
-                    read.urgent |=
-                        found.diverging.is_some() || found.preferred_read_replica.is_some();
-                }
-                Err(_) => read.urgent = true,
-            }
-            read.outcomes.push((target.key.clone(), outcome));
+            let partition = self.find_partition(&target.key);
+            let outcome =
+                partition.and_then(|it| self.read_partition(&it, target, read.bytes, first));
+            read.push(target, outcome);
         }
         read
     }
 
+    /// Reads one partition for a response that already has `bytes_read`.
     fn read_partition(
         &self,
+        partition: &Arc<Partition>,
         target: &FetchTarget,
-        remaining: usize,
-        at_least_one: bool,
+        bytes_read: usize,
         first: bool,
     ) -> Result<ReadOutcome, ErrorCode> {
-        let partition = self.find_partition(&target.key)?;
+        #[cfg(test)]
+        watch::tests::READS.set(watch::tests::READS.get() + 1);
+        let remaining = self.max_bytes.saturating_sub(bytes_read);
         if let Some(changed) = &self.changed {
             // Register before reading, so that no later change is missed.
             partition.subscribe(changed, &target.key)?;
@@ -324,18 +357,18 @@ impl PendingFetch {
         };
         let throttled = self.replica.is_some()
             && partition.is_throttled(QuotaSide::Leader, self.parts.node.id());
-        let is_delayed = throttled && self.is_quota_exceeded(&partition);
+        let is_delayed = throttled && self.is_quota_exceeded(partition);
         let spec = ReadSpec {
             offset: target.params.fetch_offset,
             max_bytes: if is_delayed { 0 } else { clamp_size(target.params.max_bytes, remaining) },
-            at_least_one: at_least_one && !is_delayed,
+            at_least_one: bytes_read == 0 && !is_delayed,
             isolation: if self.replica.is_some() { FetchIsolation::LogEnd } else { self.isolation },
             current_leader_epoch: target.params.current_leader_epoch,
             last_fetched_epoch: target.params.last_fetched_epoch,
             reader,
             avoids_disk: first,
         };
-        let mut read = partition.read(&spec, &self.parts.read_buffers)?;
+        let mut read = partition.read(&spec, self.parts.read_buffers.local())?;
         read.throttled = throttled;
         read.full &= !is_delayed;
         read.is_reassignment = read.bytes() > 0
@@ -343,14 +376,13 @@ impl PendingFetch {
                 partition.is_adding_replica(&self.parts.node.image.load(), it.node)
             });
         if let (Some(rack), None) = (&self.rack, self.replica) {
-            read.preferred_read_replica =
-                self.preferred_read_replica(&partition, spec.offset, rack);
+            read.preferred_read_replica = self.preferred_read_replica(partition, spec.offset, rack);
             if read.preferred_read_replica.is_some() {
                 read.records = RecordData::default();
             }
         }
         if read.needs_isr_change {
-            self.parts.replicas.isr_changes.enqueue(&partition);
+            self.parts.replicas.isr_changes.enqueue(partition);
         }
         Ok(read)
     }
@@ -430,23 +462,24 @@ impl PendingFetch {
             || self.parts.stopping.load(Ordering::SeqCst)
     }
 
-    /// Reads again after every change until there is enough data or the deadline has passed.
-    async fn wait_for_data(&self, deadline: MonoTime) -> ReadResult {
+    /// Reads again after every change until there is enough data or the deadline has passed. `watch` is set if the first
+    /// read has already registered with the partitions.
+    async fn wait_for_data(&self, watch: Option<PartitionWatch>, deadline: MonoTime) -> ReadResult {
+        // Without a registration, data may have arrived unnoticed since the first read.
+        let mut must_read = watch.is_none();
+        let mut watch = watch.unwrap_or_else(|| PartitionWatch::new(self));
         loop {
-            let wait = RequestWaiter::new(1);
-            for target in self.context.targets() {
-                if let Ok(partition) = self.find_partition(&target.key) {
-                    partition.wake_on_next_change(&wait);
+            if must_read {
+                let read = watch.read_active(self, false);
+                if self.is_ready_to_respond(&read) {
+                    return watch.add_idle(self, read);
                 }
             }
-            // Data may have arrived between the last read and the registration.
-            let read = self.read(false);
-            if self.is_ready_to_respond(&read) {
-                return read;
-            }
-            drop(read);
+            must_read = true;
             let remaining = self.parts.node.clock.time_until(deadline);
-            if tokio::time::timeout(remaining, wait.wait_until_done()).await.is_err() {
+            if remaining.is_zero()
+                || tokio::time::timeout(remaining, watch.wait_for_change()).await.is_err()
+            {
                 self.parts
                     .telemetry
                     .requests

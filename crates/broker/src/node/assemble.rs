@@ -12,7 +12,7 @@ use ottla_metadata_service::controller_registration;
 use ottla_metadata_service::lifecycle::{self, AdvertisedListener, Lifecycle};
 use ottla_metadata_service::publisher::Publisher;
 use ottla_metadata_service::quorum::{MembershipArgs, QuorumThread, spawn_membership_task};
-use ottla_net::{BoundListener, LimitsHandle};
+use ottla_net::{BoundListener, LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{ConfiguredDirectory, HostInfo, ReplicaManager};
 use ottla_telemetry::{RequestStats, Telemetry};
@@ -36,8 +36,8 @@ use crate::server_metrics::ServerMetricsSource;
 use crate::storage::StorageError;
 use crate::topic_creation::AutoTopicCreator;
 
-// Maximum number of 32 KiB read buffers for fetch responses. A response holds its buffer until it is sent; when all
-// buffers are in use, records are sent directly from the segment files.
+// Maximum number of 32 KiB read buffers for fetch responses, for every two worker threads. A response holds its buffer
+// until it is sent; when all buffers are in use, records are sent directly from the segment files.
 const READ_BUFFERS: usize = 64;
 
 /// Minimum age or idle time before a fetch session may be evicted. It matches Kafka's
@@ -86,7 +86,7 @@ pub(super) fn assemble(
     let quotas = Arc::new(Quotas::default());
     let connections = LimitsHandle::new(listeners, connection_limits(&config, &quotas));
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(usize::MAX);
-    let sessions = Arc::new(Mutex::new(FetchSessionCache::new(slots, SESSION_EVICTION)));
+    let sessions = Arc::new(FetchSessionCache::new(slots, SESSION_EVICTION));
     let (quorum, controller, thread) = {
         let _entered = control_plane.enter();
         start_quorum(&node, &controllers, metadata, publisher)?
@@ -115,7 +115,7 @@ pub(super) fn assemble(
         forwarder,
         replicas,
         coordinators,
-        read_buffers: Arc::new(ReadBuffers::new(READ_BUFFERS)),
+        read_buffers: WorkerShards::new(|| Arc::new(ReadBuffers::new(READ_BUFFERS))),
         disk_reads: Default::default(),
         sessions,
         telemetry: Arc::new(telemetry),

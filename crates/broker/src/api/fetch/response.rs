@@ -61,7 +61,7 @@ impl PendingFetch {
         }
         let now = self.parts.node.clock.now();
         let random_id = || i32::from_be_bytes(ottla_sys::random_bytes()) & i32::MAX;
-        response.session_id = self.parts.sessions.lock().open_session_if_requested(
+        response.session_id = self.parts.sessions.open_session_if_requested(
             now,
             &self.context,
             &summaries,

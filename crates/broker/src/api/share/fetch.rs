@@ -276,7 +276,7 @@ impl PendingShareFetch {
                 min_bytes,
                 max_bytes,
             };
-            let result = share_partition.deliver(now, &acquire, &parts.read_buffers);
+            let result = share_partition.deliver(now, &acquire, parts.read_buffers.local());
             if let Ok(Delivery { records, acquired }) = &result {
                 if acquired.is_empty() {
                     continue;
