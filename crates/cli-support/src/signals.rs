@@ -51,8 +51,12 @@ impl EnforcedSignals {
             loop {
                 let code = signals.next().await;
                 // The channel has capacity again once the command has taken the signal.
-                let taken =
-                    async { sender.send(code).await.is_ok() && sender.reserve().await.is_ok() };
+                let taken = async {
+                    let is_sent = sender.send(code).await.is_ok();
+                    // An error means that the command is shutting down and has dropped the receiver.
+                    let _ = sender.reserve().await;
+                    is_sent
+                };
                 if tokio::time::timeout(GRACE_PERIOD, taken).await != Ok(true) {
                     std::process::exit(code.into());
                 }

@@ -301,6 +301,7 @@ impl GroupConsumer {
                 records = self.consumer.poll(timeout) => {
                     let is_interrupted = wake_at < deadline && wake_at <= Instant::now();
                     if !is_interrupted || !records.as_ref().is_ok_and(Vec::is_empty) {
+                        *self.member.last_poll() = Instant::now();
                         return records;
                     }
                 }

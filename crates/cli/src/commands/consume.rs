@@ -228,6 +228,8 @@ impl<'a> ConsumeRun<'a> {
         let mut idle = IdleTimer::new();
         let mut ends = None;
         while 0 < remaining && !self.source.is_finished() {
+            // With a backlog the poll never waits, and a signal would not be seen.
+            tokio::task::yield_now().await;
             let polled = self.poll().await?;
             let (wanted, excess) = polled.split_at(polled.len().min(remaining));
             let printed = printer.print(wanted.iter().map(|record| (record, None)));

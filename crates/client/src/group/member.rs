@@ -31,6 +31,7 @@ pub(super) struct Member {
     membership: Mutex<Membership>,
     /// With the `sticky` assignor: the last assignment, encoded as the next subscription's user data.
     sticky_user_data: Mutex<Option<Bytes>>,
+    last_poll: Mutex<tokio::time::Instant>,
     /// Held during a heartbeat of the consumer protocol, because its response may change the epoch for the next one.
     pub(super) heartbeat_lock: tokio::sync::Mutex<()>,
 }
@@ -57,6 +58,7 @@ impl Member {
             rack: rack.map(Str::from),
             membership: Mutex::default(),
             sticky_user_data: Mutex::default(),
+            last_poll: Mutex::new(tokio::time::Instant::now()),
             heartbeat_lock: tokio::sync::Mutex::default(),
         })
     }
@@ -72,6 +74,10 @@ impl Member {
     pub(super) fn membership(&self) -> MutexGuard<'_, Membership> {
         // Each field is replaced in a single assignment, so both are valid even after a panic.
         self.membership.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn last_poll(&self) -> MutexGuard<'_, tokio::time::Instant> {
+        self.last_poll.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn sticky_user_data(&self) -> MutexGuard<'_, Option<Bytes>> {

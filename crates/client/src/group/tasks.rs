@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::assign::group_by_topic;
 use super::classic::{self, MetadataSnapshot};
 use super::consumer_protocol::{self, HeartbeatOutcome};
-use super::member::{Membership, Offsets, Partitions, is_fenced, is_transient};
+use super::member::{Member, Membership, Offsets, Partitions, is_fenced, is_transient};
 use super::{GroupConsumer, GroupProtocol, MemberState, RebalanceEvent};
 use crate::admin::Admin;
 use crate::error::ClientError;
@@ -79,15 +79,10 @@ impl GroupConsumer {
     /// Starts all tasks that are due and not running; returns when the next one is due.
     pub(super) fn spawn_due_tasks(&mut self) -> Option<Instant> {
         let now = Instant::now();
+        *self.member.last_poll() = now;
         let is_classic = self.member.options.protocol != GroupProtocol::Consumer;
         if is_classic && self.state == MemberState::Unjoined {
-            (self.state, self.tasks) = (MemberState::Joining, Tasks::new());
-            let (member, owned, revoked_offsets) =
-                (Arc::clone(&self.member), self.owned.clone(), self.revoked_offsets.clone());
-            self.revoked_offsets.clear();
-            self.tasks.running.spawn(async move {
-                TaskResult::Joined(classic::join(&member, owned, revoked_offsets).await)
-            });
+            self.spawn_join();
         }
         if self.tasks.lookup.is_none() && !self.awaiting_offsets.is_empty() {
             self.spawn_offset_fetch();
@@ -116,6 +111,28 @@ impl GroupConsumer {
             }
         }
         self.tasks.next_heartbeat.into_iter().chain(self.tasks.next_metadata_check).min()
+    }
+
+    fn spawn_join(&mut self) {
+        (self.state, self.tasks) = (MemberState::Joining, Tasks::new());
+        let (member, owned) = (Arc::clone(&self.member), self.owned.clone());
+        let revoked_offsets = std::mem::take(&mut self.revoked_offsets);
+        let (joined, has_joined) = tokio::sync::oneshot::channel();
+        self.tasks.running.spawn(async move {
+            let result = classic::join(&member, owned, revoked_offsets).await;
+            // The receiver is gone only if the tasks are being cancelled.
+            let _ = joined.send(result.is_ok());
+            TaskResult::Joined(result)
+        });
+        // The join may complete while the application is still busy with records that it has polled in the meantime.
+        let member = Arc::clone(&self.member);
+        self.tasks.keep_alive = Some(self.tasks.running.spawn(async move {
+            let interval = member.options.heartbeat_interval;
+            match has_joined.await {
+                Ok(true) => keep_alive(member, interval).await,
+                _ => TaskResult::KeepAliveEnded,
+            }
+        }));
     }
 
     fn spawn_heartbeat(&mut self, is_classic: bool) {
@@ -238,25 +255,10 @@ impl GroupConsumer {
         self.tasks.next_heartbeat = Some(Instant::now() + interval);
     }
 
-    /// Only a poll starts a regular heartbeat. This task renews the session while the application is busy between two
-    /// polls, for at most `max.poll.interval.ms`.
     fn restart_keep_alive(&mut self, interval: Duration) {
         self.tasks.keep_alive.take().iter().for_each(AbortHandle::abort);
-        let member = Arc::clone(&self.member);
-        self.tasks.keep_alive = Some(self.tasks.running.spawn(async move {
-            let (start, interval) = (Instant::now(), interval.max(HEARTBEAT_RETRY_BACKOFF));
-            // The first renewal comes later than a regular heartbeat would, which then restarts this task.
-            tokio::time::sleep(interval + interval / 2).await;
-            while start.elapsed() < member.options.rebalance_timeout {
-                // The next regular heartbeat gets the same error, and handles it.
-                let _ = match member.options.protocol {
-                    GroupProtocol::Consumer => consumer_protocol::renew_session(&member).await,
-                    _ => classic::heartbeat(&member).await,
-                };
-                tokio::time::sleep(interval).await;
-            }
-            TaskResult::KeepAliveEnded
-        }));
+        let task = keep_alive(Arc::clone(&self.member), interval);
+        self.tasks.keep_alive = Some(self.tasks.running.spawn(task));
     }
 
     fn schedule_metadata_check(&mut self) {
@@ -352,6 +354,24 @@ impl GroupConsumer {
         self.revoked_offsets.clear();
         self.member.membership().generation = 0;
         self.rejoin();
+    }
+}
+
+/// Renews the session while the application is busy, because only a poll starts a regular heartbeat. Sends nothing once
+/// the last poll is older than `max.poll.interval.ms`.
+async fn keep_alive(member: Arc<Member>, interval: Duration) -> TaskResult {
+    let interval = interval.max(HEARTBEAT_RETRY_BACKOFF);
+    // The first renewal comes later than a regular heartbeat would, which then restarts this task.
+    tokio::time::sleep(interval / 2).await;
+    loop {
+        tokio::time::sleep(interval).await;
+        if member.last_poll().elapsed() < member.options.rebalance_timeout {
+            // The next regular heartbeat gets the same error, and handles it.
+            let _ = match member.options.protocol {
+                GroupProtocol::Consumer => consumer_protocol::renew_session(&member).await,
+                _ => classic::heartbeat(&member).await,
+            };
+        }
     }
 }
 

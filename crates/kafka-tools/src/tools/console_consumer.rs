@@ -497,13 +497,13 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         // `--timeout-ms` covers every wait: for records, for the group coordinator, and for an unreachable broker.
         let polled = tokio::select! {
             biased;
+            code = signals.next() => {
+                result = Err(EarlyExit::from_signal(code));
+                break;
+            }
             polled = consumer.poll(POLL_TIMEOUT, &mut outage) => polled,
             () = sleep_until_deadline(deadline) => {
                 in_time = false;
-                break;
-            }
-            code = signals.next() => {
-                result = Err(EarlyExit::from_signal(code));
                 break;
             }
         };

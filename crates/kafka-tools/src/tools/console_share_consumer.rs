@@ -156,9 +156,9 @@ async fn consume(
     while *count < max_messages {
         let records = tokio::select! {
             biased;
+            code = signals.next() => return Err(EarlyExit::from_signal(code)),
             records = member.poll(POLL_TIMEOUT) => records?,
             () = sleep_until_deadline(idle_timeout.map(|it| last_received + it)) => break,
-            code = signals.next() => return Err(EarlyExit::from_signal(code)),
         };
         for it in records.iter().take(usize::try_from(max_messages - *count).unwrap_or(usize::MAX))
         {

@@ -171,6 +171,8 @@ impl<'a> VerifiableConsumer<'a> {
         self.check_reset_policy().await?;
         let mut outage = Outage::default();
         while 0 < self.remaining {
+            // With a backlog the poll never waits, and a signal would not be seen.
+            tokio::task::yield_now().await;
             match self.member.poll(POLL_TIMEOUT).await {
                 Err(error) if is_transient(&error) => {
                     outage.back_off(error, |text| print_error(&format!("WARN {text}"))).await?

@@ -95,6 +95,18 @@ fn blocked_member_outlives_its_session_timeout() -> Result<()> {
 }
 
 #[test]
+fn signal_during_a_backlog_commits_the_printed_records() -> Result<()> {
+    let node = filled_node(NodeOptions::default())?;
+    let consumer = BlockedConsumer::start(&node, "--from-beginning -g g")?;
+    send_signal(consumer.0.id(), Signal::INT)?;
+    let (count, code, errors) = consumer.finish()?;
+    ensure!(code == Some(130), "{errors}");
+    let rest = run_ok(&["-b", node.bootstrap(), "consume", "t", "-g", "g", "-e"], "")?;
+    ensure!(count + rest.lines().count() == RECORDS, "{count} and {}", rest.lines().count());
+    Ok(())
+}
+
+#[test]
 fn signal_ends_a_blocked_consumer() -> Result<()> {
     let node = filled_node(NodeOptions::default())?;
     let mut consumer = BlockedConsumer::start(&node, "--from-beginning")?;

@@ -78,6 +78,8 @@ impl ShareRun<'_> {
         let mut remaining = self.args.record_limit();
         let mut idle = IdleTimer::new();
         while 0 < remaining {
+            // With a backlog the poll never waits, and a signal would not be seen.
+            tokio::task::yield_now().await;
             let mut records = consumer.poll(POLL_TIMEOUT).await?;
             records.truncate(remaining);
             remaining -= records.len();
