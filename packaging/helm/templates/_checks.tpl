@@ -53,7 +53,10 @@ if [[ -n $VOTERS && -n $voters && $voters != "$VOTERS" ]]; then
   reject "this would change the static voters from $voters to $VOTERS; restore the previous values."
 fi
 brokers=$(installed broker-replicas)
-if [[ -n $BROKERS ]] && ((brokers > BROKERS)); then
+# A rollback runs the hook of an older revision, whose permission applied to the brokers of that time.
+revision=$(installed revision)
+[[ -z $revision ]] || ((${revision%-*} <= ${REVISION%-*})) || MAY_SCALE_DOWN=
+if [[ -z $MAY_SCALE_DOWN ]] && ((brokers > BROKERS)); then
   reject "this would scale down from $brokers to $BROKERS brokers, which may hold replicas. Run 'ottla broker drain'" \
     "for each id from $BROKERS up, then upgrade with brokers.allowScaleDownTo=$BROKERS."
 fi

@@ -40,9 +40,11 @@ spec:
               value: {{ $check.timeoutSeconds | default 240 | int | quote }}
             - name: REVISION
               value: {{ include "ottla.revision" . | quote }}
-            {{- if not .Values.brokers.allowScaleDownTo }}
             - name: BROKERS
               value: {{ .Values.brokers.replicas | int | quote }}
+            {{- if .Values.brokers.allowScaleDownTo }}
+            - name: MAY_SCALE_DOWN
+              value: "true"
             {{- end }}
             {{- if not .Values.controllers.allowVoterChange }}
             - name: VOTERS

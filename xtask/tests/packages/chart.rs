@@ -242,6 +242,8 @@ fn run_cluster(flags: &str, brokers: usize) -> Result<()> {
     expect_failure(&highest, &upgrade_check_script(&fewer)?, "would scale down")?;
     let allowed = format!("{fewer},brokers.allowScaleDownTo={}", brokers - 1);
     expect_failure(&highest, &upgrade_check_script(&allowed)?, "events-broker-0 is down")?;
+    let rollback = upgrade_check_script(&allowed)?.replace("REVISION=\"1-", "REVISION=\"0-");
+    expect_failure(&highest, &rollback, "would scale down")?;
     highest.stop()?;
     let mut highest = pod.start(&network)?;
     highest.wait_for("wget -q -O - http://127.0.0.1:9404/readyz/in-sync")?;
