@@ -71,6 +71,17 @@ pub(crate) fn render_topic_id(id: TopicId) -> String {
     format!("version: 0\ntopic_id: {id}")
 }
 
+/// Whether a crash left only a prefix of `partition.metadata`. Such a file is treated as missing: the first flush syncs
+/// it, so a partial file means that the log never had durable records.
+pub(crate) fn is_partial_metadata(text: &[u8]) -> bool {
+    let written = text.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let complete = render_topic_id(TopicId::default());
+    // Do not compare the topic id itself: it may belong to an earlier topic with the same name.
+    let fixed = complete.len() - TopicId::default().to_string().len();
+    written < complete.len()
+        && text.iter().zip(complete.bytes()).take(written.min(fixed)).all(|(a, b)| *a == b)
+}
+
 /// The contents of the clean-shutdown marker, `.kafka_cleanshutdown`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
@@ -115,7 +126,8 @@ impl MetaProperties {
     /// Returns the reason why the file is malformed.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut properties = BTreeMap::new();
-        for line in text.lines().map(str::trim_start) {
+        // An editor may have added a byte-order mark or changed the line ends.
+        for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim_start) {
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
@@ -177,6 +189,18 @@ const ZOOKEEPER_VERSION: &str = "0";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn meta_properties_may_be_saved_by_any_editor() {
+        let clean = "#\nversion=1\ncluster.id=a\nnode.id=3\n";
+        for saved in [format!("\u{feff}{}", clean.replace('\n', "\r\n")), clean.replace('\n', "\r")]
+        {
+            assert_eq!(
+                MetaProperties::parse(&saved).unwrap(),
+                MetaProperties::parse(clean).unwrap()
+            );
+        }
+    }
 
     #[test]
     fn offset_checkpoint_round_trips() {

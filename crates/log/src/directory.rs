@@ -1,5 +1,6 @@
 //! One log directory (an entry of `log.dirs`): its lock, `meta.properties`, checkpoints and partitions.
 
+mod file_system;
 mod sizes;
 
 use std::io;
@@ -21,6 +22,7 @@ use crate::partition::truncated_dir_name;
 use crate::reserve::{Priority, Reserve};
 use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries};
 
+pub(crate) use file_system::FileSystem;
 pub use sizes::{LogSize, LogSizes};
 
 /// Why a log directory cannot be used.
@@ -104,7 +106,7 @@ pub struct LogDirectory<S: Storage> {
     guard: Arc<DowngradeGuard>,
     replayed: Option<ReplayResult>,
     reserve: Arc<Reserve<S>>,
-    _lock: S::Lock,
+    pub(crate) file_system: FileSystem<S>,
 }
 
 impl<S: Storage> LogDirectory<S> {
@@ -117,13 +119,14 @@ impl<S: Storage> LogDirectory<S> {
         create_durably(&*storage, path).map_err(|e| disk_error(path, e))?;
         let reserve = Reserve::new(Arc::clone(&storage), path).map_err(|e| disk_error(path, e))?;
         let lock = storage.lock(&path.join(LOCK_FILE)).map_err(|e| disk_error(path, e))?;
-        let _lock = lock.ok_or_else(|| DirectoryError::Locked(path.to_path_buf()))?;
+        let lock = lock.ok_or_else(|| DirectoryError::Locked(path.to_path_buf()))?;
+        let file_system = FileSystem::new(Arc::clone(&storage), lock);
         // A killed process may have renamed a checkpoint or a partition directory without syncing. Sync now, so that a
         // power failure cannot undo state that this process relies on.
         sync_dir_entries(&*storage, path).map_err(|e| disk_error(path, e))?;
         let (path, guard, reserve) = (path.to_path_buf(), Arc::default(), Arc::new(reserve));
         let mut directory =
-            Self { storage, path, meta: None, guard, replayed: None, reserve, _lock };
+            Self { storage, path, meta: None, guard, replayed: None, reserve, file_system };
         let text = directory.read_text(META_PROPERTIES_FILE)?;
         directory.meta =
             match text {
@@ -151,7 +154,7 @@ impl<S: Storage> LogDirectory<S> {
             recovery_points => recovery_points?,
         };
         reserve.retry(Priority::Metadata, || {
-            replay(&**storage, path, self.id(), guard, &recovery_points)
+            replay(&**storage, &self.file_system, path, self.id(), guard, &recovery_points)
         })
     }
 
@@ -356,7 +359,7 @@ impl<S: Storage> LogDirectory<S> {
     ) -> Result<PathBuf, DirectoryError> {
         let to = self.path.join(truncated_dir_name(partition, unique, STRAY_DIR_SUFFIX));
         self.rename_partition(from, &to)?;
-        Ok(to)
+        self.sync_entries().map(|()| to)
     }
 
     /// Deprecated alias of [`Self::rename_to_stray`].
@@ -382,9 +385,32 @@ impl<S: Storage> LogDirectory<S> {
         from: &Path,
         unique: Uuid,
     ) -> Result<PathBuf, DirectoryError> {
+        let to = self.rename_for_deletion_without_sync(partition, from, unique)?;
+        self.sync_entries().map(|()| to)
+    }
+
+    /// Like [`LogDirectory::rename_for_deletion`], for many partitions. Call [`LogDirectory::sync_entries`] before
+    /// removing any file of the renamed directories, or a crash could bring back a part of a log.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn rename_for_deletion_without_sync(
+        &self,
+        partition: &TopicPartition,
+        from: &Path,
+        unique: Uuid,
+    ) -> Result<PathBuf, DirectoryError> {
         let to = self.path.join(truncated_dir_name(partition, unique, DELETE_DIR_SUFFIX));
         self.rename_partition(from, &to)?;
         Ok(to)
+    }
+
+    /// Makes the renames in this directory durable.
+    ///
+    /// # Errors
+    /// The disk failed. After a [`Shortage`], the call can be retried.
+    pub fn sync_entries(&self) -> Result<(), DirectoryError> {
+        sync_dir_entries(&*self.storage, &self.path).map_err(|e| disk_error(&self.path, e))
     }
 
     fn rename_partition(&self, from: &Path, to: &Path) -> Result<(), DirectoryError> {
@@ -395,10 +421,7 @@ impl<S: Storage> LogDirectory<S> {
             }
             other => other,
         };
-        let renamed = self.reserve.retry(Priority::Housekeeping, rename);
-        renamed
-            .and_then(|()| sync_dir_entries(&*self.storage, &self.path))
-            .map_err(|e| disk_error(from, e))
+        self.reserve.retry(Priority::Housekeeping, rename).map_err(|e| disk_error(from, e))
     }
 
     fn read_text(&self, name: &str) -> Result<Option<String>, DirectoryError> {

@@ -156,6 +156,13 @@ impl LeaderEpochs {
         }
     }
 
+    /// Marks the checkpoint file as current if the entries equal `stored`, those that were read from it.
+    pub(crate) fn mark_current_if_equal(&mut self, stored: &Self) {
+        if self.entries == stored.entries {
+            self.changed = CheckpointState::Current;
+        }
+    }
+
     /// Sets whether the file must be written.
     pub(crate) fn set_checkpoint_stale(&mut self, changed: bool) {
         self.changed = if changed { CheckpointState::Stale } else { CheckpointState::Current };

@@ -53,9 +53,9 @@ pub use epochs::EpochEnd;
 pub use error::{AppendError, CorruptDetail, LogError, OpenError, ReadError};
 pub use journal::{Commit, Journal, JournalAppend, JournalFile, ReplaySummary};
 pub use partition::{
-    AppendInfo, CopyJob, DeletedFiles, Expired, ExpiryReason, FetchSlice, FlushJob, PartitionLog,
-    PendingSegmentDeletion, RelocateError, Relocation, ScrubJob, SyncPlan, TimestampedOffset,
-    future_dir_name,
+    AppendInfo, BulkFlush, CopyJob, DeletedFiles, Expired, ExpiryReason, FetchSlice, FlushJob,
+    PartitionLog, PendingSegmentDeletion, RelocateError, Relocation, ScrubJob, SyncPlan,
+    TimestampedOffset, future_dir_name,
 };
 pub use prepare::{AppendOrigin, PreparedAppend};
 pub use producer::{Admission, ProducerView, TransactionGuard, TransactionalWrite};

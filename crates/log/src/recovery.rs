@@ -26,7 +26,7 @@ use ottla_record::BatchError;
 use ottla_types::{Offset, TopicId, TopicPartition, WallTime};
 
 use crate::batch_scanner::find_batch_after;
-use crate::checkpoint::{parse_topic_id, render_topic_id};
+use crate::checkpoint::{is_partial_metadata, parse_topic_id};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
 use crate::error::{CorruptDetail, LogError, OpenError, ReadError};
@@ -94,17 +94,6 @@ pub struct UnrecoveredLog<S: Storage> {
     topic_id: Option<TopicId>,
     after_power_loss: bool,
     discards_torn_tail: bool,
-}
-
-/// Whether a crash left only a prefix of `partition.metadata`. Such a file is treated as missing: the first flush syncs
-/// it, so a partial file means that the log never had durable records.
-fn is_partial_metadata(text: &[u8]) -> bool {
-    let written = text.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    let complete = render_topic_id(TopicId::default());
-    // Do not compare the topic id itself: it may belong to an earlier topic with the same name.
-    let fixed = complete.len() - TopicId::default().to_string().len();
-    written < complete.len()
-        && text.iter().zip(complete.bytes()).take(written.min(fixed)).all(|(a, b)| *a == b)
 }
 
 impl<S: Storage> UnrecoveredLog<S> {
@@ -234,6 +223,8 @@ struct RecoveryPlanner<S: Storage> {
     snapshots: Vec<Offset>,
     epochs: LeaderEpochs,
     epochs_known: bool,
+    // The contents of the checkpoint file, if it is valid.
+    stored_epochs: Option<LeaderEpochs>,
     // The first segment whose transaction index must be rebuilt; so must those of all later segments.
     rebuild_txn_index_from: Option<Offset>,
     // Checked segments that have no batches with a producer id.
@@ -263,6 +254,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             unindexed: listing.unindexed,
             snapshots: listing.snapshots,
             epochs_known: epochs.is_some(),
+            stored_epochs: epochs.clone(),
             rebuild_txn_index_from: listing.rebuild_txn_index_from,
             without_producers: Vec::new(),
             epochs: epochs.unwrap_or_default(),
@@ -496,6 +488,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         }
         self.epochs.truncate_from_end(end);
         self.epochs.truncate_from_start(log_start);
+        self.stored_epochs.iter().for_each(|stored| self.epochs.mark_current_if_equal(stored));
         let Self { location, info, mut segments, mut snapshots, epochs, mut steps, report, .. } =
             self;
         let stray = snapshots.iter().filter(|&&at| at > end);

@@ -20,6 +20,7 @@ use crate::partitions::{PartitionId, Partitions};
 use crate::stats::BrokerTopicStats;
 
 mod assignments;
+mod bulk_sync;
 mod checkpoints;
 mod corruption;
 mod data_dir;
@@ -61,6 +62,8 @@ pub struct HostInfo {
     pub open_partitions_hard_max: usize,
     /// Maximum size of each directory's journal in bytes.
     pub journal_bytes: usize,
+    /// From this many logs in a directory on, a startup or shutdown syncs its file system instead of each log.
+    pub bulk_sync_min: usize,
 }
 
 impl HostInfo {
@@ -74,6 +77,7 @@ impl HostInfo {
             open_partitions_max: usize::try_from(files / 2).unwrap_or(usize::MAX),
             open_partitions_hard_max: usize::try_from(limit / 8 * 5).unwrap_or(usize::MAX),
             journal_bytes: JOURNAL_BYTES,
+            bulk_sync_min: 100,
         }
     }
 }
@@ -134,6 +138,9 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     retry: Mutex<BTreeSet<PartitionId>>,
     retry_due: Notify,
     deletions: Mutex<Vec<PendingDeletion>>,
+    /// For each directory: the deleted logs whose renames are not durable yet.
+    unsynced_deletions: Vec<Mutex<Vec<std::path::PathBuf>>>,
+    bulk_sync_min: usize,
     trash: Mutex<Vec<(MonoTime, Trash<S>)>>,
     /// For each directory: held from collecting a checkpoint's entries until the file is written.
     checkpointing: Vec<Mutex<()>>,
@@ -201,6 +208,7 @@ impl<S: Storage> LogDirectories<S> {
         }
         let checkpointing = opened.iter().map(|_| Mutex::default()).collect();
         let failure_handled = Mutex::new(vec![false; opened.len()]);
+        let unsynced_deletions = opened.iter().map(|_| Mutex::default()).collect();
         Ok(Self {
             node,
             partitions,
@@ -214,6 +222,8 @@ impl<S: Storage> LogDirectories<S> {
             retry: Mutex::default(),
             retry_due: Notify::new(),
             deletions: Mutex::default(),
+            unsynced_deletions,
+            bulk_sync_min: host.bulk_sync_min,
             trash: Mutex::default(),
             checkpointing,
             checkpoints_due: AtomicBool::new(false),
@@ -346,13 +356,9 @@ impl<S: Storage> LogDirectories<S> {
                  unclean shutdown"
             );
         }
-        for partition in self.partitions.all() {
-            if !partition.close()
-                && let Some(clean) = clean.get_mut(partition.dir_index())
-            {
-                failed.insert(partition.dir_index());
-                *clean = false;
-            }
+        for dir_index in self.close_partitions() {
+            failed.insert(dir_index);
+            clean.get_mut(dir_index).into_iter().for_each(|clean| *clean = false);
         }
         // Partitions that failed to open need the same checks at the next startup, so their directories get no marker.
         for dir_index in self.offline.lock().values().filter_map(OfflinePartition::dir_index) {

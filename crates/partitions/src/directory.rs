@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use ottla_log::{FsStorage, Journal, Shortage, Storage};
 use tokio::sync::Notify;
@@ -38,6 +38,8 @@ pub struct DirectoryHandle<S: Storage = FsStorage> {
     is_hung: AtomicBool,
     /// The number of replicas that have been moved here from another directory.
     pub(crate) completed_moves: AtomicU64,
+    /// The number of partitions in service whose log is in this directory.
+    pub(crate) partition_count: AtomicUsize,
     failed: AtomicBool,
     /// Notified when a directory fails or a partition hits a resource shortage.
     alarm: Arc<Notify>,
@@ -68,6 +70,7 @@ impl<S: Storage> DirectoryHandle<S> {
             is_slow: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             completed_moves: AtomicU64::new(0),
+            partition_count: AtomicUsize::new(0),
             failed,
             alarm,
         })

@@ -161,7 +161,15 @@ impl<S: Storage> ReplicaFetcherManager<S> {
 fn fetcher_number<S: Storage>(node: &NodeContext, partition: &Partition<S>) -> u32 {
     let count = node.config.load().replication.fetchers.max(1);
     let dir_index = u32::try_from(partition.dir_index()).unwrap_or(u32::MAX);
-    dir_index.saturating_mul(count).saturating_add(partition.topic_partition().partition.0 % count)
+    let number = if count == 1 { 0 } else { fetcher_hash(partition.topic_partition()) % count };
+    dir_index.saturating_mul(count).saturating_add(number)
+}
+
+/// As in Kafka, depends on the topic too, so that topics with a single partition are spread over the fetchers.
+fn fetcher_hash(name: &ottla_types::TopicPartition) -> u32 {
+    let add = |hash: u32, value: u32| hash.wrapping_mul(31).wrapping_add(value);
+    let topic_hash = name.topic.bytes().map(u32::from).fold(0, add);
+    add(topic_hash, name.partition.0).cast_signed().unsigned_abs()
 }
 
 impl<S: Storage> ManagerState<S> {
@@ -574,4 +582,16 @@ pub async fn wait_until_durable<S: Storage>(partitions: &[Arc<Partition<S>>]) {
 /// The partition's topic name, for requests that do not use topic ids.
 fn topic_name<S: Storage>(partition: &Partition<S>) -> Str {
     Str::from(partition.topic().as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::TopicPartition;
+
+    #[test]
+    fn fetcher_hash_is_kafkas() {
+        // 31 * "orders".hashCode() + partition, in Java's 32-bit arithmetic, without the sign.
+        let hash = |name| super::fetcher_hash(&TopicPartition::parse(name).unwrap());
+        assert_eq!([hash("orders-0"), hash("orders-1")], [1_207_109_189, 1_207_109_188]);
+    }
 }

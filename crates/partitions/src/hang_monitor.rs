@@ -53,9 +53,9 @@ impl<S: Storage> HangMonitor<S> {
             let age = oldest.map(|number| observe(Operation::Sync { dir_index, number }));
             longest.push(age.unwrap_or_default());
         }
-        let all = partitions.all();
-        for partition in &all {
-            let Some(number) = partition.lock_holder() else { continue };
+        let mut locked = Vec::new();
+        partitions.visit(|it| locked.extend(it.lock_holder().map(|number| (it.clone(), number))));
+        for (partition, number) in locked {
             let age = observe(Operation::Lock { partition: partition.id(), number });
             if !age.is_zero() {
                 partition.mark_stuck(number);
@@ -69,7 +69,7 @@ impl<S: Storage> HangMonitor<S> {
         }
         if directories.hung_paths().next().is_some() {
             // Housekeeping normally does this, but it may be blocked on the hung disk.
-            for partition in all.iter().filter(|partition| !partition.is_hung()) {
+            for partition in partitions.all().iter().filter(|partition| !partition.is_hung()) {
                 if partition.check_lagging_followers(node.clock.now()) {
                     isr_changes.enqueue(partition);
                 }

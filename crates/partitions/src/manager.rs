@@ -185,6 +185,7 @@ impl<S: Storage> ReplicaManager<S> {
                 None => missing.push((changed, state)),
             }
         }
+        self.directories.sync_deletions();
         for (partition, state) in self.directories.open_partitions(&missing, image) {
             // Pass no previous state: a newly opened partition needs a fetcher even if its leader has not changed.
             self.update_partition(&partition, None, state, image);

@@ -166,6 +166,7 @@ impl<S: Storage> Partition<S> {
         let topic_partition = log.topic_partition().clone();
         let topic_id = log.topic_id().unwrap_or_default();
         let replica = Replica::new(log, replication, config.commit_settings(), checkpoint, now);
+        dir_handle.partition_count.fetch_add(1, Ordering::Relaxed);
         Self {
             topic_partition,
             topic_id,

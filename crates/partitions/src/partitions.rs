@@ -101,6 +101,12 @@ impl<S: Storage> Partitions<S> {
         removed
     }
 
+    /// Calls `visit` for every partition, in any order. Cheaper than [`Self::all`], but `visit` must not block or use
+    /// this map.
+    pub(crate) fn visit(&self, mut visit: impl FnMut(&Arc<Partition<S>>)) {
+        self.by_name.iter().for_each(|topic| topic.partitions.read().values().for_each(&mut visit));
+    }
+
     /// Every partition, in order.
     pub fn all(&self) -> Vec<Arc<Partition<S>>> {
         let named = self.by_name.iter().map(|entry| (entry.key().clone(), entry.value().clone()));

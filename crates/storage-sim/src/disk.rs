@@ -156,6 +156,19 @@ impl Storage for Disk {
             .sync(|| log_call(format_args!("sync directory"), path, self.storage.sync_dir(path)))
     }
 
+    fn supports_file_system_sync(&self, lock: &()) -> bool {
+        self.storage.supports_file_system_sync(lock)
+    }
+
+    fn sync_file_system(&self, lock: &()) -> io::Result<()> {
+        let sync = || self.storage.sync_file_system(lock);
+        self.device.sync(|| log_call(format_args!("sync file system"), Path::new("/"), sync()))
+    }
+
+    fn is_on_file_system(&self, lock: &(), path: &Path) -> bool {
+        self.storage.is_on_file_system(lock, path)
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Option<()>> {
         self.storage.lock(path)
     }
@@ -195,6 +208,10 @@ impl StorageFile for File {
 
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn check_write_errors(&self) -> io::Result<()> {
+        self.file.check_write_errors()
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -210,6 +210,8 @@ fn open_replica_manager(
         open_partitions_max: world.plan.open_partitions_max,
         open_partitions_hard_max: 2 * world.plan.open_partitions_max,
         journal_bytes: world.plan.journal_bytes,
+        // Half of the plans sync in bulk, whatever the number of logs.
+        bulk_sync_min: if world.plan.duration.as_secs() == 10 { 1 } else { usize::MAX },
     };
     Ok(ReplicaManager::open(node, found, &host_info)?)
 }

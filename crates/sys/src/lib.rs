@@ -2,7 +2,7 @@
 //!
 //! All OS-specific code is in this crate, with simple fallbacks for other systems, so that no other crate needs a
 //! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `mapped_file.rs`, `lock.rs`,
-//! `host_name.rs` and `gss/`, with a justification at each call.
+//! `host_name.rs`, `file_system.rs` and `gss/`, with a justification at each call.
 //!
 //! This crate contains no policy. Its only state is the addresses of mapped files, the hook for blocking calls and, in
 //! a simulation, the scheduler.
@@ -14,6 +14,7 @@ pub mod threads;
 
 mod child;
 mod file;
+mod file_system;
 mod gss;
 mod host_name;
 mod lock;
@@ -30,6 +31,7 @@ pub use file::{
     is_resident, is_writable, make_resident, open_for_direct_io, open_without_atime, sendfile,
     write_all_at,
 };
+pub use file_system::{check_write_errors, supports_file_system_sync, sync_file_system};
 pub use gss::{GssContext, GssCredential, GssError, GssSource, GssStep, gss_default_realm};
 pub use host_name::canonical_host_name;
 pub use lock::lock_exclusive;

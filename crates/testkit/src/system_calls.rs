@@ -20,8 +20,6 @@ pub type SystemCalls = BTreeMap<String, u64>;
 /// Counts the system calls of the child process `pid` while `request` runs `times` times, after the same number of
 /// warm-up runs.
 ///
-/// The test must have no other child process, because the tracer's `waitpid` takes the events of all children.
-///
 /// # Errors
 /// The process cannot be traced, or has exited.
 pub fn count_system_calls(pid: u32, times: u64, mut request: impl FnMut()) -> Result<SystemCalls> {
@@ -49,7 +47,8 @@ fn trace(pid: u32, counting: &AtomicBool, done: &AtomicBool) -> Result<SystemCal
     while attach(pid, &mut threads)? {}
     let mut calls = SystemCalls::new();
     loop {
-        let status = waitpid(None, Some(WaitPidFlag::__WALL))?;
+        // `__WNOTHREAD` leaves the child processes of other tests alone.
+        let status = waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD))?;
         if done.load(Ordering::SeqCst) {
             return Ok(calls);
         }
@@ -135,4 +134,6 @@ const SYSCALL_NAMES: &[(i64, &str)] = &[
     (nix::libc::SYS_mmap, "mmap"),
     (nix::libc::SYS_munmap, "munmap"),
     (nix::libc::SYS_brk, "brk"),
+    (nix::libc::SYS_fsync, "fsync"),
+    (nix::libc::SYS_fdatasync, "fdatasync"),
 ];

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use nix::libc;
+use anyhow::{Context, Result};
+use nix::time::{ClockId, clock_getcpuclockid};
+use nix::unistd::Pid;
 
 /// Memory and CPU time of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,16 +37,8 @@ impl ResourceUsage {
 /// The CPU time of a process, to the nanosecond rather than the clock tick. It includes the threads that have exited,
 /// and can be read until the process is reaped.
 pub(crate) fn exact_cpu_time(pid: u32) -> Result<Duration> {
-    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
-    let pid = i32::try_from(pid)?;
-    #[expect(unsafe_code, reason = "rustix cannot read the clock of another process")]
-    // SAFETY: each call only writes to the local variable that it is given.
-    let is_read = unsafe {
-        libc::clock_getcpuclockid(pid, &raw mut clock) == 0
-            && libc::clock_gettime(clock, &raw mut time) == 0
-    };
-    ensure!(is_read, "failed to read the CPU clock of process {pid}");
-    Ok(Duration::new(time.tv_sec.try_into()?, time.tv_nsec.try_into()?))
+    let time = clock_getcpuclockid(Pid::from_raw(pid.try_into()?)).and_then(ClockId::now);
+    Ok(time.with_context(|| format!("failed to read the CPU clock of process {pid}"))?.into())
 }
 
 fn read_proc_file(pid: u32, name: &str) -> Result<String> {

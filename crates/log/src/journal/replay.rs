@@ -18,6 +18,7 @@ use super::restore::{ReplayTarget, RestoreOutcome};
 use super::{DowngradeGuard, list_journal_files, remove_journal};
 use crate::checkpoint::{Offsets, parse_topic_id};
 use crate::directory::DirectoryError;
+use crate::directory::FileSystem;
 use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, file_name, offset_in_name};
 use crate::recovery::quarantine_path;
 use crate::storage::{Storage, StorageFile, if_exists, sync_dir_entries, sync_file};
@@ -43,6 +44,7 @@ pub(crate) struct ReplayResult {
 /// an error or a power failure. `id` is `None` if `meta.properties` was removed in order to reformat the directory.
 pub(crate) fn replay<S: Storage>(
     storage: &S,
+    file_system: &FileSystem<S>,
     dir: &Path,
     id: Option<Uuid>,
     guard: &DowngradeGuard,
@@ -68,8 +70,9 @@ pub(crate) fn replay<S: Storage>(
         }
         Entry::Bytes(_) | Entry::Void { .. } => Ok(()),
     });
-    let (replayed, markers) =
-        applied.and_then(|()| replay.sync()).inspect_err(|_| replay.remove_quarantined())?;
+    let (replayed, markers) = applied
+        .and_then(|()| replay.sync(file_system))
+        .inspect_err(|_| replay.remove_quarantined())?;
     remove_journal(storage, dir).map_err(disk_error)?;
     for marker in markers {
         if_exists(storage.remove_file(&marker)).map_err(disk_error)?;
@@ -108,6 +111,9 @@ struct DirListing {
 
 /// Maximum number of segments that are kept open at once.
 const OPEN_MAX: usize = 32;
+
+/// From this many segments on, one sync of the file system replaces theirs.
+const BULK_SYNC_MIN: usize = 100;
 
 impl<'a, S: Storage> JournalReplayer<'a, S> {
     fn new(storage: &'a S, dir: &'a Path, recovery_points: &'a Offsets) -> Self {
@@ -204,13 +210,23 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
 
     /// Syncs everything that was replayed, so that the journal is no longer needed. Also returns the journal markers
     /// for the caller to remove.
-    fn sync(&mut self) -> Result<(ReplayResult, BTreeSet<PathBuf>), DirectoryError> {
+    fn sync(
+        &mut self,
+        file_system: &FileSystem<S>,
+    ) -> Result<(ReplayResult, BTreeSet<PathBuf>), DirectoryError> {
         self.open.clear();
         let (storage, dir) = (self.storage, self.dir);
         let quarantined: Vec<_> = self.rejected.values().map(|(path, _)| path.clone()).collect();
         let segments = self.targets.keys().map(|(name, base)| segment_path(dir, name, *base));
+        // After an error, the sync of each file finds out whether it is affected.
+        let is_synced = BULK_SYNC_MIN <= self.targets.len() && file_system.sync().unwrap_or(false);
         for path in segments.chain(quarantined.iter().cloned()) {
-            let synced = storage.open(&path).and_then(|file| sync_file(&file));
+            let synced =
+                storage.open(&path).and_then(|file| match is_synced && file_system.covers(&path) {
+                    // Like a failed sync, this must not count as a shortage that is retried.
+                    true => file.check_write_errors().map_err(io::Error::other),
+                    false => sync_file(&file),
+                });
             synced.map_err(|source| DirectoryError::Disk { path, source })?;
         }
         // An entry may have been skipped because a killed process deleted a file without syncing the directory. Sync it

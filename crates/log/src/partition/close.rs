@@ -24,15 +24,8 @@ impl<S: Storage> PartitionLog<S> {
 
     fn close_files(&mut self) -> Result<(), LogError> {
         self.revoke_flushes()?;
-        if !self.is_unchanged_since_close() && !self.was_never_used() {
-            let Self { segments, location, .. } = self;
-            let active = segments.last_mut().expect("a log has at least one segment");
-            if active.size() > 0 || active.has_dirty_indexes() {
-                active.seal(location)?;
-                // Sync the indexes even if they were written earlier: startup after a clean shutdown trusts them.
-                active.set_unsynced(true);
-                self.dir_unsynced = true;
-            }
+        if self.needs_closing() {
+            self.seal_active_segment()?;
             self.take_snapshot(true)?;
             self.run_flush_job(true)?;
             if self.epochs.is_checkpoint_stale() {
@@ -46,6 +39,23 @@ impl<S: Storage> PartitionLog<S> {
         let Self { segments, location, .. } = self;
         for segment in segments.iter_mut() {
             segment.close_files(location)?;
+        }
+        Ok(())
+    }
+
+    /// Whether [`PartitionLog::close`] has files to write and sync.
+    pub fn needs_closing(&self) -> bool {
+        !self.is_unchanged_since_close() && !self.was_never_used()
+    }
+
+    pub(super) fn seal_active_segment(&mut self) -> io::Result<()> {
+        let Self { segments, location, .. } = self;
+        let active = segments.last_mut().expect("a log has at least one segment");
+        if active.size() > 0 || active.has_dirty_indexes() {
+            active.seal(location)?;
+            // Sync the indexes even if they were written earlier: startup after a clean shutdown trusts them.
+            active.set_unsynced(true);
+            self.dir_unsynced = true;
         }
         Ok(())
     }

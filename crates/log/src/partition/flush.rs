@@ -4,6 +4,10 @@
 //! and [`PartitionLog::complete_flush`] advances the flushed offset. One thread per disk can run the jobs of many
 //! partitions, and one sync covers everything that was appended before its job was prepared (group commit).
 
+mod bulk;
+
+pub use bulk::BulkFlush;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -132,8 +136,7 @@ impl<S: Storage> PartitionLog<S> {
     // With `active_indexes`, the job also syncs the active segment's indexes, as a clean shutdown requires.
     fn create_flush_job(&mut self, active_indexes: bool) -> Result<Option<FlushJob<S>>, LogError> {
         self.reject_if_failed()?;
-        let dir_entries = self.dir_unsynced || self.is_new_dir || self.epochs.is_checkpoint_stale();
-        if self.flushed == self.end && !dir_entries && !self.journal_state.depends_on_journal {
+        if !self.needs_flush() {
             return Ok(None);
         }
         let Self { segments, location, snapshots, health: condition, .. } = self;
@@ -155,11 +158,26 @@ impl<S: Storage> PartitionLog<S> {
                 snapshot.map(|snapshot| location.dir.join(file_name(snapshot, SNAPSHOT_SUFFIX))),
             );
         }
+        Ok(Some(self.start_flush_job(bases, files, trusted_paths)))
+    }
+
+    fn needs_flush(&self) -> bool {
+        let dir_entries = self.dir_unsynced || self.is_new_dir || self.epochs.is_checkpoint_stale();
+        self.flushed != self.end || dir_entries || self.journal_state.depends_on_journal
+    }
+
+    /// `bases` are the base offsets of the unsynced segments.
+    fn start_flush_job(
+        &mut self,
+        bases: Vec<Offset>,
+        files: Vec<Arc<S::File>>,
+        trusted_paths: Vec<PathBuf>,
+    ) -> FlushJob<S> {
         let epochs =
             self.epochs.is_checkpoint_stale().then(|| (self.epochs_path(), self.epochs.render()));
         let work = self.take_unsynced(bases);
         let end_position = (self.active_segment_base(), self.active_segment().size());
-        Ok(Some(FlushJob {
+        FlushJob {
             storage: Arc::clone(&self.location.storage),
             dir: self.location.dir.clone(),
             files,
@@ -169,7 +187,7 @@ impl<S: Storage> PartitionLog<S> {
             end: self.end,
             end_position,
             work,
-        }))
+        }
     }
 
     /// Transfers all unsynced state to a new job, which does not cover later changes.

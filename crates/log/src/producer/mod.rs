@@ -391,6 +391,9 @@ impl ProducerStateManager {
         self.entries.retain(|_, entry| {
             entry.transaction_start.is_some() || entry.last_timestamp.0 > oldest
         });
+        if self.entries.len() < self.entries.capacity() / 4 {
+            self.entries.shrink_to_fit();
+        }
         before - self.entries.len()
     }
 

@@ -176,6 +176,20 @@ impl Storage for FsStorage {
         disk_call(|| dir.sync_all())
     }
 
+    fn supports_file_system_sync(&self, lock: &File) -> bool {
+        ottla_sys::supports_file_system_sync(lock)
+    }
+
+    fn sync_file_system(&self, lock: &File) -> io::Result<()> {
+        apply_sync_delay();
+        disk_call(|| ottla_sys::sync_file_system(lock))
+    }
+
+    fn is_on_file_system(&self, lock: &File, path: &Path) -> bool {
+        use std::os::unix::fs::MetadataExt as _;
+        matches!((lock.metadata(), fs::metadata(path)), (Ok(lock), Ok(path)) if lock.dev() == path.dev())
+    }
+
     fn link_target(&self, path: &Path) -> io::Result<Option<PathBuf>> {
         match fs::read_link(path) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(None),
@@ -262,6 +276,10 @@ impl StorageFile for File {
     fn sync(&self) -> io::Result<()> {
         apply_sync_delay();
         disk_call(|| self.sync_data())
+    }
+
+    fn check_write_errors(&self) -> io::Result<()> {
+        disk_call(|| ottla_sys::check_write_errors(self))
     }
 
     fn lend(this: &Arc<Self>) -> Option<Arc<Self>> {

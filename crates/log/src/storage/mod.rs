@@ -86,6 +86,25 @@ pub trait Storage: Debug + Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Whether [`Storage::sync_file_system`] may be used.
+    fn supports_file_system_sync(&self, lock: &Self::Lock) -> bool {
+        let _ = lock;
+        false
+    }
+
+    /// Makes everything on the file system of `lock` durable. An error may concern any file, and does not keep the sync
+    /// of that file from reporting it too. Errors from before the lock was taken may be missed.
+    fn sync_file_system(&self, lock: &Self::Lock) -> io::Result<()> {
+        let _ = lock;
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Whether [`Storage::sync_file_system`] covers this path, after following symbolic links.
+    fn is_on_file_system(&self, lock: &Self::Lock, path: &Path) -> bool {
+        let _ = (lock, path);
+        false
+    }
+
     /// The target of a symbolic link; `None` if the path is not a link.
     fn link_target(&self, path: &Path) -> io::Result<Option<PathBuf>> {
         let _ = path;
@@ -124,9 +143,7 @@ pub trait Storage: Debug + Send + Sync + 'static {
     /// directory. After a crash either the old or the new content exists.
     #[track_caller]
     fn replace_small(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        let mut name = path.file_name().unwrap_or_default().to_os_string();
-        name.push(".tmp");
-        let temporary = path.with_file_name(name);
+        let temporary = temporary_path(path);
         let file = self.create(&temporary)?;
         let written = file.write_at(&[content], 0).and_then(|()| file.sync());
         drop(file);
@@ -138,6 +155,11 @@ pub trait Storage: Debug + Send + Sync + 'static {
         }
         sync_dir_entries(self, path.parent().unwrap_or_else(|| Path::new(".")))
     }
+}
+
+/// The file that holds the new content of `path` until it is durable.
+pub(crate) fn temporary_path(path: &Path) -> PathBuf {
+    path.with_added_extension("tmp")
 }
 
 /// Like [`Storage::sync_dir`], but a failed sync is never reported as a retryable [`Shortage`], because the state of
@@ -187,6 +209,10 @@ pub trait StorageFile: Debug + Send + Sync + 'static {
     }
     /// Makes content and length durable.
     fn sync(&self) -> io::Result<()>;
+    /// After [`Storage::sync_file_system`]: fails if [`StorageFile::sync`] would, because of an earlier write error.
+    fn check_write_errors(&self) -> io::Result<()> {
+        self.sync()
+    }
     /// The underlying OS file, for zero-copy sends; `None` if there is none.
     #[expect(clippy::disallowed_types, reason = "the caller sends ranges of this file directly")]
     fn lend(this: &Arc<Self>) -> Option<Arc<std::fs::File>>;

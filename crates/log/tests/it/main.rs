@@ -4,6 +4,7 @@
 
 mod append_batches;
 mod arbitrary_files;
+mod bulk_flush;
 mod common;
 mod compact;
 mod compact_crash;

@@ -12,6 +12,9 @@ use ottla_types::{MonoTime, PartitionIndex, TopicPartition, Uuid};
 use super::LogDirectories;
 use super::offline::OfflineReason;
 
+/// The longest that removing files may delay the other housekeeping, such as the check for lagging followers.
+const REMOVAL_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// Renamed files that are scheduled for removal.
 pub(super) enum Trash<S: Storage> {
     Segments(DeletedFiles<S>),
@@ -28,7 +31,7 @@ pub(super) struct PendingDeletion {
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Deletes a partition, if this broker hosts it.
+    /// Deletes a partition, if this broker hosts it. Call [`Self::sync_deletions`] after the last partition.
     pub(crate) fn delete_partition(&self, topic: &TopicImage, index: PartitionIndex) {
         let id = (topic.id, index);
         self.update_leaderless(id, None);
@@ -50,16 +53,24 @@ impl<S: Storage> LogDirectories<S> {
         let name = partition.topic_partition();
         self.corrupt.lock().remove(&id);
         self.partitions.remove(name);
-        self.stats.remove_topic_metrics(&topic.name);
+        if self.partitions.find(None, &topic.name).is_none() {
+            self.stats.remove_topic_metrics(&topic.name);
+        }
         self.cancel_move_of_deleted(&partition);
         if let Some(path) = partition.take_out_of_service() {
-            self.delete_log(partition.dir_index(), name, path);
+            self.start_deletion(partition.dir_index(), name, path);
         }
         self.write_checkpoints_soon();
     }
 
     /// Deletes the directory of a log that is no longer in use.
     pub(super) fn delete_log(&self, dir_index: usize, name: &TopicPartition, path: PathBuf) {
+        self.start_deletion(dir_index, name, path);
+        // A failed sync is retried every second.
+        drop(self.sync_deletions_in(dir_index));
+    }
+
+    fn start_deletion(&self, dir_index: usize, name: &TopicPartition, path: PathBuf) {
         let unique_id = Uuid(ottla_sys::random_bytes());
         let deletion = PendingDeletion { dir_index, name: name.clone(), path, unique_id };
         let mut pending = self.deletions.lock();
@@ -73,7 +84,43 @@ impl<S: Storage> LogDirectories<S> {
     pub(super) fn finish_deletions(&self) -> Vec<usize> {
         let mut pending = self.deletions.lock();
         pending.retain(|deletion| self.try_delete(deletion).is_err());
-        pending.iter().map(|deletion| deletion.dir_index).collect()
+        let failed = Vec::from_iter(pending.iter().map(|deletion| deletion.dir_index));
+        drop(pending);
+        let unsynced = (0..self.dirs.len()).filter(|at| self.sync_deletions_in(*at).is_err());
+        failed.into_iter().chain(unsynced).collect()
+    }
+
+    /// Makes the deletions so far durable, with one sync per directory. Skips a directory that another thread is syncing,
+    /// since it may be hung. [`Self::finish_deletions`] completes the rest within a second.
+    pub(crate) fn sync_deletions(&self) {
+        for (dir_index, _) in
+            self.unsynced_deletions.iter().enumerate().filter(|it| !it.1.is_locked())
+        {
+            drop(self.sync_deletions_in(dir_index));
+        }
+    }
+
+    /// Syncs a log directory if it has renamed logs, and schedules their removal. Fails only on a resource shortage.
+    fn sync_deletions_in(&self, dir_index: usize) -> Result<(), DirectoryError> {
+        let found = self.dirs.get(dir_index).zip(self.unsynced_deletions.get(dir_index));
+        let Some((dir, unsynced)) = found else { return Ok(()) };
+        // Held during the sync, so that no new log takes a name whose rename is not durable yet.
+        let mut unsynced = unsynced.lock();
+        let renamed = std::mem::take(&mut *unsynced);
+        let Some(log) = dir.if_online().filter(|_| !renamed.is_empty()) else { return Ok(()) };
+        match dir.handle.running_syncs().track(|| log.sync_entries()) {
+            Ok(()) => renamed.into_iter().for_each(|it| self.schedule_dir_removal(dir_index, it)),
+            Err(error) if Shortage::of(&error).is_some() => {
+                *unsynced = renamed;
+                return Err(error);
+            }
+            Err(error) => {
+                let source = std::error::Error::source(&error);
+                tracing::error!(%error, source, "failed to sync the deletion of partition directories");
+                dir.report_io_error(&error);
+            }
+        }
+        Ok(())
     }
 
     /// Ensures that no deleted log still occupies the partition's directory name.
@@ -87,7 +134,8 @@ impl<S: Storage> LogDirectories<S> {
             self.try_delete(deletion)?;
             pending.swap_remove(at);
         }
-        Ok(())
+        drop(pending);
+        (0..self.dirs.len()).try_for_each(|dir_index| self.sync_deletions_in(dir_index))
     }
 
     /// Renames the directory to `-delete`, or removes it immediately if the disk is too full for that. Fails only on a
@@ -100,10 +148,12 @@ impl<S: Storage> LogDirectories<S> {
             tracing::warn!(partition = %name, target = %target.display(), "removing only the symbolic link of a deleted replica, as Kafka does; remove its target to free \
                  the space");
         }
-        let rename = || log.rename_for_deletion(name, path, *unique_id);
+        let rename = || log.rename_for_deletion_without_sync(name, path, *unique_id);
         let deleted = match dir.handle.running_syncs().track(rename) {
             Ok(renamed) => {
-                self.schedule_dir_removal(*dir_index, renamed);
+                if let Some(unsynced) = self.unsynced_deletions.get(*dir_index) {
+                    unsynced.lock().push(renamed);
+                }
                 Ok(())
             }
             Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
@@ -142,11 +192,15 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Removes the deleted files that are due at `now`, or all of them if `now` is `None`. Reads in progress are not
-    /// affected, because they already have their files open.
+    /// affected, because they already have their files open. With `now`, stops after [`REMOVAL_TIME_MAX`].
     pub(super) fn empty_trash(&self, now: Option<MonoTime>) {
         let is_due = |(due, _): &mut (MonoTime, _)| now.is_none_or(|now| *due <= now);
         let due: Vec<_> = self.trash.lock().extract_if(.., is_due).collect();
-        for (due, trash) in due {
+        let deadline = now.map(|_| self.node.clock.now().after(REMOVAL_TIME_MAX));
+        let mut remaining = due.into_iter();
+        while deadline.is_none_or(|deadline| self.node.clock.now() < deadline)
+            && let Some((due, trash)) = remaining.next()
+        {
             let removed = match trash {
                 Trash::Segments(files) => files.remove(),
                 Trash::Directory(dir_index, path) => {
@@ -166,6 +220,7 @@ impl<S: Storage> LogDirectories<S> {
                 tracing::warn!(%error, "failed to remove deleted files");
             }
         }
+        self.trash.lock().splice(0..0, remaining);
     }
 }
 

@@ -8,6 +8,9 @@ use ottla_types::{MonoTime, WallTime};
 use super::LogDirectories;
 use crate::partition::Partition;
 
+/// Free memory is returned to the operating system after this many producer ids have expired.
+const MANY_PRODUCERS: usize = 1000;
+
 impl<S: Storage> LogDirectories<S> {
     /// Syncs records that have been unsynced for `flush.ms`.
     pub(crate) fn sync_old_records(&self, now: MonoTime) {
@@ -49,10 +52,14 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Applies retention to all partitions.
+    /// Applies retention and producer id expiration to all partitions.
     pub(crate) fn delete_expired(&self) {
         let now = self.node.clock.wall();
-        let expired = self.partitions.all().into_iter().filter_map(|partition| {
+        let all = self.partitions.all();
+        if MANY_PRODUCERS <= all.iter().map(|it| it.expire_producers(now)).sum() {
+            self.should_release_memory.store(true, Ordering::Release);
+        }
+        let expired = all.into_iter().filter_map(|partition| {
             let expiry = partition.advance_start_past_expired(now)?;
             Some((partition.checkpoint_offset(Checkpoint::LogStarts), partition, expiry))
         });

@@ -84,8 +84,10 @@ impl<S: Storage> LogDirectories<S> {
             let log = self.log_to_serve(&request, found)?;
             Some((request, log))
         });
-        let assessed: Vec<_> = assessed.collect();
+        let mut assessed: Vec<_> = assessed.collect();
         self.forget_sizes(assessed.iter().map(|(request, _)| &request.name));
+        let recovered = assessed.iter_mut().filter_map(|(_, log)| log.as_mut());
+        self.sync_recovered(recovered.map(|(dir_index, log)| (*dir_index, &mut **log)));
         let open = |(request, log): (OpenRequest<'a>, Option<PlacedLog<S>>)| {
             let placed = log.map_or_else(|| self.create_log(&request), Ok);
             let placed =
@@ -275,7 +277,8 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Finishes applying a metadata change, once all of its partitions are open.
     pub(crate) fn on_metadata_applied(&self, delta: &ImageDelta, image: &ClusterImage) {
-        if delta.partitions.len() > LARGE_CHANGE_PARTITIONS {
+        let deleted: usize = delta.topics_deleted.iter().map(|topic| topic.partitions.len()).sum();
+        if delta.partitions.len() + deleted > LARGE_CHANGE_PARTITIONS {
             self.should_release_memory.store(true, Ordering::Release);
         }
         // An unfenced broker has all metadata up to its registration. Before that, a partition found on disk may be
@@ -371,19 +374,14 @@ impl<S: Storage> LogDirectories<S> {
     /// The uncordoned directory with the fewest partitions, preferring those with free space. If all were cordoned
     /// after the controller chose this broker, returns the first online directory, as Kafka does.
     fn least_loaded_dir(&self) -> Option<usize> {
-        let mut counts = vec![0_usize; self.dirs.len()];
-        for partition in self.partitions.all() {
-            if let Some(count) = counts.get_mut(partition.dir_index()) {
-                *count += 1;
-            }
-        }
         let online =
             |dir_index: &usize| self.dirs.get(*dir_index).is_some_and(|dir| !dir.is_offline());
         let uncordoned =
             |dir_index: &usize| self.dirs.get(*dir_index).is_some_and(|dir| !dir.is_cordoned());
         let mut dir_indexes = (0..self.dirs.len()).filter(online);
         let load = |dir_index: &usize| {
-            (!self.can_take_records(*dir_index), counts.get(*dir_index).copied())
+            let count = self.dirs.get(*dir_index).map(|dir| &dir.handle.partition_count);
+            (!self.can_take_records(*dir_index), count.map(|it| it.load(Ordering::Relaxed)))
         };
         dir_indexes.clone().filter(uncordoned).min_by_key(load).or_else(|| dir_indexes.next())
     }

@@ -80,6 +80,11 @@ impl<S: Storage> Partition<S> {
         }
     }
 
+    /// Removes the state of idle producers, and returns their number.
+    pub(crate) fn expire_producers(&self, now: WallTime) -> usize {
+        self.state.lock().healthy_log().map_or(0, |log| log.expire_producers(now))
+    }
+
     /// Applies retention: advances the log start offset past the expired segments.
     pub(crate) fn advance_start_past_expired(
         &self,
@@ -88,7 +93,6 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         let high_watermark = self.high_watermark();
         let log = state.healthy_log()?;
-        log.expire_producers(now);
         let expiry = log.expire(now, high_watermark).unwrap_or_else(|error| {
             self.handle_log_error(&mut state, &error);
             None
@@ -227,6 +231,7 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn take_out_of_service(&self) -> Option<PathBuf> {
         let mut state = self.state.lock();
         let mut log = state.replica.take()?.into_log();
+        self.directory.load().partition_count.fetch_sub(1, Ordering::Relaxed);
         state.waiting.wake_all();
         drop(state);
         if let Err(error) = log.revoke_jobs() {

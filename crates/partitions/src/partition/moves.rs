@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ottla_log::{RelocateError, Relocation, Storage};
 use ottla_types::{Uuid, WallTime};
@@ -26,8 +27,9 @@ impl<S: Storage> Partition<S> {
         };
         let deleted = relocation.replace_current_log(replica.log_mut(), unique_id, now);
         let deleted = deleted.map_err(|(relocation, error)| (relocation, Some(error)))?;
-        self.directory.store(target.clone());
-        target.completed_moves.fetch_add(1, std::sync::atomic::Ordering::Release);
+        self.directory.swap(target.clone()).partition_count.fetch_sub(1, Ordering::Relaxed);
+        target.partition_count.fetch_add(1, Ordering::Relaxed);
+        target.completed_moves.fetch_add(1, Ordering::Release);
         self.notify_waiters(waiting, &replica.advance_high_watermark());
         Ok(deleted)
     }

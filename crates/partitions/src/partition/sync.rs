@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_log::{Journal, JournalAppend, LogError, Storage, SyncPlan};
-use ottla_sys::threads;
+use ottla_log::{BulkFlush, Journal, JournalAppend, LogDirectory, LogError, Storage, SyncPlan};
+use ottla_sys::threads::{self, MutexGuard};
 
 use super::{Durability, Partition, PartitionInner};
 use crate::flusher::SyncTarget;
@@ -57,6 +57,27 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
 }
 
 impl<S: Storage> Partition<S> {
+    /// Keeps other threads from syncing the log while it takes part in a bulk flush.
+    pub(crate) fn lock_syncs(&self) -> MutexGuard<'_, ()> {
+        self.sync_lock.lock()
+    }
+
+    /// Errors are left to [`Partition::close`], which repeats the failed step or finds that the log has failed.
+    pub(crate) fn prepare_bulk_close(&self, directory: &LogDirectory<S>) -> Option<BulkFlush<S>> {
+        let prepared = self.state.lock().log_mut()?.prepare_bulk_close(directory);
+        prepared.inspect_err(|error| self.log_close_error(error)).ok()?
+    }
+
+    pub(crate) fn complete_bulk_close(&self, flush: BulkFlush<S>, is_synced: bool) {
+        if let Some(Err(error)) = self.with_log(|log| log.complete_bulk_flush(flush, is_synced)) {
+            self.log_close_error(&error);
+        }
+    }
+
+    fn log_close_error(&self, error: &LogError) {
+        tracing::warn!(partition = %self.topic_partition, %error, "failed to write the log's files for the shutdown");
+    }
+
     /// Runs one sync. Returns false if the log cancelled it, for example for a truncation, so that it must be retried.
     fn flush_once(&self) -> Result<bool, LogError> {
         let mut state = self.state.lock();

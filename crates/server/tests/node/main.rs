@@ -33,6 +33,7 @@ mod lifecycle;
 mod listeners;
 mod log_files;
 mod log_sizes;
+mod many_partitions;
 mod outage;
 mod partition_directories;
 mod produce;

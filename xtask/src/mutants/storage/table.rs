@@ -193,7 +193,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         name: "deleting a topic frees no space on a full disk",
         switches: &[SwitchableMutation {
             file: "partitions/src/directories/delete.rs",
-            find: "        let rename = || log.rename_for_deletion(name, path, *unique_id);",
+            find: "        let rename = || log.rename_for_deletion_without_sync(name, path, *unique_id);",
             replace: "if $on && dir.handle.is_low_on_space() { return Ok(()); } $found",
         }],
         is_simulated: true,

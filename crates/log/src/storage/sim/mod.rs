@@ -225,6 +225,28 @@ impl Storage for SimStorage {
         disk.faults.count_crash_point(Operation::RemoveDir)
     }
 
+    fn supports_file_system_sync(&self, (): &()) -> bool {
+        true
+    }
+
+    /// Misses the earlier errors of files, as Linux does once another caller has seen them.
+    #[track_caller]
+    fn sync_file_system(&self, (): &()) -> io::Result<()> {
+        let mut disk = self.begin_call(Operation::Sync, Path::new("/"))?;
+        disk.faults.count_crash_point(Operation::Sync)?;
+        for node in &mut disk.nodes {
+            match node {
+                Node::Dir(dir) => dir.sync(),
+                Node::File(file) => file.sync(),
+            }
+        }
+        Ok(())
+    }
+
+    fn is_on_file_system(&self, (): &(), _: &Path) -> bool {
+        true
+    }
+
     #[track_caller]
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.begin_call(Operation::SyncDir, path)?;
@@ -330,6 +352,11 @@ impl StorageFile for SimFile {
         let (mut disk, entered) = self.begin_call(Operation::Len)?;
         entered.map_err(|failure| failure.error)?;
         Ok(disk.file(self.node).content.len() as u64)
+    }
+
+    fn check_write_errors(&self) -> io::Result<()> {
+        let has_failed = lock_disk(&self.disk).file(self.node).sync_failed;
+        if has_failed { Err(io::Error::other("an earlier write has failed")) } else { Ok(()) }
     }
 
     #[track_caller]

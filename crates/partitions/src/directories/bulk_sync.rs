@@ -1,0 +1,112 @@
+//! Syncs many logs at once, after a crash and at a clean shutdown; see `docs/decisions/bulk-sync.md`.
+
+use ottla_log::{BulkFlush, LogDirectory, PartitionLog, Storage};
+use ottla_sys::threads::{self, Mutex};
+
+use super::LogDirectories;
+use super::data_dir::DataDir;
+use crate::partition::Partition;
+
+/// The number of partitions that are closed together. It bounds the memory of their pending flushes.
+const CLOSE_BATCH: usize = 20_000;
+
+impl<S: Storage> LogDirectories<S> {
+    /// Makes recovered logs durable before they are served, if there are many. Otherwise the flushers do that later.
+    pub(super) fn sync_recovered<'a>(
+        &self,
+        logs: impl Iterator<Item = (usize, &'a mut PartitionLog<S>)>,
+    ) {
+        let mut by_dir: Vec<Vec<_>> = self.dirs.iter().map(|_| Vec::new()).collect();
+        for (dir_index, log) in logs.filter(|(_, log)| 0 < log.end_offset().0) {
+            if let Some(logs) = by_dir.get_mut(dir_index) {
+                logs.push(log);
+            }
+        }
+        for (dir, logs) in self.dirs.iter().zip(by_dir) {
+            let unsynced = logs.iter().filter(|log| log.flushed_to() < log.end_offset()).count();
+            let Some(directory) = self.bulk_directory(dir, unsynced) else { continue };
+            let prepared =
+                logs.into_iter().filter_map(|it| Some((it.prepare_bulk_flush(directory)?, it)));
+            let prepared: Vec<_> = prepared.collect();
+            let is_synced = run(directory, prepared.iter().map(|it| &it.0));
+            for (flush, log) in prepared {
+                if let Err(error) = log.complete_bulk_flush(flush, is_synced) {
+                    tracing::error!(partition = %log.topic_partition(), %error, "failed to sync a recovered log");
+                    dir.report_io_error(&error);
+                }
+            }
+        }
+    }
+
+    /// Closes all partitions, with `num.recovery.threads.per.data.dir` threads per directory, as Kafka does. Returns
+    /// the indexes of the directories in which a partition failed to close.
+    pub(super) fn close_partitions(&self) -> Vec<usize> {
+        let (all, failed) = (self.partitions.all(), Mutex::new(Vec::new()));
+        let dirs = Vec::from_iter(self.dirs.iter().enumerate());
+        for_each_in_parallel(&dirs, dirs.len(), |(dir_index, dir)| {
+            let in_dir = all.iter().filter(|it| it.dir_index() == *dir_index);
+            let partitions: Vec<&Partition<S>> = in_dir.map(|it| &**it).collect();
+            for batch in partitions.chunks(CLOSE_BATCH) {
+                if !self.close_batch(dir, batch) {
+                    failed.lock().push(*dir_index);
+                }
+            }
+        });
+        std::mem::take(&mut *failed.lock())
+    }
+
+    fn close_batch(&self, dir: &DataDir<S>, batch: &[&Partition<S>]) -> bool {
+        let threads = usize::try_from(self.node.config.load().logs.recovery_threads).unwrap_or(1);
+        let changed =
+            batch.iter().filter(|it| it.with_log(|log| log.needs_closing()) == Some(true));
+        if let Some(directory) = self.bulk_directory(dir, changed.count()) {
+            let _sync_locks = Vec::from_iter(batch.iter().map(|it| it.lock_syncs()));
+            let prepared = Mutex::new(Vec::new());
+            for_each_in_parallel(batch, threads, |partition| {
+                let flush = partition.prepare_bulk_close(directory);
+                prepared.lock().extend(flush.map(|flush| (flush, *partition)));
+            });
+            let prepared = std::mem::take(&mut *prepared.lock());
+            let is_synced = run(directory, prepared.iter().map(|it| &it.0));
+            for (flush, partition) in prepared {
+                partition.complete_bulk_close(flush, is_synced);
+            }
+        }
+        let is_closed = Mutex::new(true);
+        for_each_in_parallel(batch, threads, |partition| {
+            if !partition.close() {
+                *is_closed.lock() = false;
+            }
+        });
+        *is_closed.lock()
+    }
+
+    /// Returns the directory if `count` logs justify syncing its file system. On a full disk, each log needs the reserve.
+    fn bulk_directory<'a>(&self, dir: &'a DataDir<S>, count: usize) -> Option<&'a LogDirectory<S>> {
+        dir.if_online().filter(|_| self.bulk_sync_min <= count && dir.handle.shortage().is_none())
+    }
+}
+
+/// Returns whether the logs are durable.
+fn run<'a, S: Storage>(
+    directory: &LogDirectory<S>,
+    flushes: impl Iterator<Item = &'a BulkFlush<S>>,
+) -> bool {
+    let flushes: Vec<_> = flushes.collect();
+    flushes.is_empty() || directory.run_bulk_flush(&flushes).unwrap_or_else(|error| {
+        let dir = directory.path().display();
+        tracing::warn!(%dir, %error, "failed to sync the file system; syncing each log instead");
+        false
+    })
+}
+
+fn for_each_in_parallel<T: Sync>(items: &[T], threads: usize, work: impl Fn(&T) + Sync) {
+    let queue = Mutex::new(items.iter());
+    let drain = || {
+        loop {
+            let Some(item) = queue.lock().next() else { return };
+            work(item);
+        }
+    };
+    threads::with_helper_threads("shutdown", 1..threads.min(items.len()), |_| drain(), drain);
+}

@@ -1,0 +1,90 @@
+//! Syncs a whole file system with one call, where that is as reliable as an fsync of each file.
+
+#![allow(
+    unsafe_code,
+    reason = "sync_file_range has no safe wrapper; the call has a SAFETY comment"
+)]
+
+use std::fs::File;
+use std::io;
+
+/// Whether [`sync_file_system`] reaches the disk and reports its errors: from Linux 5.17 on, with ext4, XFS and Btrfs.
+pub fn supports_file_system_sync(file: &File) -> bool {
+    #[cfg(target_os = "linux")]
+    {
+        // The magic numbers in statfs(2). Their type differs between architectures.
+        const RELIABLE: [i128; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
+        reports_sync_errors(&rustix::system::uname().release().to_string_lossy())
+            && rustix::fs::fstatfs(file).is_ok_and(|it| RELIABLE.contains(&it.f_type.into()))
+    }
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = file;
+        false
+    }
+}
+
+/// Makes all files and directories on the file system of `file` durable.
+///
+/// # Errors
+/// Some file on the file system, possibly another program's, could not be written since `file` was opened. Each error
+/// is reported only once. For errors before that, see [`check_write_errors`].
+pub fn sync_file_system(file: &File) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        rustix::fs::syncfs(file)?;
+        // Without a journal, ext4 may write metadata after it has flushed the disk's cache. This flushes it again.
+        file.sync_all()?;
+        // Both calls succeed on a file system that an error has made read-only.
+        if rustix::fs::fstatvfs(file)?.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
+        Ok(())
+    }
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = file;
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// Returns the write error that an fsync of this file would report, without flushing the disk's cache. Other systems
+/// than Linux do the fsync.
+///
+/// # Errors
+/// Writing the file back has failed. The error is reported only once.
+pub fn check_write_errors(file: &File) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::fd::AsRawFd as _;
+        // SAFETY: the call takes no pointer, and `file` keeps the descriptor open. A length of 0 means the whole file.
+        let result = unsafe {
+            libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WAIT_AFTER)
+        };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+    #[cfg(not(target_os = "linux"))]
+    file.sync_data()
+}
+
+/// `syncfs` reports failed data writes since Linux 5.8, and failed journal commits since 5.17.
+#[cfg(target_os = "linux")]
+fn reports_sync_errors(release: &str) -> bool {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|it| it.parse::<u32>().ok());
+    (numbers.next().flatten(), numbers.next().flatten()) >= (Some(5), Some(17))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_kernels_and_other_file_systems_are_not_trusted() {
+        let releases = ["4.18.0-553.el8", "5.14.0", "5.17-rc1", "6.1.0-28-amd64", "10.0", "", "x"];
+        assert_eq!(
+            releases.map(reports_sync_errors),
+            [false, false, true, true, true, false, false]
+        );
+        assert!(!supports_file_system_sync(&File::open("/proc/self/stat").unwrap()));
+    }
+}
