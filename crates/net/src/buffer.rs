@@ -2,29 +2,49 @@
 //!
 //! A large frame's buffer returns to the pool when its last slice is dropped; a read buffer returns when its connection
 //! has nothing to read. The pool is bounded: beyond its limits, buffers are allocated and freed as usual.
-//! The limits apply to each shard, so the pool grows with the number of worker threads.
+//! The limits apply to each shard, so the pool grows with the number of worker threads, as far as memory allows.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
-use crate::shards::WorkerShards;
+use crate::shards::{WorkerShards, shard_count, worker_count};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct BufferPool(WorkerShards<PoolShard>);
 
-#[derive(Debug, Default)]
+impl Default for BufferPool {
+    fn default() -> Self {
+        let bytes_max = pooled_bytes_max(ottla_sys::memory_max(), shard_count(worker_count()));
+        Self(WorkerShards::new(|| PoolShard::new(bytes_max)))
+    }
+}
+
+/// The limit on one shard's idle frames. All shards together get at most 1/32 of the memory, but at least one full shard.
+fn pooled_bytes_max(memory: Option<u64>, shards: usize) -> usize {
+    let total = memory.and_then(|bytes| usize::try_from(bytes / 32).ok()).unwrap_or(0);
+    (total.max(POOLED_BYTES_MAX) / shards).min(POOLED_BYTES_MAX)
+}
+
+#[derive(Debug)]
 struct PoolShard {
     frames: Arc<FrameBuffers>,
     chunks: Mutex<Vec<BytesMut>>,
     scratch_buffers: Mutex<Vec<Box<[u8]>>>,
 }
 
-/// Aligned, so that the separate allocations of two shards never share a cache line.
-#[derive(Debug, Default)]
+impl PoolShard {
+    fn new(frame_bytes_max: usize) -> Self {
+        let frames = Arc::new(FrameBuffers(Mutex::default(), frame_bytes_max));
+        Self { frames, chunks: Mutex::default(), scratch_buffers: Mutex::default() }
+    }
+}
+
+/// Aligned, so that the separate allocations of two shards never share a cache line. The number is the byte limit.
+#[derive(Debug)]
 #[repr(align(128))]
-struct FrameBuffers(Mutex<Vec<Vec<u8>>>);
+struct FrameBuffers(Mutex<Vec<Vec<u8>>>, usize);
 
 impl BufferPool {
     /// Returns an empty buffer with a capacity of at least `capacity` bytes.
@@ -88,9 +108,7 @@ impl FrameBuffers {
         data.clear();
         let mut pooled = self.0.lock();
         let held: usize = pooled.iter().map(Vec::capacity).sum();
-        if held.saturating_add(data.capacity()) <= POOLED_BYTES_MAX
-            && pooled.len() < POOLED_BUFFERS_MAX
-        {
+        if held.saturating_add(data.capacity()) <= self.1 && pooled.len() < POOLED_BUFFERS_MAX {
             pooled.push(data);
         }
     }
@@ -131,6 +149,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn idle_frames_follow_the_memory_limit_on_many_cores() {
+        let limits = [(256 << 20, 1), (1 << 30, 32), (256 << 30, 32)];
+        let limits = limits.map(|(memory, shards)| pooled_bytes_max(Some(memory), shards) >> 20);
+        assert_eq!(limits, [16, 1, 16]);
+    }
+
+    #[test]
     fn buffer_returns_to_the_pool_when_the_last_slice_is_dropped() {
         let pool = Arc::new(BufferPool::default());
         let mut data = pool.take(100_000);
@@ -155,7 +180,7 @@ mod tests {
 
     #[test]
     fn buffer_dropped_on_another_thread_returns_to_its_own_shard() {
-        let pool = BufferPool(WorkerShards::for_workers(32, PoolShard::default));
+        let pool = BufferPool(WorkerShards::for_workers(32, || PoolShard::new(POOLED_BYTES_MAX)));
         for _ in 0..4 {
             let frame = pool.freeze(pool.take(100_000));
             std::thread::spawn(move || drop(frame)).join().unwrap();

@@ -18,6 +18,9 @@ pub(crate) struct PermitPool {
     queue: Mutex<WaitQueue>,
 }
 
+// A panic cannot leave the queue half-updated. `MemoryBudget` was released with this auto trait.
+impl std::panic::RefUnwindSafe for PermitPool {}
+
 #[derive(Debug, Default)]
 struct WaitQueue {
     next_ticket: u64,

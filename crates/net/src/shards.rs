@@ -18,12 +18,11 @@ struct Padded<T>(T);
 impl<T> WorkerShards<T> {
     /// Creates the shards for the current tokio runtime. Outside a runtime there is one shard.
     pub fn new(create: impl FnMut() -> T) -> Self {
-        let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
-        Self::for_workers(workers, create)
+        Self::for_workers(worker_count(), create)
     }
 
     pub(crate) fn for_workers(workers: usize, create: impl FnMut() -> T) -> Self {
-        let count = workers.div_ceil(WORKERS_PER_SHARD).max(1);
+        let count = shard_count(workers);
         Self(std::iter::repeat_with(create).take(count).map(Padded).collect())
     }
 
@@ -43,6 +42,14 @@ impl<T: Default> Default for WorkerShards<T> {
     fn default() -> Self {
         Self::new(T::default)
     }
+}
+
+pub(crate) fn worker_count() -> usize {
+    Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers())
+}
+
+pub(crate) fn shard_count(workers: usize) -> usize {
+    workers.div_ceil(WORKERS_PER_SHARD).max(1)
 }
 
 /// Numbers threads in the order of their first call, which spreads them more evenly than a hash would.

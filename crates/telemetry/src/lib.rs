@@ -67,7 +67,6 @@ pub struct Telemetry {
     pub client_metrics: ClientMetrics,
     /// Metrics maintained by the server.
     pub server: Arc<dyn ServerMetrics>,
-    scrapes: scrape::ActiveScrapes,
     memory: Arc<memory::MemoryReleaser>,
     /// Time of each broker's last heartbeat, while this node is the active controller.
     heartbeats: Mutex<BTreeMap<NodeId, MonoTime>>,
@@ -143,7 +142,6 @@ impl Telemetry {
             clients: ClientConnections::default(),
             client_metrics: ClientMetrics::default(),
             server,
-            scrapes: Mutex::default(),
             memory: memory::MemoryReleaser::new(),
             heartbeats: Mutex::default(),
         }

@@ -2,13 +2,13 @@
 //!
 //! A scrape is any read of the metrics: Prometheus, Jolokia or OTLP. Nothing is kept between scrapes.
 
+use std::cell::RefCell;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ottla_config::MetricsDetail;
 use ottla_coordinator_service::GroupMetrics;
 use ottla_metrics::{Registry, table as names};
-use parking_lot::Mutex;
 
 use crate::lag::GroupOffset;
 use crate::memory::MemoryReleaser;
@@ -30,8 +30,10 @@ pub(crate) struct Scrape {
     memory: Arc<MemoryReleaser>,
 }
 
-/// The scrapes in progress, oldest first.
-pub(crate) type ActiveScrapes = Mutex<Vec<Weak<Scrape>>>;
+thread_local! {
+    /// Gauges are computed on the thread that started their scrape, so overlapping scrapes never mix their state.
+    static CURRENT: RefCell<Weak<Scrape>> = const { RefCell::new(Weak::new()) };
+}
 
 impl Scrape {
     /// Starts a scrape. It never reuses the state of an earlier one, which overlapping scrapes could keep alive forever.
@@ -56,16 +58,13 @@ impl Scrape {
             quotas: OnceLock::new(),
             memory: telemetry.memory.clone(),
         });
-        let mut active = telemetry.scrapes.lock();
-        active.retain(|scrape| 0 < scrape.strong_count());
-        active.push(Arc::downgrade(&scrape));
+        CURRENT.set(Arc::downgrade(&scrape));
         scrape
     }
 
-    /// The newest scrape in progress; starts one if there is none.
+    /// This thread's scrape in progress; starts one if there is none.
     pub(crate) fn current(telemetry: &Telemetry) -> Arc<Self> {
-        let newest = telemetry.scrapes.lock().iter().rev().find_map(Weak::upgrade);
-        newest.unwrap_or_else(|| Self::start(telemetry))
+        CURRENT.with_borrow(Weak::upgrade).unwrap_or_else(|| Self::start(telemetry))
     }
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn describe(
 /// The ACLs that match `filter`, grouped by resource pattern.
 fn matching_acls(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsResource> {
     let mut by_pattern: BTreeMap<(i8, &str, i8), Vec<&Acl>> = BTreeMap::new();
-    for acl in image.acls().values().filter(|acl| filter.matches(acl)) {
+    for (_, acl) in image.matching_acls(filter) {
         let pattern = (acl.resource_type, acl.resource_name.as_str(), acl.pattern_type);
         by_pattern.entry(pattern).or_default().push(acl);
     }

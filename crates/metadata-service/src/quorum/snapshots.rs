@@ -3,6 +3,7 @@
 //! At most one is in progress. The quorum thread waits for it before it installs a snapshot, writes one for a peer, or
 //! exits.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::thread::JoinHandle;
 
 use ottla_quorum::{Input, SnapshotId};
@@ -34,10 +35,11 @@ impl QuorumDriver {
     fn spawn_snapshot_thread(&self, job: SnapshotJob) -> Result<SnapshotThread, MetadataDiskError> {
         let (id, commands) = (job.id, self.command_sender.clone());
         let spawned = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
-            let written = job.write();
+            // The quorum thread must also learn of a panic, or it would never start another snapshot.
+            let written = catch_unwind(AssertUnwindSafe(|| job.write()));
             // Fails only if the quorum thread has exited.
             let _ = commands.send(Command::SnapshotThreadDone(id));
-            written
+            written.unwrap_or_else(|panic| resume_unwind(panic))
         });
         let path = self.disk.directory.join(id.file_name());
         Ok(SnapshotThread {
@@ -55,7 +57,7 @@ impl QuorumDriver {
 
     pub(super) fn wait_for_snapshot(&mut self) {
         let Some(SnapshotThread { thread, .. }) = self.snapshot_thread.take() else { return };
-        let written = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let written = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
         let written = self.disk.finish_snapshot(self.clock.now(), written);
         self.report_snapshot(written.map(Some));
     }

@@ -183,7 +183,7 @@ pub(super) fn write(
     image: &ClusterImage,
 ) -> Result<(), MetadataDiskError> {
     let mut writer = SnapshotWriter {
-        file: PartialSnapshot::create(storage, directory, id)?,
+        file: PartialSnapshot::create_with_suffix(storage, directory, id, PARTIAL_SUFFIX)?,
         builder,
         values: Vec::new(),
         bytes: 0,
@@ -210,13 +210,22 @@ pub(crate) struct PartialSnapshot {
 }
 
 impl PartialSnapshot {
-    /// Creates an empty file, replacing any leftover from an earlier attempt.
+    /// Creates an empty file for a fetched snapshot, replacing any leftover from an earlier attempt.
     pub(crate) fn create(
         storage: &FsStorage,
         directory: &Path,
         id: SnapshotId,
     ) -> Result<Self, MetadataDiskError> {
-        let temp_path = directory.join(format!("{}{PARTIAL_SUFFIX}", id.file_name()));
+        Self::create_with_suffix(storage, directory, id, FETCHED_SUFFIX)
+    }
+
+    fn create_with_suffix(
+        storage: &FsStorage,
+        directory: &Path,
+        id: SnapshotId,
+        suffix: &str,
+    ) -> Result<Self, MetadataDiskError> {
+        let temp_path = directory.join(format!("{}{suffix}", id.file_name()));
         let file = storage.create(&temp_path).map_err(|source| io_error(&temp_path, source))?;
         Ok(Self { file, temp_path, id, position: 0 })
     }
@@ -270,6 +279,8 @@ impl Drop for PartialSnapshot {
 
 /// Kafka's suffix for incomplete snapshot files.
 const PARTIAL_SUFFIX: &str = ".part";
+/// A node may write a snapshot while it fetches one with the same id, so the two need different files.
+const FETCHED_SUFFIX: &str = ".fetched.part";
 
 /// Deletes incomplete snapshots left by a crash.
 pub(super) fn delete_partial(
@@ -278,7 +289,8 @@ pub(super) fn delete_partial(
 ) -> Result<(), MetadataDiskError> {
     let entries = list_directory(storage, directory)?;
     let is_partial = |entry: &&DirEntry| {
-        let name = entry.name.strip_suffix(PARTIAL_SUFFIX);
+        let name =
+            [FETCHED_SUFFIX, PARTIAL_SUFFIX].iter().find_map(|it| entry.name.strip_suffix(it));
         name.is_some_and(|name| SnapshotId::from_file_name(name).is_some())
     };
     for entry in entries.iter().filter(is_partial) {
@@ -415,7 +427,10 @@ mod tests {
         let part = dir.path().join(format!("{}{PARTIAL_SUFFIX}", ID.file_name()));
         std::fs::write(&part, b"half").unwrap();
         std::fs::write(dir.path().join("other.part"), b"").unwrap();
+        let fetched = PartialSnapshot::create(&FsStorage::default(), dir.path(), ID).unwrap();
+        assert_eq!(std::fs::read(&part).unwrap(), b"half");
         delete_partial(&FsStorage::default(), dir.path()).unwrap();
+        assert!(!fetched.temp_path.exists());
         assert!(!part.exists() && dir.path().join("other.part").exists());
         assert_eq!(list(&FsStorage::default(), dir.path()).unwrap().len(), 1);
     }
