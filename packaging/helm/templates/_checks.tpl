@@ -71,8 +71,11 @@ can_stop_highest_pods() {
 
 # Longer than the pause between two pods of a rolling update, so that an update in progress is noticed.
 stable_seconds=15 stable_since=$SECONDS
-while ((SECONDS - stable_since < stable_seconds)); do
-  if ! problem=$(can_stop_highest_pods "$@"); then
+while true; do
+  # Only a successful check ends the wait: on a busy host, time may pass without any check.
+  if problem=$(can_stop_highest_pods "$@"); then
+    ((SECONDS - stable_since < stable_seconds)) || break
+  else
     if ((SECONDS >= TIMEOUT_SECONDS)); then
       reject "$problem, so it is not safe to restart another pod. Repair that pod, or upgrade with" \
         "--set updateStrategy=OnDelete and delete it first."
