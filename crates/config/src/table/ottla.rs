@@ -67,8 +67,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether to check certificates against CRLs from their distribution points. Also enabled by Java's \
              checkRevocation in KAFKA_OPTS."),
     string("ottla.metrics.detail").default_to("partition").one_of(&["partition", "topic"]).cluster_wide()
-        .doc("Whether partition metrics, including consumer lag, are reported for each partition or aggregated per \
-             topic. Applies to /metrics, Jolokia and OTLP."),
+        .doc("Whether partition metrics and consumer lag are reported per partition or summed per topic, in all outputs."),
     string("ottla.metrics.rules").default_to("")
         .doc("The path of a Prometheus JMX exporter rules file that names the metrics at /metrics. If empty, \
              Strimzi's names are used."),

@@ -348,8 +348,11 @@ impl Controller {
     pub fn share_committed_image(&mut self, committed: &ClusterImage) {
         let Some(active) = &mut self.active else { return };
         if (committed.end(), committed.epoch()) == (active.next_offset, active.epoch) {
+            // As in Kafka, a quota may be NaN, which is not equal to itself.
+            let has_nan =
+                || committed.quotas().values().any(|all| all.values().any(|it| it.is_nan()));
             debug_assert!(
-                active.image == *committed,
+                active.image == *committed || has_nan(),
                 "the log differs from the controller's image"
             );
             active.image = committed.clone();
