@@ -7,3 +7,4 @@ scenarios:
   others: {topic: others, vus: 1, records: 4000, duration: 3s, value: {size: 100}, key: {count: 1000000}}
 thresholds:
   kafka_produce_duration{scenario:load}: [min>0]
+  kafka_records_sent{scenario:others}: [count>0]

@@ -1,15 +1,19 @@
 //! `cargo xtask bench`: the benchmarks.
 //!
 //! Without an argument it runs the criterion benchmarks of individual layers. `compare` measures Ottla against Apache
-//! Kafka, `log` the segment log in isolation, `overload` a node beyond its capacity, and `scale` how costs grow with the
-//! size of a cluster. Raw data is written to benches/runs.
+//! Kafka, `log` the segment log in isolation, `overload` a node beyond its capacity, `scale` how costs grow with the
+//! size of a cluster, and `cores` how throughput grows with the worker threads. Raw data is written to benches/runs.
 
 mod compare;
 mod contestant;
+mod cores;
+mod disk_probe;
 mod doc_pages;
 mod driver;
 mod failover;
+mod follower;
 mod groups;
+mod java_clients;
 mod lifecycle;
 mod log;
 mod overload;
@@ -45,6 +49,8 @@ enum Benchmark {
     Log(log::Arguments),
     /// Compare the CPU time of each operation at N and 10 N topics, partitions, groups and so on.
     Scale(scale::Arguments),
+    /// Measure one broker's throughput on this machine at 1, 2, 4, ... worker threads, and report what saturates.
+    Cores(cores::Arguments),
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
@@ -58,6 +64,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Overload(arguments)) => overload::run(&workspace, arguments),
         Some(Benchmark::Log(arguments)) => log::run(&workspace, arguments),
         Some(Benchmark::Scale(arguments)) => scale::run(&workspace, arguments),
+        Some(Benchmark::Cores(arguments)) => cores::run(&workspace, arguments),
     }
 }
 

@@ -4,6 +4,7 @@
 //! that the other wrote.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -92,6 +93,8 @@ pub struct Node {
     kind: NodeKind,
     /// The Ottla binary or directory of Kafka jars to run instead of the default; see [`Self::use_program`].
     program: Option<PathBuf>,
+    /// See [`Self::delay_syncs`].
+    sync_delay: Option<Duration>,
     process: Option<Process>,
     properties: BTreeMap<String, String>,
     options: NodeOptions,
@@ -203,6 +206,7 @@ impl Node {
         let node = Self {
             kind: NodeKind::Ottla,
             program: None,
+            sync_delay: None,
             process: None,
             properties,
             options,
@@ -213,6 +217,18 @@ impl Node {
         };
         node.write_properties()?;
         Ok(node)
+    }
+
+    /// Adds or replaces a property for future starts.
+    pub fn set_property(&mut self, name: &str, value: &str) -> Result<()> {
+        self.properties.insert(name.to_owned(), value.to_owned());
+        self.write_properties()
+    }
+
+    /// In future starts, Ottla adds `delay`, in whole milliseconds, to each fsync, as the fault `slow` of `ottla dev`
+    /// does. Such a node is killed when the thread that started it exits. Kafka is not affected.
+    pub fn delay_syncs(&mut self, delay: Duration) {
+        self.sync_delay = Some(delay);
     }
 
     /// The address of a listener.
@@ -261,7 +277,7 @@ impl Node {
         ensure!(self.process.is_none(), "the node is already running");
         self.kind = kind;
         let started = Instant::now();
-        let mut process = Process::start(&mut self.command(kind)?, &self.dir.path().join("log"))?;
+        let mut process = self.spawn(kind)?;
         let mut early_exit = None;
         let waited = wait_until("the node to respond", timeout, || {
             early_exit = process.exit_status();
@@ -273,6 +289,17 @@ impl Node {
         }
         self.process = Some(process);
         Ok(started.elapsed())
+    }
+
+    fn spawn(&self, kind: NodeKind) -> Result<Process> {
+        let (mut command, log) = (self.command(kind)?, self.dir.path().join("log"));
+        let Some(delay) = self.sync_delay.filter(|_| kind == NodeKind::Ottla) else {
+            return Process::start(&mut command, &log);
+        };
+        command.args(["--parent", &std::process::id().to_string()]);
+        let (process, mut input) = Process::start_with_stdin(&mut command, &log)?;
+        writeln!(input, "{}", delay.as_millis())?;
+        Ok(process)
     }
 
     /// Selects the release for future starts: an Ottla binary, or a directory of Kafka jars. `None` selects the
@@ -341,6 +368,11 @@ impl Node {
     /// Memory and CPU time of the running process.
     pub fn usage(&self) -> Result<ResourceUsage> {
         self.process.as_ref().context("the node is not running")?.usage()
+    }
+
+    /// CPU time of the running process, to the nanosecond.
+    pub fn cpu_time(&self) -> Result<Duration> {
+        self.process.as_ref().context("the node is not running")?.cpu_time()
     }
 
     /// The program that was started last.

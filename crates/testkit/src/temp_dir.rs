@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
-/// A unique directory under the system's temporary directory.
+/// A unique directory, by default under the system's temporary directory.
 #[derive(Debug)]
 pub struct TempDir {
     path: PathBuf,
@@ -16,9 +16,13 @@ pub struct TempDir {
 impl TempDir {
     /// Creates a directory whose name includes `name`.
     pub fn new(name: &str) -> Result<Self> {
+        Self::new_in(&std::env::temp_dir(), name)
+    }
+
+    /// Like [`Self::new`], under `parent`.
+    pub fn new_in(parent: &Path, name: &str) -> Result<Self> {
         let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        let path =
-            std::env::temp_dir().join(format!("ottla-{name}-{}-{number}", std::process::id()));
+        let path = parent.join(format!("ottla-{name}-{}-{number}", std::process::id()));
         // Delete a leftover directory of an earlier process with the same pid.
         if path.exists() {
             std::fs::remove_dir_all(&path)?;

@@ -1,5 +1,6 @@
 //! A process's resource usage, from the kernel's accounting.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -41,6 +42,18 @@ pub(crate) fn exact_cpu_time(pid: u32) -> Result<Duration> {
     Ok(time.with_context(|| format!("failed to read the CPU clock of process {pid}"))?.into())
 }
 
+/// The CPU time of each running thread of a process, keyed by the thread's id and name.
+pub fn thread_cpu_times(pid: u32) -> Result<BTreeMap<(u32, String), Duration>> {
+    let read_thread = |entry: std::io::Result<std::fs::DirEntry>| {
+        // Reading fails if the thread has exited since it was listed.
+        let stat = std::fs::read_to_string(entry.ok()?.path().join("stat")).ok()?;
+        let (id, name) = stat.rsplit_once(')')?.0.split_once(" (")?;
+        Some(((id.parse().ok()?, name.to_owned()), parse_cpu_time(&stat)?))
+    };
+    let dir = format!("/proc/{pid}/task");
+    Ok(std::fs::read_dir(&dir).context(dir)?.filter_map(read_thread).collect())
+}
+
 fn read_proc_file(pid: u32, name: &str) -> Result<String> {
     std::fs::read_to_string(format!("/proc/{pid}/{name}"))
         .with_context(|| format!("/proc/{pid}/{name}"))
@@ -71,6 +84,13 @@ mod tests {
         let stat = "1 (a) b) S 2 3 4 5 6 7 8 9 10 11 150 50 0 0";
         let ticks = rustix::param::clock_ticks_per_second();
         assert_eq!(parse_cpu_time(stat), Some(Duration::from_nanos(200 * (1_000_000_000 / ticks))));
+    }
+
+    #[test]
+    fn threads_are_listed_by_name() {
+        let list = || thread_cpu_times(std::process::id()).unwrap();
+        let thread = std::thread::Builder::new().name("a (b) c".into()).spawn(list).unwrap();
+        assert!(thread.join().unwrap().keys().any(|(_, name)| name == "a (b) c"));
     }
 
     #[test]

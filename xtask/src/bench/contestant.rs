@@ -17,6 +17,10 @@ use super::driver::Driver;
 use crate::{process, workspace};
 
 pub(super) const OTTLA: &str = "Ottla";
+/// Ottla with `ottla.durability=os`, in a suite in which [`OTTLA`] fsyncs.
+pub(super) const OTTLA_OS: &str = "Ottla-os";
+/// The binary of `--before`.
+pub(super) const BEFORE: &str = "before";
 pub(super) const KAFKA: &str = "Kafka";
 pub(super) const BASELINE: &str = "baseline";
 
@@ -40,20 +44,24 @@ impl Broker {
     }
 
     /// Formats the storage of `count` nodes without starting them. The default replication factor is `count`.
-    pub(super) fn prepare(&self, count: u32, mut options: NodeOptions) -> Result<Vec<Node>> {
-        options.jvm = KAFKA_FLAGS.split(' ').map(String::from).collect();
-        let options = options
-            .with_property("default.replication.factor", &count.to_string())
-            .with_property("min.insync.replicas", &count.min(2).to_string())
-            .with_property("log.segment.delete.delay.ms", "100")
-            .with_property("log.initial.task.delay.ms", "100");
-        let mut nodes = Node::prepare_quorum(count, &options)?;
+    pub(super) fn prepare(&self, count: u32, options: NodeOptions) -> Result<Vec<Node>> {
+        let mut nodes = Node::prepare_quorum(count, &cluster_options(count, options))?;
         for node in &mut nodes {
             node.use_program(self.binary.clone());
             node.format(self.kind())?;
         }
         Ok(nodes)
     }
+}
+
+/// Adds the options of every benchmarked cluster with `count` brokers.
+pub(super) fn cluster_options(count: u32, mut options: NodeOptions) -> NodeOptions {
+    options.jvm = KAFKA_FLAGS.split(' ').map(String::from).collect();
+    options
+        .with_property("default.replication.factor", &count.to_string())
+        .with_property("min.insync.replicas", &count.min(2).to_string())
+        .with_property("log.segment.delete.delay.ms", "100")
+        .with_property("log.initial.task.delay.ms", "100")
 }
 
 pub(super) fn node_options(properties: &[(&str, &str)]) -> NodeOptions {
@@ -102,6 +110,10 @@ impl Contestant {
                 .into_iter()
                 .try_for_each(|thread| thread.join().ok().context("a thread panicked")?.map(drop))
         })?;
+        Self::of_running_nodes(broker, nodes)
+    }
+
+    pub(super) fn of_running_nodes(broker: &Broker, nodes: Vec<Node>) -> Result<Self> {
         let bootstrap = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
         Ok(Self { bootstrap, nodes, ..Self::new(broker.name)? })
     }
@@ -170,9 +182,22 @@ impl Contestant {
 
     /// The total CPU time that the contestant's processes have used so far, in seconds.
     pub(super) fn cpu_seconds(&self) -> Result<f64> {
-        let nodes = self.nodes.iter().map(Node::usage);
-        let usages = nodes.chain(self.processes.iter().map(Process::usage));
-        usages.map(|usage| Ok(usage?.cpu.as_secs_f64())).sum()
+        let nodes = self.nodes.iter().map(Node::cpu_time);
+        let times = nodes.chain(self.processes.iter().map(Process::cpu_time));
+        times.map(|time| Ok(time?.as_secs_f64())).sum()
+    }
+
+    /// Creates the topic `bench` with one partition.
+    pub(super) fn create_topic(&self) -> Result<()> {
+        run_ottla_at(&self.bootstrap, &["topic", "create", "bench", "--partitions", "1"], "")
+            .map(drop)
+    }
+
+    /// Creates the topic, and waits until a record has been replicated. If a follower of Kafka fetches before the
+    /// leader knows the topic, it backs off for a second, which is half of a run.
+    pub(super) fn create_replicated_topic(&self) -> Result<()> {
+        self.create_topic()?;
+        run_ottla_at(&self.bootstrap, &["produce", "bench"], "x\n").map(drop)
     }
 
     /// Deletes the topic `bench`, and waits up to 5 s for CPU usage to drop, so as not to slow the next contestant.

@@ -1,4 +1,4 @@
-//! Builds and runs `bench-driver`, which has the baseline server and the clients that `ottla load` cannot replace.
+//! Builds and runs `bench-driver`, which has the baseline server, the delay line and special clients.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -14,8 +14,13 @@ const PROGRAM: &str = "bench-driver";
 pub(super) struct Driver(PathBuf);
 
 impl Driver {
-    /// Builds the program, unless there is one in the directory of `OTTLA_BIN`.
+    /// Builds the program, unless `OTTLA_BENCH_DRIVER` names one, or there is one in the directory of `OTTLA_BIN`.
     pub(super) fn build(workspace: &Workspace) -> Result<Self> {
+        if let Some(program) = std::env::var_os("OTTLA_BENCH_DRIVER") {
+            // The baseline server runs in another directory.
+            let found = std::fs::canonicalize(&program);
+            return found.map(Self).with_context(|| format!("OTTLA_BENCH_DRIVER={program:?}"));
+        }
         let prebuilt =
             std::env::var_os("OTTLA_BIN").map(|ottla| PathBuf::from(ottla).with_file_name(PROGRAM));
         if let Some(program) = prebuilt.filter(|program| program.is_file()) {

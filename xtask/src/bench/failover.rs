@@ -70,7 +70,8 @@ fn measure_stall(cluster: &mut Contestant, fault: Fault) -> Result<Option<f64>> 
     Ok(summary.ok().and_then(|summary| stat(&summary, "kafka_produce_duration", "max")))
 }
 
-fn is_in_sync(bootstrap: &str) -> bool {
+/// Whether each partition of the topic `bench` has three in-sync replicas.
+pub(super) fn is_in_sync(bootstrap: &str) -> bool {
     let has_full_isr =
         |partition: &Value| partition["isr"].as_array().is_some_and(|isr| isr.len() == 3);
     run_ottla_json(bootstrap, &["topic", "describe", "bench"]).is_ok_and(|described| {
@@ -79,6 +80,6 @@ fn is_in_sync(bootstrap: &str) -> bool {
     })
 }
 
-fn run_ottla_json(bootstrap: &str, command: &[&str]) -> Result<Value> {
+pub(super) fn run_ottla_json(bootstrap: &str, command: &[&str]) -> Result<Value> {
     Ok(serde_json::from_str(&run_ottla_at(bootstrap, &[command, &["-o", "json"]].concat(), "")?)?)
 }

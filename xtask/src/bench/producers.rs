@@ -21,8 +21,8 @@ const RDKAFKA: &str = "rdkafka_performance";
 pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) -> Result<()> {
     let ottla = Broker { name: OTTLA, binary: None };
     let node = Contestant::start(&ottla, 1, node_options(&[("ottla.durability", "os")]))?;
-    let mut clients = vec![OTTLA];
-    clients.extend(arguments.brokers().iter().map(|it| it.name).find(|name| *name == KAFKA));
+    let mut clients = vec![OTTLA, KAFKA];
+    clients.retain(|name| arguments.includes(name));
     if crate::process::is_on_path(RDKAFKA) {
         clients.push("librdkafka");
     } else {
@@ -36,11 +36,7 @@ pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) 
             let payload = node.nodes[0].dir().join("payload");
             std::fs::write(&payload, "x".repeat(bytes) + "\n")?;
             for client in &clients {
-                run_ottla_at(
-                    &node.bootstrap,
-                    &["topic", "create", "bench", "--partitions", "1"],
-                    "",
-                )?;
+                node.create_topic()?;
                 let command = command(client, &node.bootstrap, records, &payload, bytes)?;
                 let [real, user, system] = time_command(&command)?;
                 // Check that the last record exists, because Kafka's tool exits with 0 even if sends fail.

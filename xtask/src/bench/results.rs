@@ -123,7 +123,7 @@ impl std::fmt::Display for Verdict {
 }
 
 /// Rounds to three significant digits.
-fn round(value: f64) -> f64 {
+pub(super) fn round(value: f64) -> f64 {
     format!("{value:.2e}").parse().unwrap_or(value)
 }
 

@@ -18,7 +18,7 @@ use ottla_record::{Batches, DecompressLimits};
 use serde_json::{Value, json};
 
 /// The Fetch and ListOffsets versions to send. They identify topics by name, not by ID.
-const FETCH: i16 = 12;
+pub(crate) const FETCH: i16 = 12;
 const LIST_OFFSETS: i16 = 6;
 
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(120);
@@ -78,10 +78,26 @@ pub(crate) fn look_up_offset(
 /// Fetches up to about `bytes_max` bytes of batches; waits half a second if there are none.
 pub(crate) fn fetch(
     client: &mut RawClient,
-    (topic, partition): (&str, i32),
+    topic_partition: (&str, i32),
     offset: i64,
     bytes_max: i32,
 ) -> Result<Bytes> {
+    let request = fetch_request(topic_partition, offset, bytes_max);
+    let response: FetchResponse = client.call(ApiKey::Fetch, FETCH, &request)?;
+    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    let data = data.context("no partition in the response")?;
+    ensure!(data.error_code == 0, "Fetch failed with error code {}", data.error_code);
+    match data.records {
+        Some(RecordData::Bytes(records)) => Ok(records),
+        _ => Ok(Bytes::new()),
+    }
+}
+
+pub(crate) fn fetch_request(
+    (topic, partition): (&str, i32),
+    offset: i64,
+    bytes_max: i32,
+) -> FetchRequest {
     let partition = fetch_request::FetchPartition {
         partition,
         current_leader_epoch: -1,
@@ -94,21 +110,13 @@ pub(crate) fn fetch(
         partitions: [partition].into(),
         ..Default::default()
     };
-    let request = FetchRequest {
+    FetchRequest {
         max_wait_ms: 500,
         min_bytes: 1,
         max_bytes: bytes_max,
         session_epoch: -1,
         topics: [topic].into(),
         ..Default::default()
-    };
-    let response: FetchResponse = client.call(ApiKey::Fetch, FETCH, &request)?;
-    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let data = data.context("no partition in the response")?;
-    ensure!(data.error_code == 0, "Fetch failed with error code {}", data.error_code);
-    match data.records {
-        Some(RecordData::Bytes(records)) => Ok(records),
-        _ => Ok(Bytes::new()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The parts of `cargo xtask bench` that `ottla load` cannot provide: a baseline server, and three custom clients.
+//! The parts of `cargo xtask bench` that `ottla load` cannot provide: a baseline server, a delay line and custom clients.
 //!
 //! `bench-driver NAME ...` runs one of the modules below, each of which documents its arguments. A client prints its
 //! result to stdout as one JSON object.
@@ -7,8 +7,10 @@
 
 mod baseline;
 mod client;
+mod delay_line;
 mod group_joins;
 mod overload;
+mod saturate;
 mod share_groups;
 
 use anyhow::{Result, bail};
@@ -18,9 +20,11 @@ fn main() -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match &arguments[..] {
         ["baseline", rest @ ..] => baseline::run(rest),
+        ["delay", rest @ ..] => delay_line::run(rest),
         ["joins", rest @ ..] => group_joins::run(rest),
         ["overload", rest @ ..] => overload::run(rest),
         ["queues", rest @ ..] => share_groups::run(rest),
-        _ => bail!("usage: bench-driver baseline|joins|overload|queues ..."),
+        ["saturate", rest @ ..] => saturate::run(rest),
+        _ => bail!("usage: bench-driver baseline|delay|joins|overload|queues|saturate ..."),
     }
 }

@@ -23,8 +23,9 @@ pub(super) struct RequestBatch<'a> {
     batches: Vec<([u8; 8], Bytes)>,
 }
 
+const HOST: &str = "127.0.0.1";
 const TOPIC_ID: Uuid = Uuid::from_parts(7, 7);
-const SUPPORTED_APIS: [(ApiKey, i16); 13] = [
+const SUPPORTED_APIS: [(ApiKey, i16); 17] = [
     (ApiKey::ApiVersions, 4),
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
@@ -36,6 +37,10 @@ const SUPPORTED_APIS: [(ApiKey, i16); 13] = [
     (ApiKey::EndTxn, 5),
     (ApiKey::FindCoordinator, 3),
     (ApiKey::ConsumerGroupHeartbeat, 1),
+    (ApiKey::JoinGroup, 5),
+    (ApiKey::SyncGroup, 3),
+    (ApiKey::Heartbeat, 3),
+    (ApiKey::LeaveGroup, 2),
     (ApiKey::OffsetFetch, 7),
     (ApiKey::OffsetCommit, 9),
 ];
@@ -112,7 +117,14 @@ impl<'a> RequestBatch<'a> {
             ApiKey::InitProducerId => {
                 InitProducerIdResponse { producer_id: 1, ..Default::default() }.encode(version, to)
             }
-            ApiKey::FindCoordinator => FindCoordinatorResponse::default().encode(version, to),
+            ApiKey::FindCoordinator => {
+                let (host, port) = (HOST.into(), self.port.into());
+                FindCoordinatorResponse { host, port, ..Default::default() }.encode(version, to)
+            }
+            ApiKey::JoinGroup => join_group(Message::decode(from, version)?)?.encode(version, to),
+            ApiKey::SyncGroup => sync_group(Message::decode(from, version)?)?.encode(version, to),
+            ApiKey::Heartbeat => HeartbeatResponse::default().encode(version, to),
+            ApiKey::LeaveGroup => LeaveGroupResponse::default().encode(version, to),
             ApiKey::OffsetFetch => OffsetFetchResponse::default().encode(version, to),
             ApiKey::OffsetCommit => OffsetCommitResponse::default().encode(version, to),
             _ => bail!("{} is not supported", api.name()),
@@ -213,7 +225,7 @@ impl<'a> RequestBatch<'a> {
 
     fn metadata(&mut self, request: MetadataRequest) -> MetadataResponse {
         let broker = metadata_response::MetadataResponseBroker {
-            host: "127.0.0.1".into(),
+            host: HOST.into(),
             port: self.port.into(),
             ..Default::default()
         };
@@ -244,6 +256,30 @@ impl<'a> RequestBatch<'a> {
             ..Default::default()
         }
     }
+}
+
+/// Makes the member the leader of a group of one.
+fn join_group(request: JoinGroupRequest) -> Result<JoinGroupResponse> {
+    const MEMBER_ID: &str = "member";
+    let protocol = request.protocols.into_iter().next().context("no protocol")?;
+    let member = join_group_response::JoinGroupResponseMember {
+        member_id: MEMBER_ID.into(),
+        metadata: protocol.metadata,
+        ..Default::default()
+    };
+    Ok(JoinGroupResponse {
+        generation_id: 1,
+        protocol_name: Some(protocol.name),
+        leader: MEMBER_ID.into(),
+        member_id: MEMBER_ID.into(),
+        members: vec![member],
+        ..Default::default()
+    })
+}
+
+fn sync_group(mut request: SyncGroupRequest) -> Result<SyncGroupResponse> {
+    let assignment = request.assignments.pop().context("no assignment")?.assignment;
+    Ok(SyncGroupResponse { assignment, ..Default::default() })
 }
 
 fn list_api_versions() -> ApiVersionsResponse {
