@@ -28,13 +28,13 @@ pub use audit::AUDIT_LOGGER;
 use audit::{AuditEntry, AuditLog};
 
 /// The node's authorizer; everything is allowed if none is configured.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Authorization(Option<Arc<AuthorizerState>>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct AuthorizerState {
-    acls: AclStore,
-    audit: AuditLog,
+    acls: Arc<AclStore>,
+    audit: Arc<AuditLog>,
 }
 
 impl Authorization {
@@ -49,7 +49,12 @@ impl Authorization {
         };
         let super_users = config.super_users.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         let acls = AclStore::new(super_users, config.allows_without_acl);
-        Ok(Self(Some(Arc::new(AuthorizerState { acls, audit: AuditLog::default() }))))
+        Ok(Self(Some(Arc::new(AuthorizerState { acls: acls.into(), audit: Arc::default() }))))
+    }
+
+    /// The same authorizer with a reference count of its own, because every request clones it.
+    pub(crate) fn for_connection(&self) -> Self {
+        Self(self.0.as_deref().cloned().map(Arc::new))
     }
 
     /// Starts using the ACLs. Call this once the metadata includes all ACLs committed before the node started.

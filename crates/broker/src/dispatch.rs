@@ -16,6 +16,7 @@ use ottla_codec::{DecodeError, Message, Reader, Sink, Writer};
 use ottla_metadata_service::{HELLO_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION};
 use ottla_net::{ConnectionContext, Handled, Service, ServiceResponse};
 use ottla_node_context::BrokerPhase;
+use ottla_partitions::ReadAheadPositions;
 use ottla_protocol::{ApiKey, ProduceRequest, RequestHeader, ResponseHeader};
 use ottla_telemetry::{ClientConnection, RequestSender};
 use ottla_types::MonoTime;
@@ -23,6 +24,7 @@ use parking_lot::Mutex;
 
 use crate::api;
 use crate::authentication::{AuthOutcome, AuthState, is_allowed_before_auth};
+use crate::authorization::Authorization;
 use crate::node::wait_until_listener_may_open;
 use crate::parts::{FromParts, NodeParts};
 use crate::request::{ListenerKind, Reply, RequestContext};
@@ -33,6 +35,8 @@ use crate::request_timer::RequestTimer;
 pub(crate) struct ClientSession {
     /// Whether the connection is on a broker or a controller listener.
     kind: ListenerKind,
+    parts: Arc<NodeParts>,
+    authorization: Authorization,
     pub(crate) client: Arc<ClientConnection>,
     /// Shared with requests that complete asynchronously.
     pub(crate) auth_state: Arc<Mutex<AuthState>>,
@@ -68,6 +72,8 @@ impl Service for Dispatcher {
         let receive_max = self.parts.authentication.max_receive_size(&connection.listener);
         ClientSession {
             kind,
+            parts: self.parts.for_connection(),
+            authorization: self.parts.authorization.for_connection(),
             client,
             auth_state: Arc::new(Mutex::new(auth_state)),
             last_reauth: None,
@@ -139,7 +145,7 @@ impl Service for Dispatcher {
             {
                 route_after_acls_load(self.parts.clone(), ctx, body)
             }
-            Ok(ParsedHeader::Request(ctx, body)) => handle(&self.parts, session, ctx, body),
+            Ok(ParsedHeader::Request(ctx, body)) => handle(session, ctx, body),
             Ok(ParsedHeader::Response(response)) => Handled::Now(response),
             Err(reason) => Handled::Now(ServiceResponse::Close(reason)),
         }
@@ -195,12 +201,8 @@ enum ParsedHeader {
     Response(ServiceResponse),
 }
 
-fn handle(
-    parts: &Arc<NodeParts>,
-    session: &mut ClientSession,
-    ctx: RequestContext,
-    body: Reader,
-) -> Handled {
+fn handle(session: &mut ClientSession, ctx: RequestContext, body: Reader) -> Handled {
+    let parts = &session.parts.clone();
     match ctx.api {
         ApiKey::ApiVersions => api::api_versions::handle_frame(parts, session, ctx, body),
         ApiKey::SaslHandshake => api::sasl::handshake(parts, session, ctx, body),
@@ -295,7 +297,7 @@ impl Dispatcher {
             contexts.push(ctx);
             requests.push(request);
         }
-        let parts = &self.parts;
+        let parts = &session.parts;
         let timers: Vec<_> = contexts
             .iter()
             .map(|ctx| RequestTimer::start(parts, ctx, RequestSender::Client))
@@ -338,6 +340,8 @@ impl Dispatcher {
         let mut body = Reader::with_budget(frame.clone(), decode_budget(frame.len()));
         let header = RequestHeader::decode(&mut body, api.request_header_version(version))
             .map_err(|error| header_error(&error))?;
+        let fetch_tags = || ReadAheadPositions::header_tags(frame, body.position());
+        let fetch_header_tags = (api == ApiKey::Fetch).then(fetch_tags).flatten();
         session.client.record_request(api, version, header.client_id.as_ref());
         let ctx = RequestContext {
             api,
@@ -352,7 +356,8 @@ impl Dispatcher {
             received,
             started: received,
             forwarded: false,
-            permissions: self.parts.authorization.permissions(identity, api.name(), received),
+            fetch_header_tags,
+            permissions: session.authorization.permissions(identity, api.name(), received),
         };
         Ok(ParsedHeader::Request(ctx, body))
     }

@@ -17,12 +17,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::log_levels::LogLevels;
-use crate::parts::NodeParts;
+use crate::parts::{NodeComponents, NodeParts};
 use crate::storage::{self, FormatOptions, FoundDirectories, StorageError};
 
 mod assemble;
 mod catch_up;
 mod certificates;
+mod disk_calls;
 mod dynamic_listeners;
 mod format;
 mod listeners;
@@ -391,7 +392,8 @@ impl Node {
     /// Shuts down: performs a controlled shutdown, completes in-flight requests, syncs and closes the logs, and writes
     /// the clean-shutdown markers. Returns false if one of these writes failed; the log has the cause.
     pub async fn shutdown(self, timeout: Duration) -> bool {
-        let NodeParts { node, controllers, quorum, replicas, coordinators, .. } = &*self.parts;
+        let NodeComponents { node, controllers, quorum, replicas, coordinators, .. } =
+            &**self.parts;
         let epoch = node.registration.epoch();
         if let Some(lifecycle) = self.lifecycle {
             let config = node.config.load_full();

@@ -30,8 +30,36 @@ use crate::node::Certificates;
 use crate::quotas::Quotas;
 use crate::topic_creation::AutoTopicCreator;
 
+/// A handle to the components of a running node. Requests clone the `Arc` around it, so each connection has its own
+/// handle: a single reference count would be written by every core.
+pub(crate) struct NodeParts(Arc<NodeComponents>);
+
+impl std::fmt::Debug for NodeParts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NodeParts").field("node", &self.node.id()).finish_non_exhaustive()
+    }
+}
+
+impl NodeParts {
+    pub(crate) fn new(components: NodeComponents) -> Arc<Self> {
+        Arc::new(Self(Arc::new(components)))
+    }
+
+    pub(crate) fn for_connection(&self) -> Arc<Self> {
+        Arc::new(Self(self.0.clone()))
+    }
+}
+
+impl std::ops::Deref for NodeParts {
+    type Target = NodeComponents;
+
+    fn deref(&self) -> &NodeComponents {
+        &self.0
+    }
+}
+
 /// The components of a running node.
-pub(crate) struct NodeParts {
+pub(crate) struct NodeComponents {
     /// This node's identity, configuration and metadata image.
     pub(crate) node: Arc<NodeContext>,
     /// What this node knows about the metadata quorum, such as its leader and the committed offset.

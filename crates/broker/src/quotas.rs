@@ -17,6 +17,7 @@ use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::Allowance;
 use ottla_metadata_service::quorum::MutationQuota;
 use ottla_metrics::WindowedStats;
+use ottla_net::WorkerShards;
 use ottla_partitions::quota_window;
 use ottla_protocol::ApiKey;
 use ottla_quota::{ClientRate, Quota, QuotaKind, QuotaTable, TokenBucket, Window};
@@ -34,7 +35,7 @@ pub(crate) struct Quotas {
     /// When idle entries were last removed.
     last_eviction: AtomicU64,
     /// Request time that is exempt from quotas, such as that of inter-broker requests.
-    exempt: Mutex<ClientRate>,
+    exempt: WorkerShards<Mutex<ClientRate>>,
 }
 
 /// The quotas in the metadata.
@@ -196,7 +197,7 @@ impl Quotas {
         }
         let percent = processing_time.as_secs_f64() * 100.0;
         if exempt || !has_response {
-            self.exempt.lock().record(percent, &quota_window(&config.clients), now);
+            self.exempt.local().lock().record(percent, &quota_window(&config.clients), now);
         }
         let produce_throttle = match ctx.api {
             ApiKey::Produce => self.charge(QuotaKind::Produce, ctx, ctx.bytes as f64, config, now),
@@ -305,7 +306,8 @@ impl Quotas {
 
     /// Time spent on exempt requests, as a percentage of one thread.
     pub(crate) fn exempt_rate(&self, config: &QuotaConfig, now: MonoTime) -> f64 {
-        self.exempt.lock().rate(&quota_window(&config.clients), now)
+        let window = quota_window(&config.clients);
+        self.exempt.iter().map(|shard| shard.lock().rate(&window, now)).sum()
     }
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::ErrorTally;
-use ottla_metrics::{Phases, RequestTypeMetrics};
+use ottla_metrics::Phases;
+use ottla_protocol::ApiKey;
 use ottla_telemetry::{RequestSender, RequestSpan, TracedRequest};
 use ottla_types::{ErrorCode, MonoTime};
 
@@ -13,7 +14,7 @@ use crate::request::RequestContext;
 
 pub(crate) struct RequestTimer {
     parts: Arc<NodeParts>,
-    request: Arc<RequestTypeMetrics>,
+    api: ApiKey,
     version: i16,
     bytes: u64,
     received: MonoTime,
@@ -33,7 +34,7 @@ impl RequestTimer {
     ) -> Self {
         Self {
             parts: parts.clone(),
-            request: parts.telemetry.requests.for_api(ctx.api, sender),
+            api: ctx.api,
             version: ctx.version,
             bytes: ctx.bytes,
             received: ctx.received,
@@ -75,9 +76,10 @@ impl RequestTimer {
 
     /// Ends the measurement and counts the response's error codes, including NONE.
     pub(crate) fn finish(&self, errors: Option<&ErrorTally>) {
+        let metrics = self.parts.telemetry.requests.for_api(self.api, self.sender);
         for (code, count) in errors.into_iter().flat_map(ErrorTally::iter) {
             let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-            self.request.record_errors(error.name(), count);
+            metrics.record_errors(error.name(), count);
         }
         let now = self.parts.node.clock.now();
         let elapsed = now.since(self.started);
@@ -88,7 +90,7 @@ impl RequestTimer {
             remote: elapsed.saturating_sub(local),
             throttle: self.throttle,
         };
-        self.request.record_request(self.version, self.bytes, &phases);
+        metrics.record_request(self.version, self.bytes, &phases);
         if let Some(traced) = &self.traced {
             let (traces, clock) = (&self.parts.telemetry.requests.traces, self.parts.node.clock);
             traces.finish_span(traced, clock, self.received, &phases, errors);

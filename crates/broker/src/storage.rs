@@ -207,6 +207,15 @@ fn detect_duplicate_dir(error: DirectoryError, opened: &[LogDirectory<FsStorage>
     }
 }
 
+/// How many closed segments stay open, and how many indexes stay mapped: 1/64 of the process's limits, within bounds.
+fn cache_sizes(open_files_max: Option<u64>, mappings_max: Option<u64>) -> (usize, usize) {
+    let share = |limit: u64| usize::try_from(limit / 64).unwrap_or(usize::MAX);
+    let files = open_files_max.map_or(usize::MAX, share).clamp(64, 4096);
+    // Indexes that are in use stay mapped after their eviction, so leave them some of the mappings.
+    let indexes = mappings_max.map_or(0, share).clamp(1024, ottla_sys::MappedFile::MOST / 4 * 3);
+    (files, indexes)
+}
+
 /// The log directories found at startup.
 pub(crate) struct FoundDirectories {
     pub(crate) usable: Vec<LogDirectory<FsStorage>>,
@@ -217,7 +226,8 @@ pub(crate) struct FoundDirectories {
 /// Opens and locks the usable directories. A node can run without a failed directory, unless it is the last one or the
 /// metadata log directory.
 pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories, StorageError> {
-    let storage = Arc::new(FsStorage::default());
+    let (files, indexes) = cache_sizes(ottla_sys::open_files_max(), ottla_sys::mappings_max());
+    let storage = Arc::new(FsStorage::with_cache_sizes(files, indexes));
     let mut found = FoundDirectories { usable: Vec::new(), failed: Vec::new() };
     for path in configured_paths(config) {
         match LogDirectory::open(storage.clone(), Path::new(path)) {
@@ -497,4 +507,16 @@ pub fn read_meta_properties(
 #[deprecated(since = "0.1.2", note = "use `read_meta_properties`")]
 pub fn look(config: &BrokerConfig) -> Vec<(String, Result<Option<MetaProperties>, String>)> {
     read_meta_properties(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_sizes_follow_the_process_limits() {
+        assert_eq!(cache_sizes(Some(1024), None), (64, 1024));
+        assert_eq!(cache_sizes(Some(100_000), Some(262_144)), (1562, 4096));
+        assert_eq!(cache_sizes(None, Some(1 << 20)), (4096, 6144));
+    }
 }

@@ -5,25 +5,20 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
 
+mod support;
+
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
-use ottla_broker::{Node, StartOptions};
-use ottla_client::{Admin, Client, ClientOptions, HostPort, NewTopic};
-use ottla_codec::{Message, RecordData, encode_to_bytes};
-use ottla_config::{Input, NoLookup, load};
-use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
-use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla_protocol::{ApiKey, FetchRequest, ProduceRequest, RequestHeader};
-use ottla_record::{BatchBuilder, Compression};
+use ottla_broker::Node;
+use ottla_protocol::ApiKey;
 use ottla_testkit::{CountingAllocator, TempDir, http_get};
-use ottla_types::{Timestamp, Uuid};
+
+use support::{TIMEOUT, create_topic, encode_frame, fetch_request, produce_request, start_node};
 
 #[global_allocator]
 static MEMORY: CountingAllocator = CountingAllocator;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "counted";
 const WARMUP_REQUESTS: u64 = 500;
 const ROUNDS: usize = 10;
@@ -33,17 +28,20 @@ const IDLE_PARTITIONS: u32 = 2000;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn produce_and_fetch_stay_within_allocation_budget() {
     let dir = TempDir::new("counts").unwrap();
-    let node = start(&dir).await;
+    let node = start_node(&dir, &[("ottla.durability", "os")]).await;
     let address = node.bootstrap_addresses()[0];
     let topic_id = create_topic(address, TOPIC, 1).await;
+    let produce =
+        |version| encode_frame(ApiKey::Produce, version, &produce_request(TOPIC, topic_id, 1));
+    let fetch = |version| encode_frame(ApiKey::Fetch, version, &fetch_request(TOPIC, topic_id));
     for (case, request, max_allocations) in [
         // One allocation for the response.
-        ("produce", produce_request(13, topic_id), 1.0),
+        ("produce", produce(13), 1.0),
         // One more for the topic name in the response.
-        ("produce by name", produce_request(12, topic_id), 2.0),
+        ("produce by name", produce(12), 2.0),
         // One allocation for the response, and one for the owner of the shared record buffer.
-        ("fetch", fetch_request(17, topic_id), 2.0),
-        ("fetch by name", fetch_request(12, topic_id), 2.0),
+        ("fetch", fetch(17), 2.0),
+        ("fetch by name", fetch(12), 2.0),
     ] {
         let counting = tokio::task::spawn_blocking(move || count_allocations(address, &request));
         let (allocations, bytes) = counting.await.unwrap();
@@ -117,80 +115,4 @@ fn count_allocations(address: SocketAddr, request: &[u8]) -> (f64, f64) {
     let (allocations, bytes) = (0..ROUNDS).map(measure).min().unwrap();
     let per_request = |total| total as f64 / MEASURED_REQUESTS as f64;
     (per_request(allocations), per_request(bytes))
-}
-
-async fn start(dir: &TempDir) -> Node {
-    let overrides = [
-        ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0".to_owned()),
-        ("log.dirs", dir.path().display().to_string()),
-        ("ottla.http.listener", "127.0.0.1:0".to_owned()),
-        ("ottla.durability", "os".to_owned()),
-    ];
-    let overrides = overrides.map(|(name, value)| (name.to_owned(), value)).into();
-    let loaded = load(&Input { overrides, ..Input::default() }, &NoLookup).unwrap();
-    let mut options = StartOptions::new(loaded);
-    options.format = true;
-    let node = Node::start(options).await.unwrap();
-    tokio::time::timeout(TIMEOUT, node.ready()).await.unwrap();
-    node
-}
-
-async fn create_topic(address: SocketAddr, topic: &str, partitions: u32) -> Uuid {
-    let server = HostPort::new(address.ip().to_string(), address.port());
-    let admin = Admin::new(Client::new(ClientOptions::new(vec![server])));
-    let new =
-        NewTopic { name: topic.to_owned(), partitions: Some(partitions), ..NewTopic::default() };
-    let id = admin.create_topics(&[new], false).await.unwrap().pop().unwrap().unwrap().id;
-    // The controller responds first; the broker learns of the topic a moment later.
-    let visible = async { while admin.client().refreshed_topic(topic, false).await.is_err() {} };
-    tokio::time::timeout(TIMEOUT, visible).await.unwrap();
-    id
-}
-
-/// A Produce request with one 16 KiB batch and acks=1.
-fn produce_request(version: i16, topic_id: Uuid) -> Vec<u8> {
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
-    let mut builder = BatchBuilder::new(Compression::None);
-    for _ in 0..16 {
-        builder.push_pair(Timestamp(i64::try_from(now).unwrap()), None, Some(&[7; 1000]));
-    }
-    let records = RecordData::from(builder.build().unwrap());
-    let partition = PartitionProduceData { index: 0, records: Some(records) };
-    let topic =
-        TopicProduceData { name: TOPIC.into(), topic_id, partition_data: [partition].into() };
-    let request = ProduceRequest {
-        acks: 1,
-        timeout_ms: 30_000,
-        topic_data: [topic].into(),
-        ..Default::default()
-    };
-    encode_frame(ApiKey::Produce, version, &request)
-}
-
-/// A Fetch request for the first batch.
-fn fetch_request(version: i16, topic_id: Uuid) -> Vec<u8> {
-    let partition = FetchPartition { partition_max_bytes: 16 << 10, ..Default::default() };
-    let topic = FetchTopic { topic: TOPIC.into(), topic_id, partitions: [partition].into() };
-    let request = FetchRequest {
-        max_wait_ms: 500,
-        min_bytes: 1,
-        max_bytes: 16 << 10,
-        session_epoch: -1,
-        topics: [topic].into(),
-        ..Default::default()
-    };
-    encode_frame(ApiKey::Fetch, version, &request)
-}
-
-fn encode_frame(api: ApiKey, version: i16, request: &impl Message) -> Vec<u8> {
-    let header = RequestHeader {
-        request_api_key: api.key(),
-        request_api_version: version,
-        correlation_id: 1,
-        client_id: Some("counts".into()),
-    };
-    let header = encode_to_bytes(&header, api.request_header_version(version)).unwrap();
-    let body = encode_to_bytes(request, version).unwrap();
-    let length = u32::try_from(header.len() + body.len()).unwrap();
-    [&length.to_be_bytes()[..], &header, &body].concat()
 }

@@ -41,6 +41,7 @@ mod security_checks;
 mod settings;
 mod suggest;
 pub mod table;
+mod threads;
 mod topic;
 mod value;
 
@@ -76,6 +77,7 @@ pub use revocation::RevocationConfig;
 pub use security_checks::is_security_config;
 pub use settings::{Origin, RawConfigs, Setting, Settings, is_sensitive};
 pub use suggest::nearest;
+pub use threads::ThreadConfig;
 pub use topic::{
     validate_client_metrics_configs, validate_group_configs, validate_topic_config,
     validate_topic_configs,

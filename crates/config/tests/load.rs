@@ -342,7 +342,7 @@ fn kafka_default_server_properties_is_accepted() {
     assert!(
         output.contains("note f:9: num.network.threads has no effect: each connection is a task")
     );
-    assert_eq!(output.matches("has no effect").count(), 2, "{output}");
+    assert_eq!(output.matches("has no effect").count(), 1, "{output}");
     assert!(!output.contains("unknown"), "{output}");
 }
 

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn cancelled_and_unpolled_waiters_block_nobody() {
+    fn cancelled_and_unpolled_waiters_do_not_block_later_ones() {
         let pool = PermitPool::new(100);
         let held = pool.try_acquire(50).unwrap();
         let (cancelled, unpolled) = (wait_for(&pool, 90), wait_for(&pool, 30));

@@ -464,7 +464,8 @@ impl<S: Service> Acceptor<S> {
         let Ok(local) = configured.map(canonical) else { return };
         let mut context = ConnectionContext {
             id,
-            listener: Arc::clone(&self.listener.name),
+            // A copy, because requests clone it, and connections must not share its reference count.
+            listener: Arc::from(&*self.listener.name),
             listener_index: self.index,
             local,
             peer,

@@ -33,7 +33,8 @@ impl<T> WorkerShards<T> {
         &self.0[index].0
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+    /// All shards.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|shard| &shard.0)
     }
 }

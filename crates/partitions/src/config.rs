@@ -4,6 +4,7 @@
 //! invalid stored config never stops a broker: it is logged and ignored.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use ottla_config::{
@@ -40,6 +41,26 @@ pub(crate) fn is_tiered(image: &ClusterImage, topic: &str) -> bool {
     let overrides = image.config(&ConfigResource::topic(topic));
     let value = overrides.and_then(|overrides| overrides.get("remote.storage.enable"));
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The current value of `num.io.threads`. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct IoThreads(Arc<AtomicUsize>);
+
+impl Default for IoThreads {
+    fn default() -> Self {
+        Self(Arc::new(AtomicUsize::new(8)))
+    }
+}
+
+impl IoThreads {
+    pub(crate) fn get(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    pub(crate) fn set(&self, threads: usize) {
+        self.0.store(threads.max(1), Relaxed);
+    }
 }
 
 /// Caches the most recent partition config, so that the partitions of a topic share it.

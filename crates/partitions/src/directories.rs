@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ottla_config::ThreadConfig;
 use ottla_log::{CleanShutdown, DirectoryError, FsStorage, Shortage, Storage};
 use ottla_metadata::controller::LogCondition;
 use ottla_metrics::table;
@@ -16,6 +17,8 @@ use ottla_sys::threads::Mutex;
 use ottla_types::{BrokerEpoch, DirectoryId, MonoTime};
 use tokio::sync::Notify;
 
+use crate::config::IoThreads;
+use crate::disk_reads::PageCacheLoader;
 use crate::partitions::{PartitionId, Partitions};
 use crate::stats::BrokerTopicStats;
 
@@ -70,11 +73,11 @@ impl HostInfo {
     /// Returns the properties of the local host.
     pub fn local() -> Self {
         let limit = ottla_sys::open_files_max().unwrap_or(u64::MAX);
-        let files = limit.min(MAX_OPEN_FILES);
+        // Most file descriptors are left for connections and for files opened for reading.
+        let open_partitions = (limit / 2).min(10_000).max(limit / 4);
         Self {
             boot_id: std::fs::read("/proc/sys/kernel/random/boot_id").ok(),
-            // Half of the file descriptors are left for connections and for files opened for reading.
-            open_partitions_max: usize::try_from(files / 2).unwrap_or(usize::MAX),
+            open_partitions_max: usize::try_from(open_partitions).unwrap_or(usize::MAX),
             open_partitions_hard_max: usize::try_from(limit / 8 * 5).unwrap_or(usize::MAX),
             journal_bytes: JOURNAL_BYTES,
             bulk_sync_min: 100,
@@ -125,6 +128,7 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     partitions: Arc<Partitions<S>>,
     stats: Arc<BrokerTopicStats>,
     dirs: Vec<DataDir<S>>,
+    io_threads: IoThreads,
     /// Partitions that cannot be served.
     offline: Mutex<BTreeMap<PartitionId, OfflinePartition<S>>>,
     /// Served partitions whose corrupt records are being repaired.
@@ -139,7 +143,7 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     retry_due: Notify,
     deletions: Mutex<Vec<PendingDeletion>>,
     /// For each directory: the deleted logs whose renames are not durable yet.
-    unsynced_deletions: Vec<Mutex<Vec<std::path::PathBuf>>>,
+    unsynced_deletions: Vec<delete::UnsyncedDeletions>,
     bulk_sync_min: usize,
     trash: Mutex<Vec<(MonoTime, Trash<S>)>>,
     /// For each directory: held from collecting a checkpoint's entries until the file is written.
@@ -186,8 +190,11 @@ impl<S: Storage> LogDirectories<S> {
             let dir = DataDir::new(dir_index, found, &setup);
             opened.push(dir.inspect_err(|_| opened.iter().for_each(|dir| dir.handle.close()))?);
         }
+        let io_threads = IoThreads::default();
+        io_threads.set(ThreadConfig::read(node.layers.load().texts()).io_threads);
         for dir in &opened {
             dir.handle.set_sync_histogram(flush_times.clone());
+            dir.handle.set_io_threads(io_threads.clone());
             dir.handle.open_files().set_hard_limit(host.open_partitions_hard_max / opened.len());
             let Some(log) = &dir.log else { continue };
             if let Some(replayed) = log.replay_summary() {
@@ -208,12 +215,13 @@ impl<S: Storage> LogDirectories<S> {
         }
         let checkpointing = opened.iter().map(|_| Mutex::default()).collect();
         let failure_handled = Mutex::new(vec![false; opened.len()]);
-        let unsynced_deletions = opened.iter().map(|_| Mutex::default()).collect();
+        let unsynced_deletions = opened.iter().map(|_| Default::default()).collect();
         Ok(Self {
             node,
             partitions,
             stats,
             dirs: opened,
+            io_threads,
             offline: Mutex::default(),
             corrupt: Mutex::default(),
             incomplete: Mutex::default(),
@@ -292,6 +300,21 @@ impl<S: Storage> LogDirectories<S> {
         if changed {
             self.heartbeat_soon.notify_one();
         }
+    }
+
+    /// Applies `num.io.threads`.
+    pub fn set_io_threads(&self, threads: usize) {
+        self.io_threads.set(threads);
+    }
+
+    /// Creates a loader whose limits follow `num.io.threads`.
+    pub fn new_page_cache_loader(&self) -> PageCacheLoader {
+        PageCacheLoader::new(self.io_threads.clone())
+    }
+
+    /// Whether every directory has a write or fsync that has been running for a second or more.
+    pub fn are_all_slow(&self) -> bool {
+        self.dirs.iter().all(|dir| dir.handle.is_slow())
     }
 
     fn dir_index_of(&self, id: DirectoryId) -> Option<usize> {
@@ -414,6 +437,3 @@ impl<S: Storage> LogDirectories<S> {
 const JOURNAL_BYTES: usize = 128 << 20;
 /// The journal may use at most `1 / JOURNAL_FRACTION` of its file system.
 const JOURNAL_FRACTION: u64 = 8;
-
-/// Keeping more files open than this gains nothing, since opening a file takes microseconds.
-const MAX_OPEN_FILES: u64 = 20_000;

@@ -8,6 +8,7 @@ mod logging;
 mod node;
 mod quorum;
 mod restart;
+mod runtime;
 mod signals;
 mod startup_error;
 mod storage;
@@ -16,12 +17,18 @@ use std::process::ExitCode;
 
 use ottla_cli::{BinaryCommand, Cli, Exit, Failure, Tool, write_stderr};
 
+use runtime::block_on;
+
 fn main() -> ExitCode {
     ottla_cli::apply_java_trust_store();
     let mut arguments = std::env::args_os();
     match arguments.next().as_deref().map_or(Ok(None), Tool::from_program_name) {
         Ok(Some(tool)) => {
-            return block_on(tool.run(arguments.collect(), &storage::LocalStorageFormatter));
+            let run = tool.run(arguments.collect(), &storage::LocalStorageFormatter);
+            return ExitCode::from(block_on(None, run).unwrap_or_else(|failure| {
+                write_stderr(&format!("error: {failure}\n"));
+                failure.exit.code()
+            }));
         }
         Ok(None) => {}
         Err(missing) => {
@@ -31,46 +38,31 @@ fn main() -> ExitCode {
     }
     let cli = Cli::from_arguments(std::env::args_os()).unwrap_or_else(|error| error.exit());
     cli.warn_about_unused_options();
-    block_on(async {
-        let exit = match cli.binary_command() {
-            None => ottla_cli::run(cli, storage::check_startup).await,
-            Some(local) => {
-                let terminal = cli.terminal();
-                run(local, terminal).await.unwrap_or_else(|failure| {
-                    terminal.report_failure(&failure);
-                    failure.exit
-                })
-            }
-        };
-        exit.code()
-    })
-}
-
-/// Until a hung disk is detected, each connection that writes to it blocks one thread. They are started on demand.
-const BLOCKING_THREADS_MAX: usize = 4096;
-
-/// Runs a command to completion and returns its exit code.
-fn block_on(command: impl Future<Output = u8>) -> ExitCode {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    let Ok(runtime) = builder.max_blocking_threads(BLOCKING_THREADS_MAX).enable_all().build()
-    else {
-        write_stderr("error: failed to start the async runtime's threads\n");
-        return ExitCode::FAILURE;
+    if matches!(cli.binary_command(), Some(BinaryCommand::Server(_) | BinaryCommand::Dev(_))) {
+        ottla_sys::limit_retained_memory();
+    }
+    let terminal = cli.terminal();
+    let result = match cli.binary_command() {
+        None => block_on(None, ottla_cli::run(cli, storage::check_startup)),
+        Some(local) => run(local, terminal),
     };
-    let code = runtime.block_on(command);
-    // A thread may still be reading stdin; the process does not wait for it.
-    runtime.shutdown_background();
-    ExitCode::from(code)
+    let exit = result.unwrap_or_else(|failure| {
+        terminal.report_failure(&failure);
+        failure.exit
+    });
+    ExitCode::from(exit.code())
 }
 
-async fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit, Failure> {
+fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit, Failure> {
     match local {
-        BinaryCommand::Server(args) => node::run_server(args, terminal).await,
-        BinaryCommand::Dev(args) if args.is_cluster() => node::run_dev_cluster(args).await,
-        BinaryCommand::Dev(args) => node::run_dev_node(args, terminal).await,
-        BinaryCommand::StorageFormat(args) => storage::format(&args, terminal).await,
-        BinaryCommand::QuorumRecover(args) => quorum::recover(&args, terminal).await,
-        BinaryCommand::QuorumRejoin(args) => quorum::rejoin(&args, terminal).await,
+        BinaryCommand::Server(args) => node::run_server(&args, terminal),
+        BinaryCommand::Dev(args) if args.is_cluster() => {
+            block_on(None, node::run_dev_cluster(args))?
+        }
+        BinaryCommand::Dev(args) => node::run_dev_node(args, terminal),
+        BinaryCommand::StorageFormat(args) => block_on(None, storage::format(&args, terminal))?,
+        BinaryCommand::QuorumRecover(args) => block_on(None, quorum::recover(&args, terminal))?,
+        BinaryCommand::QuorumRejoin(args) => block_on(None, quorum::rejoin(&args, terminal))?,
         BinaryCommand::StorageInfo(args) => storage::print_storage_info(&args, terminal),
     }
 }

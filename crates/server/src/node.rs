@@ -8,9 +8,11 @@ use ottla_broker::{Node, StartError, StartOptions};
 use ottla_cli::{
     DevArgs, DevFormat, Exit, Failure, ServerArgs, Terminal, Text, read_settings, write_stderr,
 };
+use ottla_config::ThreadConfig;
 
 use crate::logging;
 use crate::restart::{RETRY_BACKOFF, StartRetries, StoppingMarker};
+use crate::runtime::block_on;
 use crate::signals::ShutdownSignals;
 use crate::startup_error::{PortSource, node_failure};
 
@@ -21,24 +23,33 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 const LOW_OPEN_FILE_LIMIT: u64 = 4096;
 
 /// Runs a node until it receives a shutdown signal.
-pub(crate) async fn run_server(args: ServerArgs, terminal: Terminal) -> Result<Exit, Failure> {
+pub(crate) fn run_server(args: &ServerArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let levels = logging::init(args.log_format, "info", terminal.colors_stderr());
     if let Some(parent) = args.parent {
         ottla_sys::kill_on_parent_exit(parent)
             .map_err(|error| Failure::new(Exit::Failed, format!("--parent {parent}: {error}")))?;
         std::thread::spawn(apply_sync_delays);
     }
-    let mut signals = ShutdownSignals::new()?;
-    let rules = args.metrics_rules.map(|file| format!("ottla.metrics.rules={file}"));
-    let overrides: Vec<_> = args.overrides.into_iter().chain(rules).collect();
+    let rules = args.metrics_rules.as_ref().map(|file| format!("ottla.metrics.rules={file}"));
+    let overrides: Vec<_> = args.overrides.iter().cloned().chain(rules).collect();
     let loaded = read_settings(args.file.as_deref(), &overrides, args.strict)?;
-    for notice in &loaded.notices {
-        tracing::warn!("{notice}");
-    }
     let mut options = StartOptions::new(loaded);
+    options.log_levels = Some(levels);
     // Without a config file the user is only trying Ottla out, so empty directories are formatted automatically. With a
     // config file, formatting must be requested explicitly.
     options.format = args.file.is_none();
+    block_on(worker_threads(&options), serve(options))?
+}
+
+fn worker_threads(options: &StartOptions) -> Option<usize> {
+    ThreadConfig::read(&options.loaded.settings.texts()).workers
+}
+
+async fn serve(mut options: StartOptions) -> Result<Exit, Failure> {
+    let mut signals = ShutdownSignals::new()?;
+    for notice in &options.loaded.notices {
+        tracing::warn!("{notice}");
+    }
     options.cluster_id = ottla_cli::cluster_id_from_env();
     options.formatting = crate::storage::format_options_from_env(&options.loaded.config)?;
     if let (Some(formatting), Some(id)) = (&options.formatting, &options.cluster_id)
@@ -47,7 +58,6 @@ pub(crate) async fn run_server(args: ServerArgs, terminal: Terminal) -> Result<E
     {
         tracing::warn!("{warning}");
     }
-    options.log_levels = Some(levels);
     let marker = StoppingMarker::new(&options.loaded.config);
     let Some(node) = start_node(options, PortSource::ListenersConfig, &mut signals).await? else {
         return Ok(Exit::Interrupted);
@@ -107,9 +117,8 @@ pub(crate) async fn run_dev_cluster(args: DevArgs) -> Result<Exit, Failure> {
 }
 
 /// Runs a development node until it receives a shutdown signal.
-pub(crate) async fn run_dev_node(args: DevArgs, terminal: Terminal) -> Result<Exit, Failure> {
+pub(crate) fn run_dev_node(args: DevArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let levels = logging::init(ottla_cli::LogFormat::Text, "warn", terminal.colors_stderr());
-    let mut signals = ShutdownSignals::new()?;
     let data = DataDir::new(args.data)?;
     let mut overrides = vec![
         format!("listeners=PLAINTEXT://127.0.0.1:{},CONTROLLER://127.0.0.1:0", args.port),
@@ -122,6 +131,16 @@ pub(crate) async fn run_dev_node(args: DevArgs, terminal: Terminal) -> Result<Ex
     options.format = true;
     options.http_optional = true;
     options.log_levels = Some(levels);
+    block_on(worker_threads(&options), serve_dev_node(options, &data, args.format, terminal))?
+}
+
+async fn serve_dev_node(
+    options: StartOptions,
+    data: &DataDir,
+    format: DevFormat,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let mut signals = ShutdownSignals::new()?;
     let marker = StoppingMarker::new(&options.loaded.config);
     let Some(node) = start_node(options, PortSource::PortFlag, &mut signals).await? else {
         return Ok(Exit::Interrupted);
@@ -129,7 +148,7 @@ pub(crate) async fn run_dev_node(args: DevArgs, terminal: Terminal) -> Result<Ex
     tokio::select! {
         biased;
         () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
-        () = node.ready() => print_dev_endpoints(&node, &data.path, args.format, terminal),
+        () = node.ready() => print_dev_endpoints(&node, &data.path, format, terminal),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {

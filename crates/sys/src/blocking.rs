@@ -12,6 +12,8 @@ pub enum BlockingCall {
     Disk,
     /// A wait for a lock that has already been held for unusually long.
     Lock,
+    /// A write to a file, which the kernel pauses if the disk cannot keep up.
+    Write,
 }
 
 /// Runs the closure exactly once, on the calling thread.
@@ -32,6 +34,12 @@ pub(crate) fn has_hook() -> bool {
 #[inline]
 pub fn disk_call<T>(call: impl FnOnce() -> T) -> T {
     run(BlockingCall::Disk, call)
+}
+
+/// Runs a write to a file through the hook.
+#[inline]
+pub fn disk_write<T>(write: impl FnOnce() -> T) -> T {
+    run(BlockingCall::Write, write)
 }
 
 #[inline]

@@ -1,4 +1,4 @@
-//! Syncs a whole file system with one call, where that is as reliable as an fsync of each file.
+//! Identifies a file system, and syncs it with one call where that is as reliable as an fsync of each file.
 
 #![allow(
     unsafe_code,
@@ -7,6 +7,23 @@
 
 use std::fs::File;
 use std::io;
+
+/// The device number of a file's file system, found without a request to a disk or file server. `None` if the system
+/// cannot do that.
+pub fn device_id(file: &File) -> Option<u64> {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let status = statx(file, c"", flags, StatxFlags::empty()).ok()?;
+        Some(makedev(status.stx_dev_major, status.stx_dev_minor))
+    }
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = file;
+        None
+    }
+}
 
 /// Whether [`sync_file_system`] reaches the disk and reports its errors: from Linux 5.17 on, with ext4, XFS and Btrfs.
 pub fn supports_file_system_sync(file: &File) -> bool {
@@ -77,6 +94,15 @@ fn reports_sync_errors(release: &str) -> bool {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+
+    #[test]
+    fn device_id_matches_the_file_metadata() {
+        use std::os::unix::fs::MetadataExt as _;
+        for path in ["/", "/proc/self/stat"] {
+            let file = File::open(path).unwrap();
+            assert_eq!(device_id(&file), Some(file.metadata().unwrap().dev()));
+        }
+    }
 
     #[test]
     fn old_kernels_and_other_file_systems_are_not_trusted() {

@@ -31,16 +31,16 @@ pub use file::{
     is_resident, is_writable, make_resident, open_for_direct_io, open_without_atime, sendfile,
     write_all_at,
 };
-pub use file_system::{check_write_errors, supports_file_system_sync, sync_file_system};
+pub use file_system::{check_write_errors, device_id, supports_file_system_sync, sync_file_system};
 pub use gss::{GssContext, GssCredential, GssError, GssSource, GssStep, gss_default_realm};
 pub use host_name::canonical_host_name;
 pub use lock::lock_exclusive;
 pub use mapped_file::MappedFile;
-pub use memory::{memory_max, release_free_memory};
+pub use memory::{limit_retained_memory, memory_max, release_free_memory};
 pub use port::{ConnectionOwner, PortHolder, find_connection_owner, port_holder};
 pub use process::{
-    OpenFiles, ProcessUsage, is_near_open_files_max, open_files, open_files_max, process_usage,
-    raise_open_files_max,
+    OpenFiles, ProcessUsage, is_near_open_files_max, mappings_max, open_files, open_files_max,
+    process_usage, raise_open_files_max,
 };
 pub use random::random_bytes;
 pub use service::{RunningProgram, running_programs, tell_service_manager};

@@ -77,6 +77,11 @@ pub fn open_files_max() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
 }
 
+/// The number of memory mappings that a process may have (`vm.max_map_count`); `None` if unknown.
+pub fn mappings_max() -> Option<u64> {
+    std::fs::read_to_string("/proc/sys/vm/max_map_count").ok()?.trim().parse().ok()
+}
+
 /// Whether this process is within `headroom(limit)` file descriptors of its open file limit. `open` can be any open
 /// file; it is duplicated to find the next free descriptor.
 pub fn is_near_open_files_max(open: impl std::os::fd::AsFd, headroom: impl Fn(u64) -> u64) -> bool {

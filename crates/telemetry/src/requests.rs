@@ -10,9 +10,6 @@ use ottla_protocol::ApiKey;
 
 use crate::traces::RequestTracer;
 
-/// Number of API keys whose metrics are cached.
-const API_SLOTS: usize = 96;
-
 /// Counts and times requests.
 pub struct RequestStats {
     requests: RequestMetrics,
@@ -31,9 +28,10 @@ pub struct RequestStats {
 impl RequestStats {
     /// Registers the metrics in `registry`.
     pub fn new(registry: &Registry, net: Arc<NetStats>, budget: MemoryBudget) -> Self {
+        let last_slot = ApiKey::all().map(slot_of).max().unwrap_or(0);
         Self {
             requests: RequestMetrics::new(registry),
-            by_api: (0..API_SLOTS).map(|_| OnceLock::new()).collect(),
+            by_api: (0..=last_slot).map(|_| OnceLock::new()).collect(),
             by_follower: OnceLock::new(),
             expired: [
                 registry.meter(
@@ -64,20 +62,20 @@ impl RequestStats {
     }
 
     /// The request metrics for one API.
-    pub fn for_api(&self, api: ApiKey, sender: RequestSender) -> Arc<RequestTypeMetrics> {
+    pub fn for_api(&self, api: ApiKey, sender: RequestSender) -> &RequestTypeMetrics {
         if sender == RequestSender::Follower {
             return self
                 .by_follower
-                .get_or_init(|| self.requests.for_request_type("FetchFollower"))
-                .clone();
+                .get_or_init(|| self.requests.for_request_type("FetchFollower"));
         }
         let name = if api == ApiKey::Fetch { "FetchConsumer" } else { api.name() };
-        let slot = usize::try_from(api.key()).ok().and_then(|key| self.by_api.get(key));
-        match slot {
-            Some(slot) => slot.get_or_init(|| self.requests.for_request_type(name)).clone(),
-            None => self.requests.for_request_type(name),
-        }
+        let slot = self.by_api.get(slot_of(api)).expect("every API has a slot");
+        slot.get_or_init(|| self.requests.for_request_type(name))
     }
+}
+
+fn slot_of(api: ApiKey) -> usize {
+    api.key().unsigned_abs().into()
 }
 
 /// The sender of a request. As in Kafka, follower fetches have their own metrics.

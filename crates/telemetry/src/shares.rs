@@ -13,9 +13,8 @@ use crate::scrape::Scrape;
 use crate::{Telemetry, register_gauge, register_gauge_table};
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
-    let sessions = |s: &Telemetry| {
-        s.coordinators.shares.partitions.sessions.lock().session_and_partition_counts()
-    };
+    let sessions =
+        |s: &Telemetry| s.coordinators.shares.partitions.sessions.session_and_partition_counts();
     register_gauge(telemetry, &names::SHARE_SESSIONS, &[], move |s| usize_to_f64(sessions(s).0));
     register_gauge(telemetry, &names::SHARE_SESSION_PARTITIONS, &[], move |s| {
         usize_to_f64(sessions(s).1)

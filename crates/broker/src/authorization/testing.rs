@@ -8,7 +8,7 @@ use ottla_net::ConnectionContext;
 use ottla_protocol::ApiKey;
 use ottla_types::{MonoTime, Uuid};
 
-use super::{AclStore, AuditLog, AuthorizerState, Permissions};
+use super::{AclStore, AuthorizerState, Permissions};
 use crate::authentication::ClientIdentity;
 use crate::request::{ListenerKind, RequestContext};
 
@@ -30,7 +30,7 @@ pub(crate) fn request_context(
         let acls = AclStore::new(Vec::new(), false);
         acls.apply_changes([], granted.iter().enumerate().map(acl));
         acls.complete_loading();
-        Arc::new(AuthorizerState { acls, audit: AuditLog::default() })
+        Arc::new(AuthorizerState { acls: acls.into(), audit: Arc::default() })
     });
     let address = SocketAddr::from(([127, 0, 0, 1], 9));
     let connection = Arc::new(ConnectionContext::detached(1, "PLAINTEXT", address, address));
@@ -49,6 +49,7 @@ pub(crate) fn request_context(
         received: MonoTime::ZERO,
         started: MonoTime::ZERO,
         forwarded: false,
+        fetch_header_tags: None,
         permissions: Permissions { identity, state: rules, api: api.name(), now: MonoTime::ZERO },
     }
 }

@@ -30,7 +30,7 @@ use crate::authentication::Authentication;
 use crate::authorization::Authorization;
 use crate::fetch_session::FetchSessionCache;
 use crate::log_levels::LogLevels;
-use crate::parts::NodeParts;
+use crate::parts::{NodeComponents, NodeParts};
 use crate::quotas::Quotas;
 use crate::server_metrics::ServerMetricsSource;
 use crate::storage::StorageError;
@@ -102,7 +102,7 @@ pub(super) fn assemble(
         requests,
         Arc::new(metrics_source),
     );
-    let parts = NodeParts {
+    let components = NodeComponents {
         controllers,
         quorum,
         controller,
@@ -113,10 +113,10 @@ pub(super) fn assemble(
         listeners_changed: tokio::sync::Notify::new(),
         topic_creation: Arc::new(AutoTopicCreator::new(node.clone(), forwarder.clone())),
         forwarder,
+        disk_reads: replicas.directories.new_page_cache_loader(),
         replicas,
         coordinators,
         read_buffers: WorkerShards::new(|| Arc::new(ReadBuffers::new(READ_BUFFERS))),
-        disk_reads: Default::default(),
         sessions,
         telemetry: Arc::new(telemetry),
         quotas,
@@ -130,7 +130,7 @@ pub(super) fn assemble(
         stop: tokio::sync::Notify::new(),
         node,
     };
-    Ok((Arc::new(parts), thread))
+    Ok((NodeParts::new(components), thread))
 }
 
 /// Starts the broker lifecycle and the other tasks that report this node's state to the controller. Each has its

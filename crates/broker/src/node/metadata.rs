@@ -301,6 +301,8 @@ fn apply_own_configs(parts: &NodeParts, image: &ClusterImage) {
     match layers.config() {
         Ok(config) => {
             parts.replicas.directories.set_cordoned(&config.dirs.cordoned_log_dirs);
+            let threads = ottla_config::ThreadConfig::read(layers.texts());
+            parts.replicas.directories.set_io_threads(threads.io_threads);
             let previous = node.config.swap(Arc::new(config));
             if let Some(controller) = &parts.controller {
                 controller.set_config_rules(Box::new(NodeConfigRules::new(layers.clone())));

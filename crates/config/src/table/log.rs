@@ -15,8 +15,8 @@ pub(super) const KEYS: &[Key] = &[
     long("log.dir.failure.timeout.ms").default_to("30000").at_least(1).low_importance()
         .doc("The time a broker keeps trying to report a failed log directory to the controller before it shuts down."),
     int("num.recovery.threads.per.data.dir").default_to("2").at_least(1).high_importance().cluster_wide()
-        .doc("The parallelism of log recovery at startup, per log directory. A dynamic update may at most halve or \
-             double it."),
+        .doc("The number of threads per log directory for recovery at startup and for shutdown. An update may at most \
+             halve or double it."),
     int("num.replica.alter.log.dirs.threads").default_null().high_importance()
         .no_effect("a single thread moves all replicas, throttled by replica.alter.log.dirs.io.max.bytes.per.second")
         .doc("The number of threads that move replicas between log directories. If not set, one per directory."),

@@ -22,7 +22,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The controller listeners that accept super users before ACLs are loaded (default: all). Broker listeners \
              always wait for ACLs."),
     int("num.network.threads").default_to("3").at_least(1).high_importance().cluster_wide()
-        .no_effect("each connection is a task on the async runtime")
+        .no_effect("each connection is a task on the worker threads; see ottla.worker.threads")
         .doc("The number of threads per listener that read requests and write responses."),
     int("queued.max.requests").default_to("500").at_least(1).high_importance()
         .no_effect("queued requests are limited by their total size, and to 64 per connection")

@@ -87,6 +87,8 @@ pub(super) const KEYS: &[Key] = &[
     long("ottla.scrub.interval.ms").default_to("604800000").at_least(1).cluster_wide()
         .doc("The interval at which a background verification pass over all logs starts, unless the previous one is \
              still running."),
+    int("ottla.worker.threads").default_null().between(1, 1024)
+        .doc("The number of threads that process requests. If not set, one per core, limited by the cgroup's CPU quota."),
 ];
 
 /// Keys that can only be set as dynamic broker configs (KIP-73, KIP-113).

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use dashmap::{DashMap, Entry};
 use ottla_config::ShareGroupConfig;
 use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_metrics::{Definition, label};
@@ -23,7 +24,7 @@ use super::{SharePartitionHandle, ShareSessions, ShareStore, TopicIdPartition, g
 /// Manages the share-partitions that this broker leads.
 pub struct SharePartitionManager {
     /// The members' share sessions.
-    pub sessions: Mutex<ShareSessions>,
+    pub sessions: ShareSessions,
     /// Broker-wide metrics.
     pub meters: ShareMeters,
     pub(super) replicas: Arc<ReplicaManager>,
@@ -31,12 +32,14 @@ pub struct SharePartitionManager {
     /// Separate from the store's connections, so that a slow dead-letter topic does not delay acknowledgements.
     pub(super) dead_letter_links: BrokerLinks,
     pub(super) store: Arc<ShareStore>,
-    by_group: Mutex<HashMap<Group, HashMap<TopicIdPartition, Arc<SharePartitionHandle>>>>,
+    by_group: DashMap<Group, GroupPartitions>,
     /// The groups that have metric series, each with the share-partition that it loaded last.
     metered_groups: Mutex<HashMap<Group, ShareKey>>,
     /// The default group config, and the configs of groups with overrides.
     configs: ArcSwap<(ShareGroupConfig, HashMap<Group, ShareGroupConfig>)>,
 }
+
+type GroupPartitions = HashMap<TopicIdPartition, Arc<SharePartitionHandle>>;
 
 /// Metrics of one share-partition.
 #[derive(Clone, Debug)]
@@ -63,13 +66,13 @@ impl SharePartitionManager {
     ) -> Self {
         let defaults = replicas.node.config.load().shares.of_group(|_| None);
         Self {
-            sessions: Mutex::default(),
+            sessions: ShareSessions::default(),
             meters: ShareMeters::new(&replicas.node.metrics),
             forwarder: forwarder.clone(),
             dead_letter_links: BrokerLinks::new(replicas.node.clone(), "dead-letters"),
             replicas: replicas.clone(),
             store: store.clone(),
-            by_group: Mutex::default(),
+            by_group: DashMap::new(),
             metered_groups: Mutex::default(),
             configs: ArcSwap::from_pointee((defaults, HashMap::new())),
         }
@@ -113,7 +116,7 @@ impl SharePartitionManager {
     }
 
     pub(super) fn close(&self) {
-        *self.sessions.lock() = ShareSessions::default();
+        self.sessions.clear();
         self.all_handles()
             .iter()
             .for_each(|handle| self.unload(handle, ErrorCode::NotLeaderOrFollower.into()));
@@ -152,7 +155,7 @@ impl SharePartitionManager {
 
     /// Removes a group's series if none of its share-partitions is loaded and its state is gone. Returns whether it did.
     async fn remove_meters_if_deleted(&self, group: &Group) -> bool {
-        let is_loaded = || self.by_group.lock().contains_key(group);
+        let is_loaded = || self.by_group.contains_key(group);
         let key = self.metered_groups.lock().get(group).cloned();
         let Some(key) = key.filter(|_| !is_loaded()) else { return false };
         let node = &self.replicas.node;
@@ -193,11 +196,11 @@ impl SharePartitionManager {
     }
 
     fn handles_of(&self, group: &Group) -> Vec<Arc<SharePartitionHandle>> {
-        self.by_group.lock().get(group).into_iter().flat_map(HashMap::values).cloned().collect()
+        self.by_group.get(group).map_or_else(Vec::new, |it| it.values().cloned().collect())
     }
 
     fn all_handles(&self) -> Vec<Arc<SharePartitionHandle>> {
-        self.by_group.lock().values().flat_map(HashMap::values).cloned().collect()
+        self.by_group.iter().flat_map(|group| Vec::from_iter(group.values().cloned())).collect()
     }
 
     /// Looks up a group's share-partition, loading it if it is missing and `load_if_missing` is set. The caller must
@@ -211,10 +214,12 @@ impl SharePartitionManager {
         partition_id: TopicIdPartition,
         load_if_missing: bool,
     ) -> Result<Arc<SharePartitionHandle>, Rejection> {
-        let mut by_group = self.by_group.lock();
-        if let Some(handle) = by_group.get(group).and_then(|handles| handles.get(&partition_id)) {
-            return Ok(handle.clone());
+        if let Some(handle) = self.by_group.get(group).and_then(|it| it.get(&partition_id).cloned())
+        {
+            return Ok(handle);
         }
+        // The map is not locked meanwhile, because this may wait for a hung disk. If the epoch becomes stale, the next
+        // change of leader unloads the share-partition.
         let hosted = self.replicas.partitions.find(Some(partition_id.0), "");
         let partition = self.replicas.partition_or_error(
             hosted.as_ref(),
@@ -234,15 +239,15 @@ impl SharePartitionManager {
             topic: partition_id.0,
             partition: partition.topic_partition().partition,
         };
-        let handle = SharePartitionHandle::start(self, key, partition, epoch.unwrap_or_default());
-        by_group.entry(group.clone()).or_default().insert(partition_id, handle.clone());
-        Ok(handle)
+        let start = || SharePartitionHandle::start(self, key, partition, epoch.unwrap_or_default());
+        let mut handles = self.by_group.entry(group.clone()).or_default();
+        Ok(handles.entry(partition_id).or_insert_with(start).clone())
     }
 
     /// Closes a member's session and releases its acquired records. Returns each affected share-partition with the
     /// revision that must be persisted for the release to be durable.
     pub fn end_session(&self, id: &(Group, Member)) -> Vec<(Arc<SharePartitionHandle>, Revision)> {
-        self.sessions.lock().remove(id);
+        self.sessions.remove(id);
         let (group, member) = id;
         let handles = self.handles_of(group);
         let config = self.config(group);
@@ -254,7 +259,7 @@ impl SharePartitionManager {
 
     /// Closes the sessions that a connection opened.
     pub fn on_disconnect(&self, connection: u64) {
-        let sessions = self.sessions.lock().opened_by(connection);
+        let sessions = self.sessions.opened_by(connection);
         self.meters.evicted_sessions.mark(sessions.len() as u64);
         sessions.iter().for_each(|id| drop(self.end_session(id)));
     }
@@ -262,20 +267,23 @@ impl SharePartitionManager {
     /// Unloads a share-partition if it is idle and its group has no session here; returns whether it did. The group's
     /// offsets may be reset while it has no members, so the next member must reload the state.
     pub(super) fn unload_if_unused(&self, handle: &Arc<SharePartitionHandle>) -> bool {
-        let is_unused = || !self.sessions.lock().has_group(&handle.key.group);
-        if !is_unused() {
+        let is_unused = || !self.sessions.has_group(&handle.key.group);
+        // The handle's lock may be held during a disk read, so wait for it before locking the map.
+        if !is_unused() || !handle.is_idle() {
             return false;
         }
-        let mut by_group = self.by_group.lock();
+        let group = self.by_group.entry(handle.key.group.clone());
         let should_unload = handle.is_idle() && is_unused();
         if should_unload {
-            remove(&mut by_group, handle, ErrorCode::NotLeaderOrFollower.into());
+            remove(group, handle, ErrorCode::NotLeaderOrFollower.into());
         }
         should_unload
     }
 
     pub(super) fn unload(&self, handle: &Arc<SharePartitionHandle>, reason: Rejection) {
-        remove(&mut self.by_group.lock(), handle, reason);
+        // Closing may wait for a disk read, which must not block the other groups in the map.
+        handle.close(reason.clone());
+        remove(self.by_group.entry(handle.key.group.clone()), handle, reason);
     }
 }
 
@@ -291,20 +299,18 @@ async fn remove_meters_after_deletion(manager: Weak<SharePartitionManager>, grou
 }
 
 fn remove(
-    by_group: &mut HashMap<Group, HashMap<TopicIdPartition, Arc<SharePartitionHandle>>>,
+    group: Entry<'_, Group, GroupPartitions>,
     handle: &Arc<SharePartitionHandle>,
     reason: Rejection,
 ) {
     handle.close(reason);
-    let ShareKey { group, topic, partition } = &handle.key;
-    let (Some(handles), partition_id) = (by_group.get_mut(group), (*topic, partition.to_wire()))
-    else {
-        return;
-    };
+    let Entry::Occupied(mut group) = group else { return };
+    let partition_id = (handle.key.topic, handle.key.partition.to_wire());
+    let handles = group.get_mut();
     if handles.get(&partition_id).is_some_and(|current| Arc::ptr_eq(current, handle)) {
         handles.remove(&partition_id);
     }
     if handles.is_empty() {
-        by_group.remove(group);
+        group.remove();
     }
 }

@@ -12,8 +12,8 @@ use ottla_share::{
     Ack, AcquireMode, AcquiredRange, Member, Revision, ShareError, ShareKey, SharePartition,
     SharePartitionConfig,
 };
+use ottla_sys::threads::Mutex;
 use ottla_types::{LeaderEpoch, MonoTime, Offset};
-use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 

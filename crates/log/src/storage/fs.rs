@@ -5,7 +5,6 @@
     reason = "the only place where the core accesses the file system"
 )]
 
-use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -15,40 +14,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use ottla_sys::blocking::disk_call;
+use ottla_sys::blocking::{disk_call, disk_write};
 use ottla_types::WallTime;
-use parking_lot::Mutex;
 
 use super::{
     DirEntry, DiskSpace, IndexFile, Shortage, Storage, StorageFile, fill_with_random_bytes,
     if_exists,
 };
+use path_cache::PathCache;
+
+mod path_cache;
 
 /// The operating system's file system. Clones share the cache of mapped index files and of files kept open for reads.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct FsStorage {
-    indexes: Arc<Mutex<OpenIndexes>>,
-    read_files: Arc<Mutex<VecDeque<CachedFile>>>,
+    indexes: Arc<PathCache<Arc<IndexFile>>>,
+    read_files: Arc<PathCache<Arc<File>>>,
 }
 
-type OpenIndexes = VecDeque<(PathBuf, Arc<IndexFile>)>;
-
-/// A file that is kept open after a read.
-#[derive(Debug)]
-struct CachedFile {
-    path: PathBuf,
-    _open: Arc<File>,
-}
-
-/// Maximum number of index files that stay mapped; the most recently opened ones are kept.
-const MAX_CACHED_INDEXES: usize = 1024;
-const _: () = assert!(
-    MAX_CACHED_INDEXES < ottla_sys::MappedFile::MOST,
-    "the index cache must stay below the limit on mapped files"
-);
-
-/// Maximum number of closed segments whose files stay open for reads; the most recently opened ones are kept.
-const MAX_CACHED_FILES: usize = 64;
+/// The default number of index files that stay mapped.
+const CACHED_INDEXES: usize = 1024;
+/// The default number of closed segments whose files stay open for reads.
+const CACHED_FILES: usize = 64;
 
 /// Extra delay for each sync, in nanoseconds; applies to the entire process.
 static SYNC_DELAY: AtomicU64 = AtomicU64::new(0);
@@ -65,31 +52,37 @@ fn apply_sync_delay() {
     }
 }
 
+impl Default for FsStorage {
+    fn default() -> Self {
+        Self::with_cache_sizes(CACHED_FILES, CACHED_INDEXES)
+    }
+}
+
 impl FsStorage {
+    /// A storage that keeps this many closed segments open for reads, and this many indexes mapped. The most recently
+    /// opened ones are kept.
+    pub fn with_cache_sizes(files: usize, indexes: usize) -> Self {
+        let (indexes, read_files) = (PathCache::new(indexes), PathCache::new(files));
+        Self { indexes: Arc::new(indexes), read_files: Arc::new(read_files) }
+    }
+
     /// Closes cached files at or below a path that is being renamed or removed.
     fn evict(&self, path: &Path) {
-        self.read_files.lock().retain(|cached| !is_within(&cached.path, path));
+        self.read_files.evict_within(path);
         // A removed file occupies space for as long as it is mapped.
-        self.indexes.lock().retain(|(cached, _)| !is_within(cached, path));
+        self.indexes.evict_within(path);
     }
 
     /// Runs a call that needs a file descriptor. If none is available, closes the files cached for reads and retries.
     fn retry_if_out_of_descriptors<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match disk_call(&call) {
             Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) => {
-                drop(std::mem::take(&mut *self.read_files.lock()));
+                self.read_files.clear();
                 disk_call(call)
             }
             other => other,
         }
     }
-}
-
-/// A faster [`Path::starts_with`] that compares raw bytes, so both paths must be spelled the same way.
-fn is_within(path: &Path, parent: &Path) -> bool {
-    let rest =
-        path.as_os_str().as_encoded_bytes().strip_prefix(parent.as_os_str().as_encoded_bytes());
-    matches!(rest, Some([] | [b'/', ..]))
 }
 
 /// Whether a file contains metadata records, which include SCRAM credentials and passwords in dynamic configs. Other
@@ -213,24 +206,12 @@ impl Storage for FsStorage {
                 return Ok(Arc::new(IndexFile::from_bytes(content)));
             }
         };
-        let mut cached = self.indexes.lock();
-        cached.push_back((path.to_path_buf(), Arc::clone(&index)));
-        let surplus = cached.len().saturating_sub(MAX_CACHED_INDEXES);
-        let evicted: Vec<_> = cached.drain(..surplus).collect();
-        drop(cached);
-        // Unmap after the lock is released.
-        drop(evicted);
+        self.indexes.insert(path, Arc::clone(&index));
         Ok(index)
     }
 
     fn keep_for_reads(&self, path: &Path, file: &Arc<File>) {
-        let mut cached = self.read_files.lock();
-        cached.push_back(CachedFile { path: path.to_path_buf(), _open: Arc::clone(file) });
-        let surplus = cached.len().saturating_sub(MAX_CACHED_FILES);
-        let evicted: Vec<_> = cached.drain(..surplus).collect();
-        drop(cached);
-        // Close after the lock is released.
-        drop(evicted);
+        self.read_files.insert(path, Arc::clone(file));
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<File>> {
@@ -252,7 +233,7 @@ impl StorageFile for File {
     }
 
     fn write_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        disk_call(|| ottla_sys::write_all_at(self, parts, position))
+        disk_write(|| ottla_sys::write_all_at(self, parts, position))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -302,9 +283,9 @@ mod tests {
         fs::write(&path, [7; 16]).unwrap();
         let storage = FsStorage::default();
         let open = || Arc::downgrade(&storage.clone().open_index(&path).unwrap());
-        let all: Vec<Weak<IndexFile>> = (0..=MAX_CACHED_INDEXES).map(|_| open()).collect();
+        let all: Vec<Weak<IndexFile>> = (0..=CACHED_INDEXES).map(|_| open()).collect();
         let cached: Vec<bool> = all.iter().map(|index| index.upgrade().is_some()).collect();
-        assert_eq!(cached.iter().filter(|cached| **cached).count(), MAX_CACHED_INDEXES);
+        assert_eq!(cached.iter().filter(|cached| **cached).count(), CACHED_INDEXES);
         assert_eq!(cached.first(), Some(&false), "the oldest entry is evicted first");
         drop(storage);
         assert!(all.iter().all(|index| index.upgrade().is_none()));
@@ -335,7 +316,7 @@ mod tests {
         let removed = read(&path);
         storage.remove_dir_all(&dir).unwrap();
         assert!(removed.upgrade().is_none() && other.upgrade().is_some());
-        let all: Vec<_> = (0..MAX_CACHED_FILES).map(|_| read(&path)).collect();
+        let all: Vec<_> = (0..CACHED_FILES).map(|_| read(&path)).collect();
         assert!(other.upgrade().is_none(), "the oldest entry is evicted first");
         assert!(all.iter().all(|file| file.upgrade().is_some()));
         storage.remove_file(&path).unwrap();

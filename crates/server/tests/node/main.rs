@@ -49,3 +49,4 @@ mod startup_errors;
 mod support;
 mod tokens;
 mod tools;
+mod worker_threads;

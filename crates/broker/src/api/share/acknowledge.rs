@@ -32,7 +32,7 @@ pub(crate) fn handle(
     let share_partitions = &parts.coordinators.shares.partitions;
     let id = validate_member(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())
         .and_then(|id| {
-            share_partitions.sessions.lock().advance_epoch(&id, request.share_session_epoch)?;
+            share_partitions.sessions.advance_epoch(&id, request.share_session_epoch)?;
             Ok(id)
         });
     let id = match id {

@@ -43,11 +43,7 @@ impl AdminSession {
         let (id, config) =
             (validate_member(parts, ctx, group, Some(&member))?, parts.node.config.load());
         // Admin requests must work even when the broker has reached its session limit.
-        parts.coordinators.shares.partitions.sessions.lock().open(
-            &id,
-            ctx.connection.id,
-            usize::MAX,
-        )?;
+        parts.coordinators.shares.partitions.sessions.open(&id, ctx.connection.id, usize::MAX)?;
         let deadline = Instant::now() + config.shares.write_timeout * 3;
         Ok(Self { parts: parts.clone(), ctx: ctx.clone(), id, deadline })
     }

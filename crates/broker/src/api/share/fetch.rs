@@ -2,7 +2,7 @@
 //!
 //! The request's `batch_size` is ignored, because a member may acknowledge any range of the records that it acquired.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -128,7 +128,7 @@ fn update_session(
             "a lock renewal request fetches no records, so its byte, record and wait limits must be 0",
         );
     }
-    let mut sessions = parts.coordinators.shares.partitions.sessions.lock();
+    let sessions = &parts.coordinators.shares.partitions.sessions;
     match request.share_session_epoch {
         ShareSessions::INITIAL_EPOCH
             if requested_partitions(request)
@@ -147,12 +147,11 @@ fn update_session(
     let forgotten = forgotten
         .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), *index)));
     let requested = requested_partitions(request).map(|(key, _)| key);
-    let added = BTreeSet::from_iter(requested.filter(|key| !sessions.has_partition(id, *key)));
-    let all = sessions.update(id, added.iter().copied(), forgotten);
+    let all = sessions.update((id, request.share_session_epoch), requested, forgotten);
     Ok(if request.is_renew_ack || request.share_session_epoch == ShareSessions::FINAL_EPOCH {
         Vec::new()
     } else {
-        all.into_iter().map(|key| (key, added.contains(&key))).collect()
+        all
     })
 }
 
@@ -329,7 +328,7 @@ impl PendingShareFetch {
     /// Whether the share session is still open. Records acquired after it has closed would never be released.
     fn is_session_open(&self) -> bool {
         !self.parts.stopping.load(Ordering::SeqCst)
-            && self.parts.coordinators.shares.partitions.sessions.lock().contains(&self.id)
+            && self.parts.coordinators.shares.partitions.sessions.contains(&self.id)
     }
 
     async fn finish(mut self, acks: PendingAcks, deadline: Instant) -> ShareFetchResponse {
