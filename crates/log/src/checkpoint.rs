@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use ottla_types::{BrokerEpoch, DirectoryId, NodeId, Offset, TopicId, TopicPartition, Uuid};
+use ottla_types::{
+    BrokerEpoch, DirectoryId, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
+    Uuid,
+};
 
 /// Returns the entry lines of a checkpoint file, which consists of a version (must be 0), a count, and that many lines.
 ///
@@ -33,18 +36,29 @@ pub(crate) fn parse_entry_lines(text: &str) -> Result<Vec<&str>, String> {
 pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
 pub(crate) fn parse_offsets(text: &str) -> Result<Offsets, String> {
-    let mut offsets = Offsets::new();
+    let mut entries: Vec<(TopicPartition, Offset)> = Vec::new();
     for line in parse_entry_lines(text)? {
-        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-        let entry = match fields.as_slice() {
-            [topic, partition, offset] => TopicPartition::parse(&format!("{topic}-{partition}"))
-                .zip(offset.parse().ok().and_then(Offset::from_wire)),
-            _ => None,
-        };
-        let (partition, offset) = entry.ok_or_else(|| format!("malformed line {line:?}"))?;
-        offsets.insert(partition, offset);
+        let entry = parse_offset_entry(line, entries.last().map(|(previous, _)| &previous.topic));
+        entries.push(entry.ok_or_else(|| format!("malformed line {line:?}"))?);
     }
-    Ok(offsets)
+    // Collecting fills the map's nodes, whereas inserting in order leaves them half empty.
+    Ok(entries.into_iter().collect())
+}
+
+/// Shares the name of the previous entry's topic if it is the same.
+fn parse_offset_entry(
+    line: &str,
+    previous: Option<&TopicName>,
+) -> Option<(TopicPartition, Offset)> {
+    let mut fields = line.split_ascii_whitespace();
+    let [Some(topic), Some(partition), Some(offset), None] = std::array::from_fn(|_| fields.next())
+    else {
+        return None;
+    };
+    let shared = previous.filter(|name| name.as_str() == topic).cloned();
+    let topic = shared.or_else(|| TopicName::parse(topic).ok())?;
+    let partition = PartitionIndex::from_wire(partition.parse().ok()?)?;
+    Some((TopicPartition::new(topic, partition), Offset::from_wire(offset.parse().ok()?)?))
 }
 
 pub(crate) fn render_offsets(offsets: &Offsets) -> String {

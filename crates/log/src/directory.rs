@@ -465,7 +465,9 @@ fn classify_partition_dir(name: &str) -> Option<PartitionDirKind> {
 /// Creates a directory if necessary, and syncs its parent: otherwise a crash could lose the
 /// directory with everything that was synced in it.
 fn create_durably<S: Storage>(storage: &S, path: &Path) -> io::Result<()> {
-    if if_exists(storage.list(path))?.is_some() {
+    // Listing a large directory is slow, so try its `meta.properties` first.
+    let is_formatted = storage.open(&path.join(META_PROPERTIES_FILE)).is_ok();
+    if is_formatted || if_exists(storage.list(path))?.is_some() {
         return Ok(());
     }
     match path.parent().filter(|parent| !parent.as_os_str().is_empty()) {

@@ -11,14 +11,19 @@ use std::sync::{Arc, Weak};
 use ottla_record::BatchHeader;
 use ottla_types::{Offset, Timestamp};
 
-use crate::format::{OFFSET_ENTRY_LEN, TIME_ENTRY_LEN, TXN_ENTRY_LEN};
-use crate::storage::{IndexFile, Storage, StorageFile};
+use crate::format::{
+    INDEX_CLEANED_SUFFIX, INDEX_SUFFIX, INDEX_SWAP_SUFFIXES, OFFSET_ENTRY_LEN, TIME_ENTRY_LEN,
+    TIME_INDEX_CLEANED_SUFFIX, TIME_INDEX_SUFFIX, TXN_ENTRY_LEN,
+};
+use crate::storage::{IndexFile, Storage, StorageFile, if_exists, read_full};
 
 pub(crate) trait IndexEntry: Copy + std::fmt::Debug {
     /// Bytes on disk.
     const LEN: usize;
     /// Whether the index file must exist: Kafka recovers a segment that lacks it.
     const REQUIRED: bool = true;
+    /// The file's suffix for each [`IndexName`].
+    const SUFFIXES: [&'static str; 3];
 
     fn decode(base: Offset, bytes: &[u8]) -> Option<Self>;
     fn encode(&self, base: Offset, out: &mut Vec<u8>);
@@ -35,6 +40,8 @@ pub(crate) struct OffsetEntry {
 
 impl IndexEntry for OffsetEntry {
     const LEN: usize = OFFSET_ENTRY_LEN;
+    const SUFFIXES: [&'static str; 3] =
+        [INDEX_SUFFIX, INDEX_CLEANED_SUFFIX, INDEX_SWAP_SUFFIXES[0]];
 
     fn decode(base: Offset, bytes: &[u8]) -> Option<Self> {
         let (relative, position) = bytes.split_first_chunk::<4>()?;
@@ -71,6 +78,8 @@ impl TimeEntry {
 
 impl IndexEntry for TimeEntry {
     const LEN: usize = TIME_ENTRY_LEN;
+    const SUFFIXES: [&'static str; 3] =
+        [TIME_INDEX_SUFFIX, TIME_INDEX_CLEANED_SUFFIX, INDEX_SWAP_SUFFIXES[1]];
 
     fn decode(base: Offset, bytes: &[u8]) -> Option<Self> {
         let (timestamp, relative) = bytes.split_first_chunk::<8>()?;
@@ -101,8 +110,16 @@ fn relative_offset(base: Offset, offset: Offset) -> i32 {
 #[derive(Debug)]
 pub(crate) struct SparseIndex<E> {
     base: Offset,
-    suffix: &'static str,
+    name: IndexName,
     state: IndexState<E>,
+}
+
+/// The name that an index file currently has. Compaction uses the last two.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum IndexName {
+    Final,
+    Cleaned,
+    Swap,
 }
 
 #[derive(Debug)]
@@ -124,16 +141,22 @@ impl<E> IndexState<E> {
 enum FileState {
     Missing,
     /// The file contains exactly the first n entries.
-    Prefix(usize),
+    Prefix(u32),
     /// The file does not hold a prefix of the entries in memory, so it must be rewritten.
     Stale,
 }
 
+impl FileState {
+    fn from_entries<E>(entries: &[E]) -> Self {
+        u32::try_from(entries.len()).map_or(Self::Stale, Self::Prefix)
+    }
+}
+
 impl<E: IndexEntry> SparseIndex<E> {
     /// An index with no entries and no file.
-    pub(crate) fn empty(base: Offset, suffix: &'static str) -> Self {
+    pub(crate) fn empty(base: Offset, name: IndexName) -> Self {
         let state = IndexState::Memory { entries: Vec::new(), file: FileState::Missing };
-        Self { base, suffix, state }
+        Self { base, name, state }
     }
 
     /// Removes all entries in memory. An existing file is rewritten by the next [`Self::persist`].
@@ -147,17 +170,23 @@ impl<E: IndexEntry> SparseIndex<E> {
     }
 
     /// An index backed by an existing file of `len` bytes, which is not read until it is needed.
-    pub(crate) fn on_disk(base: Offset, suffix: &'static str, len: u64) -> Self {
-        Self { base, suffix, state: IndexState::on_disk(len / E::LEN as u64) }
+    pub(crate) fn on_disk(base: Offset, len: u64) -> Self {
+        Self { base, name: IndexName::Final, state: IndexState::on_disk(len / E::LEN as u64) }
     }
 
-    /// Changes the suffix under which the file is opened. Does not rename the file.
-    pub(crate) fn set_suffix(&mut self, suffix: &'static str) {
-        self.suffix = suffix;
+    /// Changes the name under which the file is opened. Does not rename the file.
+    pub(crate) fn set_name(&mut self, name: IndexName) {
+        self.name = name;
     }
 
     pub(crate) fn path(&self, dir: &Path) -> PathBuf {
-        dir.join(crate::format::file_name(self.base, self.suffix))
+        let [regular, cleaned, swap] = E::SUFFIXES;
+        let suffix = match self.name {
+            IndexName::Final => regular,
+            IndexName::Cleaned => cleaned,
+            IndexName::Swap => swap,
+        };
+        dir.join(crate::format::file_name(self.base, suffix))
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -176,7 +205,7 @@ impl<E: IndexEntry> SparseIndex<E> {
         match &self.state {
             IndexState::Disk { .. } => false,
             IndexState::Memory { entries, file: FileState::Prefix(persisted) } => {
-                *persisted < entries.len()
+                (*persisted as usize) < entries.len()
             }
             IndexState::Memory { entries, file: FileState::Missing } => !entries.is_empty(),
             IndexState::Memory { file: FileState::Stale, .. } => true,
@@ -199,7 +228,7 @@ impl<E: IndexEntry> SparseIndex<E> {
                 }
                 entries.push(entry);
             }
-            let file = FileState::Prefix(entries.len());
+            let file = FileState::from_entries(&entries);
             self.state = IndexState::Memory { entries, file };
         }
         Ok(())
@@ -290,28 +319,56 @@ impl<E: IndexEntry> SparseIndex<E> {
         self.find_last(storage, dir, |_| true)
     }
 
+    /// Notes that the file of a rebuilt index exists and is empty.
+    pub(crate) fn note_empty_file(&mut self) {
+        if let IndexState::Memory { file, .. } = &mut self.state {
+            *file = FileState::Prefix(0);
+        }
+    }
+
+    /// Skips rewriting a rebuilt index whose file already has the same content, as after most crashes.
+    pub(crate) fn keep_file_if_equal<S: Storage>(
+        &mut self,
+        storage: &S,
+        dir: &Path,
+    ) -> io::Result<()> {
+        let IndexState::Memory { entries, file: FileState::Stale } = &self.state else {
+            return Ok(());
+        };
+        let Some(file) = if_exists(storage.open(&self.path(dir)))? else { return Ok(()) };
+        if file.len()? != self.size_bytes() {
+            return Ok(());
+        }
+        let mut found = vec![0; entries.len() * E::LEN];
+        let is_equal = read_full(&file, &mut found, 0)? == found.len()
+            && found == encode(self.base, entries.iter());
+        if let (true, IndexState::Memory { entries, file }) = (is_equal, &mut self.state) {
+            *file = FileState::from_entries(entries);
+        }
+        Ok(())
+    }
+
     /// Writes the entries that the file lacks. Without entries, the file is created only if [`IndexEntry::REQUIRED`].
     pub(crate) fn persist<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
-        let path = self.path(dir);
-        let IndexState::Memory { entries, file: persisted } = &mut self.state else {
+        let is_missing = matches!(self.state, IndexState::Memory { file: FileState::Missing, .. });
+        let must_write = self.is_dirty() || is_missing && E::REQUIRED;
+        let path = must_write.then(|| self.path(dir));
+        let (Some(path), IndexState::Memory { entries, file: persisted }) = (path, &mut self.state)
+        else {
             return Ok(());
         };
         let (file, from) = match *persisted {
-            FileState::Prefix(persisted) if persisted == entries.len() => return Ok(()),
-            FileState::Missing if entries.is_empty() && !E::REQUIRED => return Ok(()),
-            FileState::Prefix(persisted) if 0 < persisted => (storage.open(&path)?, persisted),
+            FileState::Prefix(persisted) if 0 < persisted => {
+                (storage.open(&path)?, persisted as usize)
+            }
             FileState::Missing | FileState::Prefix(_) | FileState::Stale => {
                 let file = storage.create(&path)?;
                 *persisted = FileState::Stale;
                 (file, 0)
             }
         };
-        let mut bytes = Vec::new();
-        for entry in entries.iter().skip(from) {
-            entry.encode(self.base, &mut bytes);
-        }
-        file.write_at(&[&bytes], (from * E::LEN) as u64)?;
-        *persisted = FileState::Prefix(entries.len());
+        file.write_at(&[&encode(self.base, entries.iter().skip(from))], (from * E::LEN) as u64)?;
+        *persisted = FileState::from_entries(entries);
         Ok(())
     }
 
@@ -321,4 +378,10 @@ impl<E: IndexEntry> SparseIndex<E> {
         self.state = IndexState::on_disk(self.len());
         Ok(())
     }
+}
+
+fn encode<'a, E: IndexEntry + 'a>(base: Offset, entries: impl Iterator<Item = &'a E>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    entries.for_each(|entry| entry.encode(base, &mut bytes));
+    bytes
 }

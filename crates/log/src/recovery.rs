@@ -13,13 +13,14 @@
 
 mod check;
 mod epochs;
+mod errors;
 mod files;
 mod plan;
 mod producers;
 mod swap;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_record::BatchError;
@@ -38,6 +39,8 @@ use crate::storage::Storage;
 use check::CheckResult;
 pub use check::SegmentCheck;
 pub(crate) use epochs::read_epochs;
+pub(crate) use errors::disk_error;
+use errors::read_error;
 pub(crate) use files::remove_segment;
 use files::{DirContents, classify_files};
 use plan::{RecoveryPlan, RecoveryStep};
@@ -94,6 +97,7 @@ pub struct UnrecoveredLog<S: Storage> {
     topic_id: Option<TopicId>,
     after_power_loss: bool,
     discards_torn_tail: bool,
+    is_journal_replayed: bool,
 }
 
 impl<S: Storage> UnrecoveredLog<S> {
@@ -117,6 +121,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 info,
                 after_power_loss: false,
                 discards_torn_tail: false,
+                is_journal_replayed: false,
             }),
         }
     }
@@ -134,6 +139,13 @@ impl<S: Storage> UnrecoveredLog<S> {
     #[must_use]
     pub fn discarding_torn_tail(self) -> Self {
         Self { discards_torn_tail: !self.info.accept_damage, ..self }
+    }
+
+    /// Declares that the log has not been used since [`LogDirectory::open`](crate::LogDirectory::open) replayed the
+    /// journal. No record then depends on the journal, so recovery removes journal markers without a sync for each.
+    #[must_use]
+    pub fn after_journal_replay(self) -> Self {
+        Self { is_journal_replayed: true, ..self }
     }
 
     /// Id of the topic that the directory belongs to.
@@ -195,8 +207,8 @@ impl<S: Storage> UnrecoveredLog<S> {
 
     /// Reads the log and decides what must change; changes nothing.
     fn plan(self, run: impl FnMut(&mut [SegmentCheck<S>])) -> Result<RecoveryPlan<S>, OpenError> {
-        let Self { location, info, topic_id, after_power_loss, .. } = self;
-        let listing = classify_files(&location)?;
+        let Self { location, info, topic_id, after_power_loss, is_journal_replayed, .. } = self;
+        let listing = classify_files(&location, is_journal_replayed)?;
         let missing = info.topic_id.filter(|_| topic_id.is_none());
         let topic_id = topic_id.or(info.topic_id);
         let mut planner = RecoveryPlanner::new(location, info, listing)?;
@@ -229,6 +241,8 @@ struct RecoveryPlanner<S: Storage> {
     rebuild_txn_index_from: Option<Offset>,
     // Checked segments that have no batches with a producer id.
     without_producers: Vec<Offset>,
+    // The base and end offsets of the segment that was checked last.
+    last_checked: Option<(Offset, Offset)>,
     dir_unsynced: bool,
     steps: Vec<RecoveryStep>,
     report: RecoveryReport,
@@ -257,6 +271,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             stored_epochs: epochs.clone(),
             rebuild_txn_index_from: listing.rebuild_txn_index_from,
             without_producers: Vec::new(),
+            last_checked: None,
             epochs: epochs.unwrap_or_default(),
             dir_unsynced: !listing.steps.is_empty(),
             steps: listing.steps,
@@ -307,7 +322,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             // An empty last segment needs no check. On a large broker, it is the only segment of most partitions.
             let is_empty_last = index + 1 == self.segments.len() && segment.is_empty();
             (first_unflushed <= *index && !is_empty_last)
-                || self.unindexed.contains(&segment.base())
+                || self.unindexed.binary_search(&segment.base()).is_ok()
         };
         let Some(first) = (from..self.segments.len()).find(needs_check) else {
             return Ok(self.segments.len());
@@ -343,6 +358,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         unsynced: bool,
         checked: CheckResult,
     ) -> Result<(), OpenError> {
+        // After a crash, the active segment is sealed before its time index is trusted, so an empty one may stay empty.
+        let is_active = !self.info.clean && index + 1 == self.segments.len();
         let Self { location, segments, report, epochs, steps, .. } = self;
         let segment = &mut segments[index];
         let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
@@ -358,8 +375,15 @@ impl<S: Storage> RecoveryPlanner<S> {
         // Have the rebuilt indexes synced, because startup after a clean shutdown trusts them.
         segment.set_unsynced(true);
         self.dir_unsynced = true;
-        segment.complete_time_index(location).map_err(|source| disk_error(&path, source))?;
+        if !is_active || !checked.was_empty[1] {
+            segment.complete_time_index(location).map_err(|source| disk_error(&path, source))?;
+        }
+        if checked.was_empty == [true; 2] && self.unindexed.binary_search(&segment.base()).is_err()
+        {
+            segment.note_empty_index_files();
+        }
         steps.push(RecoveryStep::WriteIndexes(segment.base()));
+        self.last_checked = Some((segment.base(), checked.next));
         let CheckResult { position, next, len, written, .. } = checked;
         let next_base = self.segments.get(index + 1).map(Segment::base);
         let synced_to =
@@ -560,6 +584,9 @@ impl<S: Storage> RecoveryPlanner<S> {
 
     fn read_end_offset(&mut self) -> Result<Offset, ReadError> {
         let Some(active) = self.segments.last_mut() else { return Ok(self.info.log_start) };
+        if let Some((_, end)) = self.last_checked.filter(|(base, _)| *base == active.base()) {
+            return Ok(end);
+        }
         let (segment, last) = (active.base(), active.last_batch(&self.location)?);
         match last {
             None => Ok(segment),
@@ -569,23 +596,5 @@ impl<S: Storage> RecoveryPlanner<S> {
             }
             Some(last) => Ok(last.header.next_offset()),
         }
-    }
-}
-
-pub(crate) fn disk_error(path: &Path, source: io::Error) -> OpenError {
-    OpenError::Disk { path: path.to_path_buf(), source }
-}
-
-fn read_error(dir: &Path, error: ReadError) -> OpenError {
-    match error {
-        ReadError::Corrupt { segment, position, source } => OpenError::Corrupt {
-            segment,
-            position,
-            // Segments that were not checked are before the recovery point.
-            detail: CorruptDetail::BeforeRecoveryPoint,
-            source,
-        },
-        ReadError::Disk(source) => disk_error(dir, source),
-        other => disk_error(dir, io::Error::other(other)),
     }
 }

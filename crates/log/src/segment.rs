@@ -17,11 +17,8 @@ use ottla_types::{Offset, Timestamp, WallTime};
 use smallvec::SmallVec;
 
 use crate::error::ReadError;
-use crate::format::{
-    INDEX_CLEANED_SUFFIX, INDEX_SUFFIX, INDEX_SWAP_SUFFIXES, LOG_SUFFIX, TIME_INDEX_CLEANED_SUFFIX,
-    TIME_INDEX_SUFFIX, TXN_INDEX_CLEANED_SUFFIX, TXN_INDEX_SUFFIX, file_name,
-};
-use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
+use crate::format::{LOG_SUFFIX, file_name};
+use crate::index::{IndexName, OffsetEntry, SparseIndex, TimeEntry};
 use crate::storage::{Storage, StorageFile, if_exists, ignore_shortage, sync_file};
 use crate::txn_index::AbortedTransaction;
 
@@ -90,9 +87,9 @@ impl<F: StorageFile> Segment<F> {
             preallocated_to: 0,
             weak_file: Weak::new(),
             pinned_file: None,
-            index: SparseIndex::empty(base, INDEX_SUFFIX),
-            time_index: SparseIndex::empty(base, TIME_INDEX_SUFFIX),
-            aborted: SparseIndex::empty(base, TXN_INDEX_SUFFIX),
+            index: SparseIndex::empty(base, IndexName::Final),
+            time_index: SparseIndex::empty(base, IndexName::Final),
+            aborted: SparseIndex::empty(base, IndexName::Final),
             bytes_since_index_entry: 0,
             max_timestamp: Some(None),
             first_timestamp: Some(None),
@@ -134,9 +131,9 @@ impl<F: StorageFile> Segment<F> {
             preallocated_to: 0,
             pinned_file: None,
             weak_file: Weak::new(),
-            index: SparseIndex::on_disk(base, INDEX_SUFFIX, index_len),
-            time_index: SparseIndex::on_disk(base, TIME_INDEX_SUFFIX, time_index_len),
-            aborted: SparseIndex::on_disk(base, TXN_INDEX_SUFFIX, txn_index_len),
+            index: SparseIndex::on_disk(base, index_len),
+            time_index: SparseIndex::on_disk(base, time_index_len),
+            aborted: SparseIndex::on_disk(base, txn_index_len),
             bytes_since_index_entry: 0,
             max_timestamp: None,
             first_timestamp: None,
@@ -151,27 +148,26 @@ impl<F: StorageFile> Segment<F> {
     pub(crate) fn for_compaction_output(base: Offset, file: Arc<F>) -> Self {
         Self {
             pinned_file: Some(file),
-            index: SparseIndex::empty(base, INDEX_CLEANED_SUFFIX),
-            time_index: SparseIndex::empty(base, TIME_INDEX_CLEANED_SUFFIX),
+            index: SparseIndex::empty(base, IndexName::Cleaned),
+            time_index: SparseIndex::empty(base, IndexName::Cleaned),
             max_timestamp: Some(None),
             first_timestamp: Some(None),
             times_verified: true,
-            aborted: SparseIndex::empty(base, TXN_INDEX_CLEANED_SUFFIX),
+            aborted: SparseIndex::empty(base, IndexName::Cleaned),
             ..Self::from_existing_files(base, 0, [0; 3], WallTime::default())
         }
     }
 
     /// Makes the indexes flagged in `is_swap` (offset, time, transaction) use their `.swap` file names.
     pub(crate) fn use_swap_names(&mut self, is_swap: [bool; 3]) {
-        let [index, time_index, aborted] = INDEX_SWAP_SUFFIXES;
         if is_swap[0] {
-            self.index.set_suffix(index);
+            self.index.set_name(IndexName::Swap);
         }
         if is_swap[1] {
-            self.time_index.set_suffix(time_index);
+            self.time_index.set_name(IndexName::Swap);
         }
         if is_swap[2] {
-            self.aborted.set_suffix(aborted);
+            self.aborted.set_name(IndexName::Swap);
         }
     }
 
@@ -182,9 +178,9 @@ impl<F: StorageFile> Segment<F> {
 
     /// Switches back to the regular file names, without the `.swap` suffix.
     pub(crate) fn use_final_names(&mut self) {
-        self.index.set_suffix(INDEX_SUFFIX);
-        self.time_index.set_suffix(TIME_INDEX_SUFFIX);
-        self.aborted.set_suffix(TXN_INDEX_SUFFIX);
+        self.index.set_name(IndexName::Final);
+        self.time_index.set_name(IndexName::Final);
+        self.aborted.set_name(IndexName::Final);
         self.pinned_file = None;
     }
 
@@ -257,6 +253,10 @@ impl<F: StorageFile> Segment<F> {
         self.time_index.unload(&*location.storage, &location.dir)?;
         self.aborted.unload(&*location.storage, &location.dir)?;
         self.pinned_file = None;
+        if self.weak_file.strong_count() == 0 {
+            // A weak reference keeps the allocation.
+            self.weak_file = Weak::new();
+        }
         Ok(())
     }
 
@@ -433,6 +433,24 @@ impl<F: StorageFile> Segment<F> {
             self.time_index.push(entry);
         }
         Ok(())
+    }
+
+    /// Notes that the files of the rebuilt offset and time indexes exist and are empty.
+    pub(crate) fn note_empty_index_files(&mut self) {
+        self.index.note_empty_file();
+        self.time_index.note_empty_file();
+    }
+
+    /// Like [`Segment::close_files`], after the indexes were rebuilt. Only the offset and time indexes may keep
+    /// their files, because reads check their entries: equal content in the page cache does not prove that an earlier
+    /// write has reached the disk.
+    pub(crate) fn store_rebuilt_indexes<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> io::Result<()> {
+        self.index.keep_file_if_equal(&*location.storage, &location.dir)?;
+        self.time_index.keep_file_if_equal(&*location.storage, &location.dir)?;
+        self.close_files(location)
     }
 
     pub(crate) fn persist_indexes<S: Storage<File = F>>(

@@ -5,7 +5,9 @@
 
 use ottla_types::{Offset, ProducerId};
 
-use crate::format::TXN_ENTRY_LEN;
+use crate::format::{
+    INDEX_SWAP_SUFFIXES, TXN_ENTRY_LEN, TXN_INDEX_CLEANED_SUFFIX, TXN_INDEX_SUFFIX,
+};
 use crate::index::IndexEntry;
 
 /// An aborted transaction.
@@ -34,6 +36,8 @@ const VERSION: i16 = 0;
 impl IndexEntry for AbortedTransaction {
     const LEN: usize = TXN_ENTRY_LEN;
     const REQUIRED: bool = false;
+    const SUFFIXES: [&'static str; 3] =
+        [TXN_INDEX_SUFFIX, TXN_INDEX_CLEANED_SUFFIX, INDEX_SWAP_SUFFIXES[2]];
 
     fn decode(_base: Offset, bytes: &[u8]) -> Option<Self> {
         let (version, rest) = bytes.split_first_chunk()?;

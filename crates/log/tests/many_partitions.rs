@@ -27,7 +27,7 @@ const NOW: WallTime = WallTime::from_millis(1);
 /// Allowance for the process's other open files: standard streams, and files cached for reads.
 const MAX_OPEN_FILES: usize = 100;
 /// Maximum memory of an idle partition, in bytes.
-const MAX_BYTES_PER_PARTITION: usize = 1024;
+const MAX_BYTES_PER_PARTITION: usize = 850;
 
 /// Number of partitions: `OTTLA_CASES`, or by default more than the usual open-file limit.
 fn partition_count() -> u32 {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use common::{
     DIR, client_batch, config, create, partition, read_values, reopen, try_open, wall_time,
 };
-use ottla_log::storage::{Fault, Operation, SimStorage};
+use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
 use ottla_log::{
     AppendError, CorruptDetail, FsStorage, LogConfig, OpenError, OpenInfo, PartitionLog,
     SegmentCheck, Storage, StorageFile, UnrecoveredLog,
@@ -41,7 +41,7 @@ fn closed_log() -> (Arc<SimStorage>, Arc<LogConfig>, Offset) {
 fn open_after_clean_shutdown_reads_no_batch() {
     let (storage, config, end) = closed_log();
     for operation in [Operation::Open, Operation::Read] {
-        let found = storage.crash(ottla_log::storage::CrashMode::Everything);
+        let found = storage.crash(CrashMode::Everything);
         found.inject(Fault::on(operation).path_ending(".log").persistent());
         let opened = try_open(&found, &config, true, end.0, false);
         assert_eq!(opened.expect("opens").0.end_offset(), end, "{operation:?}");
@@ -80,6 +80,53 @@ fn append_fails_if_the_segment_changed_after_shutdown() {
     assert!(result.as_ref().err().is_some_and(is_corrupt), "{result:?}");
     let (log, _) = try_open(&storage, &config, true, end.0, true).expect("accepted");
     assert!(log.end_offset() < end);
+}
+
+#[test]
+fn recovery_rewrites_only_the_indexes_that_differ() {
+    let (sealed, config, _) = closed_log();
+    let (unsealed, mut log) = create(small_segment_config());
+    log.append(&client_batch(&log, &["a"]), LeaderEpoch(0), wall_time(5)).expect("appends");
+    for storage in [&sealed, &unsealed] {
+        let killed = storage.crash(CrashMode::Everything);
+        killed.inject(Fault::on(Operation::Create).path_ending("index").persistent());
+        assert!(try_open(&killed, &config, false, 0, false).is_ok());
+    }
+    // A small log's segment is opened once, and its empty indexes not at all.
+    let killed = unsealed.crash(CrashMode::Everything);
+    killed.inject(Fault::on(Operation::Open).path_ending("index").persistent());
+    killed.inject(Fault::on(Operation::Open).path_ending(".log").nth(2));
+    assert_eq!(reopen(&killed, &config, false, 0).0.end_offset(), Offset(1));
+    let path = Path::new(DIR).join("00000000000000000000.timeindex");
+    let intact = sealed.read_small(&path).expect("reads");
+    sealed.open(&path).and_then(|file| file.write_at(&[&[9]], 7)).expect("writes");
+    reopen(&sealed, &config, false, 0);
+    assert_eq!(sealed.read_small(&path).expect("reads"), intact);
+}
+
+#[test]
+fn journal_markers_need_no_sync_after_the_replay() {
+    let (storage, config, end) = closed_log();
+    let marker = Path::new(DIR).join("00000000000000000000-7.journal");
+    let count_syncs = |is_replayed| {
+        storage.create(&marker).expect("creates");
+        let info = OpenInfo {
+            partition: partition(),
+            topic_id: None,
+            clean: false,
+            recovery_point: end,
+            log_start: Offset(0),
+            config: config.clone(),
+            accept_damage: false,
+            now: wall_time(0),
+        };
+        let log = UnrecoveredLog::open(storage.clone(), PathBuf::from(DIR), info).expect("opens");
+        let before = storage.syncs();
+        if is_replayed { log.after_journal_replay() } else { log }.recover().expect("recovers");
+        assert!(storage.open(&marker).is_err());
+        storage.syncs() - before
+    };
+    assert_eq!([false, true].map(count_syncs), [1, 0]);
 }
 
 /// A log with many segments and a torn last batch, as after a crash.
@@ -143,7 +190,7 @@ fn recovery_result_is_independent_of_check_order_and_threads() {
 }
 
 #[test]
-fn idle_partition_uses_at_most_one_kib() {
+fn idle_partition_uses_little_memory() {
     const PARTITIONS: usize = 100;
     let temp_dir = TempDir::new("idle").expect("temporary directory");
     let storage = Arc::new(FsStorage::default());
@@ -192,7 +239,7 @@ fn idle_partition_uses_at_most_one_kib() {
     });
     assert_eq!(count, PARTITIONS);
     let bytes_each = memory.peak / PARTITIONS + size_of::<PartitionLog<FsStorage>>();
-    assert!((100..=1024).contains(&bytes_each), "{bytes_each} bytes each");
+    assert!((100..=850).contains(&bytes_each), "{bytes_each} bytes each");
     let _ = partition();
 }
 

@@ -455,3 +455,14 @@ fn leader_replica<S: Storage>(
 fn check_epoch(current: LeaderEpoch, requested: i32) -> Result<(), ErrorCode> {
     ottla_replica::check_epoch(current, LeaderEpoch::from_wire(requested))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partition_stays_small() {
+        // A broker holds up to 100,000 of them, with the log's own allocations on top.
+        assert!(size_of::<Partition>() <= 900, "{} bytes", size_of::<Partition>());
+    }
+}

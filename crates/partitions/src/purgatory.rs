@@ -184,6 +184,12 @@ impl Purgatory {
         fetches.push((Arc::downgrade(wait), wait.take_position()));
     }
 
+    /// Frees the unused capacity of an idle partition.
+    pub(crate) fn shrink(&mut self) {
+        self.produce.shrink_to_fit();
+        self.durable.shrink_to_fit();
+    }
+
     /// Whether any request may be waiting.
     pub(crate) fn has_waiters(&self) -> bool {
         !self.produce.is_empty() || !self.replicas.fetches.is_empty()

@@ -1,6 +1,9 @@
 //! This process's memory limit, and returning free memory to the operating system.
 
-#![allow(unsafe_code, reason = "malloc_trim has no safe wrapper; the call has a SAFETY comment")]
+#![allow(
+    unsafe_code,
+    reason = "malloc_trim and mallopt have no safe wrappers; each call has a SAFETY comment"
+)]
 
 /// Returns the allocator's free pages to the operating system. By itself glibc only shrinks the top of the heap, so it
 /// retains much of the memory freed after loading the metadata. Takes milliseconds per 100 MB; does nothing with other
@@ -10,6 +13,29 @@ pub fn release_free_memory() {
     // SAFETY: the call takes no pointer, locks each arena itself (malloc_trim(3): MT-Safe), and touches only free
     // pages.
     let _ = unsafe { libc::malloc_trim(0) };
+}
+
+/// Limits the free memory at the end of each thread's heap, which [`release_free_memory`] cannot release. By default,
+/// glibc raises that limit to 64 MiB once a large block has been freed. Does nothing
+/// with other allocators, or if the environment tunes glibc's.
+pub fn limit_retained_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    if !std::env::vars_os().any(|(name, value)| sets_threshold(&name, &value)) {
+        for parameter in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {
+            // SAFETY: the call takes no pointer, and only stores a number that the allocator accepts at any time.
+            let _ = unsafe { libc::mallopt(parameter, 2 << 20) };
+        }
+    }
+}
+
+/// Whether an environment variable sets one of the allocator's two thresholds.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn sets_threshold(name: &std::ffi::OsStr, value: &std::ffi::OsStr) -> bool {
+    let is_tunable = |tunable| value.to_string_lossy().contains(tunable);
+    name == "MALLOC_MMAP_THRESHOLD_"
+        || name == "MALLOC_TRIM_THRESHOLD_"
+        || name == "GLIBC_TUNABLES"
+            && ["malloc.mmap_threshold", "malloc.trim_threshold"].into_iter().any(is_tunable)
 }
 
 /// This process's memory limit in bytes: the lowest of the machine's memory and its cgroup limits (v1 or v2, as set by

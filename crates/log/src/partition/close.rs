@@ -84,6 +84,8 @@ impl<S: Storage> PartitionLog<S> {
     pub fn release_files(&mut self) -> Result<(), LogError> {
         self.reject_if_failed()?;
         self.cursors.clear();
+        self.timestamp_bounds = None;
+        self.flushing.shrink_to_fit();
         let Self { segments, location, .. } = self;
         for segment in segments.iter_mut() {
             segment.close_files(location)?;
@@ -125,12 +127,17 @@ impl<S: Storage> PartitionLog<S> {
         if sync {
             sync_file(&file)?;
         }
-        let bases: Vec<_> = self.segments.iter().map(|segment| segment.base()).collect();
-        let stale = |offset: &Offset| bases.binary_search(offset).is_err();
-        for offset in self.snapshots.iter().copied().filter(stale) {
-            if_exists(storage.remove_file(&path(offset)))?;
+        // Both lists ascend, so one pass finds the snapshots without a segment.
+        let mut bases = self.segments.iter().map(|segment| segment.base()).peekable();
+        let is_stale = |offset: &Offset| {
+            while bases.next_if(|base| base < offset).is_some() {}
+            bases.peek() != Some(offset)
+        };
+        let stale: Vec<_> = self.snapshots.iter().copied().filter(is_stale).collect();
+        for offset in &stale {
+            if_exists(storage.remove_file(&path(*offset)))?;
         }
-        self.snapshots.retain(|offset| !stale(offset));
+        self.snapshots.retain(|offset| stale.binary_search(offset).is_err());
         self.snapshots.push(at);
         Ok(())
     }

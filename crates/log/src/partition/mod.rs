@@ -51,6 +51,7 @@ use read::ReadCursors;
 pub use relocate::{CopyJob, RelocateError, Relocation, future_dir_name};
 pub use retention::{DeletedFiles, Expired, ExpiryReason, PendingSegmentDeletion};
 pub use scrub::ScrubJob;
+use timestamp_lookup::TimestampBounds;
 pub use timestamp_lookup::TimestampedOffset;
 
 /// The log of one partition, after recovery.
@@ -91,6 +92,7 @@ pub struct PartitionLog<S: Storage> {
     last_full_truncation: u64,
     journal_state: JournalState,
     cursors: ReadCursors,
+    timestamp_bounds: Option<Box<TimestampBounds>>,
     /// The current compaction pass.
     compaction: Weak<JobControl>,
     /// The lease shared by all compaction passes, including aborted ones that have not stopped yet.
@@ -120,7 +122,8 @@ pub(crate) struct LogParts<S: Storage> {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    pub(crate) fn from_parts(parts: LogParts<S>) -> Self {
+    pub(crate) fn from_parts(mut parts: LogParts<S>) -> Self {
+        parts.location.dir.shrink_to_fit();
         let active = parts.segments.last().filter(|segment| !segment.is_unsynced());
         let durable = active.map_or((Offset::ZERO, 0), |segment| (segment.base(), segment.size()));
         let log = Self {
@@ -146,6 +149,7 @@ impl<S: Storage> PartitionLog<S> {
             last_full_truncation: 0,
             journal_state: JournalState::new(durable),
             cursors: ReadCursors::default(),
+            timestamp_bounds: None,
             compaction: Weak::new(),
             compaction_lease: Weak::new(),
             health: LogHealth::default(),

@@ -195,7 +195,7 @@ impl<S: Storage> PartitionLog<S> {
         self.dir_unsynced = true;
         self.check_invariants();
         let mut segments = expiry.segments;
-        segments.retain(|segment| removed_bases.contains(&segment.base_offset));
+        segments.retain(|segment| removed_bases.binary_search(&segment.base_offset).is_ok());
         Ok(Some(DeletedFiles::new(Arc::clone(&self.location.storage), paths, segments)))
     }
 

@@ -19,6 +19,16 @@ pub struct TimestampedOffset {
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
+/// Cached timestamp bounds of the closed segments, so that a lookup need not visit all of them.
+#[derive(Debug, Default)]
+pub(super) struct TimestampBounds {
+    /// The log's truncation count when the entries were added.
+    truncations: u64,
+    /// No record below the offset has a later timestamp. Both ascend. Retention and compaction only remove records, so
+    /// the entries stay true.
+    entries: Vec<(Offset, Timestamp)>,
+}
+
 impl<S: Storage> PartitionLog<S> {
     /// The first record with a timestamp of `target` or later.
     ///
@@ -29,9 +39,11 @@ impl<S: Storage> PartitionLog<S> {
         target: Timestamp,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let (start, interval) = (self.log_start, self.config.index_interval_bytes);
-        for index in self.segment_index_of(start)..self.segments.len() {
+        let from = self.skip_older_segments(target);
+        for index in self.segment_index_of(from)..self.segments.len() {
             let newest =
                 self.segments[index].max_timestamp_for_search(&self.location, target, interval)?;
+            self.extend_timestamp_bounds(index);
             if newest.is_none_or(|newest| newest.timestamp < target) {
                 continue;
             }
@@ -41,6 +53,29 @@ impl<S: Storage> PartitionLog<S> {
             }
         }
         Ok(None)
+    }
+
+    /// An offset before which all records are known to be older than `target`.
+    fn skip_older_segments(&mut self, target: Timestamp) -> Offset {
+        self.timestamp_bounds.take_if(|bounds| bounds.truncations != self.truncations);
+        let Some(bounds) = &mut self.timestamp_bounds else { return self.log_start };
+        let entries = &mut bounds.entries;
+        entries.drain(..entries.partition_point(|(end, _)| *end <= self.log_start));
+        let older = &entries[..entries.partition_point(|(_, bound)| *bound < target)];
+        older.last().map_or(self.log_start, |(end, _)| *end)
+    }
+
+    /// Adds the segment to the bounds, if it is closed and they already cover all earlier records.
+    fn extend_timestamp_bounds(&mut self, index: usize) {
+        let Some([segment, next]) = self.segments.get(index..index + 2) else { return };
+        let Some(bound) = segment.timestamp_bound() else { return };
+        let new =
+            || Box::new(TimestampBounds { truncations: self.truncations, entries: Vec::new() });
+        let entries = &mut self.timestamp_bounds.get_or_insert_with(new).entries;
+        let (covered, earlier) = entries.last().copied().unwrap_or((self.log_start, bound));
+        if (segment.base()..next.base()).contains(&covered) {
+            entries.push((next.base(), earlier.max(bound)));
+        }
     }
 
     /// The largest timestamp in the batch that contains an offset; `None` if the offset is not in the log.

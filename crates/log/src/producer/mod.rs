@@ -121,9 +121,15 @@ pub struct ProducerView {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProducerStateManager {
     entries: HashMap<ProducerId, ProducerEntry>,
-    ongoing_transactions: BTreeMap<Offset, ProducerId>,
+    /// Allocated on first use, because most partitions never see a transaction.
+    transactions: Option<Box<Transactions>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Transactions {
+    ongoing: BTreeMap<Offset, ProducerId>,
     /// First and last offsets of completed transactions whose markers may not be below the high watermark yet.
-    unreplicated_transactions: VecDeque<(Offset, Offset)>,
+    unreplicated: VecDeque<(Offset, Offset)>,
     verifications: PendingVerifications,
 }
 
@@ -162,7 +168,7 @@ impl ProducerStateManager {
         let Some(entry) = self.entries.get(&producer_id) else {
             // The producer is new, or its state was lost through retention or expiration. Any sequence is then valid
             // (KIP-360), except that a producer whose epoch is bumped with each transaction must start at 0.
-            let allowed = self.verifications.allows_sequence(producer_id, first, false);
+            let allowed = self.allows_sequence(producer_id, first, false);
             let error = AppendError::OutOfOrderSequence { producer_id, first, last: None };
             return if allowed { Ok(None) } else { Err(error) };
         };
@@ -177,8 +183,7 @@ impl ProducerStateManager {
         }
         self.check_epoch(header)?;
         let Some(current) = entry.epoch else { return Ok(None) };
-        let allowed =
-            self.verifications.allows_sequence(producer_id, first, !entry.batches.is_empty());
+        let allowed = self.allows_sequence(producer_id, first, !entry.batches.is_empty());
         let in_order = allowed
             && if current == epoch {
                 entry.last_sequence().map_or(first == Sequence::ZERO, |last| last.plus(1) == first)
@@ -190,6 +195,14 @@ impl ProducerStateManager {
         }
         let last = entry.last_sequence().filter(|_| current == epoch);
         Err(AppendError::OutOfOrderSequence { producer_id, first, last })
+    }
+
+    fn allows_sequence(&self, producer_id: ProducerId, first: Sequence, has_state: bool) -> bool {
+        self.verifications().is_none_or(|it| it.allows_sequence(producer_id, first, has_state))
+    }
+
+    fn verifications(&self) -> Option<&PendingVerifications> {
+        self.transactions.as_ref().map(|transactions| &transactions.verifications)
     }
 
     /// Checks that the producer is not fenced by a newer epoch.
@@ -228,7 +241,9 @@ impl ProducerStateManager {
         let continues = open.is_some_and(|entry| entry.epoch == header.producer_epoch);
         let begins = match admission {
             Admission::Free => true,
-            Admission::Guarded(guard) => self.verifications.is_guard_valid(producer_id, guard),
+            Admission::Guarded(guard) => {
+                self.verifications().is_some_and(|it| it.is_guard_valid(producer_id, guard))
+            }
         };
         if continues || begins {
             return Ok(());
@@ -253,7 +268,11 @@ impl ProducerStateManager {
         if entry.is_some_and(open) {
             return Ok(None);
         }
-        Ok(Some(self.verifications.start(write, bumps_epochs, now)))
+        Ok(Some(self.transactions.get_or_insert_default().verifications.start(
+            write,
+            bumps_epochs,
+            now,
+        )))
     }
 
     /// Validates a transaction marker before it is written. With `bumps_epochs`, its epoch must be higher than the open
@@ -293,10 +312,11 @@ impl ProducerStateManager {
         entry.add_batch(batch);
         entry.last_timestamp = header.max_timestamp;
         if header.attributes.is_transactional() {
-            self.verifications.on_transaction_start(producer_id);
+            let transactions = self.transactions.get_or_insert_default();
+            transactions.verifications.on_transaction_start(producer_id);
             if entry.transaction_start.is_none() {
                 entry.transaction_start = Some(header.base_offset);
-                self.ongoing_transactions.insert(header.base_offset, producer_id);
+                transactions.ongoing.insert(header.base_offset, producer_id);
             }
         }
     }
@@ -308,15 +328,16 @@ impl ProducerStateManager {
         marker: TransactionMarker,
     ) -> Option<AbortedTransaction> {
         let producer_id = header.producer_id?;
-        self.verifications.on_transaction_end(producer_id, header.producer_epoch);
+        let transactions = self.transactions.get_or_insert_default();
+        transactions.verifications.on_transaction_end(producer_id, header.producer_epoch);
         let entry = self.entries.entry(producer_id).or_default();
         entry.set_epoch(header.producer_epoch);
         entry.coordinator_epoch = marker.coordinator_epoch;
         entry.last_timestamp = header.max_timestamp;
         let first_offset = entry.transaction_start.take()?;
-        self.ongoing_transactions.remove(&first_offset);
+        transactions.ongoing.remove(&first_offset);
         let last_offset = header.last_offset();
-        self.unreplicated_transactions.push_back((first_offset, last_offset));
+        transactions.unreplicated.push_back((first_offset, last_offset));
         let last_stable_offset =
             self.first_open_transaction_offset().unwrap_or_else(|| last_offset.next());
         let aborted =
@@ -368,24 +389,25 @@ impl ProducerStateManager {
 
     /// First offset of the oldest open transaction.
     pub(crate) fn first_open_transaction_offset(&self) -> Option<Offset> {
-        self.ongoing_transactions.keys().next().copied()
+        self.transactions.as_ref()?.ongoing.keys().next().copied()
     }
 
     /// The first offset of the oldest transaction that is open, or whose marker is not below the high watermark and may
     /// therefore be missing on a new leader. Forgets transactions that completed below the high watermark.
     pub(crate) fn first_unstable_offset(&mut self, high_watermark: Offset) -> Option<Offset> {
-        while self.unreplicated_transactions.front().is_some_and(|(_, last)| *last < high_watermark)
-        {
-            self.unreplicated_transactions.pop_front();
+        let unreplicated = &mut self.transactions.as_mut()?.unreplicated;
+        while unreplicated.front().is_some_and(|(_, last)| *last < high_watermark) {
+            unreplicated.pop_front();
         }
-        let unreplicated_transactions =
-            self.unreplicated_transactions.iter().map(|(first, _)| *first).min();
-        self.first_open_transaction_offset().into_iter().chain(unreplicated_transactions).min()
+        let unreplicated = unreplicated.iter().map(|(first, _)| *first).min();
+        self.first_open_transaction_offset().into_iter().chain(unreplicated).min()
     }
 
     /// Removes producers that have been idle for `expiration` and have no open transaction.
     pub(crate) fn expire(&mut self, now: WallTime, expiration: Duration) -> usize {
-        self.verifications.expire(now, expiration);
+        if let Some(transactions) = &mut self.transactions {
+            transactions.verifications.expire(now, expiration);
+        }
         let before = self.entries.len();
         let oldest = now.minus(expiration).as_millis();
         self.entries.retain(|_, entry| {

@@ -70,7 +70,7 @@ pub(crate) fn decode(file: Bytes) -> Result<ProducerStateManager, SnapshotError>
         let Some(id) = ProducerId::from_wire(stored.producer_id) else { continue };
         let entry = from_stored_entry(&stored);
         if let Some(start) = entry.transaction_start {
-            producers.ongoing_transactions.insert(start, id);
+            producers.transactions.get_or_insert_default().ongoing.insert(start, id);
         }
         producers.entries.insert(id, entry);
     }

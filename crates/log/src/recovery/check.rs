@@ -32,6 +32,8 @@ pub(crate) struct CheckResult {
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
     /// Whether any complete batch has a producer id.
     pub(super) has_producers: bool,
+    /// Whether the offset index and the time index were empty before they were rebuilt.
+    pub(super) was_empty: [bool; 2],
     /// End of the last complete batch in the file.
     pub(super) position: u64,
     /// Offset after the last complete batch.
@@ -78,6 +80,7 @@ impl<S: Storage> SegmentCheck<S> {
         let len = segment.size();
         let file = segment.file(&self.location)?;
         let mut walk = VerifyingScanner::new(&*file, segment.base(), len);
+        let [index_bytes, time_index_bytes, _] = segment.index_bytes();
         segment.reset();
         let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
         let mut has_producers = false;
@@ -102,6 +105,16 @@ impl<S: Storage> SegmentCheck<S> {
             Some(_) => end_without_trailing_zeros(&*file, position, len)?,
             None => len,
         };
-        Ok(CheckResult { epochs, has_producers, position, next, corruption, len, written })
+        let was_empty = [index_bytes == 0, time_index_bytes == 0];
+        Ok(CheckResult {
+            epochs,
+            has_producers,
+            was_empty,
+            position,
+            next,
+            corruption,
+            len,
+            written,
+        })
     }
 }

@@ -33,13 +33,17 @@ pub(super) struct DirContents<F> {
 
 pub(super) fn classify_files<S: Storage>(
     location: &LogLocation<S>,
+    is_journal_replayed: bool,
 ) -> Result<DirContents<S::File>, OpenError> {
     let mut entries =
         location.storage.list(&location.dir).map_err(|e| disk_error(&location.dir, e))?;
     entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let marker = |entry: &DirEntry| {
         let segment = segment_of_marker(&entry.name)?;
-        Some(RecoveryStep::RemoveJournalMarker { marker: entry.path.clone(), segment })
+        Some(match is_journal_replayed {
+            true => RecoveryStep::Remove(entry.path.clone()),
+            false => RecoveryStep::RemoveJournalMarker { marker: entry.path.clone(), segment },
+        })
     };
     // Remove the journal markers first. Each later step that modifies a segment begins by syncing the directory.
     let mut steps: Vec<_> = entries.iter().filter_map(marker).collect();
@@ -78,7 +82,7 @@ pub(super) fn classify_files<S: Storage>(
     steps.extend(leftovers.values().map(|entry| RecoveryStep::Remove(entry.path.clone())));
     let mut unindexed = Vec::new();
     let mut rebuild_txn_index_from = None;
-    let mut segments = Vec::new();
+    let mut segments = Vec::with_capacity(logs.len());
     for (base, log) in &logs {
         let (index, time) = (indexes.get(base), times.get(base));
         let has_valid_len = |entry: Option<&&DirEntry>, len: usize| {

@@ -137,19 +137,15 @@ fn segment_index<F: StorageFile>(segments: &[Segment<F>], base: Offset) -> Optio
     segments.binary_search_by_key(&base, Segment::base).ok()
 }
 
-/// Writes a segment's indexes. The last segment keeps its indexes in memory because it will grow, so a resource
-/// shortage is tolerated for it.
+/// Writes a segment's indexes. A resource shortage is tolerated for the last segment, which then keeps them in memory.
 fn write_indexes<S: Storage>(
     location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
     base: Offset,
 ) -> io::Result<()> {
     let Some(at) = segment_index(segments, base) else { return Ok(()) };
-    if at + 1 == segments.len() {
-        ignore_shortage(segments[at].persist_indexes(location)).map(drop)
-    } else {
-        segments[at].close_files(location)
-    }
+    let stored = segments[at].store_rebuilt_indexes(location);
+    if at + 1 == segments.len() { ignore_shortage(stored).map(drop) } else { stored }
 }
 
 /// Copies the bytes to a quarantine file and syncs it; returns its path and the number of bytes.

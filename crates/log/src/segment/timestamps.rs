@@ -84,6 +84,16 @@ impl<F: StorageFile> Segment<F> {
         self.max_timestamp(location)
     }
 
+    /// A search for any later timestamp skips the segment. `None` if that is not known without reading it.
+    pub(crate) fn timestamp_bound(&self) -> Option<Timestamp> {
+        let indexed = self.max_timestamp?.map_or(Timestamp::NONE, |entry| entry.timestamp);
+        let written = Timestamp(self.modified.as_millis());
+        match self.times_verified {
+            true => Some(indexed),
+            false => (0 < written.0).then(|| indexed.max(written)),
+        }
+    }
+
     /// The timestamp for retention: the largest one, or the modification time if no record has a timestamp (Kafka's
     /// `largestTimestamp`). For `since`, see [`Segment::verified_max_timestamp`].
     pub(crate) fn largest_timestamp<S: Storage<File = F>>(

@@ -13,7 +13,7 @@ use ottla_log::{AppendError, AppendOrigin, LogConfig, Storage, StorageFile, veri
 use ottla_record::{Batch, BatchBuilder, Compression, crc32c, format};
 use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use crate::common::{DIR, Log, config, create, read_offsets, reopen, wall_time};
+use crate::common::{DIR, Log, config, create, read_offsets, reopen, timestamped_batch, wall_time};
 
 const HOUR: i64 = 3600 * 1000;
 const DAY: i64 = 24 * HOUR;
@@ -233,4 +233,33 @@ fn max_timestamp_offset_is_the_first_record_if_none_has_a_timestamp() {
         append(&mut log, batch(Compression::None, &[-1, -1], header_max, 0)).expect("appends");
         assert_eq!(query_retention_and_timestamps(&mut log), (true, Some(0), None));
     }
+}
+
+#[test]
+fn lookups_agree_with_a_scan_while_the_log_changes() {
+    let (_, mut log) = create(config());
+    let mut times: Vec<i64> = Vec::new();
+    let mut check = |log: &mut Log, added: &[i64]| {
+        times.truncate(usize::try_from(log.end_offset().0).expect("fits"));
+        for time in added {
+            log.append(&timestamped_batch(log, *time), EPOCH, wall_time(*time)).expect("appends");
+            log.roll(wall_time(*time)).expect("rolls");
+        }
+        times.extend(added);
+        let start = log.log_start_offset().0;
+        for target in (1..100).rev() {
+            let expected = (0..).zip(&times).find(|(at, time)| start <= *at && target <= **time);
+            let found = log.offset_for_timestamp(Timestamp(target)).expect("reads");
+            assert_eq!(
+                found.map(|it| it.offset.0),
+                expected.map(|it| it.0),
+                "{target} in {times:?}"
+            );
+        }
+    };
+    check(&mut log, &[10, 40, 20, 30, 50, 45]);
+    log.truncate_to(Offset(2)).expect("truncates");
+    check(&mut log, &[80, 15, 60]);
+    log.delete_records(Offset(3), log.end_offset()).expect("deletes");
+    check(&mut log, &[70, 90]);
 }

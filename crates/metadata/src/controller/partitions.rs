@@ -14,7 +14,7 @@ use super::request::{
     AlterPartition, AlteredPartition, ApiError, AssignReplicasToDirs, ElectLeaders, IsrChange,
     Outcome, Response,
 };
-use crate::image::{LeaderRecovery, PartitionState, TopicImage};
+use crate::image::{LeaderRecovery, PartitionState};
 
 /// Maximum number of elections per periodic check.
 const ELECTIONS_MAX: usize = 1_000;
@@ -29,10 +29,7 @@ impl ControllerOperation<'_> {
         for (id, change) in &request.partitions {
             // A negative index is invalid; its error is reported under partition 0.
             let partition = PartitionIndex::from_wire(change.partition);
-            let result = match self.image.topic_by_id(*id).cloned() {
-                None => Err(ErrorCode::UnknownTopicId),
-                Some(topic) => self.change_isr(request.broker, &topic, change),
-            };
+            let result = self.change_isr(request.broker, *id, change);
             results.push((*id, partition.unwrap_or_default(), result));
         }
         Ok(Response::PartitionsAltered(results))
@@ -41,9 +38,11 @@ impl ControllerOperation<'_> {
     fn change_isr(
         &mut self,
         leader: NodeId,
-        topic: &Arc<TopicImage>,
+        id: TopicId,
         requested: &IsrChange,
     ) -> Result<AlteredPartition, ErrorCode> {
+        // A clone of the topic would make `push` copy the topic's map nodes for every partition.
+        let topic = self.image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
         let partition = PartitionIndex::from_wire(requested.partition);
         let found = partition.and_then(|index| Some((index, topic.partitions.get(&index)?)));
         let (partition, state) = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -60,7 +59,7 @@ impl ControllerOperation<'_> {
         let old_leader = state.leader;
         self.push(record);
         let topic =
-            self.image.topic_by_id(topic.id).expect("a partition change does not remove the topic");
+            self.image.topic_by_id(id).expect("a partition change does not remove the topic");
         let state = topic
             .partitions
             .get(&partition)
@@ -160,7 +159,7 @@ impl ControllerOperation<'_> {
 
     fn elect_leader(&mut self, name: &str, partition: i32, election: Election) -> Outcome {
         let unknown = |text: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, text);
-        let Some(topic) = self.image.topic(name).cloned() else {
+        let Some(topic) = self.image.topic(name) else {
             return Err(unknown(format!("No such topic as {name}")));
         };
         let index = PartitionIndex::from_wire(partition);
@@ -168,6 +167,7 @@ impl ControllerOperation<'_> {
         let Some((index, state)) = found else {
             return Err(unknown(format!("No such partition as {name}-{partition}")));
         };
+        let (id, state) = (topic.id, Arc::clone(state));
         let not_needed = match election {
             Election::Preferred => state.has_preferred_leader(),
             Election::Online | Election::Unclean => state.leader.is_some(),
@@ -178,11 +178,11 @@ impl ControllerOperation<'_> {
         }
         if election == Election::Unclean
             && !state.has_eligible_replica()
-            && self.elect_longest_log((topic.id, index))
+            && self.elect_longest_log((id, index))
         {
             return Ok(());
         }
-        let mut change = PartitionChangeBuilder::new(state, topic.id, index);
+        let mut change = PartitionChangeBuilder::new(&state, id, index);
         change.election = election;
         match (change.build(self, LeaderFilter::default()), election) {
             (Some(record), _) => {
@@ -194,7 +194,7 @@ impl ControllerOperation<'_> {
                 Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, text))
             }
             // As a last resort, elect the longest reported log, which may be an incomplete one.
-            (None, Election::Unclean) if self.elect_longest_log((topic.id, index)) => Ok(()),
+            (None, Election::Unclean) if self.elect_longest_log((id, index)) => Ok(()),
             (None, _) => {
                 let text = "Eligible topic partition leaders are not available.";
                 Err(ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text))

@@ -21,6 +21,8 @@ const ALL: [Checkpoint; 4] = [
     Checkpoint::CleanerOffsets,
 ];
 
+type Entry = (TopicPartition, Offset);
+
 /// The checkpoints of one directory.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
@@ -60,6 +62,16 @@ impl Checkpoints {
 
     pub(super) fn get(&self, which: Checkpoint, partition: &TopicPartition) -> Option<Offset> {
         self.file(which).offsets.get(partition).copied()
+    }
+
+    /// The preserved entries of a checkpoint. Both collections are sorted, so one pass finds them.
+    fn preserved_entries(&self, which: Checkpoint) -> impl Iterator<Item = Entry> {
+        let mut entries = self.file(which).offsets.iter().peekable();
+        self.preserved.iter().filter_map(move |name| {
+            while entries.next_if(|(other, _)| *other < name).is_some() {}
+            let (_, offset) = entries.next_if(|(other, _)| *other == name)?;
+            Some((name.clone(), *offset))
+        })
     }
 
     /// Whether a partition's entries are still those of the previous run.
@@ -192,15 +204,15 @@ impl<S: Storage> LogDirectories<S> {
 
     /// The current checkpoint entries of a directory's open logs, including future logs. Locks no partition of another
     /// directory, which may be hung.
-    fn live_offsets(&self, which: Checkpoint, dir_index: usize) -> Offsets {
-        let mut offsets = Offsets::from_iter(self.future_log_entries(which, dir_index));
+    fn live_offsets(&self, which: Checkpoint, dir_index: usize) -> Vec<Entry> {
+        let mut offsets = self.future_log_entries(which, dir_index);
         let is_in_dir = |partition: &Partition<S>| partition.dir_index() == dir_index;
         for partition in self.partitions.all().iter().filter(|it| is_in_dir(it)) {
             // A move may complete in the meantime, and the offset then describes the log in the other directory.
             if let Some(offset) =
                 partition.checkpoint_offset(which).filter(|_| is_in_dir(partition))
             {
-                offsets.insert(partition.topic_partition().clone(), offset);
+                offsets.push((partition.topic_partition().clone(), offset));
             }
         }
         offsets
@@ -208,24 +220,27 @@ impl<S: Storage> LogDirectories<S> {
 }
 
 impl<S: Storage> DataDir<S> {
-    /// Writes a checkpoint with `offsets` and the preserved entries, unless nothing has changed.
-    fn write_checkpoint(
-        &self,
-        which: Checkpoint,
-        mut offsets: Offsets,
-    ) -> Result<(), DirectoryError> {
+    /// Writes a checkpoint with the preserved entries and `live`, unless nothing has changed. Later entries win.
+    fn write_checkpoint(&self, which: Checkpoint, live: Vec<Entry>) -> Result<(), DirectoryError> {
         let log = self.if_online().ok_or_else(|| self.offline_error())?;
         let checkpoints = self.checkpoints.lock();
-        for name in &checkpoints.preserved {
-            if let Some(offset) = checkpoints.get(which, name) {
-                offsets.entry(name.clone()).or_insert(offset);
+        let mut entries = live;
+        entries.splice(..0, checkpoints.preserved_entries(which));
+        entries.sort_by(|(name, _), (other, _)| name.cmp(other));
+        entries.dedup_by(|later, kept| {
+            let is_same = later.0 == kept.0;
+            if is_same {
+                kept.1 = later.1;
             }
-        }
+            is_same
+        });
         let file = checkpoints.file(which);
-        if !file.uncertain && file.offsets == offsets {
+        if !file.uncertain && file.offsets.iter().eq(entries.iter().map(|(name, at)| (name, at))) {
             return Ok(());
         }
         drop(checkpoints);
+        // Collecting fills the map's nodes, whereas inserting in order leaves them half empty.
+        let offsets = Offsets::from_iter(entries);
         let written = log.write_checkpoint(which, &offsets);
         let mut checkpoints = self.checkpoints.lock();
         let file = checkpoints.file_mut(which);

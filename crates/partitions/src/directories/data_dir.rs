@@ -279,6 +279,8 @@ impl<S: Storage> DataDir<S> {
             if log.topic_id().is_none() && !log.is_blank()? {
                 return Ok(None);
             }
+            // A `FoundLog` has never been served by this process.
+            let log = log.after_journal_replay();
             let log =
                 if self.lost_power || found.has_shrunk { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };

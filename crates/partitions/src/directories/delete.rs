@@ -1,5 +1,6 @@
 //! Deletes partitions and removes deleted files. Neither operation needs free disk space.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
@@ -7,6 +8,7 @@ use ottla_log::format::PARTITION_METADATA_FILE;
 use ottla_log::storage::if_exists;
 use ottla_log::{DeletedFiles, DirectoryError, Shortage, Storage};
 use ottla_metadata::TopicImage;
+use ottla_sys::threads::Mutex;
 use ottla_types::{MonoTime, PartitionIndex, TopicPartition, Uuid};
 
 use super::LogDirectories;
@@ -28,6 +30,15 @@ pub(super) struct PendingDeletion {
     name: TopicPartition,
     path: PathBuf,
     unique_id: Uuid,
+}
+
+/// The deleted logs of one directory whose renames are not durable yet.
+#[derive(Default)]
+pub(super) struct UnsyncedDeletions {
+    /// Locked during the sync.
+    paths: Mutex<Vec<PathBuf>>,
+    /// Changed only under the lock of `paths`, but readable while a sync hangs.
+    names: Mutex<BTreeSet<TopicPartition>>,
 }
 
 impl<S: Storage> LogDirectories<S> {
@@ -94,7 +105,7 @@ impl<S: Storage> LogDirectories<S> {
     /// since it may be hung. [`Self::finish_deletions`] completes the rest within a second.
     pub(crate) fn sync_deletions(&self) {
         for (dir_index, _) in
-            self.unsynced_deletions.iter().enumerate().filter(|it| !it.1.is_locked())
+            self.unsynced_deletions.iter().enumerate().filter(|it| !it.1.paths.is_locked())
         {
             drop(self.sync_deletions_in(dir_index));
         }
@@ -105,13 +116,13 @@ impl<S: Storage> LogDirectories<S> {
         let found = self.dirs.get(dir_index).zip(self.unsynced_deletions.get(dir_index));
         let Some((dir, unsynced)) = found else { return Ok(()) };
         // Held during the sync, so that no new log takes a name whose rename is not durable yet.
-        let mut unsynced = unsynced.lock();
-        let renamed = std::mem::take(&mut *unsynced);
+        let mut paths = unsynced.paths.lock();
+        let renamed = std::mem::take(&mut *paths);
         let Some(log) = dir.if_online().filter(|_| !renamed.is_empty()) else { return Ok(()) };
         match dir.handle.running_syncs().track(|| log.sync_entries()) {
             Ok(()) => renamed.into_iter().for_each(|it| self.schedule_dir_removal(dir_index, it)),
             Err(error) if Shortage::of(&error).is_some() => {
-                *unsynced = renamed;
+                *paths = renamed;
                 return Err(error);
             }
             Err(error) => {
@@ -120,6 +131,7 @@ impl<S: Storage> LogDirectories<S> {
                 dir.report_io_error(&error);
             }
         }
+        unsynced.names.lock().clear();
         Ok(())
     }
 
@@ -135,7 +147,11 @@ impl<S: Storage> LogDirectories<S> {
             pending.swap_remove(at);
         }
         drop(pending);
-        (0..self.dirs.len()).try_for_each(|dir_index| self.sync_deletions_in(dir_index))
+        // Leave the other directories alone, since they may be hung.
+        let unsynced = self.unsynced_deletions.iter().enumerate();
+        unsynced
+            .filter(|(_, unsynced)| unsynced.names.lock().contains(name))
+            .try_for_each(|(dir_index, _)| self.sync_deletions_in(dir_index))
     }
 
     /// Renames the directory to `-delete`, or removes it immediately if the disk is too full for that. Fails only on a
@@ -152,7 +168,9 @@ impl<S: Storage> LogDirectories<S> {
         let deleted = match dir.handle.running_syncs().track(rename) {
             Ok(renamed) => {
                 if let Some(unsynced) = self.unsynced_deletions.get(*dir_index) {
-                    unsynced.lock().push(renamed);
+                    let mut paths = unsynced.paths.lock();
+                    paths.push(renamed);
+                    unsynced.names.lock().insert(name.clone());
                 }
                 Ok(())
             }

@@ -14,13 +14,17 @@ use super::data_dir::{DataDir, FoundLog, to_open_error};
 use super::open::OpenRequest;
 use crate::partition::{Partition, PartitionConfig};
 
+#[allow(
+    clippy::large_enum_variant,
+    reason = "freed boxes would lie between the logs' long-lived allocations, where their pages cannot be released"
+)]
 pub(super) enum LogOnDisk<S: Storage> {
     /// No partition directory exists.
     Missing,
     /// A directory that has not been recovered yet.
     Unrecovered(Box<FoundLog>),
     /// A recovered log, and the index of its log directory.
-    Log(usize, Box<PartitionLog<S>>),
+    Log(usize, PartitionLog<S>),
     /// The error that prevents opening the log, and its directory if known.
     Failed(OpenError, Option<Box<FoundLog>>),
 }
@@ -221,14 +225,14 @@ impl<S: Storage> LogDirectories<S> {
             Ok(Some(mut log)) if found.future => match log.promote() {
                 Ok(()) => {
                     tracing::info!(%partition, dir = dir.path, "completed an interrupted replica move");
-                    Ok(LogOnDisk::Log(found.dir_index, Box::new(log)))
+                    Ok(LogOnDisk::Log(found.dir_index, log))
                 }
                 Err(source) => {
                     dir.handle.report_error(&source);
                     Err(OpenError::Disk { path: found.path.clone(), source })
                 }
             },
-            Ok(Some(log)) => Ok(LogOnDisk::Log(found.dir_index, Box::new(log))),
+            Ok(Some(log)) => Ok(LogOnDisk::Log(found.dir_index, log)),
             Ok(None) => rename_to_stray(),
             // The topic was deleted and recreated with the same name while this broker was down.
             Err(OpenError::WrongTopic { .. }) => {

@@ -161,7 +161,7 @@ impl<S: Storage> LogDirectories<S> {
             OfflineReason::Incomplete { log, .. } => {
                 request.accepts_loss = true;
                 return Some(log.take().map_or(LogOnDisk::Missing, |(dir_index, log)| {
-                    LogOnDisk::Log(dir_index, log)
+                    LogOnDisk::Log(dir_index, *log)
                 }));
             }
             OfflineReason::Corrupt => found.iter_mut().for_each(|it| it.info.accept_damage = true),

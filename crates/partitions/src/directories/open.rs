@@ -40,7 +40,7 @@ pub(super) struct OpenRequest<'a> {
 }
 
 /// A partition's log, and the index of its log directory.
-type PlacedLog<S> = (usize, Box<PartitionLog<S>>);
+type PlacedLog<S> = (usize, PartitionLog<S>);
 
 impl<S: Storage> LogDirectories<S> {
     /// Opens or creates the partitions assigned to this broker, and returns those that can be served.
@@ -80,21 +80,23 @@ impl<S: Storage> LogDirectories<S> {
         self.recover_all(&mut on_disk);
         // Decide for all partitions which log to serve before creating any log. A single checkpoint rewrite then
         // removes the stale entries of all logs that must be created.
-        let assessed = requests.into_iter().zip(on_disk).filter_map(|(request, found)| {
-            let log = self.log_to_serve(&request, found)?;
-            Some((request, log))
-        });
-        let mut assessed: Vec<_> = assessed.collect();
-        self.forget_sizes(assessed.iter().map(|(request, _)| &request.name));
-        let recovered = assessed.iter_mut().filter_map(|(_, log)| log.as_mut());
-        self.sync_recovered(recovered.map(|(dir_index, log)| (*dir_index, &mut **log)));
+        let assessed = on_disk.into_iter().zip(&requests);
+        let mut logs: Vec<_> =
+            assessed.map(|(found, request)| self.log_to_serve(request, found)).collect();
+        let served = requests.iter().zip(&logs).filter(|(_, log)| log.is_some());
+        self.forget_sizes(served.map(|(request, _)| &request.name));
+        self.sync_recovered(
+            logs.iter_mut().flatten().flatten().map(|(dir_index, log)| (*dir_index, log)),
+        );
+        let assessed =
+            requests.into_iter().zip(logs).filter_map(|(request, log)| Some((request, log?)));
         let open = |(request, log): (OpenRequest<'a>, Option<PlacedLog<S>>)| {
             let placed = log.map_or_else(|| self.create_log(&request), Ok);
             let placed =
                 placed.map_err(|error| self.handle_open_failure(&request, &error, None)).ok()?;
             Some((self.start_serving(&request, placed)?, request.state))
         };
-        let opened: Vec<_> = assessed.into_iter().filter_map(open).collect();
+        let opened: Vec<_> = assessed.filter_map(open).collect();
         opened.iter().for_each(|(partition, _)| self.replace_preserved_checkpoints(partition));
         match self.count_awaiting_resources() {
             replicas if previously_waiting < replicas => {
@@ -143,10 +145,10 @@ impl<S: Storage> LogDirectories<S> {
                 None
             }
         };
-        if self.check_for_lost_records(
-            request,
-            log.as_ref().map(|(dir_index, log)| (*dir_index, &**log)),
-        ) {
+        if self
+            .check_for_lost_records(request, log.as_ref().map(|(dir_index, log)| (*dir_index, log)))
+        {
+            let log = log.map(|(dir_index, log)| (dir_index, Box::new(log)));
             let reason = OfflineReason::Incomplete { log, confirmed: false };
             self.set_offline(request, request.to_offline_partition(reason, None));
             return None;
@@ -242,8 +244,7 @@ impl<S: Storage> LogDirectories<S> {
         let replication = to_replication(request.state, self.node.id());
         let (handle, config, now) =
             (dir.handle.clone(), request.config.clone(), self.node.clock.now());
-        let partition =
-            Arc::new(Partition::new(*log, handle, config, &replication, committed, now));
+        let partition = Arc::new(Partition::new(log, handle, config, &replication, committed, now));
         cleaned.into_iter().for_each(|offset| partition.set_cleaned_offset(offset));
         partition.sync_soon();
         partition.track_flush_age();
@@ -363,7 +364,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             created => created,
         };
-        Ok((dir_index, Box::new(log.inspect_err(|error| dir.report_io_error(error))?)))
+        Ok((dir_index, log.inspect_err(|error| dir.report_io_error(error))?))
     }
 
     fn can_take_records(&self, dir_index: usize) -> bool {

@@ -296,6 +296,7 @@ impl<S: Storage> FileOwner for Partition<S> {
         match log.release_files() {
             Ok(()) => {
                 state.files = FileState::Closed;
+                state.waiting.shrink();
                 true
             }
             // The file stays open until its indexes can be written.

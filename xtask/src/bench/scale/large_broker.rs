@@ -1,4 +1,5 @@
-//! `--partitions`: memory, restart, shutdown, `/metrics` and deletion on one node with default settings.
+//! `--partitions`: memory, restart, shutdown, `/metrics` and deletion on one node with default settings, and the memory
+//! of producer ids on another.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -10,9 +11,10 @@ use ottla_testkit::JsonClient;
 
 use super::Measurements;
 use super::harness::{Harness, TIMEOUT, join, poll, retry};
+use super::logs::{ALL_BROKERS, FREQUENT_CHECKS};
 use super::requests::{
     Topic, count_partitions, create_and_write, create_topic, delete_topics, end_offset, now_millis,
-    produce, record_batch, topic_layout, write_all,
+    produce, record_batch, set_config, topic_layout, write_all,
 };
 
 const PARTITIONS_PER_TOPIC: u32 = 1_000;
@@ -22,6 +24,12 @@ const PROBE: &str = "probe";
 
 /// The setting that leaves the partitions' series out of `/metrics`.
 const TOPIC_LEVEL_METRICS: (&str, &str) = ("ottla.metrics.detail", "topic");
+
+/// How long a node may take to return free memory to the operating system.
+const RELEASE_DELAY: Duration = Duration::from_secs(12);
+
+/// The number of producers that write to each partition of one topic.
+const PRODUCERS: i64 = 500;
 
 struct LargeBroker {
     harness: Harness,
@@ -66,6 +74,7 @@ pub(super) fn measure(count: u32) -> Result<Measurements> {
         false,
     )?;
     broker.measure_deletion(&mut client)?;
+    broker.measure_producer_expiry()?;
     Ok(broker.results)
 }
 
@@ -88,6 +97,7 @@ impl LargeBroker {
     }
 
     fn record_memory(&mut self, when: &str) -> Result<()> {
+        std::thread::sleep(RELEASE_DELAY);
         let resident = self.harness.nodes[0].usage()?.resident;
         self.record(format!("resident memory {when}, MB"), resident as f64 / 1e6);
         Ok(())
@@ -148,6 +158,20 @@ impl LargeBroker {
             }
         }
         self.record_memory("after the deletion")
+    }
+
+    /// Replaces the node with a new one, which has a single topic.
+    fn measure_producer_expiry(&mut self) -> Result<()> {
+        self.harness = Harness::start(1, &FREQUENT_CHECKS)?;
+        let (mut client, topic) = (self.harness.connect()?, &self.topics[0].clone());
+        create_and_write(&mut client, topic, &[])?;
+        self.record_memory(&format!("of a node with {} partitions", topic.1))?;
+        for id in 0..PRODUCERS {
+            produce(&mut client, &topic.0, 0..topic.1, &record_batch(now_millis(), id))?;
+        }
+        self.record_memory(&format!("with {PRODUCERS} producer ids in each"))?;
+        set_config(&mut client, ALL_BROKERS, "producer.id.expiration.ms", "1")?;
+        self.record_memory("after they have expired")
     }
 }
 

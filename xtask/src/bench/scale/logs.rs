@@ -15,11 +15,11 @@ use super::topics::DELETE_AT_ONCE;
 const TOPIC: &str = "t0";
 
 /// Runs the retention check, which also expires producer ids, every second.
-const FREQUENT_CHECKS: [(&str, &str); 2] =
+pub(super) const FREQUENT_CHECKS: [(&str, &str); 2] =
     [("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "0")];
 
 /// The config resource of the cluster-wide broker defaults.
-const ALL_BROKERS: (i8, &str) = (4, "");
+pub(super) const ALL_BROKERS: (i8, &str) = (4, "");
 
 pub(super) fn segments(count: u32) -> Result<Costs> {
     let mut harness = Harness::start(1, &[DELETE_AT_ONCE])?;

@@ -130,6 +130,8 @@ impl<S: Storage> PartitionLog<S> {
         }
         let end = job.end;
         let flushed = self.complete_flush(job, Ok(()))?;
+        // A small allocation that stays would keep the pages of all the freed jobs around it resident.
+        self.flushing.shrink_to_fit();
         if closes {
             self.closed_at = Some(end);
         }
