@@ -1,6 +1,8 @@
-//! A single-threaded compaction pass over a log of keyed records.
+//! A single-threaded compaction pass over a log of keyed records, compared with its I/O alone.
 
+use std::fs::File;
 use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,10 +18,13 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 const RECORDS_PER_BATCH: usize = 16;
 /// A fifth of the number of records, so that compaction removes most of the log.
 const KEY_COUNT: u64 = 100_000;
+/// The cleaner's default size of reads and writes.
+const CHUNK_BYTES: usize = 256 << 10;
 
 pub(crate) fn run(harness: &mut Harness) {
     let dir = harness.temp_dir();
     let mut log = build_keyed_log(dir.path(), harness.scale);
+    let sources = open_closed_segments(log.dir());
     let cleanable = log.cleanable(None, log.end_offset(), NOW).unwrap();
     let mut job = log.prepare_compaction(cleanable, NOW).unwrap().unwrap();
     let mut throttle = |_| ControlFlow::Continue(());
@@ -31,11 +36,54 @@ pub(crate) fn run(harness: &mut Harness) {
             old_segments.push(log.complete_compaction(cleaned).unwrap());
         }
     });
+    let outputs = open_closed_segments(log.dir());
+    let (raw_time, ()) = timed(|| read_write_and_sync(dir.path(), &sources, &outputs));
     // Not timed: both brokers delete old segments asynchronously, and Kafka's reported rate excludes deletion too.
     old_segments.into_iter().for_each(|files| files.remove().unwrap());
     let stats = job.stats();
     assert!(stats.written_bytes < stats.read_bytes);
-    harness.report_rate("compaction", "ottla", usize::try_from(stats.read_bytes).unwrap(), time);
+    let bytes = usize::try_from(stats.read_bytes).unwrap();
+    harness.report_rate("compaction", "pread twice, pwrite", bytes, raw_time);
+    harness.report_rate("compaction", "ottla", bytes, time);
+}
+
+fn open_closed_segments(dir: &Path) -> Vec<File> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let mut paths: Vec<_> =
+        paths.filter(|path| path.extension().is_some_and(|it| it == "log")).collect();
+    paths.sort();
+    paths.pop();
+    paths.iter().map(|path| File::open(path).unwrap()).collect()
+}
+
+/// Reads the sources twice, and writes files as large as the outputs, with the cleaner's number of syncs for each.
+fn read_write_and_sync(dir: &Path, sources: &[File], outputs: &[File]) {
+    let mut buffer = vec![0; CHUNK_BYTES];
+    for file in sources.iter().chain(sources) {
+        let mut at = 0;
+        while let read @ 1.. = file.read_at(&mut buffer, at).unwrap() {
+            at += read as u64;
+        }
+    }
+    let sync_dir = || File::open(dir).unwrap().sync_all().unwrap();
+    for (number, output) in outputs.iter().enumerate() {
+        let path = |suffix| dir.join(format!("{number}.{suffix}"));
+        sync_dir();
+        let len = usize::try_from(output.metadata().unwrap().len()).unwrap();
+        for (suffix, len) in [("cleaned", len), ("index", 8), ("timeindex", 12)] {
+            let file = File::create(path(suffix)).unwrap();
+            for at in (0..len).step_by(CHUNK_BYTES) {
+                file.write_all_at(buffer.get(..CHUNK_BYTES.min(len - at)).unwrap(), at as u64)
+                    .unwrap();
+            }
+            file.sync_data().unwrap();
+        }
+        sync_dir();
+        for (from, to) in [("cleaned", "swap"), ("index", "deleted"), ("swap", "log")] {
+            std::fs::rename(path(from), path(to)).unwrap();
+            sync_dir();
+        }
+    }
 }
 
 /// Writes the same log that `run` compacts to `parent`, as input for Kafka's log cleaner.

@@ -187,6 +187,12 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         Self { position, next_offset, ..self }
     }
 
+    /// Continues with the batches in `bytes`, the first of which has a base offset of at least `next_offset`.
+    pub(crate) fn seek(&mut self, bytes: Range<u64>, next_offset: Offset) {
+        (self.position, self.end, self.next_offset) = (bytes.start, bytes.end, next_offset);
+        (self.filled, self.used, self.batch_len) = (0, 0, 0);
+    }
+
     /// Corrects the maximum timestamp in the last batch's header; see [`BatchHeader::with_corrected_max_timestamp`].
     pub(crate) fn with_corrected_max_timestamp(&self, header: BatchHeader) -> BatchHeader {
         header.with_corrected_max_timestamp(self.batch(), &DecompressLimits::default())

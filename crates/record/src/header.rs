@@ -98,6 +98,7 @@ impl Attributes {
     }
 
     /// The type of the timestamps.
+    #[inline]
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & LOG_APPEND_TIME_BIT == 0 {
             TimestampType::CreateTime
@@ -126,6 +127,7 @@ impl Attributes {
     }
 
     /// Whether the base timestamp is a delete horizon, after which tombstones are removed (KIP-534).
+    #[inline]
     pub const fn has_delete_horizon(self) -> bool {
         self.0 & DELETE_HORIZON_BIT != 0
     }

@@ -4,12 +4,13 @@
 //! As in Kafka's `MemoryRecords.filterTo`, records keep their offsets, and the batch keeps its producer and codec.
 
 use bytes::Bytes;
-use ottla_codec::{DecodeError, DecodeErrorKind, Sink, Writer, varlong_len};
+use ottla_codec::{DecodeError, DecodeErrorKind, varlong_len};
 use ottla_types::{Offset, Timestamp};
 
+use crate::batch::crc32c;
 use crate::compress::{CompressionSettings, DecompressLimits, compress, decompress};
 use crate::error::{BatchError, BuildError};
-use crate::format::{DELETE_HORIZON_BIT, HEADER_LEN, OVERHEAD};
+use crate::format::{ATTRIBUTES_AT, CRC_AT, DELETE_HORIZON_BIT, HEADER_LEN, OVERHEAD};
 use crate::header::{Attributes, BatchHeader, Compression, TimestampType};
 
 /// A record in the body of its batch.
@@ -46,6 +47,11 @@ impl<'a> RawRecords<'a> {
         Self { header, rest: body, index: 0, failed: false }
     }
 
+    #[allow(
+        clippy::inline_always,
+        reason = "runs for every record; a call returns its result through memory"
+    )]
+    #[inline(always)]
     fn read(&mut self) -> Result<RawRecord<'a>, DecodeError> {
         let encoded = self.rest;
         let size = read_varint(&mut self.rest, "record size")?;
@@ -83,6 +89,11 @@ impl<'a> RawRecords<'a> {
 impl<'a> Iterator for RawRecords<'a> {
     type Item = Result<RawRecord<'a>, BatchError>;
 
+    #[allow(
+        clippy::inline_always,
+        reason = "runs for every record; a call returns its result through memory"
+    )]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.failed || self.index >= self.header.record_count {
             return None;
@@ -95,6 +106,7 @@ impl<'a> Iterator for RawRecords<'a> {
     }
 }
 
+#[inline]
 pub(crate) fn timestamp_of(header: &BatchHeader, delta: i64) -> Timestamp {
     match header.attributes.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
@@ -125,6 +137,7 @@ pub fn raw_body<'a>(
 }
 
 /// The time after which the tombstones or the marker in a batch are removed (KIP-534).
+#[inline]
 pub fn delete_horizon(header: &BatchHeader) -> Option<Timestamp> {
     header.attributes.has_delete_horizon().then_some(header.base_timestamp)
 }
@@ -144,10 +157,26 @@ pub fn write_retained_records(
     horizon: Option<Timestamp>,
     out: &mut Vec<u8>,
 ) -> Result<Result<(), BuildError>, BatchError> {
+    let start = out.len();
+    let written = append_retained_records(header, body, keep, horizon, out);
+    if !matches!(written, Ok(Ok(()))) {
+        out.truncate(start);
+    }
+    written
+}
+
+fn append_retained_records(
+    header: &BatchHeader,
+    body: &[u8],
+    keep: impl Fn(usize) -> bool,
+    horizon: Option<Timestamp>,
+    out: &mut Vec<u8>,
+) -> Result<Result<(), BuildError>, BatchError> {
     let horizon = horizon.or_else(|| delete_horizon(header));
     let mut new = BatchHeader { max_timestamp: Timestamp::NONE, record_count: 0, ..*header };
     let mut base = horizon;
-    let mut records = Writer::default();
+    let start = out.len();
+    out.extend_from_slice(&[0; HEADER_LEN]);
     for (index, record) in RawRecords::new(header, body).enumerate() {
         let record = record?;
         if !keep(index) {
@@ -157,9 +186,9 @@ pub fn write_retained_records(
         let delta_unchanged = base == header.base_timestamp
             && header.attributes.timestamp_type() == TimestampType::CreateTime;
         if delta_unchanged {
-            records.put(record.encoded);
+            out.extend_from_slice(record.encoded);
         } else {
-            write_rebased_record(&record, base, &mut records);
+            write_rebased_record(&record, base, out);
         }
         new.max_timestamp = new.max_timestamp.max(record.timestamp);
         new.record_count += 1;
@@ -170,12 +199,16 @@ pub fn write_retained_records(
         new.attributes.0 |= DELETE_HORIZON_BIT;
     }
     let codec = header.compression()?;
-    let records = records.into_bytes();
-    let compressed = match codec {
-        Compression::None => Ok(records),
-        _ => compress(CompressionSettings::from(codec), &records).map(Bytes::from),
-    };
-    Ok(compressed.and_then(|compressed| put_batch(new, &compressed, out)))
+    if codec != Compression::None {
+        let records = out.get(start + HEADER_LEN..).unwrap_or_default();
+        let compressed = match compress(CompressionSettings::from(codec), records) {
+            Ok(compressed) => compressed,
+            Err(error) => return Ok(Err(error)),
+        };
+        out.truncate(start + HEADER_LEN);
+        out.extend_from_slice(&compressed);
+    }
+    Ok(fill_in_header(new, out.get_mut(start..).unwrap_or_default()))
 }
 
 /// Writes a batch without records in place of a fully compacted one, to preserve its producer state or last offset.
@@ -187,31 +220,48 @@ pub fn write_empty_batch(header: &BatchHeader, out: &mut Vec<u8>) {
         record_count: 0,
         ..*header
     };
-    let written = put_batch(new, &[], out);
+    let mut batch = [0; HEADER_LEN];
+    let written = fill_in_header(new, &mut batch);
     assert!(written.is_ok(), "an empty batch is never too large");
+    out.extend_from_slice(&batch);
 }
 
 // Writes a record with its timestamp delta recomputed from `base`. The record's attributes byte is always 0.
-fn write_rebased_record(record: &RawRecord<'_>, base: Timestamp, out: &mut Writer) {
+fn write_rebased_record(record: &RawRecord<'_>, base: Timestamp, out: &mut Vec<u8>) {
     let delta = record.timestamp.0.wrapping_sub(base.0);
     let size = 1 + varlong_len(delta) + record.fields.len();
     // The `i32::MAX` fallback never reaches a log, because building a batch above 2 GiB fails.
-    out.put_varint(i32::try_from(size).unwrap_or(i32::MAX));
-    out.put_i8(0);
-    out.put_varlong(delta);
-    out.put(record.fields);
+    push_varlong(i32::try_from(size).unwrap_or(i32::MAX).into(), out);
+    out.push(0);
+    push_varlong(delta, out);
+    out.extend_from_slice(record.fields);
 }
 
-fn put_batch(mut header: BatchHeader, body: &[u8], out: &mut Vec<u8>) -> Result<(), BuildError> {
-    let total = HEADER_LEN + body.len();
+// A varint has the same encoding as a varlong of the same value.
+fn push_varlong(value: i64, out: &mut Vec<u8>) {
+    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
+    loop {
+        let [.., low] = rest.to_be_bytes();
+        rest >>= 7;
+        if rest == 0 {
+            return out.push(low);
+        }
+        out.push(low | 0x80);
+    }
+}
+
+// Writes `header` over the start of `batch`, with the length and the checksum of that batch.
+fn fill_in_header(mut header: BatchHeader, batch: &mut [u8]) -> Result<(), BuildError> {
+    let total = batch.len();
     let length = i32::try_from(total - OVERHEAD).map_err(|_| BuildError::TooLarge(total))?;
     header.length = length.unsigned_abs();
-    header.crc = crate::batch::crc_of(&header.encode(), body);
-    out.extend_from_slice(&header.encode());
-    out.extend_from_slice(body);
+    batch.get_mut(..HEADER_LEN).unwrap_or_default().copy_from_slice(&header.encode());
+    let crc = crc32c(batch.get(ATTRIBUTES_AT..).unwrap_or_default());
+    batch.get_mut(CRC_AT..ATTRIBUTES_AT).unwrap_or_default().copy_from_slice(&crc.to_be_bytes());
     Ok(())
 }
 
+#[inline]
 pub(crate) fn take_bytes<'a>(
     rest: &mut &'a [u8],
     len: usize,
@@ -229,15 +279,64 @@ pub(crate) fn take_bytes<'a>(
     }
 }
 
+#[allow(
+    clippy::inline_always,
+    reason = "runs for every record; a call returns its result through memory"
+)]
+#[inline(always)]
 pub(crate) fn read_varint(rest: &mut &[u8], field: &'static str) -> Result<i32, DecodeError> {
-    let raw = read_base128(rest, 5, field)?;
-    let raw = u32::try_from(raw).map_err(|_| varint_too_long(field))?;
-    Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+    let (value, tail) = match read_short_varint(rest) {
+        Some(short) => short,
+        None => read_long_varint(rest, field)?,
+    };
+    *rest = tail;
+    Ok(value)
 }
 
+#[allow(
+    clippy::inline_always,
+    reason = "runs for every record; a call returns its result through memory"
+)]
+#[inline(always)]
 pub(crate) fn read_varlong(rest: &mut &[u8], field: &'static str) -> Result<i64, DecodeError> {
-    let raw = read_base128(rest, 10, field)?;
-    Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+    let (value, tail) = match read_short_varint(rest) {
+        Some((short, tail)) => (short.into(), tail),
+        None => read_long_varlong(rest, field)?,
+    };
+    *rest = tail;
+    Ok(value)
+}
+
+/// Reads a varint of at most three bytes; also returns the remaining bytes.
+#[inline]
+pub(crate) fn read_short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
+    let (raw, tail) = match *bytes {
+        [a, ref tail @ ..] if a < 0x80 => (u32::from(a), tail),
+        [a, b, ref tail @ ..] if b < 0x80 => (u32::from(a & 0x7f) | u32::from(b) << 7, tail),
+        [a, b, c, ref tail @ ..] if c < 0x80 => {
+            (u32::from(a & 0x7f) | u32::from(b & 0x7f) << 7 | u32::from(c) << 14, tail)
+        }
+        _ => return None,
+    };
+    Some(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), tail))
+}
+
+#[cold]
+fn read_long_varint<'a>(
+    mut rest: &'a [u8],
+    field: &'static str,
+) -> Result<(i32, &'a [u8]), DecodeError> {
+    let raw = read_base128(&mut rest, 5, field)?;
+    let raw = u32::try_from(raw).map_err(|_| varint_too_long(field))?;
+    Ok(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), rest))
+}
+
+fn read_long_varlong<'a>(
+    mut rest: &'a [u8],
+    field: &'static str,
+) -> Result<(i64, &'a [u8]), DecodeError> {
+    let raw = read_base128(&mut rest, 10, field)?;
+    Ok(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), rest))
 }
 
 fn read_base128(

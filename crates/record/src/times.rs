@@ -13,7 +13,8 @@ use crate::compress::DecompressLimits;
 use crate::error::BatchError;
 use crate::header::{BatchHeader, TimestampType};
 use crate::rewrite::{
-    negative_length_error, raw_body, read_varint, read_varlong, take_bytes, timestamp_of,
+    negative_length_error, raw_body, read_short_varint, read_varint, read_varlong, take_bytes,
+    timestamp_of,
 };
 
 /// How far a header's maximum timestamp may exceed its base timestamp and still be plausible.
@@ -65,20 +66,6 @@ fn next_timestamp_delta(rest: &mut &[u8]) -> Result<i64, DecodeError> {
         return Ok(delta.into());
     }
     next_timestamp_delta_slow(rest)
-}
-
-/// Reads a varint of at most three bytes; also returns the remaining bytes.
-#[inline]
-fn read_short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
-    let (raw, tail) = match *bytes {
-        [a, ref tail @ ..] if a < 0x80 => (u32::from(a), tail),
-        [a, b, ref tail @ ..] if b < 0x80 => (u32::from(a & 0x7f) | u32::from(b) << 7, tail),
-        [a, b, c, ref tail @ ..] if c < 0x80 => {
-            (u32::from(a & 0x7f) | u32::from(b & 0x7f) << 7 | u32::from(c) << 14, tail)
-        }
-        _ => return None,
-    };
-    Some(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), tail))
 }
 
 #[cold]

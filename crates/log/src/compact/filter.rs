@@ -32,6 +32,20 @@ pub(crate) struct CleaningParams {
     pub(crate) limits: DecompressLimits,
 }
 
+impl CleaningParams {
+    /// Whether a batch is retained even if it has no records left.
+    pub(crate) fn keeps_empty(&self, header: &BatchHeader) -> bool {
+        let last_of_producer = header
+            .producer_id
+            .and_then(|id| self.producers.get(&id))
+            .is_some_and(|last| match last.offset {
+                Some(offset) => header.last_offset() == offset,
+                None => header.attributes.is_control() && header.producer_epoch == last.epoch,
+            });
+        last_of_producer || header.next_offset() == self.until
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FilterOutcome {
     Removed,
@@ -92,6 +106,13 @@ impl BatchFilter {
         if retention.discard && !retention.keep_empty {
             return Ok((FilterOutcome::Removed, aborted));
         }
+        // The records need not be decompressed or parsed.
+        if !retention.keep_empty
+            && map.are_all_superseded(&(header.base_offset..header.next_offset()))
+        {
+            self.counts.read += u64::from(header.record_count);
+            return Ok((FilterOutcome::Removed, aborted));
+        }
         self.filter_records(params, map, header, bytes, retention).map(|outcome| (outcome, aborted))
     }
 
@@ -115,16 +136,9 @@ impl BatchFilter {
         };
         let horizon_passed =
             delete_horizon(header).is_some_and(|horizon| horizon <= params.now.timestamp());
-        let last_of_producer = header
-            .producer_id
-            .and_then(|id| params.producers.get(&id))
-            .is_some_and(|last| match last.offset {
-                Some(offset) => header.last_offset() == offset,
-                None => control && header.producer_epoch == last.epoch,
-            });
         let retention = BatchRetention {
             discard: discardable && (!control || horizon_passed),
-            keep_empty: last_of_producer || header.next_offset() == params.until,
+            keep_empty: params.keeps_empty(header),
             lone_marker: discardable && control,
         };
         Ok((retention, aborted))
@@ -195,10 +209,10 @@ impl BatchFilter {
             self.counts.invalid += 1;
             return false;
         };
-        if map.is_superseded(record.offset) {
-            return false;
-        }
-        let newest = map.get(key).is_none_or(|newest| newest <= record.offset);
+        let newest = match map.is_superseded(record.offset) {
+            Some(superseded) if record.offset <= header.last_offset() => !superseded,
+            _ => map.get(key).is_none_or(|newest| newest <= record.offset),
+        };
         let before_horizon =
             delete_horizon(header).is_none_or(|horizon| params.now.timestamp() < horizon);
         newest && (record.has_value || before_horizon)

@@ -1,11 +1,13 @@
 //! Maps each key to its latest offset, in bounded memory (Kafka's `SkimpyOffsetMap`).
 //!
-//! A key is identified only by its 128-bit XXH3 hash, so two keys with equal hashes would be confused. The caller
+//! A key is identified only by its 128-bit SipHash, so two keys with equal hashes would be confused. The caller
 //! supplies a random seed so that clients cannot construct collisions. An entry takes 24 bytes, plus up to one byte for
-//! the bitmap of superseded offsets. Entries are never removed.
+//! the bitmap of superseded offsets and the list of spans. Entries are never removed.
+
+use std::ops::Range;
 
 use ottla_types::Offset;
-use twox_hash::XxHash3_128;
+use siphasher::sip128::SipHasher13;
 
 /// Bytes per key: its hash and the offset.
 const ENTRY_LEN: usize = size_of::<Entry>();
@@ -22,7 +24,9 @@ pub struct OffsetMap {
     slots: usize,
     keys_max: usize,
     keys: usize,
+    /// Grows with the number of keys, because a small table stays in the CPU's caches. It never moves in memory.
     entries: Vec<Entry>,
+    entries_max: usize,
     /// One bit per offset from `first` on, set if a later record has the same key. Most records are superseded, and the
     /// bit lets the cleaner discard them without hashing their keys again.
     replaced: Vec<u64>,
@@ -50,9 +54,24 @@ impl OffsetMap {
         let expected = usize::try_from(keys_expected).unwrap_or(usize::MAX);
         // Keep a third of the entries free, so that probe sequences are short.
         let capacity = expected.saturating_add(expected / 2).saturating_add(1).min(slots);
-        let (entries, replaced) =
-            (vec![[0; 3]; capacity], vec![0; expected.div_ceil(64).min(capacity / 8)]);
-        Self { seed, slots, keys_max, keys: 0, entries, replaced, first: None, latest: None }
+        let mut entries = Vec::with_capacity(capacity);
+        entries.resize(capacity.min(INITIAL_ENTRIES), [0; 3]);
+        Self {
+            seed,
+            slots,
+            keys_max,
+            keys: 0,
+            entries,
+            entries_max: capacity,
+            replaced: vec![0; expected.div_ceil(64).min(capacity / 8)],
+            first: None,
+            latest: None,
+        }
+    }
+
+    /// The part of the extra byte per slot that the bitmap does not use.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.slots - size_of_val(self.replaced.as_slice())
     }
 
     /// Whether the map can hold at least one key; otherwise compaction makes no progress.
@@ -83,6 +102,9 @@ impl OffsetMap {
         if self.keys_max <= self.keys {
             return false;
         }
+        if self.entries.len() <= 2 * self.keys && self.entries.len() < self.entries_max {
+            self.grow();
+        }
         let Some(at) = self.find_slot(hash) else { return false };
         let [upper, lower] = hash;
         let [.., old] = std::mem::replace(&mut self.entries[at], [upper, lower, offset.0 + 1]);
@@ -97,10 +119,38 @@ impl OffsetMap {
         true
     }
 
-    /// Whether the bitmap shows that a later record has the same key as the record at `offset`. The bitmap may not
-    /// cover every offset, so if this returns false, the caller must still check with [`Self::get`].
-    pub(crate) fn is_superseded(&self, offset: Offset) -> bool {
-        self.bitmap_position(offset).is_some_and(|(word, bit)| self.replaced[word] & bit != 0)
+    /// Enlarges the table and rehashes it in place; a second table would exceed the memory limit.
+    #[cold]
+    fn grow(&mut self) {
+        let old_len = self.entries.len();
+        self.entries.iter_mut().filter(|entry| entry[2] != 0).for_each(|entry| entry[2] |= UNMOVED);
+        self.entries.resize((old_len * GROWTH_FACTOR).min(self.entries_max), [0; 3]);
+        for at in (0..old_len).rev() {
+            while self.entries[at][2] & UNMOVED != 0 {
+                let [upper, lower, offset] = std::mem::take(&mut self.entries[at]);
+                // Probing stops at an unmoved entry, so that no probe sequence crosses a slot that is freed later.
+                let is_free = |entry: &Entry| entry[2] == 0 || entry[2] & UNMOVED != 0;
+                let to = self.probe([upper, lower], is_free).expect("one slot was just freed");
+                self.entries[at] = self.entries[to];
+                self.entries[to] = [upper, lower, offset & !UNMOVED];
+            }
+        }
+    }
+
+    /// Whether a later record has the same key as the indexed record at `offset`. `None` if the bitmap does not cover
+    /// the offset; the caller must then check with [`Self::get`].
+    pub(crate) fn is_superseded(&self, offset: Offset) -> Option<bool> {
+        self.bitmap_position(offset).map(|(word, bit)| self.replaced[word] & bit != 0)
+    }
+
+    /// Whether the bitmap shows a superseded record at every one of these offsets.
+    pub(crate) fn are_all_superseded(&self, offsets: &Range<Offset>) -> bool {
+        (offsets.start.0..offsets.end.0).all(|at| self.is_superseded(Offset(at)) == Some(true))
+    }
+
+    /// Stops using the bitmap, which is only valid if an offset identifies one record, within its batch's range.
+    pub(crate) fn disable_bitmap(&mut self) {
+        self.replaced.clear();
     }
 
     fn bitmap_position(&self, offset: Offset) -> Option<(usize, u64)> {
@@ -118,10 +168,10 @@ impl OffsetMap {
         self.latest = Some(offset);
     }
 
+    #[inline]
     pub(crate) fn hash(&self, key: &[u8]) -> [u64; 2] {
-        let hash = XxHash3_128::oneshot_with_seed(self.seed, key);
-        let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).unwrap_or_default();
-        [half(hash >> 64), half(hash)]
+        let hash = SipHasher13::new_with_keys(self.seed, !self.seed).hash(key);
+        [hash.h1, hash.h2]
     }
 
     /// Maps a hash uniformly to the first slot to probe.
@@ -131,9 +181,13 @@ impl OffsetMap {
 
     /// The slot that holds this hash, or else the free slot where it belongs; `None` if other keys occupy all slots.
     fn find_slot(&self, [upper, lower]: [u64; 2]) -> Option<usize> {
-        let first_slot = self.first_slot([upper, lower]);
+        self.probe([upper, lower], |entry| entry[2] == 0 || (entry[0], entry[1]) == (upper, lower))
+    }
+
+    /// The first slot in the probe sequence of `hash` that satisfies `fits`.
+    fn probe(&self, hash: [u64; 2], fits: impl Fn(&Entry) -> bool + Copy) -> Option<usize> {
+        let first_slot = self.first_slot(hash);
         let (before, from) = self.entries.split_at(first_slot.min(self.entries.len()));
-        let fits = |entry: &Entry| entry[2] == 0 || (entry[0], entry[1]) == (upper, lower);
         let slot = from.iter().position(fits).map(|at| first_slot + at);
         slot.or_else(|| before.iter().position(fits))
     }
@@ -155,6 +209,11 @@ fn max_keys(slots: usize, load: f64) -> usize {
     ((slots as f64 * load) as usize).min(slots)
 }
 
+const INITIAL_ENTRIES: usize = 4096;
+const GROWTH_FACTOR: usize = 4;
+/// Marks the offset of an entry that [`OffsetMap::grow`] has yet to move. Offsets have only 63 bits.
+const UNMOVED: u64 = 1 << 63;
+
 const _: () = assert!(ENTRY_LEN == 24, "Kafka's SkimpyOffsetMap.bytesPerEntry");
 
 #[cfg(test)]
@@ -173,10 +232,26 @@ mod tests {
             assert_eq!(map.get(key.to_string().as_bytes()), newest, "{key}");
         }
         assert_eq!(map.get(b"none"), None);
-        let replaced = (0..3000).filter(|offset| map.is_superseded(Offset(*offset)));
+        let replaced = (0..3000).filter(|offset| map.is_superseded(Offset(*offset)) == Some(true));
         assert!(replaced.eq(0..960), "limited by the size of the bitmap");
         assert_eq!(map.latest_offset(), Some(Offset(2999)));
         assert!((map.utilization() - 0.7).abs() < 1e-9);
+    }
+
+    #[test]
+    fn table_grows_with_the_keys_and_keeps_every_entry() {
+        // The last step is small for some of these sizes, so that entries move onto unmoved ones and wrap around.
+        for (seed, slots) in (0..).zip([4097, 4100, 5000, 9000, 16_385, 40_000]) {
+            let mut map =
+                OffsetMap::new(MapSettings { memory: 24 * slots, load: 1.0, seed }, u64::MAX);
+            let allocation = (map.entries.as_ptr(), map.entries.capacity());
+            for key in 0..slots as u64 {
+                assert!(map.entries.len() <= INITIAL_ENTRIES.max(2 * GROWTH_FACTOR * map.keys));
+                assert!(map.put(map.hash(&key.to_be_bytes()), Offset(key)));
+            }
+            assert!((0..slots as u64).all(|key| map.get(&key.to_be_bytes()) == Some(Offset(key))));
+            assert_eq!(allocation, (map.entries.as_ptr(), slots), "within the memory limit");
+        }
     }
 
     #[test]

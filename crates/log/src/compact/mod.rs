@@ -15,6 +15,8 @@ mod filter;
 mod map;
 mod output;
 mod plan;
+mod rewrite;
+mod spans;
 mod transactions;
 
 use std::collections::VecDeque;
@@ -33,7 +35,7 @@ use crate::error::{LogError, ReadError};
 use crate::format::{CLEANED_SUFFIX, LOG_SUFFIX, file_name};
 use crate::lease::Lease;
 use crate::segment::LogLocation;
-use crate::storage::{Storage, sync_dir_entries};
+use crate::storage::Storage;
 use crate::txn_index::AbortedTransaction;
 
 pub(crate) use filter::{CleaningParams, ProducerLastRecord};
@@ -42,8 +44,9 @@ pub(crate) use output::{CleanedSegment, SEGMENT_SUFFIXES};
 pub use plan::Cleanable;
 pub(crate) use plan::{SegmentSizes, compaction_delay, first_dirty_offset, segments_in_range};
 
-use filter::{BatchFilter, FilterError, FilterOutcome, control_type};
-use output::{SegmentWriter, remove_cleaned};
+use filter::{BatchFilter, control_type};
+use output::remove_cleaned;
+use spans::Spans;
 use transactions::OngoingTransactions;
 
 /// Throttling callback, called with the number of bytes read or written since the last call. It may block, or abort the
@@ -88,11 +91,11 @@ pub struct CompactionStats {
     pub indexed_bytes: u64,
     /// Records read to build the offset map.
     pub indexed_records: u64,
-    /// Bytes read in order to rewrite segments.
+    /// Size of the segments that were rewritten.
     pub read_bytes: u64,
     /// Bytes written to the new segments.
     pub written_bytes: u64,
-    /// Records read in order to rewrite segments, excluding batches that were discarded entirely.
+    /// Records in the segments that were rewritten, excluding discarded transactions and markers.
     pub read_records: u64,
     /// Records written to the new segments.
     pub written_records: u64,
@@ -130,6 +133,7 @@ pub struct CompactionJob<S: Storage> {
     segments: Vec<SourceSegment>,
     aborted: Vec<AbortedTransaction>,
     groups: VecDeque<Range<usize>>,
+    spans: Spans,
     filter: BatchFilter,
     cleaned_to: Offset,
     buffer_bytes: usize,
@@ -186,6 +190,7 @@ impl<S: Storage> CompactionJob<S> {
             segments,
             aborted,
             groups: VecDeque::new(),
+            spans: Spans::default(),
             filter: BatchFilter::default(),
             cleaned_to: cleanable.first_dirty,
             buffer_bytes: BUFFER_BYTES,
@@ -243,6 +248,8 @@ impl<S: Storage> CompactionJob<S> {
         let bases: Vec<_> = self.segments.iter().map(|segment| segment.sizes.base).collect();
         let mut transactions = OngoingTransactions::default();
         transactions.add_aborted(aborted_in_range(&self.aborted, first, until));
+        let span_bytes_min = self.buffer_bytes / SPANS_PER_BUFFER;
+        self.spans = Spans::new(self.cleanable.dirty_bytes, span_bytes_min, map.spare_bytes());
         for at in segments_in_range(&bases, first, until) {
             let segment = self.segments[at];
             if !self.index_segment(segment, map, &mut transactions, pace)? {
@@ -307,6 +314,12 @@ impl<S: Storage> CompactionJob<S> {
             if first <= header.last_offset() {
                 map.update_latest_offset(header.last_offset());
             }
+            // The filter must see every transactional batch, to know which markers are still needed.
+            let is_skippable =
+                !header.attributes.is_transactional() && !self.params.keeps_empty(&header);
+            if is_skippable && header.next_offset() <= segment.next_base {
+                self.spans.push(position, &header);
+            }
             if self.buffer_bytes <= unthrottled_bytes {
                 self.throttle(std::mem::take(&mut unthrottled_bytes), pace)?;
             }
@@ -348,90 +361,6 @@ impl<S: Storage> CompactionJob<S> {
                 Err(error)
             }
         }
-    }
-
-    fn clean_group(
-        &mut self,
-        map: &OffsetMap,
-        segments: &[SourceSegment],
-        created_bases: &mut Vec<Offset>,
-        pace: ThrottleFn<'_>,
-    ) -> Result<Vec<CleanedSegment>, CompactionError> {
-        let write_error = CompactionError::Write;
-        let mut finished = Vec::new();
-        let Some(head) = segments.first() else { return Ok(finished) };
-        self.throttle(0, pace)?;
-        created_bases.push(head.sizes.base);
-        let mut output =
-            self.with_lease(|location| SegmentWriter::create(location, head.sizes.base))?;
-        let mut modified = head.modified;
-        for segment in segments {
-            modified = segment.modified;
-            let (base, end) = (segment.sizes.base, segment.next_base);
-            self.filter.transactions.add_aborted(aborted_in_range(&self.aborted, base, end));
-            let file = self.open_segment(base)?;
-            let mut walk = VerifyingScanner::new(&file, base, segment.sizes.bytes)
-                .with_chunk_size(self.buffer_bytes);
-            let mut unthrottled_bytes = 0;
-            loop {
-                let position = walk.position();
-                let Some(header) = walk.next().map_err(ReadError::Disk)? else { break };
-                let corrupt = |source| ReadError::Corrupt { segment: base, position, source };
-                let header = walk.with_corrected_max_timestamp(header.map_err(corrupt)?);
-                let batch = walk.batch();
-                let filtered = self.filter.filter_batch(&self.params, map, &header, batch);
-                let (outcome, aborted) = filtered.map_err(|error| match error {
-                    FilterError::Batch(source) => corrupt(source).into(),
-                    FilterError::Build(source) => CompactionError::Build { segment: base, source },
-                })?;
-                unthrottled_bytes += header.total_len();
-                let kept = match outcome {
-                    FilterOutcome::Removed => None,
-                    FilterOutcome::Unchanged => Some((header, batch)),
-                    FilterOutcome::Rewritten => {
-                        let written = self.filter.rewritten_batch();
-                        Some((BatchHeader::parse(written).map_err(corrupt)?, written))
-                    }
-                };
-                if let Some((header, batch)) = kept {
-                    if !output.can_append(&header) {
-                        created_bases.push(header.base_offset);
-                        let next = self.with_lease(|location| {
-                            SegmentWriter::create(location, header.base_offset)
-                        })?;
-                        let full = std::mem::replace(&mut output, next);
-                        finished.push(self.finish_segment(full, modified)?);
-                    }
-                    let interval = self.config.index_interval_bytes;
-                    output
-                        .push(&header, batch, interval, self.buffer_bytes)
-                        .map_err(write_error)?;
-                    self.stats.written_bytes += batch.len() as u64;
-                    unthrottled_bytes += batch.len();
-                }
-                if let Some(entry) = aborted {
-                    output.push_aborted(entry);
-                }
-                if self.buffer_bytes <= unthrottled_bytes {
-                    self.throttle(std::mem::take(&mut unthrottled_bytes), pace)?;
-                }
-            }
-            self.stats.read_bytes += segment.sizes.bytes;
-            self.throttle(unthrottled_bytes, pace)?;
-        }
-        finished.push(self.finish_segment(output, modified)?);
-        self.with_lease(|location| sync_dir_entries(&*location.storage, &location.dir))?;
-        Ok(finished)
-    }
-
-    fn finish_segment(
-        &self,
-        mut output: SegmentWriter<S::File>,
-        modified: WallTime,
-    ) -> Result<CleanedSegment, CompactionError> {
-        // The sync is slow and needs no path, so it runs outside the lease and does not block deletion of the log.
-        output.sync(modified).map_err(CompactionError::Write)?;
-        self.with_lease(|location| output.finish(location, modified))
     }
 
     /// Runs an operation that modifies the log's directory. Returns `Aborted` instead if the lease was revoked, because
@@ -486,23 +415,28 @@ fn index_batch(
     }
     let mut scratch = Bytes::new();
     let body = raw_body(header, batch, &params.limits, &mut scratch)?;
-    let (mut all, mut records) = (RawRecords::new(header, body).peekable(), 0);
-    while all.peek().is_some() {
-        let (mut keys, mut count) = ([([0; 2], Offset::ZERO); PREFETCH_KEYS], 0);
-        for record in all.by_ref().take(PREFETCH_KEYS) {
-            let record = record?;
-            if let Some(key) = record.key.filter(|_| first <= record.offset) {
-                keys[count] = (map.hash(key), record.offset);
-                count += 1;
-            }
-            records += 1;
+    let (mut keys, mut count) = ([([0; 2], Offset::ZERO); PREFETCH_KEYS], 0);
+    let mut unused_offsets = header.base_offset..header.next_offset();
+    for (records, record) in (1..).zip(RawRecords::new(header, body)) {
+        let record = record?;
+        // Offset deltas are not validated if a batch is appended before its topic is compacted.
+        if !unused_offsets.contains(&record.offset) {
+            map.disable_bitmap();
         }
-        let not_stored = count - map.put_all(&keys[..count]);
-        if 0 < not_stored {
-            return Ok((records - not_stored as u64, true));
+        unused_offsets.start = record.offset.next();
+        if let Some(key) = record.key.filter(|_| first <= record.offset) {
+            keys[count] = (map.hash(key), record.offset);
+            count += 1;
+        }
+        if count == PREFETCH_KEYS || records == u64::from(header.record_count) {
+            let not_stored = count - map.put_all(&keys[..count]);
+            if 0 < not_stored {
+                return Ok((records - not_stored as u64, true));
+            }
+            count = 0;
         }
     }
-    Ok((records, false))
+    Ok((header.record_count.into(), false))
 }
 
 /// Aborted transactions that overlap `from..to`.
@@ -516,5 +450,10 @@ fn aborted_in_range(
 
 /// Kafka's default: half of `log.cleaner.io.buffer.size`.
 const BUFFER_BYTES: usize = 256 << 10;
+/// Spans have at least 8 KiB with the default buffer. Skipping less would not pay for the additional read call.
+const SPANS_PER_BUFFER: usize = 32;
 /// Number of keys whose map slots are prefetched together: roughly how many cache misses a CPU can overlap.
 const PREFETCH_KEYS: usize = 16;
+
+#[cfg(test)]
+mod tests;
