@@ -127,8 +127,10 @@ fn measure_broker(
     // A binary that does not know the key must not ignore it.
     options.arguments.push("--strict".to_owned());
     let mut node = Node::start(NodeKind::Ottla, options)?;
+    // The same load in every row, or a latency-bound broker would seem to gain from more workers.
+    let most_workers = arguments.workers.unwrap_or(machine.cores);
     let (pid, connections) =
-        (node.process()?.pid(), (workers * CONNECTIONS_PER_WORKER).to_string());
+        (node.process()?.pid(), (most_workers * CONNECTIONS_PER_WORKER).to_string());
     run_ottla_at(
         node.bootstrap(),
         &["topic", "create", "bench", "--partitions", &connections],

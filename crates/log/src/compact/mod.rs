@@ -417,6 +417,7 @@ fn index_batch(
     let body = raw_body(header, batch, &params.limits, &mut scratch)?;
     let (mut keys, mut count) = ([([0; 2], Offset::ZERO); PREFETCH_KEYS], 0);
     let mut unused_offsets = header.base_offset..header.next_offset();
+    let mut full_after = None;
     for (records, record) in (1..).zip(RawRecords::new(header, body)) {
         let record = record?;
         // Offset deltas are not validated if a batch is appended before its topic is compacted.
@@ -424,19 +425,21 @@ fn index_batch(
             map.disable_bitmap();
         }
         unused_offsets.start = record.offset.next();
+        // The whole batch will be rewritten, so check all its offsets even if the map is full.
+        if full_after.is_some() {
+            continue;
+        }
         if let Some(key) = record.key.filter(|_| first <= record.offset) {
             keys[count] = (map.hash(key), record.offset);
             count += 1;
         }
         if count == PREFETCH_KEYS || records == u64::from(header.record_count) {
             let not_stored = count - map.put_all(&keys[..count]);
-            if 0 < not_stored {
-                return Ok((records - not_stored as u64, true));
-            }
+            full_after = (0 < not_stored).then(|| records - not_stored as u64);
             count = 0;
         }
     }
-    Ok((header.record_count.into(), false))
+    Ok((full_after.unwrap_or(header.record_count.into()), full_after.is_some()))
 }
 
 /// Aborted transactions that overlap `from..to`.

@@ -87,6 +87,19 @@ fn wrong_offset_delta_does_not_remove_the_record_of_another_key() {
     check(&[(&["b"], 2), (&["c"], 0), (&["a"], 0), (&["a"], 0)], Some(2), "b");
 }
 
+#[test]
+fn wrong_offset_delta_is_found_after_the_map_is_full() {
+    let keys: Vec<&str> = "a a b c d e f g h i j k l m n o x".split(' ').collect();
+    let batch = batch(&keys);
+    // The last record ends with its offset delta, then 2 bytes for the key, 6 for the value and 1 for the headers.
+    let position = batch.len() - 10;
+    assert_eq!(batch[position], 2 * 16);
+    let mut log = TestLog::new();
+    log.append(with_offset_delta(&batch, position, 0));
+    log.compact(None, SMALL_BUFFER, 2, || ()).unwrap();
+    assert!(log.keys().iter().any(|key| key == "x"), "{:?}", log.keys());
+}
+
 struct TestLog {
     storage: Arc<SimStorage>,
     log: PartitionLog<SimStorage>,
@@ -179,9 +192,14 @@ fn batch(keys: &[&str]) -> Bytes {
 }
 
 fn with_first_offset_delta(batch: &[u8], delta: u8) -> Bytes {
+    // After the size, the attributes and the timestamp delta.
+    with_offset_delta(batch, HEADER_LEN + 3, delta)
+}
+
+fn with_offset_delta(batch: &[u8], position: usize, delta: u8) -> Bytes {
     let mut batch = batch.to_vec();
-    // After the size, the attributes and the timestamp delta; in zigzag encoding.
-    batch[HEADER_LEN + 3] = 2 * delta;
+    // In zigzag encoding.
+    batch[position] = 2 * delta;
     let crc = crc32c(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
     batch.into()

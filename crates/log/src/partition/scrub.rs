@@ -146,6 +146,8 @@ impl<S: Storage> PartitionLog<S> {
             // Skip the first corrupt segment and all later ones: an index cannot be rebuilt from a corrupt segment.
             .filter(|base| lost.is_none_or(|lost| *base < lost))
             .collect();
+        // The bounds may be based on a wrong time index.
+        self.timestamp_bounds = None;
         let mut rebuilt = 0;
         for base in bases {
             let Ok(at) = self.segments.binary_search_by_key(&base, Segment::base) else { continue };
