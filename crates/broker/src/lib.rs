@@ -19,6 +19,7 @@ mod error_code;
 mod fetch_session;
 mod file_permissions;
 mod log_levels;
+mod long_request;
 mod node;
 mod parts;
 mod quotas;

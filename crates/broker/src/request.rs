@@ -49,6 +49,8 @@ pub(crate) struct RequestContext {
     pub(crate) forwarded: bool,
     /// The client's identity and permissions.
     pub(crate) permissions: Permissions,
+    /// The tagged fields in the header of a Fetch request, in which a follower sends its read-ahead positions.
+    pub(crate) fetch_header_tags: Option<bytes::Bytes>,
 }
 
 impl RequestContext {

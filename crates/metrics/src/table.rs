@@ -159,6 +159,8 @@ areas! {
             "Number of requests that the replica fetcher sent to the leader.";
         FETCHER_BYTES = meter("kafka.server", "FetcherStats", "BytesPerSec").tags(label::FetcherLeader::NAMES),
             "Bytes of records appended by the replica fetcher.";
+        READ_AHEAD_FETCHES = Definition::new("ottla_replica_read_ahead_fetches_total", MetricType::Counter),
+            "Number of fetch requests that this broker sent while it was still syncing previously fetched records.";
         FETCHER_LAG = gauge("kafka.server", "FetcherLagMetrics", "ConsumerLag").tags(label::FetcherPartition::NAMES),
             "Lag of the follower replica behind the leader's high watermark as of its last fetch, in records.";
         PARTITION_UNDER_REPLICATED = gauge("kafka.cluster", "Partition", "UnderReplicated").tags(label::Partition::NAMES),

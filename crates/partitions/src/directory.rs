@@ -103,6 +103,15 @@ impl<S: Storage> DirectoryHandle<S> {
         self.flusher.record_sync_time(time);
     }
 
+    pub(crate) fn set_io_threads(&self, io_threads: crate::config::IoThreads) {
+        self.flusher.set_io_threads(io_threads);
+    }
+
+    /// The moving average of the duration of this directory's syncs.
+    pub(crate) fn recent_sync_time(&self) -> std::time::Duration {
+        self.flusher.recent_sync_time()
+    }
+
     /// Enables group commit through `journal`.
     pub(crate) fn enable_group_commit(self: &Arc<Self>, journal: Journal<S>) {
         self.flusher.enable_group_commit(journal, Arc::downgrade(self));

@@ -2,27 +2,24 @@
 //! directory. A slow or hung disk therefore delays only its own partitions.
 //!
 //! The `replica` crate plans the next Fetch; the task sends it and appends the response to the logs. A fetch offset
-//! tells the leader that all earlier records are durable here, so the next Fetch waits for the sync. [`truncation`]
-//! repairs logs that diverge from the leader's.
+//! tells the leader that all earlier records are durable here, so the next Fetch waits for the sync, unless there
+//! is a backlog ([`read_ahead`]). [`truncation`] repairs logs that diverge from the leader's.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_client::{ClientError, Connection};
 use ottla_codec::Str;
-use ottla_log::{FsStorage, Shortage, Storage};
+use ottla_log::{Shortage, Storage};
+use ottla_metrics::Counter;
 use ottla_node_context::{BrokerLink, NodeContext, send_downgraded};
 use ottla_protocol::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
 use ottla_protocol::fetch_response::{FetchResponse, PartitionData};
-use ottla_replica::{EpochEnd, FetchPlan, Fetcher, Position};
+use ottla_replica::{EpochEnd, FetchPlan, Fetcher, Position, ReadAhead};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, PartitionIndex, TopicId};
-use parking_lot::Mutex;
-use tokio::runtime::Handle;
-use tokio::sync::Notify;
-use tokio::task::JoinHandle;
 
 use crate::directories::LogDirectories;
 use crate::partition::{FollowError, LeaderFetchResponse, Partition};
@@ -30,155 +27,20 @@ use crate::purgatory::RequestWaiter;
 use crate::stats::BrokerTopicStats;
 use crate::throttles::{QuotaSide, ReplicationQuotas};
 
+mod manager;
 mod metrics;
+mod read_ahead;
+mod read_ahead_tag;
 mod truncation;
 
+pub use manager::ReplicaFetcherManager;
+use manager::{FetcherCommand, Inbox, fetcher_number};
 use metrics::FetcherMetrics;
+pub use read_ahead_tag::ReadAheadPositions;
 
 type Key = (TopicId, PartitionIndex);
 /// Identifies a fetcher: the source broker, and the fetcher's number for that broker.
 type FetcherId = (NodeId, u32);
-
-/// All fetchers of this broker.
-pub struct ReplicaFetcherManager<S: Storage = FsStorage> {
-    node: Arc<NodeContext>,
-    directories: Arc<LogDirectories<S>>,
-    throttles: Arc<ReplicationQuotas>,
-    stats: Arc<BrokerTopicStats>,
-    runtime: Handle,
-    state: Mutex<ManagerState<S>>,
-}
-
-/// Handle to a running fetcher task.
-struct FetcherHandle<S: Storage> {
-    inbox: Arc<Inbox<S>>,
-    metrics: Arc<FetcherMetrics>,
-    task: JoinHandle<()>,
-}
-
-struct ManagerState<S: Storage> {
-    tasks: BTreeMap<FetcherId, FetcherHandle<S>>,
-    /// The fetcher that each partition is assigned to.
-    sources: HashMap<Key, FetcherId>,
-    closed: bool,
-}
-
-/// Pending messages for a fetcher task.
-struct Inbox<S: Storage> {
-    changes: Mutex<Vec<FetcherCommand<S>>>,
-    ready: Notify,
-}
-
-enum FetcherCommand<S: Storage> {
-    Follow(Arc<Partition<S>>),
-    Leave(Key),
-}
-
-impl<S: Storage> Inbox<S> {
-    fn send(&self, change: FetcherCommand<S>) {
-        self.changes.lock().push(change);
-        self.ready.notify_one();
-    }
-}
-
-impl<S: Storage> ReplicaFetcherManager<S> {
-    /// Creates the manager. Its tasks run on the current runtime.
-    pub(crate) fn new(
-        node: Arc<NodeContext>,
-        directories: Arc<LogDirectories<S>>,
-        throttles: Arc<ReplicationQuotas>,
-        stats: Arc<BrokerTopicStats>,
-    ) -> Self {
-        let state = ManagerState { tasks: BTreeMap::new(), sources: HashMap::new(), closed: false };
-        let (runtime, state) = (Handle::current(), Mutex::new(state));
-        Self { node, directories, throttles, stats, runtime, state }
-    }
-
-    /// Starts fetching a partition from `leader`. `None` stops fetching, because this broker is the leader or there is
-    /// no leader.
-    pub(crate) fn follow(self: &Arc<Self>, partition: &Arc<Partition<S>>, leader: Option<NodeId>) {
-        self.assign(&mut self.state.lock(), partition, leader);
-    }
-
-    /// Passes a partition that has moved to another log directory on to that directory's fetcher. Only its current
-    /// fetcher may call this, between two requests, so that no two fetchers append to it in the same leader epoch.
-    fn hand_over(self: &Arc<Self>, partition: &Arc<Partition<S>>, from: FetcherId) {
-        let mut state = self.state.lock();
-        if state.sources.get(&partition.id()) == Some(&from) {
-            self.assign(&mut state, partition, Some(from.0));
-        }
-    }
-
-    fn assign(
-        self: &Arc<Self>,
-        state: &mut ManagerState<S>,
-        partition: &Arc<Partition<S>>,
-        leader: Option<NodeId>,
-    ) {
-        let key = partition.id();
-        let source = leader.map(|leader| (leader, fetcher_number(&self.node, partition)));
-        let before = match source {
-            Some(source) => state.sources.insert(key, source),
-            None => state.sources.remove(&key),
-        };
-        if let Some(before) = before.filter(|before| Some(*before) != source) {
-            state.remove_from_fetcher(before, key);
-        }
-        let Some(source) = source.filter(|_| !state.closed) else { return };
-        let running = state.tasks.entry(source).or_insert_with(|| {
-            let inbox = Arc::new(Inbox { changes: Mutex::default(), ready: Notify::new() });
-            let metrics = Arc::new(FetcherMetrics::default());
-            let task = FetcherTask::new(self, source, inbox.clone(), metrics.clone());
-            FetcherHandle { inbox, metrics, task: self.runtime.spawn(task.run()) }
-        });
-        running.inbox.send(FetcherCommand::Follow(partition.clone()));
-    }
-
-    /// Removes a partition that this broker no longer hosts.
-    pub(crate) fn remove_partition(&self, topic: TopicId, index: PartitionIndex) {
-        let mut state = self.state.lock();
-        let key = (topic, index);
-        if let Some(source) = state.sources.remove(&key) {
-            state.remove_from_fetcher(source, key);
-        }
-    }
-
-    /// Stops all tasks. They write to no log afterwards.
-    pub async fn stop(&self) {
-        let tasks = {
-            let mut state = self.state.lock();
-            state.closed = true;
-            std::mem::take(&mut state.tasks)
-        };
-        for running in tasks.into_values() {
-            running.task.abort();
-            // The task was aborted, so a `JoinError` is expected.
-            let _ = running.task.await;
-        }
-    }
-}
-
-fn fetcher_number<S: Storage>(node: &NodeContext, partition: &Partition<S>) -> u32 {
-    let count = node.config.load().replication.fetchers.max(1);
-    let dir_index = u32::try_from(partition.dir_index()).unwrap_or(u32::MAX);
-    let number = if count == 1 { 0 } else { fetcher_hash(partition.topic_partition()) % count };
-    dir_index.saturating_mul(count).saturating_add(number)
-}
-
-/// As in Kafka, depends on the topic too, so that topics with a single partition are spread over the fetchers.
-fn fetcher_hash(name: &ottla_types::TopicPartition) -> u32 {
-    let add = |hash: u32, value: u32| hash.wrapping_mul(31).wrapping_add(value);
-    let topic_hash = name.topic.bytes().map(u32::from).fold(0, add);
-    add(topic_hash, name.partition.0).cast_signed().unsigned_abs()
-}
-
-impl<S: Storage> ManagerState<S> {
-    fn remove_from_fetcher(&self, source: FetcherId, key: Key) {
-        if let Some(running) = self.tasks.get(&source) {
-            running.inbox.send(FetcherCommand::Leave(key));
-        }
-    }
-}
 
 /// A task that fetches from one source broker.
 struct FetcherTask<S: Storage> {
@@ -192,6 +54,11 @@ struct FetcherTask<S: Storage> {
     inbox: Arc<Inbox<S>>,
     metrics: Arc<FetcherMetrics>,
     core: Fetcher<Key>,
+    read_ahead: ReadAhead<Key>,
+    /// Whether the leader has repeated records instead of reading ahead, since the last connection failure.
+    leader_ignores_read_ahead: bool,
+    read_ahead_fetches: Arc<Counter>,
+    client_id: Str,
     partitions: HashMap<Key, Arc<Partition<S>>>,
     link: BrokerLink,
     failures: u32,
@@ -210,6 +77,7 @@ impl<S: Storage> FetcherTask<S> {
         inbox: Arc<Inbox<S>>,
         metrics: Arc<FetcherMetrics>,
     ) -> Self {
+        let client_id = format!("broker-{}-fetcher-{number}", fetchers.node.id());
         Self {
             manager: Arc::downgrade(fetchers),
             node: fetchers.node.clone(),
@@ -221,11 +89,12 @@ impl<S: Storage> FetcherTask<S> {
             inbox,
             metrics,
             core: Fetcher::default(),
+            read_ahead: ReadAhead::default(),
+            leader_ignores_read_ahead: false,
+            read_ahead_fetches: fetchers.read_ahead_fetches.clone(),
+            client_id: Str::from(client_id.as_str()),
             partitions: HashMap::new(),
-            link: BrokerLink::new(
-                leader,
-                format!("broker-{}-fetcher-{number}", fetchers.node.id()),
-            ),
+            link: BrokerLink::new(leader, client_id),
             failures: 0,
         }
     }
@@ -242,18 +111,31 @@ impl<S: Storage> FetcherTask<S> {
                 self.hand_over_moved(self.partitions.values());
                 continue;
             }
+            self.update_read_ahead().await;
             // Read the clock once, so that a partition's pause cannot expire between the quota check and planning the
             // fetch.
             let now = self.node.clock.now();
             self.pause_throttled_partitions(now);
             self.pause_hung_partitions(now);
-            let (leader, partitions) = (self.leader, &self.partitions);
-            let position = |key| partitions.get(&key)?.fetch_position(leader);
+            let (leader, partitions, read_ahead) =
+                (self.leader, &self.partitions, &self.read_ahead);
+            let mut unsynced = Vec::new();
+            let position = |key| {
+                let log_end = || {
+                    let partition = partitions.get(&key)?;
+                    let (position, durable) = partition.fetch_progress(leader)?;
+                    unsynced.extend((durable < position.offset).then(|| partition.clone()));
+                    Some(position)
+                };
+                read_ahead.durable_position(key).or_else(log_end)
+            };
             let plan = self.core.plan(now, position);
             let Some(plan) = plan else {
                 self.wait_for_work().await;
                 continue;
             };
+            // A partition can have left and rejoined this leader since the inbox was read.
+            wait_until_durable(&unsynced).await;
             let request = self.build_request(&plan);
             match self.send_fetch(&request).await {
                 Ok(response) if response.error_code != 0 => {
@@ -263,7 +145,7 @@ impl<S: Storage> FetcherTask<S> {
                 }
                 Ok(response) => {
                     self.failures = 0;
-                    self.process_response(response).await;
+                    self.process_response(response, self.node.clock.now().since(now)).await;
                 }
                 Err(error) => {
                     // A single failure is normal after a leader has died. A leader that stays unreachable is worth one
@@ -277,6 +159,7 @@ impl<S: Storage> FetcherTask<S> {
                         }
                     }
                     self.link.close();
+                    self.leader_ignores_read_ahead = false;
                     self.restart_after_backoff().await;
                 }
             }
@@ -385,12 +268,15 @@ impl<S: Storage> FetcherTask<S> {
             partitions: vec![partition.to_wire()],
             ..Default::default()
         });
+        // A delayed fetch would also delay the acknowledgement of the records that are being synced.
+        let max_wait = self.read_ahead.is_empty().then_some(replication.fetch_wait_max);
         FetchRequest {
             replica_state: ReplicaState {
                 replica_id: self.node.id().to_wire(),
                 replica_epoch: self.node.registration.raw_epoch(),
             },
-            max_wait_ms: i32::try_from(replication.fetch_wait_max.as_millis()).unwrap_or(i32::MAX),
+            max_wait_ms: i32::try_from(max_wait.unwrap_or_default().as_millis())
+                .unwrap_or(i32::MAX),
             min_bytes: saturate_i32(replication.fetch_bytes_min),
             max_bytes: saturate_i32(replication.fetch_response_bytes_max),
             session_id: plan.session_id,
@@ -412,12 +298,19 @@ impl<S: Storage> FetcherTask<S> {
             let registry = &self.node.metrics;
             self.metrics.record_request(registry, (self.leader, self.number), address);
         }
-        send_downgraded(&connection, request).await
+        if self.read_ahead.is_empty() {
+            return send_downgraded(&connection, request).await;
+        }
+        let timeout = self.node.config.load().replication.socket_timeout;
+        self.read_ahead_fetches.add(1);
+        let positions: Vec<_> = self.read_ahead.read_positions().collect();
+        read_ahead_tag::send(&connection, (&self.client_id, timeout), request, &positions).await
     }
 
-    /// Appends a fetch response to the logs and waits until the records are durable.
-    async fn process_response(&mut self, response: FetchResponse) {
+    /// Appends a fetch response to the logs and, unless the next fetch reads ahead, waits until the records are durable.
+    async fn process_response(&mut self, response: FetchResponse, fetch_time: Duration) {
         self.core.advance_session(response.session_id);
+        let mut reads_ahead = self.should_read_ahead(&response, fetch_time);
         let mut to_sync = Vec::new();
         let mut diverged = Vec::new();
         let mut out_of_range = Vec::new();
@@ -429,8 +322,17 @@ impl<S: Storage> FetcherTask<S> {
                 let found =
                     self.partitions.get(&key).cloned().zip(self.core.last_sent_position(key));
                 let Some((partition, sent)) = found else { continue };
+                let read_position = self.read_ahead.read_position(key);
+                if read_position.is_some_and(|from| !self.continues_read_ahead(&data, &from)) {
+                    reads_ahead = false;
+                    continue;
+                }
+                let sent = read_position.unwrap_or(sent);
                 match self.process_partition(key, &partition, &sent, data) {
                     FetchOutcome::Nothing => {}
+                    FetchOutcome::Appended if reads_ahead && partition.start_sync() => {
+                        self.read_ahead.record_append(key, sent);
+                    }
                     FetchOutcome::Appended => to_sync.push(partition),
                     FetchOutcome::Diverged(epoch_end) => {
                         diverged.push((partition, sent, epoch_end))
@@ -454,6 +356,9 @@ impl<S: Storage> FetcherTask<S> {
         }
         if !to_restart.is_empty() {
             to_sync.extend(self.restart_logs(to_restart).await);
+        }
+        if !reads_ahead {
+            to_sync.extend(self.stop_read_ahead());
         }
         wait_until_durable(&to_sync).await;
         self.hand_over_moved(to_sync.iter());
@@ -582,16 +487,4 @@ pub async fn wait_until_durable<S: Storage>(partitions: &[Arc<Partition<S>>]) {
 /// The partition's topic name, for requests that do not use topic ids.
 fn topic_name<S: Storage>(partition: &Partition<S>) -> Str {
     Str::from(partition.topic().as_str())
-}
-
-#[cfg(test)]
-mod tests {
-    use ottla_types::TopicPartition;
-
-    #[test]
-    fn fetcher_hash_is_kafkas() {
-        // 31 * "orders".hashCode() + partition, in Java's 32-bit arithmetic, without the sign.
-        let hash = |name| super::fetcher_hash(&TopicPartition::parse(name).unwrap());
-        assert_eq!([hash("orders-0"), hash("orders-1")], [1_207_109_189, 1_207_109_188]);
-    }
 }

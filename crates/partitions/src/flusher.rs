@@ -8,6 +8,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -15,10 +16,13 @@ use ottla_log::{Commit, Journal, JournalAppend, JournalFile, Storage, SyncPlan};
 use ottla_metrics::Histogram;
 use ottla_sys::threads::{self, Condvar, Mutex, Thread};
 
+use crate::config::IoThreads;
 use crate::directory::DirectoryHandle;
 
+mod disk_model;
 mod syncers;
 
+use disk_model::{DiskModel, moving_average};
 use syncers::SyncThreadPool;
 
 /// A partition, as seen by the flusher.
@@ -29,6 +33,9 @@ pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
     /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
     /// the log's files have changed since, in which case the files must be synced.
     fn complete_journal_append(&self, append: &JournalAppend<S::File>) -> bool;
+
+    /// Whether a flush would write at most `max_bytes` of new records, and would not wait for another thread's flush.
+    fn can_flush_quickly(&self, max_bytes: usize) -> bool;
 
     /// Syncs the log's files and advances the high watermark. Returns false if the log has failed or hit a resource
     /// shortage.
@@ -57,6 +64,10 @@ struct FlusherShared<S: Storage> {
     /// The directory to which journal errors are reported.
     owner: OnceLock<Weak<DirectoryHandle<S>>>,
     sync_times: OnceLock<Arc<Histogram>>,
+    /// Moving average of the duration of all syncs.
+    recent_sync_nanos: AtomicU64,
+    /// The most partitions that are synced in parallel. The default applies until it is set.
+    io_threads: OnceLock<IoThreads>,
 }
 
 /// Handle to the thread that syncs one log directory.
@@ -79,7 +90,15 @@ impl<S: Storage> Flusher<S> {
             closed: false,
         });
         let (work, journal, owner, sync_times) = Default::default();
-        let inner = Arc::new(FlusherShared { queue, work, journal, owner, sync_times });
+        let inner = Arc::new(FlusherShared {
+            queue,
+            work,
+            journal,
+            owner,
+            sync_times,
+            recent_sync_nanos: AtomicU64::new(1_000_000),
+            io_threads: OnceLock::new(),
+        });
         let worker = FlushWorker::new(inner.clone(), name);
         let thread = Thread::spawn(format!("flush-{name}"), move || run(worker))?;
         Ok(Self { inner, thread: Mutex::new(Some(thread)) })
@@ -140,6 +159,14 @@ impl<S: Storage> Flusher<S> {
         self.inner.record_sync_time(time);
     }
 
+    pub(crate) fn set_io_threads(&self, io_threads: IoThreads) {
+        let _ = self.inner.io_threads.set(io_threads);
+    }
+
+    pub(crate) fn recent_sync_time(&self) -> Duration {
+        Duration::from_nanos(self.inner.recent_sync_nanos.load(Ordering::Relaxed))
+    }
+
     /// Syncs the queued partitions, then stops the thread.
     pub(crate) fn close(&self) {
         self.inner.queue.lock().closed = true;
@@ -161,6 +188,10 @@ impl<S: Storage> FlusherShared<S> {
     }
 
     fn record_sync_time(&self, time: Duration) {
+        // A concurrent update may be lost, which only drops a sample.
+        let average = Duration::from_nanos(self.recent_sync_nanos.load(Ordering::Relaxed));
+        let average = u64::try_from(moving_average(average, time).as_nanos()).unwrap_or(u64::MAX);
+        self.recent_sync_nanos.store(average, Ordering::Relaxed);
         if let Some(sync_times) = self.sync_times.get() {
             sync_times.record_time(time);
         }
@@ -185,18 +216,22 @@ impl<S: Storage> FlusherShared<S> {
 }
 
 fn run<S: Storage>(mut worker: FlushWorker<S>) {
+    let default_threads = IoThreads::default();
     loop {
         let (batch, mut must_recycle) = worker.inner.wait_for_work();
         if batch.is_empty() && !must_recycle {
             return worker.syncers.close();
         }
+        worker
+            .syncers
+            .set_max_threads(worker.inner.io_threads.get().unwrap_or(&default_threads).get());
         let journal = worker.inner.journal.get().cloned();
         match &journal {
             Some(journal) if 1 < batch.len() => {
                 worker.sync_together(journal, batch);
                 must_recycle = true;
             }
-            _ => batch.iter().for_each(|partition| _ = partition.flush()),
+            _ => batch.into_iter().for_each(|partition| worker.sync_alone(partition)),
         }
         journal.filter(|_| must_recycle).inspect(|journal| worker.recycle_journal_file(journal));
     }
@@ -206,20 +241,27 @@ fn run<S: Storage>(mut worker: FlushWorker<S>) {
 struct FlushWorker<S: Storage> {
     inner: Arc<FlusherShared<S>>,
     syncers: SyncThreadPool<S>,
-    /// Moving average of the duration of a small sync.
-    sync_time: Duration,
+    disk: DiskModel,
     /// The partitions with records in each journal file.
     partitions_by_file: HashMap<JournalFile, Vec<Weak<dyn SyncTarget<S>>>>,
 }
 
 impl<S: Storage> FlushWorker<S> {
     fn new(inner: Arc<FlusherShared<S>>, name: &str) -> Self {
-        let sync_time = Duration::from_millis(1);
         Self {
             inner,
             syncers: SyncThreadPool::new(name),
-            sync_time,
+            disk: DiskModel::default(),
             partitions_by_file: HashMap::new(),
+        }
+    }
+
+    /// Syncs one partition's files. A short sync runs on this thread, which saves a wakeup. A long one would delay the
+    /// partitions that are queued in the meantime.
+    fn sync_alone(&mut self, partition: Arc<dyn SyncTarget<S>>) {
+        match partition.can_flush_quickly(self.disk.max_journaled_bytes(1)) {
+            true => _ = partition.flush(),
+            false => self.syncers.queue_sync(partition),
         }
     }
 
@@ -229,7 +271,7 @@ impl<S: Storage> FlushWorker<S> {
         journal: &Arc<Journal<S>>,
         batch: VecDeque<Arc<dyn SyncTarget<S>>>,
     ) {
-        let max_bytes = max_journaled_bytes(self.sync_time);
+        let max_bytes = self.disk.max_journaled_bytes(self.syncers.max_threads());
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for partition in batch {
             match partition.prepare_journal_append(journal, max_bytes) {
@@ -238,7 +280,7 @@ impl<S: Storage> FlushWorker<S> {
                 SyncPlan::Share(append) => {
                     bytes += append.len();
                     entries.push((partition, append));
-                    if MAX_COMMIT_BYTES <= bytes {
+                    if self.disk.max_commit_bytes() <= bytes {
                         self.commit_to_journal(journal, std::mem::take(&mut entries), bytes);
                         bytes = 0;
                     }
@@ -266,7 +308,7 @@ impl<S: Storage> FlushWorker<S> {
     ) {
         // Sync a single partition directly: the journal would save no sync and write its records twice.
         if entries.len() < 2 {
-            return entries.iter().for_each(|(partition, _)| _ = partition.flush());
+            return entries.into_iter().for_each(|(partition, _)| self.sync_alone(partition));
         }
         let start_time = threads::now();
         let commit = || journal.commit(entries.iter().map(|(_, append)| append));
@@ -278,9 +320,7 @@ impl<S: Storage> FlushWorker<S> {
         match committed {
             Ok(Commit::Done { file, first }) => {
                 self.inner.record_sync_time(elapsed);
-                if bytes <= SMALL_SYNC_BYTES {
-                    self.sync_time = (self.sync_time * 7 + elapsed) / 8;
-                }
+                self.disk.record_commit(bytes, elapsed);
                 let file_partitions = self.partitions_by_file.entry(file).or_default();
                 for ((partition, append), first) in entries.into_iter().zip(first) {
                     if first {
@@ -302,20 +342,6 @@ impl<S: Storage> FlushWorker<S> {
         }
     }
 }
-
-/// The most bytes of one partition to write to the journal. Up to this size, writing the records a second time is
-/// faster than a separate sync of the partition.
-fn max_journaled_bytes(sync_time: Duration) -> usize {
-    let bytes = sync_time.as_micros() * MIN_BYTES_PER_MICROSECOND;
-    usize::try_from(bytes).unwrap_or(usize::MAX).clamp(16 << 10, 1 << 20)
-}
-
-/// Minimum expected disk throughput: 200 MB/s.
-const MIN_BYTES_PER_MICROSECOND: u128 = 200;
-/// Largest journal commit that counts as a small sync, which takes about as long as syncing a single byte.
-const SMALL_SYNC_BYTES: usize = 64 << 10;
-/// Maximum number of bytes per journal commit, so that the first partitions do not wait for too many others.
-const MAX_COMMIT_BYTES: usize = 1 << 20;
 
 /// Delay before syncing records that no request is waiting for. It delays no response; its only effect is that the high
 /// watermark advances this much later.

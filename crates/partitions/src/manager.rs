@@ -68,7 +68,7 @@ impl<S: Storage> std::fmt::Debug for ReplicaManager<S> {
 #[derive(Debug, Default)]
 pub struct LastLeadershipGain {
     /// Notified on each such leadership change.
-    pub changed: tokio::sync::Notify,
+    pub changed: ottla_net::WorkerShards<tokio::sync::Notify>,
     last_change: AtomicU64,
 }
 
@@ -76,7 +76,7 @@ impl LastLeadershipGain {
     /// Records that this broker has just become leader of a partition with followers.
     pub fn record_became_leader(&self, now: MonoTime) {
         self.last_change.store(now.as_nanos(), Ordering::Release);
-        self.changed.notify_waiters();
+        self.changed.iter().for_each(tokio::sync::Notify::notify_waiters);
     }
 
     /// Whether followers may not have learned of their new leader yet.

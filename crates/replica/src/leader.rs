@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch};
 
+/// A follower keeps up if it has everything that the log had this long ago.
+const KEEPING_UP_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Metadata of a partition that this broker leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
@@ -118,7 +121,7 @@ struct Follower {
     last_fetch: (MonoTime, Offset),
     /// Whether the follower may join the ISR.
     eligible: bool,
-    /// Set when a fetch reaches the log end offset; cleared when the follower lags too long or is removed from the ISR.
+    /// Set when the follower keeps up with the log; cleared when it lags too long or is removed from the ISR.
     recently_caught_up: bool,
     /// The follower's position at the last call to [`Leader::detect_stuck_follower`], if it was behind.
     last_stalled_at: Option<Offset>,
@@ -296,14 +299,28 @@ impl Leader {
         log_end: Offset,
         now: MonoTime,
     ) -> Result<bool, UnknownReplica> {
+        self.on_read_ahead_fetch(fetched, fetched.offset, log_end, now)
+    }
+
+    /// Like [`Self::on_follower_fetch`], for a follower that has received the records up to `received`. Those after
+    /// the fetch offset are not durable yet: they count for the follower's lag, but are not acknowledged.
+    pub(crate) fn on_read_ahead_fetch(
+        &mut self,
+        fetched: &FollowerFetch,
+        received: Offset,
+        log_end: Offset,
+        now: MonoTime,
+    ) -> Result<bool, UnknownReplica> {
         let follower = self.followers.iter_mut().find(|follower| follower.node == fetched.node);
         let follower = follower.ok_or(UnknownReplica)?;
         let (last_time, last_end) = follower.last_fetch;
-        if log_end <= fetched.offset {
+        if log_end <= received {
             follower.last_caught_up = Some(now);
-        } else if follower.end.is_some() && last_end <= fetched.offset {
+        } else if follower.end.is_some() && last_end <= received {
             // The follower has reached the offset that was the log end at the time of its previous fetch.
             follower.last_caught_up = follower.last_caught_up.max(Some(last_time));
+            // Under continuous load, no fetch ever arrives at the log end offset.
+            follower.recently_caught_up |= now.since(last_time) <= KEEPING_UP_INTERVAL;
         }
         follower.last_fetch = (now, log_end);
         follower.end = Some(fetched.offset);

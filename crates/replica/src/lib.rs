@@ -10,6 +10,7 @@
 //! request from the controller.
 //! * [`Fetcher`] is the follower's side for all partitions with the same leader: it selects the partitions for the next
 //! fetch, and pauses partitions after errors.
+//! * [`ReadAhead`] lets a follower fetch while it syncs.
 //! * [`truncation_offset`] computes the offset to which a follower must truncate its log (KIP-101, KIP-279).
 //!
 //! Leader election is not part of this crate; it is done by the controller.
@@ -19,6 +20,7 @@
 mod fetcher;
 mod follower;
 mod leader;
+mod read_ahead;
 mod replica;
 mod role;
 
@@ -28,6 +30,7 @@ pub use leader::{
     Assignment, FollowerFetch, IsrRequest, IsrResponse, IsrRules, Leader, UnknownReplica,
     UpdatedIsrState,
 };
+pub use read_ahead::ReadAhead;
 pub use replica::{
     Changes, FollowError, LeaderFetchResponse, NotEnoughReplicas, PositionCheck, Replica, Settings,
     TruncateError, TruncationOutcome,

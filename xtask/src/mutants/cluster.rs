@@ -2,7 +2,14 @@
 
 use super::Mutant;
 
-pub(crate) const MUTANTS: [Mutant; 15] = [
+pub(crate) const MUTANTS: [Mutant; 16] = [
+    Mutant {
+        name: "records that a follower has read ahead count as durable",
+        file: "replica/src/leader.rs",
+        find: "follower.end = Some(fetched.offset);",
+        replace: "follower.end = Some(received);",
+        test: "it",
+    },
     Mutant {
         name: "a replica acknowledges records before fsync",
         file: "replica/src/role.rs",

@@ -139,6 +139,7 @@ fn inner_request(
         received: ctx.received,
         started: ctx.started,
         forwarded: true,
+        fetch_header_tags: None,
         permissions: parts.authorization.permissions(identity.into(), api.name(), ctx.received),
     };
     Ok((inner_request, body))

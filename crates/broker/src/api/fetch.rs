@@ -17,7 +17,7 @@ use ottla_codec::{FileRange, InlineVec, RecordData, Str};
 use ottla_node_context::NodeContext;
 use ottla_partitions::{
     ChangedPartitions, FetchIsolation, Partition, PartitionKey, PendingCommits, QuotaSide,
-    ReadOutcome, ReadSpec, ReaderKind, TopicKey,
+    ReadAheadPositions, ReadOutcome, ReadSpec, ReaderKind, TopicKey,
 };
 use ottla_protocol::fetch_request::FetchRequest;
 use ottla_protocol::fetch_response::FetchResponse;
@@ -55,7 +55,15 @@ pub(crate) fn handle(
         Ok(context) => context,
         Err(code) => return Reply::Now(error_response(code)),
     };
+    crate::long_request::prepare(context.targets().len(), 0);
     let mut fetch = PendingFetch::new(parts, ctx, &request, context, now);
+    let is_follower = fetch.replica.is_some() && fetch.denied == DeniedTopics::Nothing;
+    if let Some(tags) = ctx.fetch_header_tags.clone().filter(|_| is_follower) {
+        match ReadAheadPositions::from_header_tags(tags) {
+            Ok(positions) => fetch.read_ahead = Some(positions),
+            Err(error) => return Reply::Close(format!("malformed Fetch header: {error}").into()),
+        }
+    }
     let deadline =
         now.after(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let no_wait = request.max_wait_ms <= 0;
@@ -241,6 +249,7 @@ struct PendingFetch {
     denied: DeniedTopics,
     /// For a follower's session: the partitions that have changed since they were last read.
     changed: Option<Arc<ChangedPartitions>>,
+    read_ahead: Option<ReadAheadPositions>,
     /// The consumer's rack, used to select a preferred read replica.
     rack: Option<Str>,
     isolation: FetchIsolation,
@@ -305,6 +314,7 @@ impl PendingFetch {
             context,
             replica,
             denied,
+            read_ahead: None,
             rack: consumer_rack(&parts.node, request),
             isolation: FetchIsolation::for_consumer(request.isolation_level),
             max_bytes,
@@ -358,19 +368,23 @@ impl PendingFetch {
         let throttled = self.replica.is_some()
             && partition.is_throttled(QuotaSide::Leader, self.parts.node.id());
         let is_delayed = throttled && self.is_quota_exceeded(partition);
+        let read_ahead = self.read_ahead_position(target);
+        let (offset, last_fetched_epoch) =
+            read_ahead.unwrap_or((target.params.fetch_offset, target.params.last_fetched_epoch));
         let spec = ReadSpec {
-            offset: target.params.fetch_offset,
+            offset,
             max_bytes: if is_delayed { 0 } else { clamp_size(target.params.max_bytes, remaining) },
             at_least_one: bytes_read == 0 && !is_delayed,
             isolation: if self.replica.is_some() { FetchIsolation::LogEnd } else { self.isolation },
             current_leader_epoch: target.params.current_leader_epoch,
-            last_fetched_epoch: target.params.last_fetched_epoch,
+            last_fetched_epoch,
             reader,
             avoids_disk: first,
         };
         let mut read = partition.read(&spec, self.parts.read_buffers.local())?;
         read.throttled = throttled;
         read.full &= !is_delayed;
+        read.caught_up &= read_ahead.is_none();
         read.is_reassignment = read.bytes() > 0
             && self.replica.is_some_and(|it| {
                 partition.is_adding_replica(&self.parts.node.image.load(), it.node)
@@ -385,6 +399,12 @@ impl PendingFetch {
             self.parts.replicas.isr_changes.enqueue(partition);
         }
         Ok(read)
+    }
+
+    /// The offset and last epoch from which a follower wants records, if it has unsynced ones after its fetch offset.
+    fn read_ahead_position(&self, target: &FetchTarget) -> Option<(i64, i32)> {
+        let positions = self.read_ahead.as_ref()?;
+        positions.get(&target.key).filter(|(offset, _)| target.params.fetch_offset < *offset)
     }
 
     /// Whether a throttled replica must wait because the replication quota is exceeded.
@@ -509,7 +529,7 @@ impl PendingFetch {
     async fn wait_for_change(&self, changed: &ChangedPartitions, deadline: MonoTime) -> bool {
         let parts = &self.parts;
         // Just after a leader change, wait only briefly: the follower cannot add new partitions until its next fetch.
-        let new_followers = parts.replicas.new_followers.changed.notified();
+        let new_followers = parts.replicas.new_followers.changed.local().notified();
         let now = parts.node.clock.now();
         let deadline = match parts.replicas.new_followers.expects_new_followers(now) {
             true => deadline.min(now.after(NEW_PARTITION_WAIT)),

@@ -32,8 +32,11 @@ pub(crate) fn handle(
         Some(topics) => ctx.version == 0 && topics.is_empty(),
     };
     let topics = if all_topics {
-        let topics = image.topic_ids().values().filter_map(|id| image.topic_by_id(*id));
-        let visible = topics.filter(|topic| ctx.may_describe_topic(&topic.name));
+        let topics = || image.topic_ids().values().filter_map(|id| image.topic_by_id(*id));
+        // Describing a partition is much cheaper than reading or writing it.
+        let partitions: usize = topics().map(|topic| topic.partitions.len()).sum();
+        crate::long_request::prepare(partitions / 16, 0);
+        let visible = topics().filter(|topic| ctx.may_describe_topic(&topic.name));
         visible.map(|topic| describe_topic(&image, topic, ctx)).collect()
     } else {
         let mut requested = request.topics.unwrap_or_default();

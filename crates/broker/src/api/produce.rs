@@ -48,6 +48,10 @@ pub(crate) fn handle_pipelined(
     parts: &Arc<NodeParts>,
     requests: InlineVec<(&RequestContext, ProduceRequest)>,
 ) -> InlineVec<Reply<ProduceResponse>> {
+    let topics = requests.iter().flat_map(|(_, request)| &request.topic_data);
+    let bytes: u64 = requests.iter().map(|(ctx, _)| ctx.bytes).sum();
+    let partitions = topics.map(|topic| topic.partition_data.len()).sum();
+    crate::long_request::prepare(partitions, usize::try_from(bytes).unwrap_or(usize::MAX));
     let mut appends = InlineVec::new();
     let mut states: InlineVec<ProduceState> = requests
         .into_iter()

@@ -184,6 +184,33 @@ fn kafka_broker_replicates_the_metadata_log() -> Result<()> {
     wait_for_topics(&mut kafka_driver, &["after"]).with_context(|| kafka.output_tail())
 }
 
+/// Kafka ignores the read-ahead positions and repeats records, which the follower must neither append nor provoke again.
+#[test]
+fn follower_stops_reading_ahead_from_a_kafka_leader() -> Result<()> {
+    ensure_java!();
+    let http = format!("127.0.0.1:{}", ottla_testkit::free_port()?);
+    let mut ottla =
+        Node::prepare(NodeOptions::default().with_property("ottla.http.listener", &http))?;
+    ottla.format(NodeKind::Ottla)?;
+    ottla.delay_syncs(Duration::from_millis(10));
+    ottla.start_as(NodeKind::Ottla)?;
+    let kafka = start_kafka_broker(&ottla)?;
+    let mut driver = Driver::start(kafka.bootstrap())?;
+    wait_for_both_brokers(&mut driver)?;
+    create_topic(&mut driver, "backlog", json!({"0": [2]}))?;
+    let generate = json!({"count": 6_000, "size": 1_000});
+    driver.call(&json!({"do": "produce", "topic": "backlog", "generate": generate}))?;
+    let reassign = ["partition", "move", "backlog", "--to", "2,1"];
+    ottla_testkit::run_ottla_at(ottla.bootstrap(), &reassign, "")?;
+    let segment =
+        |node: &Node| std::fs::read(node.data_dir().join("backlog-0/00000000000000000000.log"));
+    ensure!(segment(&ottla)? == segment(&kafka)?, "the replicas differ");
+    let (_, metrics) = ottla_testkit::http_get(&http, "/metrics")?;
+    let count = metrics.lines().find(|line| line.starts_with("ottla_replica_read_ahead_fetches"));
+    assert_eq!(count, Some("ottla_replica_read_ahead_fetches_total 1"));
+    Ok(())
+}
+
 fn metadata_snapshot_files(node: &Node) -> Vec<PathBuf> {
     let dir = node.data_dir().join("__cluster_metadata-0");
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path());

@@ -27,7 +27,7 @@ const ALIGNMENT_USIZE: usize = 4096;
 /// instead.
 pub(super) const ENTRIES_MAX: usize = 16 << 20;
 /// Maximum buffer size that is retained between frames, in bytes.
-const RETAINED_BUFFER_MAX: usize = 2 << 20;
+const RETAINED_BUFFER_MAX: usize = 8 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {

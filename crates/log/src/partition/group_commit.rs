@@ -143,6 +143,15 @@ impl<S: Storage> PartitionLog<S> {
         Some(new)
     }
 
+    /// The number of bytes that were appended since the last sync or journal commit. `None` if they span several
+    /// segments.
+    pub fn unsynced_bytes(&self) -> Option<u64> {
+        let (base, (durable_base, position)) =
+            (self.active_segment_base(), self.journal_state.durable);
+        let durable = if durable_base == base { position } else { 0 };
+        self.segments.last()?.size().checked_sub(durable).filter(|_| base <= self.flushed)
+    }
+
     /// Whether every durable record is synced in its segment, not just in the journal. Until then the files must stay
     /// open, because closing one may lose a pending write error.
     pub fn is_synced_in_segments(&self) -> bool {

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use ottla_client::HostPort;
-use ottla_log::Storage;
 use ottla_metrics::{Meter, Registry, label, table};
 use ottla_types::MonoTime;
 use parking_lot::Mutex;
 
-use super::{FetcherId, Key, ReplicaFetcherManager};
+use super::FetcherId;
 
 /// Metrics of one fetcher. As in Kafka, they are registered only while it has partitions to fetch.
 #[derive(Default)]
@@ -56,32 +55,13 @@ impl FetcherMetrics {
     }
 
     /// Requests per second, over about the last minute.
-    fn rate(&self, now: MonoTime) -> Option<f64> {
+    pub(super) fn rate(&self, now: MonoTime) -> Option<f64> {
         let meters = self.0.lock();
         Some(meters.as_ref()?.requests.rates(now.since(MonoTime::ZERO)).one_minute)
     }
 }
 
 /// The name of the equivalent fetcher thread in Kafka, used as a metric label.
-fn thread_name((leader, number): FetcherId) -> String {
+pub(super) fn thread_name((leader, number): FetcherId) -> String {
     format!("ReplicaFetcherThread-{number}-{leader}")
-}
-
-impl<S: Storage> ReplicaFetcherManager<S> {
-    /// The lowest request rate of any fetcher, per second; 0 if there are no fetchers.
-    pub fn min_fetch_rate(&self, now: MonoTime) -> f64 {
-        let state = self.state.lock();
-        let rates = state.tasks.values().filter_map(|fetcher| fetcher.metrics.rate(now));
-        rates.reduce(f64::min).unwrap_or_default()
-    }
-
-    /// Number of fetchers that exited unexpectedly.
-    pub fn dead_fetcher_count(&self) -> usize {
-        self.state.lock().tasks.values().filter(|fetcher| fetcher.task.is_finished()).count()
-    }
-
-    /// The name of a partition's fetcher, as used in metrics.
-    pub fn fetcher_name(&self, key: Key) -> Option<String> {
-        self.state.lock().sources.get(&key).copied().map(thread_name)
-    }
 }

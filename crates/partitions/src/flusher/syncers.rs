@@ -1,7 +1,7 @@
 //! Threads that sync the files of several partitions concurrently. They sync the partitions that cannot use the
 //! journal, and those with records in a full journal file, so that the file can be reused.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use ottla_log::{Journal, JournalFile, Storage};
@@ -9,14 +9,24 @@ use ottla_sys::threads::{Condvar, Mutex, Thread};
 
 use super::SyncTarget;
 
-/// Number of concurrent syncs. File systems merge some of them, and disks have command queues.
-const THREADS: usize = 4;
+/// Identifies a partition by its address.
+type TargetId = usize;
+
+fn target_id<S: Storage>(partition: &Arc<dyn SyncTarget<S>>) -> TargetId {
+    Arc::as_ptr(partition).addr()
+}
 
 #[derive(Debug)]
 struct WorkQueue<S: Storage> {
     /// Partitions that clients may be waiting for.
     urgent: VecDeque<Arc<dyn SyncTarget<S>>>,
+    /// The partitions in `urgent`. Each is queued once, because its sync covers all appends until it starts.
+    queued: HashSet<TargetId>,
+    /// The urgent syncs in progress. A second sync of the same partition would only block another thread.
+    running: Vec<TargetId>,
     recycling: Option<RecyclingJournalFile<S>>,
+    /// The most syncs that may run at once.
+    max_running: usize,
     closed: bool,
 }
 
@@ -49,23 +59,54 @@ pub(super) struct SyncThreadPool<S: Storage> {
     name: String,
     shared: Arc<SyncPoolState<S>>,
     threads: Vec<Thread>,
+    max_threads: usize,
 }
 
 impl<S: Storage> SyncThreadPool<S> {
     pub(super) fn new(name: &str) -> Self {
-        let work =
-            Mutex::new(WorkQueue { urgent: VecDeque::new(), recycling: None, closed: false });
+        let work = Mutex::new(WorkQueue {
+            urgent: VecDeque::new(),
+            queued: HashSet::new(),
+            running: Vec::new(),
+            recycling: None,
+            max_running: 1,
+            closed: false,
+        });
         let shared = Arc::new(SyncPoolState { work, work_available: Condvar::default() });
-        Self { name: name.to_owned(), shared, threads: Vec::new() }
+        Self { name: name.to_owned(), shared, threads: Vec::new(), max_threads: 1 }
+    }
+
+    pub(super) fn max_threads(&self) -> usize {
+        self.max_threads
+    }
+
+    /// Limits the parallel syncs. Recycling may use half of them, so that it cannot delay the
+    /// syncs that clients are waiting for.
+    pub(super) fn set_max_threads(&mut self, count: usize) {
+        if std::mem::replace(&mut self.max_threads, count.max(1)) != self.max_threads {
+            self.shared.work.lock().max_running = self.max_threads;
+        }
     }
 
     /// Queues a partition for a sync.
     pub(super) fn queue_sync(&mut self, partition: Arc<dyn SyncTarget<S>>) {
-        if !self.ensure_started() {
+        if !self.ensure_started(1) {
             partition.flush();
             return;
         }
-        self.shared.work.lock().urgent.push_back(partition);
+        let (mut work, id) = (self.shared.work.lock(), target_id(&partition));
+        if !work.queued.insert(id) {
+            return;
+        }
+        work.urgent.push_back(partition);
+        // The thread that is syncing this partition takes it again.
+        if work.running.contains(&id) {
+            return;
+        }
+        let recycling = work.recycling.as_ref().map_or(0, |recycling| recycling.running);
+        let needed = work.urgent.len() + work.running.len() + recycling;
+        drop(work);
+        self.ensure_started(needed);
         self.shared.work_available.notify_one();
     }
 
@@ -77,7 +118,7 @@ impl<S: Storage> SyncThreadPool<S> {
         recycling.remaining.extend(postponed);
         let due = !recycling.remaining.is_empty();
         drop(work);
-        if due && self.ensure_started() {
+        if due && self.ensure_started(self.max_threads.div_ceil(2)) {
             self.shared.work_available.notify_all();
         }
         true
@@ -93,14 +134,14 @@ impl<S: Storage> SyncThreadPool<S> {
         let recycling =
             RecyclingJournalFile { journal, file, remaining, postponed: Vec::new(), running: 0 };
         self.shared.work.lock().recycling = Some(recycling);
-        if self.ensure_started() {
+        if self.ensure_started(self.max_threads.div_ceil(2)) {
             self.shared.work_available.notify_all();
         }
     }
 
-    /// Starts any missing threads. Returns false if no thread is running afterwards.
-    pub(crate) fn ensure_started(&mut self) -> bool {
-        while self.threads.len() < THREADS {
+    /// Starts threads until there are `count`, or the maximum. Returns false if no thread is running afterwards.
+    fn ensure_started(&mut self, count: usize) -> bool {
+        while self.threads.len() < count.min(self.max_threads) {
             let name = format!("sync-{}-{}", self.name, self.threads.len());
             let shared = self.shared.clone();
             match Thread::spawn(name, move || run(&shared)) {
@@ -127,7 +168,10 @@ impl<S: Storage> SyncThreadPool<S> {
 fn run<S: Storage>(shared: &SyncPoolState<S>) {
     while let Some(task) = shared.next_task() {
         match task {
-            SyncTask::Urgent(partition) => _ = partition.flush(),
+            SyncTask::Urgent(partition) => {
+                partition.flush();
+                shared.work.lock().running.retain(|id| *id != target_id(&partition));
+            }
             SyncTask::Recycle(partition) => {
                 // A deleted partition needs no sync.
                 let synced = partition.upgrade().is_none_or(|partition| partition.flush());
@@ -137,19 +181,36 @@ fn run<S: Storage>(shared: &SyncPoolState<S>) {
     }
 }
 
+impl<S: Storage> WorkQueue<S> {
+    /// Takes the first queued partition that no thread is syncing.
+    fn take_urgent(&mut self) -> Option<Arc<dyn SyncTarget<S>>> {
+        if self.max_running <= self.running.len() {
+            return None;
+        }
+        let index = self.urgent.iter().position(|it| !self.running.contains(&target_id(it)))?;
+        let partition = self.urgent.remove(index)?;
+        self.queued.remove(&target_id(&partition));
+        self.running.push(target_id(&partition));
+        Some(partition)
+    }
+}
+
 impl<S: Storage> SyncPoolState<S> {
     fn next_task(&self) -> Option<SyncTask<S>> {
         let mut work = self.work.lock();
         loop {
-            if let Some(partition) = work.urgent.pop_front() {
+            if let Some(partition) = work.take_urgent() {
                 return Some(SyncTask::Urgent(partition));
             }
             // Skip the recycling, because the shutdown syncs every partition anyway.
             if work.closed {
                 return None;
             }
+            let max_recycling = work.max_running.div_ceil(2);
             if let Some(recycling) = &mut work.recycling {
-                if let Some(partition) = recycling.remaining.pop() {
+                if recycling.running < max_recycling
+                    && let Some(partition) = recycling.remaining.pop()
+                {
                     recycling.running += 1;
                     return Some(SyncTask::Recycle(partition));
                 }

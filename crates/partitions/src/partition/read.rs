@@ -10,7 +10,6 @@ use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicName};
 
 use super::offsets::DivergingEpoch;
 use super::{Partition, PartitionInner, check_epoch, leader_replica, usable_replica};
-use crate::purgatory::Purgatory;
 
 /// The upper bound of the offsets that are visible to a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +41,7 @@ impl FetchIsolation {
 /// Parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadSpec {
-    /// The fetch offset, as in the request.
+    /// The offset to read from, as in the request. For a follower that reads ahead, it is after the fetch offset.
     pub offset: i64,
     /// Maximum number of bytes.
     pub max_bytes: usize,
@@ -145,7 +144,11 @@ impl<S: Storage> Partition<S> {
             ReaderKind::Replica(node, Some((mut fetched, now))) if diverging.is_none() => {
                 fetched.eligible &= !ineligible_followers.contains(&node);
                 let has_epoch = spec.current_leader_epoch >= 0;
-                self.record_follower_fetch(replica, waiting, (&fetched, has_epoch), now)?
+                let read_offset = offset.unwrap_or(fetched.offset);
+                let changes = replica.on_read_ahead_fetch(&fetched, read_offset, now);
+                let changes = changes.map_err(|_| unknown_follower_error(has_epoch))?;
+                self.notify_waiters(waiting, &changes);
+                changes.isr_wanted
             }
             _ => false,
         };
@@ -221,21 +224,12 @@ impl<S: Storage> Partition<S> {
         }
         Ok(())
     }
+}
 
-    /// Records a follower's fetch at an offset within the log. Returns true if an ISR change must be requested.
-    fn record_follower_fetch(
-        &self,
-        replica: &mut Replica<S>,
-        waiting: &mut Purgatory,
-        (fetched, has_epoch): (&FollowerFetch, bool),
-        now: MonoTime,
-    ) -> Result<bool, ErrorCode> {
-        let changes = replica.on_follower_fetch(fetched, now).map_err(|_| match has_epoch {
-            // The follower has newer metadata, which this broker will receive shortly; the follower retries.
-            true => ErrorCode::UnknownLeaderEpoch,
-            false => ErrorCode::NotLeaderOrFollower,
-        })?;
-        self.notify_waiters(waiting, &changes);
-        Ok(changes.isr_wanted)
+fn unknown_follower_error(request_has_epoch: bool) -> ErrorCode {
+    match request_has_epoch {
+        // The follower has newer metadata, which this broker will receive shortly; the follower retries.
+        true => ErrorCode::UnknownLeaderEpoch,
+        false => ErrorCode::NotLeaderOrFollower,
     }
 }

@@ -160,6 +160,26 @@ impl<S: Storage> Partition<S> {
         self.with_replica(|replica| replica.position(leader))?
     }
 
+    /// Like [`Self::fetch_position`], with the offset up to which the log is durable.
+    pub(crate) fn fetch_progress(&self, leader: NodeId) -> Option<(Position, Offset)> {
+        self.with_replica(|replica| Some((replica.position(leader)?, replica.durable_to())))?
+    }
+
+    /// The typical duration of a sync in this partition's log directory.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.directory.load().recent_sync_time()
+    }
+
+    /// Starts making the log durable, without waiting. Returns false if it is durable already.
+    pub(crate) fn start_sync(self: &Arc<Self>) -> bool {
+        let is_unsynced = |replica: &Replica<S>| replica.durable_to() < replica.log().end_offset();
+        let is_unsynced = self.with_replica(is_unsynced).unwrap_or_default();
+        if is_unsynced {
+            self.request_flush(true);
+        }
+        is_unsynced
+    }
+
     /// Appends records fetched from the leader, and returns whether the log has grown. On a full disk the records are
     /// rejected, but the leader's log start offset is still applied, because that frees space.
     pub fn append_from_leader(
@@ -207,9 +227,18 @@ impl<S: Storage> Partition<S> {
     /// Wakes `wait` once the log is durable up to its end offset, as defined by `ottla.durability`. Returns false,
     /// without registering `wait`, if the log is already durable, has failed or is deleted.
     pub fn wake_when_durable(self: &Arc<Self>, wait: &Arc<RequestWaiter>) -> bool {
+        self.wake_when_durable_to(Offset(u64::MAX), wait)
+    }
+
+    /// Like [`Self::wake_when_durable`], for the records before `offset`.
+    pub(crate) fn wake_when_durable_to(
+        self: &Arc<Self>,
+        offset: Offset,
+        wait: &Arc<RequestWaiter>,
+    ) -> bool {
         let mut state = self.state.lock();
         let Some(replica) = &state.replica else { return false };
-        let end = replica.log().end_offset();
+        let end = replica.log().end_offset().min(offset);
         if replica.log().is_failed() || end <= replica.durable_to() {
             return false;
         }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_log::{BulkFlush, Journal, JournalAppend, LogDirectory, LogError, Storage, SyncPlan};
+use ottla_log::{
+    BulkFlush, Journal, JournalAppend, LogDirectory, LogError, PartitionLog, Storage, SyncPlan,
+};
 use ottla_sys::threads::{self, MutexGuard};
 
 use super::{Durability, Partition, PartitionInner};
@@ -37,6 +39,15 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
             self.notify_waiters(waiting, changes);
         }
         changes.is_some()
+    }
+
+    fn can_flush_quickly(&self, max_bytes: usize) -> bool {
+        let is_small = |log: &PartitionLog<S>| {
+            // A flush also writes the records that are durable only in the journal.
+            log.is_synced_in_segments()
+                && log.unsynced_bytes().is_some_and(|bytes| bytes <= max_bytes as u64)
+        };
+        !self.sync_lock.is_locked() && self.state.lock().log().is_none_or(is_small)
     }
 
     fn flush(&self) -> bool {

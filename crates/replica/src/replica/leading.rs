@@ -68,9 +68,23 @@ impl<S: Storage> Replica<S> {
         fetched: &FollowerFetch,
         now: MonoTime,
     ) -> Result<Changes, UnknownReplica> {
+        self.on_read_ahead_fetch(fetched, fetched.offset, now)
+    }
+
+    /// Like [`Self::on_follower_fetch`], for a follower that [reads ahead](crate::ReadAhead) from `read_offset`, which
+    /// must be within the log and not before the fetch offset.
+    ///
+    /// # Errors
+    /// Fails if this broker is not the leader, or the follower is not a known replica.
+    pub fn on_read_ahead_fetch(
+        &mut self,
+        fetched: &FollowerFetch,
+        read_offset: Offset,
+        now: MonoTime,
+    ) -> Result<Changes, UnknownReplica> {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return Err(UnknownReplica) };
-        let followers_start = leader.on_follower_fetch(fetched, end, now)?;
+        let followers_start = leader.on_read_ahead_fetch(fetched, read_offset, end, now)?;
         Ok(Changes { followers_start, ..self.advance_and_expand_isr() })
     }
 

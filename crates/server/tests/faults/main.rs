@@ -22,6 +22,7 @@ mod leaders;
 mod metadata;
 mod power;
 mod random;
+mod read_ahead;
 mod repair;
 mod unclean;
 mod voters;

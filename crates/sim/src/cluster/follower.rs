@@ -1,11 +1,11 @@
 //! The follower side of a broker: one fetch in flight per leader. With `ottla.durability=fsync`, the next fetch waits
-//! until the fetched records are synced.
+//! until the fetched records are synced, or reads ahead.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_quorum::Now;
-use ottla_replica::{Fetcher, Position};
+use ottla_replica::{Fetcher, Position, ReadAhead};
 use ottla_types::{NodeId, Offset};
 
 use super::broker::{Broker, Process};
@@ -21,6 +21,7 @@ const BACKOFF: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct LeaderFetcher {
     pub(super) core: Fetcher<Partition>,
+    read_ahead: ReadAhead<Partition>,
     in_flight: Option<u64>,
     last_fetch_id: u64,
     /// Replicas that must be synced up to an offset before the next fetch.
@@ -46,6 +47,10 @@ impl Process {
     }
 }
 
+fn has_records(response: &PartitionResponse) -> bool {
+    matches!(response, PartitionResponse::Records { records, .. } if !records.is_empty())
+}
+
 impl Broker {
     /// Sends the next fetch to a leader, unless one is in flight.
     pub(super) fn send_fetch(&mut self, leader: NodeId, now: Now, out: &mut StepOutput) {
@@ -63,7 +68,13 @@ impl Broker {
         if fetcher.in_flight.is_some() || !fetcher.awaiting_sync.is_empty() {
             return;
         }
-        let position = |id: Partition| replicas.get(&id)?.position(leader);
+        let log_end = |id: Partition| replicas.get(&id)?.position(leader);
+        let progress = |id| Some((log_end(id)?, replicas.get(&id)?.durable_to()));
+        fetcher.awaiting_sync.extend(fetcher.read_ahead.update(progress));
+        if !fetcher.awaiting_sync.is_empty() {
+            return;
+        }
+        let position = |id| fetcher.read_ahead.durable_position(id).or_else(|| log_end(id));
         let Some(plan) = fetcher.core.plan(now.mono, position) else {
             if let Some(due) = fetcher.core.poll_timeout() {
                 out.schedule(due.since(now.mono), Step::Fetch { node_index, generation, leader });
@@ -73,8 +84,10 @@ impl Broker {
         fetcher.last_fetch_id += 1;
         let fetch_id = fetcher.last_fetch_id;
         fetcher.in_flight = Some(fetch_id);
-        let positions =
-            plan.fetch.iter().filter_map(|id| Some((*id, fetcher.core.last_sent_position(*id)?)));
+        let positions = plan.fetch.iter().filter_map(|id| {
+            let sent = fetcher.core.last_sent_position(*id)?;
+            Some((*id, fetcher.read_ahead.read_position(*id).unwrap_or(sent), sent.offset))
+        });
         let positions = positions.collect();
         let (node, epoch) = (self.node, *epoch);
         let request =
@@ -121,10 +134,21 @@ impl Broker {
         fetcher.core.advance_session(0);
         let mut truncations: Vec<(Partition, Position, Truncation, Option<PartitionResponse>)> =
             Vec::new();
+        // A broker decides by the size of the response and its timing, so any mix of both modes must be safe.
+        let mut reads_ahead = fetch_id % 8 < 6 && responses.iter().any(|(.., it)| has_records(it));
         for (id, sent, response) in responses {
             let Some(replica) = replicas.get_mut(&id) else { continue };
+            let is_error = !matches!(response, PartitionResponse::Records { .. });
+            if is_error && fetcher.read_ahead.read_position(id).is_some() {
+                reads_ahead = false;
+                continue;
+            }
             match replica.apply_fetch_response(&sent, response.clone(), now.wall) {
                 FetchOutcome::Unchanged | FetchOutcome::Stale => fetcher.core.record_success(id),
+                FetchOutcome::Appended if reads_ahead => {
+                    fetcher.core.record_success(id);
+                    fetcher.read_ahead.record_append(id, sent);
+                }
                 FetchOutcome::Appended => {
                     fetcher.core.record_success(id);
                     fetcher.awaiting_sync.insert((id, replica.log().end_offset()));
@@ -144,6 +168,10 @@ impl Broker {
                     ));
                 }
             }
+        }
+        if !reads_ahead {
+            let log_end = |id| Some((id, replicas.get(&id)?.log().end_offset()));
+            fetcher.awaiting_sync.extend(fetcher.read_ahead.stop().filter_map(log_end));
         }
         if !truncations.is_empty() {
             // Checkpoint before truncating, or a power loss could leave a recovery point beyond the log end offset.

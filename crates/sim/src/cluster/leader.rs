@@ -6,7 +6,7 @@ use ottla_metadata::LeaderRecovery;
 use ottla_metadata::controller::{AlterPartition, AlteredPartition, IsrChange, Request, Response};
 use ottla_quorum::Now;
 use ottla_replica::{FollowerFetch, IsrRequest, IsrResponse, Position, UpdatedIsrState};
-use ottla_types::{BrokerEpoch, NodeId};
+use ottla_types::{BrokerEpoch, NodeId, Offset};
 
 use super::broker::{Broker, CONTROLLER_TIMEOUT};
 use super::replica::PartitionResponse;
@@ -23,7 +23,8 @@ pub(crate) struct FetchRequest {
     pub(crate) node: NodeId,
     pub(crate) epoch: Option<BrokerEpoch>,
     pub(crate) fetch_id: u64,
-    pub(crate) positions: Vec<(Partition, Position)>,
+    /// For each partition, the position to read from and the fetch offset, which is lower if the follower reads ahead.
+    pub(crate) positions: Vec<(Partition, Position, Offset)>,
 }
 
 /// A fetch that waits for new records.
@@ -35,7 +36,8 @@ impl Broker {
     pub(super) fn handle_fetch(&mut self, request: FetchRequest, now: Now, out: &mut StepOutput) {
         let (responses, has_data) = self.read_for_follower(&request, true, now);
         let Some(process) = &mut self.process else { return };
-        if has_data {
+        let reads_ahead = request.positions.iter().any(|(_, read, offset)| *offset < read.offset);
+        if has_data || reads_ahead {
             self.send_fetch_response(&request, responses, out);
         } else {
             let (from, fetch_id) = (request.from, request.fetch_id);
@@ -106,11 +108,11 @@ impl Broker {
         });
         let mut has_data = false;
         let mut responses = Vec::new();
-        for (id, position) in &request.positions {
+        for (id, position, fetch_offset) in &request.positions {
             let follower_state = FollowerFetch {
                 node: request.node,
                 broker_epoch: request.epoch,
-                offset: position.offset,
+                offset: *fetch_offset,
                 log_start: position.log_start,
                 eligible,
             };

@@ -226,7 +226,8 @@ impl Replica {
         }
         let mut needs_isr_change = false;
         if let Some(follower_state) = follower_state {
-            let Ok(changes) = self.core.on_follower_fetch(follower_state, now) else {
+            let Ok(changes) = self.core.on_read_ahead_fetch(follower_state, position.offset, now)
+            else {
                 return rejected;
             };
             needs_isr_change = self.record_changes(&changes);
