@@ -150,8 +150,8 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "the last stable offset does not wait for the high watermark",
         file: "producer/mod.rs",
-        find: "self.first_open_transaction_offset().into_iter().chain(unreplicated_transactions).min()",
-        replace: "{ let _: Option<Offset> = unreplicated_transactions; self.first_open_transaction_offset() }",
+        find: "self.first_open_transaction_offset().into_iter().chain(unreplicated).min()",
+        replace: "{ let _: Option<Offset> = unreplicated; self.first_open_transaction_offset() }",
         test: "transactions",
     },
     Mutant {
@@ -164,8 +164,8 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "a transaction begins without verification",
         file: "producer/mod.rs",
-        find: "Admission::Guarded(guard) => self.verifications.is_guard_valid(producer_id, guard),",
-        replace: "Admission::Guarded(_) => true,",
+        find: "self.verifications().is_some_and(|it| it.is_guard_valid(producer_id, guard))",
+        replace: "{ let _ = guard; true }",
         test: "transaction_verification",
     },
     Mutant {

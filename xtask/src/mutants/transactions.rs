@@ -69,8 +69,8 @@ pub(crate) const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "the last stable offset passes an open transaction",
         file: "log/src/producer/mod.rs",
-        find: "self.first_open_transaction_offset().into_iter().chain(unreplicated_transactions).min()",
-        replace: "unreplicated_transactions",
+        find: "self.first_open_transaction_offset().into_iter().chain(unreplicated).min()",
+        replace: "unreplicated",
         test: "it",
     },
     Mutant {

@@ -439,7 +439,7 @@ fn index_batch(
             count = 0;
         }
     }
-    Ok((full_after.unwrap_or(header.record_count.into()), full_after.is_some()))
+    Ok((full_after.unwrap_or_else(|| header.record_count.into()), full_after.is_some()))
 }
 
 /// Aborted transactions that overlap `from..to`.
