@@ -9,7 +9,7 @@ use ottla_log::storage::SimStorage;
 use ottla_log::{AppendOrigin, LogConfig, PartitionLog};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_replica::{
-    Assignment, Changes, Durability, EpochEnd, FollowError, FollowerFetch, IsrRules,
+    Assignment, Changes, Durability, EpochEnd, FollowError, FollowerFetch, IsrRules, Leader,
     LeaderFetchResponse, PositionCheck, Replica, Replication, RoleChange, Settings, TruncateError,
 };
 use ottla_types::{
@@ -143,4 +143,33 @@ fn leader_reports_diverging_epoch() {
     assert_eq!(check(3, 1), PositionCheck::Within);
     assert_eq!(check(5, 2), PositionCheck::Diverging(epoch_end));
     assert_eq!(leader.check_fetch_position(Offset(5), None), PositionCheck::Outside);
+}
+
+#[test]
+fn follower_that_keeps_up_under_continuous_load_can_join_the_isr() {
+    let rules = IsrRules { min_isr: 1, lag_max: Duration::from_secs(30) };
+    let assignment = Assignment {
+        leader_epoch: LeaderEpoch(0),
+        partition_epoch: PartitionEpoch(0),
+        replicas: vec![NodeId(1), NodeId(2)],
+        isr: vec![NodeId(1)],
+        recovering: false,
+    };
+    // Each fetch reaches the log end of the previous one. After a long pause, that does not show that it keeps up.
+    for (interval, high_watermark, joins) in [(10, 10, true), (5_000, 20, false)] {
+        let mut leader = Leader::new(NodeId(1), &assignment, Offset::ZERO, MonoTime::ZERO);
+        for (offset, millis) in [(0, 1), (10, 1 + interval)] {
+            let fetch = FollowerFetch {
+                node: NodeId(2),
+                broker_epoch: None,
+                offset: Offset(offset),
+                log_start: Offset::ZERO,
+                eligible: true,
+            };
+            let now = MonoTime::from_millis(millis);
+            leader.on_follower_fetch(&fetch, Offset(offset + 10), now).unwrap();
+        }
+        assert_eq!(leader.high_watermark(Offset(20), &rules), Some(Offset(high_watermark)));
+        assert_eq!(leader.expand(Offset(high_watermark)), joins);
+    }
 }
