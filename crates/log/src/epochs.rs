@@ -146,14 +146,23 @@ impl LeaderEpochs {
         self.changed != CheckpointState::Current
     }
 
-    /// Whether the checkpoint file is out of date for records before `end`. A missing epoch that has no records yet
-    /// does not count, because after a restart the leader has a later epoch anyway.
+    /// Whether the checkpoint file is out of date for records before `end`.
     pub(crate) fn is_checkpoint_stale_before(&self, end: Offset) -> bool {
         match self.changed {
             CheckpointState::Current => false,
             CheckpointState::MissingFrom(start) => start < end,
             CheckpointState::Stale => true,
         }
+    }
+
+    /// Whether the checkpoint file is correct, except that it lacks an epoch that has records before `end`.
+    pub(crate) fn checkpoint_lacks_epoch_before(&self, end: Offset) -> bool {
+        matches!(self.changed, CheckpointState::MissingFrom(start) if start < end)
+    }
+
+    /// Makes the next flush write the checkpoint file if it differs at all from the entries in memory.
+    pub(crate) fn require_complete_checkpoint(&mut self) {
+        self.set_checkpoint_stale(self.is_checkpoint_stale());
     }
 
     /// Marks the checkpoint file as current if the entries equal `stored`, those that were read from it.

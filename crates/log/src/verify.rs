@@ -184,8 +184,8 @@ pub fn unclean_recovery_points<S: Storage>(
     Ok(Some(parse_offsets(&to_kafka_format(&String::from_utf8_lossy(&text))).unwrap_or_default()))
 }
 
-/// Like [`verify`], for a log that may not have been closed. Leader epochs that start at or after `recovery_point` need
-/// not be checkpointed yet, because recovery reads them from the batches. The records before it must all be present.
+/// Like [`verify`], for a log that may not have been closed. The records before `recovery_point` must all be present.
+/// Leader epochs that start in its segment or later need not be checkpointed yet: recovery reads them from the batches.
 ///
 /// # Errors
 /// As for [`verify`].
@@ -244,7 +244,7 @@ pub(crate) struct SegmentList<'a> {
     /// Base offset of the active segment, if `files` are the closed and synced segments of a live log.
     pub(crate) next_base: Option<Offset>,
     pub(crate) epochs: Option<&'a LeaderEpochs>,
-    /// Leader epochs that start at or after this offset are not checked.
+    /// Leader epochs are not checked in segments that end at or after this offset.
     pub(crate) recovery_point: Option<Offset>,
 }
 
@@ -407,7 +407,8 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         if before.epoch.is_none_or(|before| before < found) {
             // The leader epoch cache has no entry for offsets below the log start offset.
             let checkpointed = self.epochs.and_then(|epochs| epochs.epoch_at(header.base_offset));
-            let is_pending = self.recovery_point.is_some_and(|point| point <= header.base_offset);
+            let is_pending =
+                self.recovery_point.is_some_and(|point| self.next.is_none_or(|next| point <= next));
             if !is_pending && checkpointed.is_some_and(|checkpointed| checkpointed != found) {
                 let problem =
                     Problem::Derived("the leader epoch checkpoint does not match the batches");

@@ -467,6 +467,8 @@ impl<S: Storage> PartitionLog<S> {
             "a new segment's base offset is above the active segment's"
         );
         self.dir_unsynced = true;
+        // After a truncation, the active segment may be an earlier one than at the last flush.
+        self.unsynced_from = self.unsynced_from.min(self.active_segment_base());
         let next = Segment::create(&self.location, base, now).or_else(|error| {
             // Remove the partly created segment: at the next startup it would hide any records that are appended to the
             // old segment from now on.

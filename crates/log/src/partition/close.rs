@@ -63,6 +63,7 @@ impl<S: Storage> PartitionLog<S> {
     // Whether the files have not been modified since the last close.
     fn is_unchanged_since_close(&self) -> bool {
         let all_synced = self.flushed == self.end && self.segments.iter().all(|s| !s.is_unsynced());
+        // A missing epoch without records does not count, because after a restart the leader has a later epoch anyway.
         let changed = self.dir_unsynced
             || self.is_new_dir
             || self.epochs.is_checkpoint_stale_before(self.end);

@@ -139,9 +139,11 @@ impl<S: Storage> PartitionLog<S> {
         if !self.needs_flush() {
             return Ok(None);
         }
+        let first = self.segment_index_of(self.unsynced_from);
+        debug_assert!(self.segments.iter().take(first).all(|segment| !segment.is_unsynced()));
         let Self { segments, location, snapshots, health: condition, .. } = self;
         let (mut bases, mut files, mut trusted_paths) = (Vec::new(), Vec::new(), Vec::new());
-        for index in 0..segments.len() {
+        for index in first..segments.len() {
             let after = segments.get(index + 1).map(|next| next.base());
             let segment = &mut segments[index];
             if !segment.is_unsynced() {
@@ -162,8 +164,14 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     fn needs_flush(&self) -> bool {
-        let dir_entries = self.dir_unsynced || self.is_new_dir || self.epochs.is_checkpoint_stale();
+        let dir_entries = self.dir_unsynced || self.is_new_dir || self.must_write_epochs();
         self.flushed != self.end || dir_entries || self.journal_state.depends_on_journal
+    }
+
+    /// Recovery reads the active segment's leader epochs from its batches, in Kafka too. Writing them would add two
+    /// syncs and a rename to the first append of each replica after a failover.
+    fn must_write_epochs(&self) -> bool {
+        self.epochs.is_checkpoint_stale_before(self.active_segment_base())
     }
 
     /// `bases` are the base offsets of the unsynced segments.
@@ -173,9 +181,11 @@ impl<S: Storage> PartitionLog<S> {
         files: Vec<Arc<S::File>>,
         trusted_paths: Vec<PathBuf>,
     ) -> FlushJob<S> {
-        let epochs =
-            self.epochs.is_checkpoint_stale().then(|| (self.epochs_path(), self.epochs.render()));
+        if self.dir_unsynced || self.is_new_dir {
+            self.epochs.require_complete_checkpoint();
+        }
         let work = self.take_unsynced(bases);
+        let epochs = work.epochs.then(|| (self.epochs_path(), self.epochs.render()));
         let end_position = (self.active_segment_base(), self.active_segment().size());
         FlushJob {
             storage: Arc::clone(&self.location.storage),
@@ -193,15 +203,18 @@ impl<S: Storage> PartitionLog<S> {
     /// Transfers all unsynced state to a new job, which does not cover later changes.
     fn take_unsynced(&mut self, segments: Vec<Offset>) -> Arc<FlushWork> {
         self.set_segments_unsynced(&segments, false);
+        self.unsynced_from = self.active_segment_base();
         let work = Arc::new(FlushWork {
             segments,
             dir_entries: std::mem::take(&mut self.dir_unsynced),
             is_new_dir: std::mem::take(&mut self.is_new_dir),
-            epochs: self.epochs.is_checkpoint_stale(),
+            epochs: self.must_write_epochs(),
             depends_on_journal: std::mem::take(&mut self.journal_state.depends_on_journal),
             ..FlushWork::default()
         });
-        self.epochs.set_checkpoint_stale(false);
+        if work.epochs {
+            self.epochs.set_checkpoint_stale(false);
+        }
         self.flushing.reserve_exact(1);
         self.flushing.push(Arc::clone(&work));
         work
@@ -209,6 +222,7 @@ impl<S: Storage> PartitionLog<S> {
 
     fn restore_unsynced(&mut self, work: &FlushWork) {
         self.set_segments_unsynced(&work.segments, true);
+        self.unsynced_from = Offset::ZERO;
         self.dir_unsynced |= work.dir_entries;
         self.is_new_dir |= work.is_new_dir;
         self.journal_state.depends_on_journal |= work.depends_on_journal;
@@ -244,7 +258,7 @@ impl<S: Storage> PartitionLog<S> {
     /// Whether a directory entry or the leader epoch checkpoint is not durable yet. The journal covers neither.
     pub(super) fn has_unsynced_dir_entries(&self) -> bool {
         let running = self.flushing.iter().any(|work| work.syncs_dir_entries());
-        self.dir_unsynced || self.is_new_dir || self.epochs.is_checkpoint_stale() || running
+        self.dir_unsynced || self.is_new_dir || self.must_write_epochs() || running
     }
 
     /// Handles the result of a job; returns the offset up to which the log is durable.
@@ -308,6 +322,8 @@ impl<S: Storage> PartitionLog<S> {
     pub(super) fn run_flush_job(&mut self, active_indexes: bool) -> Result<Offset, LogError> {
         self.reject_if_failed()?;
         self.revoke_flushes()?;
+        self.unsynced_from = Offset::ZERO;
+        self.epochs.require_complete_checkpoint();
         let Some(job) = self.create_flush_job(active_indexes)? else { return Ok(self.flushed) };
         let outcome = job.run();
         self.complete_flush(job, outcome)

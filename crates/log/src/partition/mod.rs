@@ -70,6 +70,8 @@ pub struct PartitionLog<S: Storage> {
     requested_start: Offset,
     end: Offset,
     flushed: Offset,
+    /// The segments before the one that holds this offset have no unsynced records, so a flush need not visit them.
+    unsynced_from: Offset,
     epochs: LeaderEpochs,
     /// While the disk is too full to write the leader epoch checkpoint: the offset up to which that file is valid.
     epochs_valid_to: Option<Offset>,
@@ -136,6 +138,7 @@ impl<S: Storage> PartitionLog<S> {
             requested_start: parts.requested_start,
             end: parts.end,
             flushed: parts.flushed,
+            unsynced_from: Offset::ZERO,
             epochs: parts.epochs,
             epochs_valid_to: None,
             producers: parts.producers,

@@ -152,6 +152,10 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         if segments.len() == self.segments.len() {
+            // No batch will be left from which recovery could read the latest leader epoch.
+            if self.epochs.checkpoint_lacks_epoch_before(self.end) {
+                self.flush()?;
+            }
             // All segments have expired, so roll first: the log needs an active segment.
             self.roll(now).map_err(|error| match error {
                 AppendError::NoSpace { source, .. } | AppendError::Disk { source, .. } => source,

@@ -14,6 +14,7 @@ use super::{LogLocation, Segment};
 use crate::batch_scanner::{HeaderScanner, read_corrected_header};
 use crate::error::ReadError;
 use crate::index::TimeEntry;
+use crate::partition::sync_if_exists;
 use crate::read_window::ReadWindow;
 use crate::storage::{Storage, StorageFile};
 
@@ -182,7 +183,8 @@ impl<F: StorageFile> Segment<F> {
             entries.into_iter().chain(max).for_each(|entry| self.time_index.push(entry));
             self.max_timestamp = Some(max);
             self.time_index.unload(&*location.storage, &location.dir)?;
-            self.unsynced = true;
+            // A flush does not visit old segments. If this sync is lost, the next process verifies the index again.
+            sync_if_exists(&*location.storage, &self.time_index.path(&location.dir))?;
         }
         Ok(())
     }

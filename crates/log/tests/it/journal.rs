@@ -4,13 +4,14 @@
 
 mod replay;
 
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::common::{PARENT, client_batch, config, read_values, wall_time};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
-    Checkpoint, Commit, DirectoryError, Journal, LogDirectory, MetaProperties, OpenInfo,
+    Checkpoint, Commit, DirectoryError, Journal, LogConfig, LogDirectory, MetaProperties, OpenInfo,
     PartitionLog, Storage, StorageFile, SyncPlan, UnrecoveredLog,
 };
 use ottla_types::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition, Uuid};
@@ -117,18 +118,73 @@ pub(crate) fn first_frame() -> Vec<u8> {
 
 /// Recovers a partition and returns its record values. The log directory must have been opened first.
 fn recovered_values(storage: &Arc<SimStorage>, name: &str) -> Vec<String> {
+    read_values(&mut recover(storage, name, Offset(0)))
+}
+
+fn recover(storage: &Arc<SimStorage>, name: &str, recovery_point: Offset) -> Log {
     let info = OpenInfo {
         partition: TopicPartition::parse(name).unwrap(),
         topic_id: Some(TOPIC),
         clean: false,
-        recovery_point: Offset(0),
+        recovery_point,
         log_start: Offset(0),
         config: Arc::new(config()),
         accept_damage: false,
         now: wall_time(2),
     };
     let opened = UnrecoveredLog::open(Arc::clone(storage), Path::new(PARENT).join(name), info);
-    read_values(&mut opened.unwrap().recover().unwrap().0)
+    opened.unwrap().recover().unwrap().0
+}
+
+/// A log whose record at offset 2 starts leader epoch 5, and is durable through the journal alone.
+fn log_with_a_new_epoch(disk: &TestDisk) -> Log {
+    let mut log = disk.create("t-0");
+    append(&mut log, "second");
+    disk.commit(&mut [&mut log]);
+    log.append(&client_batch(&log, &["third"]), LeaderEpoch(5), wall_time(1)).unwrap();
+    let before = disk.storage.crash_point_count();
+    disk.commit(&mut [&mut log]);
+    assert_eq!(disk.storage.crash_point_count() - before, 2, "one write and one sync");
+    log
+}
+
+#[test]
+fn new_leader_epoch_needs_no_sync_of_its_own_and_survives_a_crash() {
+    let disk = TestDisk::new();
+    let log = log_with_a_new_epoch(&disk);
+    let after = disk.crash();
+    open(&after).unwrap();
+    let (dir, point) = (log.dir(), Some(log.recovery_point()));
+    let report =
+        ottla_log::verify_unflushed(&*after, dir, point, &mut |_| ControlFlow::Continue(()))
+            .unwrap();
+    assert_eq!(report.findings, []);
+    let recovered = recover(&after, "t-0", log.recovery_point());
+    let epochs = [1, 2].map(|offset| recovered.epoch_at(Offset(offset)));
+    assert_eq!(epochs, [Some(LeaderEpoch(0)), Some(LeaderEpoch(5))]);
+}
+
+#[test]
+fn leader_epoch_is_checkpointed_once_recovery_cannot_read_it() {
+    let roll_and_flush = |log: &mut Log| {
+        log.roll(wall_time(2)).unwrap();
+        let job = log.prepare_flush().unwrap();
+        let result = job.run();
+        log.complete_flush(job, result).unwrap();
+    };
+    let close = |log: &mut Log| log.close().unwrap();
+    let expire_all = |log: &mut Log| {
+        let retention = Some(std::time::Duration::ZERO);
+        log.set_config(Arc::new(LogConfig { retention, ..config() }));
+        drop(log.expire(wall_time(1 << 50), log.end_offset()).unwrap().unwrap());
+    };
+    for change in [roll_and_flush, close, expire_all] {
+        let disk = TestDisk::new();
+        let mut log = log_with_a_new_epoch(&disk);
+        change(&mut log);
+        let stored = disk.crash().read_small(&log.dir().join("leader-epoch-checkpoint"));
+        assert_eq!(stored.unwrap().unwrap(), b"0\n2\n0 0\n5 2\n");
+    }
 }
 
 #[test]

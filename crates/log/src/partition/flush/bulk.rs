@@ -145,6 +145,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     fn create_bulk_flush(&mut self, closes: bool) -> BulkFlush<S> {
+        self.epochs.require_complete_checkpoint();
         let unsynced = self.segments.iter().filter(|segment| segment.is_unsynced());
         let bases = unsynced.map(|segment| segment.base()).collect();
         let job = self.start_flush_job(bases, Vec::new(), Vec::new());
