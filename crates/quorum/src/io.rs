@@ -42,7 +42,7 @@ pub struct QuorumConfig {
     pub election_backoff_max: Duration,
     /// Seed for that jitter.
     pub seed: Seed,
-    /// Size of the write-ahead log above which it is trimmed, in bytes.
+    /// The write-ahead log is trimmed whenever it has grown by this many bytes.
     pub trim_from: usize,
     /// Maximum bytes of entries to retain for lagging peers; a peer that needs older entries gets a snapshot.
     pub keep_for_peers: usize,

@@ -58,6 +58,8 @@ pub struct Quorum {
     pub(crate) dirty: DirtyFiles,
     pub(crate) last_write: u64,
     pub(crate) wal_bytes: usize,
+    /// What the last attempt to trim the write-ahead log left of it, in bytes, for example for a peer that is down.
+    pub(crate) retained_wal_bytes: usize,
     pub(crate) in_flight: Option<InFlightWrites>,
     pub(crate) last_persist: u64,
     pub(crate) outputs: VecDeque<Output>,
@@ -221,6 +223,7 @@ impl Quorum {
             quorum_state: None,
             last_write: opened.last_write,
             wal_bytes,
+            retained_wal_bytes: 0,
             in_flight: None,
             last_persist: 0,
             outputs,

@@ -93,7 +93,7 @@ impl Quorum {
             // Writes are numbered from 1 in each file, so that a reader can infer the number of a corrupt write.
             self.last_write = u64::from(!all.is_empty());
             let body = encode_wal_write(self.last_write, &all);
-            self.wal_bytes = body.len();
+            (self.wal_bytes, self.retained_wal_bytes) = (body.len(), body.len());
             let header = encode_wal_header(self.state.generation);
             writes.push(FileWrite::NewWal([header, body].concat().into()));
         } else if !entries.is_empty() {
@@ -211,7 +211,8 @@ impl Quorum {
 
     fn maybe_request_sync(&mut self) {
         let trimmable = self.log_end > self.raw.store().trim_point().end;
-        if self.wal_bytes >= self.config.trim_from && trimmable && !self.syncing {
+        let growth = self.wal_bytes.saturating_sub(self.retained_wal_bytes);
+        if growth >= self.config.trim_from && trimmable && !self.syncing {
             self.syncing = true;
             self.outputs.push_back(Output::SyncLog(self.log_end));
         }
@@ -220,6 +221,7 @@ impl Quorum {
     /// Handles a sync of the metadata log up to `end`, which allows trimming the write-ahead log up to there.
     pub(crate) fn on_log_synced(&mut self, end: ottla_types::Offset) {
         self.syncing = false;
+        self.retained_wal_bytes = self.wal_bytes;
         assert!(end <= self.log_end, "the synced offset is beyond the log end offset");
         let applied = self.raw.raft.raft_log.applied;
         let store = self.raw.store();

@@ -39,6 +39,23 @@ scripts! {
 }
 
 #[test]
+fn leader_does_not_sync_for_every_commit_while_a_voter_is_down() {
+    let mut cluster = Cluster::default();
+    cluster.start(1);
+    cluster.nodes.get_mut(&1).unwrap().config.trim_from = 2_000;
+    cluster.crash(1);
+    cluster.elect(1);
+    cluster.crash(3);
+    for _ in 0..100 {
+        cluster.run_command("propose 1 1");
+        cluster.deliver();
+    }
+    let count = |text| cluster.transcript.matches(text).count();
+    assert_eq!(count("1: append"), 100);
+    assert!((1..20).contains(&count("1: sync the log")), "{}", cluster.transcript);
+}
+
+#[test]
 fn observer_that_becomes_a_voter_is_listed_once() {
     // Records a Fetch from node 4, and returns the leader's numbers of voters and observers.
     let fetch_and_count = |cluster: &mut Cluster| {
