@@ -171,8 +171,8 @@ impl<S: Storage> FetcherTask<S> {
         let max_backoff = self.node.config.load().replication.fetch_backoff;
         let backoff = INITIAL_BACKOFF.saturating_mul(1 << self.failures).min(max_backoff);
         self.failures = (self.failures + 1).min(MAX_FAILURE_COUNT);
-        // A new inbox message, for example after a leader change, ends the backoff early.
-        let _ = tokio::time::timeout(backoff, self.inbox.ready.notified()).await;
+        // A partition that this leader has gained ends the backoff early; those that leave a dead leader do not.
+        let _ = tokio::time::timeout(backoff, self.inbox.followed.notified()).await;
     }
 
     /// Applies the changes from the inbox; returns the partitions that are newly followed.

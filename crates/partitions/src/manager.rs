@@ -67,7 +67,7 @@ impl<S: Storage> std::fmt::Debug for ReplicaManager<S> {
 /// Tracks when this broker last became leader of partitions with followers.
 #[derive(Debug, Default)]
 pub struct LastLeadershipGain {
-    /// Notified on each such leadership change.
+    /// Notified on such a leadership change, unless new followers are already expected.
     pub changed: ottla_net::WorkerShards<tokio::sync::Notify>,
     last_change: AtomicU64,
 }
@@ -75,8 +75,12 @@ pub struct LastLeadershipGain {
 impl LastLeadershipGain {
     /// Records that this broker has just become leader of a partition with followers.
     pub fn record_became_leader(&self, now: MonoTime) {
+        // While new followers are expected, fetches wait only briefly anyway.
+        let has_long_waits = !self.expects_new_followers(now);
         self.last_change.store(now.as_nanos(), Ordering::Release);
-        self.changed.iter().for_each(tokio::sync::Notify::notify_waiters);
+        if has_long_waits {
+            self.changed.iter().for_each(tokio::sync::Notify::notify_waiters);
+        }
     }
 
     /// Whether followers may not have learned of their new leader yet.

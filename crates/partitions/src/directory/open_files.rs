@@ -27,24 +27,42 @@ pub(crate) trait FileOwner: std::fmt::Debug + Send + Sync {
     fn sync_if_old(self: Arc<Self>, now: MonoTime);
 }
 
-/// The partitions with open files, in the order in which they were opened.
+/// How many evicted partitions each new one tries to close. More than one, so that their number shrinks.
+const RETRIES_PER_ADD: usize = 2;
+
+/// The partitions with open files.
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
     soft_limit: usize,
     /// Above this limit, an append first syncs and closes another partition's files, so that file descriptors remain
     /// for the syncs themselves.
     hard_limit: AtomicUsize,
-    partitions: Mutex<VecDeque<Weak<dyn FileOwner>>>,
-    /// Number of partitions that threads have dequeued in order to close their files. Modified only under the queue's
-    /// lock.
-    closing: AtomicUsize,
+    queues: Mutex<Queues>,
+}
+
+type Queue = VecDeque<Weak<dyn FileOwner>>;
+
+#[derive(Debug, Default)]
+struct Queues {
+    /// Within the soft limit, in the order in which they were opened.
+    recent: Queue,
+    /// Evicted, but waiting for a sync.
+    evicted: Queue,
+    /// Number of partitions that threads have dequeued in order to close their files.
+    closing: usize,
+}
+
+impl Queues {
+    fn len(&self) -> usize {
+        self.recent.len() + self.evicted.len() + self.closing
+    }
 }
 
 impl OpenFiles {
     /// Allows `soft_limit` partitions, but at least one, to keep files open.
     pub(super) fn new(soft_limit: usize) -> Self {
-        let (partitions, closing) = Default::default();
-        Self { soft_limit: soft_limit.max(1), hard_limit: usize::MAX.into(), partitions, closing }
+        let (soft_limit, hard_limit) = (soft_limit.max(1), usize::MAX.into());
+        Self { soft_limit, hard_limit, queues: Mutex::default() }
     }
 
     /// Sets how many partitions may keep files open while they have pending syncs.
@@ -55,48 +73,57 @@ impl OpenFiles {
     /// Adds a partition that has opened its file, and closes the oldest files if there are too many. The caller must
     /// not hold a partition's lock.
     pub(crate) fn add(&self, partition: Arc<dyn FileOwner>) {
-        let mut open = self.partitions.lock();
-        open.push_back(Arc::downgrade(&partition));
-        let total = open.len() + self.closing.load(Ordering::Relaxed);
-        let is_over = self.hard_limit.load(Ordering::Relaxed) < total;
-        let excess = open.len().saturating_sub(self.soft_limit).max(is_over.into());
-        let evicted: Vec<_> = open.drain(..excess).collect();
-        self.closing.fetch_add(excess, Ordering::Relaxed);
-        drop(open);
-        if let Some(oldest) = evicted.first().filter(|_| is_over).and_then(Weak::upgrade) {
+        let mut queues = self.queues.lock();
+        queues.recent.push_back(Arc::downgrade(&partition));
+        let is_over = self.hard_limit.load(Ordering::Relaxed) < queues.len();
+        let retries = queues.evicted.len().min(RETRIES_PER_ADD);
+        let excess = queues.recent.len().saturating_sub(self.soft_limit);
+        let excess = excess.max((is_over && retries == 0).into());
+        let Queues { recent, evicted, closing } = &mut *queues;
+        let oldest: Queue = evicted.drain(..retries).chain(recent.drain(..excess)).collect();
+        *closing += oldest.len();
+        drop(queues);
+        if let Some(oldest) = oldest.front().filter(|_| is_over).and_then(Weak::upgrade) {
             oldest.sync_files();
         }
-        self.requeue_still_open(evicted, |partition| !partition.close_files());
+        let (taken, still_open) = (oldest.len(), close_each(oldest, FileOwner::close_files));
+        if 0 < taken {
+            let mut queues = self.queues.lock();
+            queues.closing -= taken;
+            queues.evicted.extend(still_open);
+        }
     }
 
-    /// Closes the files of partitions that have had no append since the last call.
+    /// Closes the files of evicted partitions, and of those that have had no append since the last call.
     pub(crate) fn close_idle(&self) {
-        let mut open = self.partitions.lock();
-        let all = Vec::from(std::mem::take(&mut *open));
-        self.closing.fetch_add(all.len(), Ordering::Relaxed);
-        drop(open);
-        self.requeue_still_open(all, |partition| !partition.close_idle_files());
+        let mut queues = self.queues.lock();
+        let (recent, evicted) =
+            (std::mem::take(&mut queues.recent), std::mem::take(&mut queues.evicted));
+        let taken = recent.len() + evicted.len();
+        queues.closing += taken;
+        drop(queues);
+        let recent = close_each(recent, FileOwner::close_idle_files);
+        let evicted = close_each(evicted, FileOwner::close_files);
+        let mut queues = self.queues.lock();
+        queues.closing -= taken;
+        recent.into_iter().rev().for_each(|weak| queues.recent.push_front(weak));
+        queues.evicted.extend(evicted);
     }
 
     /// Syncs records that have been unsynced for `flush.ms`.
     pub(crate) fn sync_old_records(&self, now: MonoTime) {
-        let all: Vec<_> = self.partitions.lock().iter().filter_map(Weak::upgrade).collect();
+        let queues = self.queues.lock();
+        let all = queues.evicted.iter().chain(&queues.recent).filter_map(Weak::upgrade);
+        let all: Vec<_> = all.collect();
+        drop(queues);
         all.into_iter().for_each(|partition| partition.sync_if_old(now));
     }
+}
 
-    // Puts the partitions for which `stays_open` is true back at the front of the queue.
-    fn requeue_still_open(
-        &self,
-        partitions: Vec<Weak<dyn FileOwner>>,
-        stays_open: impl Fn(Arc<dyn FileOwner>) -> bool,
-    ) {
-        let stays_open = |weak: &Weak<dyn FileOwner>| weak.upgrade().is_some_and(&stays_open);
-        let taken = partitions.len();
-        let still_open: Vec<_> = partitions.into_iter().filter(stays_open).collect();
-        let mut open = self.partitions.lock();
-        self.closing.fetch_sub(taken, Ordering::Relaxed);
-        still_open.into_iter().rev().for_each(|weak| open.push_front(weak));
-    }
+/// Returns the partitions whose files `close` has left open.
+fn close_each(mut partitions: Queue, close: fn(Arc<dyn FileOwner>) -> bool) -> Queue {
+    partitions.retain(|weak| weak.upgrade().is_some_and(|partition| !close(partition)));
+    partitions
 }
 
 #[cfg(test)]
@@ -219,10 +246,19 @@ mod tests {
         files: Arc<OpenFiles>,
         next: Mutex<Option<Arc<Self>>>,
         syncs: AtomicUsize,
+        close_attempts: AtomicUsize,
+    }
+
+    impl UnsyncedFiles {
+        fn new(files: &Arc<OpenFiles>) -> Arc<Self> {
+            let (next, syncs, close_attempts) = Default::default();
+            Arc::new(Self { files: files.clone(), next, syncs, close_attempts })
+        }
     }
 
     impl FileOwner for UnsyncedFiles {
         fn close_files(self: Arc<Self>) -> bool {
+            self.close_attempts.fetch_add(1, Ordering::Relaxed);
             0 < self.syncs.load(Ordering::Relaxed)
         }
 
@@ -243,12 +279,22 @@ mod tests {
     fn the_hard_limit_counts_files_that_another_thread_is_closing() {
         let files = Arc::new(OpenFiles::new(2));
         files.set_hard_limit(4);
-        let unsynced =
-            |_| UnsyncedFiles { files: files.clone(), next: Mutex::default(), syncs: 0.into() };
-        let all = Vec::from_iter((0..6).map(unsynced).map(Arc::new));
+        let all = Vec::from_iter((0..6).map(|_| UnsyncedFiles::new(&files)));
         *all[0].next.lock() = Some(all[5].clone());
         all[..5].iter().for_each(|it| files.add(it.clone()));
-        assert_eq!(files.partitions.lock().len(), 4);
+        assert_eq!(files.queues.lock().len(), 4);
+    }
+
+    #[test]
+    fn pending_syncs_do_not_make_an_append_more_expensive() {
+        let files = Arc::new(OpenFiles::new(10));
+        let all = Vec::from_iter((0..2_000).map(|_| UnsyncedFiles::new(&files)));
+        all[..1_000].iter().for_each(|it| files.add(it.clone()));
+        let attempts: usize = all.iter().map(|it| it.close_attempts.load(Ordering::Relaxed)).sum();
+        assert!(attempts <= 3_000, "{attempts}");
+        all.iter().for_each(|it| it.sync_files());
+        all[1_000..].iter().for_each(|it| files.add(it.clone()));
+        assert_eq!(files.queues.lock().len(), 10);
     }
 
     #[test]

@@ -48,6 +48,8 @@ struct ManagerState<S: Storage> {
 pub(super) struct Inbox<S: Storage> {
     pub(super) changes: Mutex<Vec<FetcherCommand<S>>>,
     pub(super) ready: Notify,
+    /// Like `ready`, but only for [`FetcherCommand::Follow`].
+    pub(super) followed: Notify,
 }
 
 pub(super) enum FetcherCommand<S: Storage> {
@@ -57,8 +59,12 @@ pub(super) enum FetcherCommand<S: Storage> {
 
 impl<S: Storage> Inbox<S> {
     fn send(&self, change: FetcherCommand<S>) {
+        let is_follow = matches!(change, FetcherCommand::Follow(_));
         self.changes.lock().push(change);
         self.ready.notify_one();
+        if is_follow {
+            self.followed.notify_one();
+        }
     }
 }
 
@@ -108,7 +114,8 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         }
         let Some(source) = source.filter(|_| !state.closed) else { return };
         let running = state.tasks.entry(source).or_insert_with(|| {
-            let inbox = Arc::new(Inbox { changes: Mutex::default(), ready: Notify::new() });
+            let (changes, ready, followed) = Default::default();
+            let inbox = Arc::new(Inbox { changes, ready, followed });
             let metrics = Arc::new(FetcherMetrics::default());
             let task = FetcherTask::new(self, source, inbox.clone(), metrics.clone());
             FetcherHandle { inbox, metrics, task: self.runtime.spawn(task.run()) }
