@@ -14,7 +14,7 @@ use imbl::{GenericHashMap, OrdMap};
 use ottla_types::Uuid;
 
 use crate::Principal;
-use crate::acl::{Acl, AclFilter, Operation, Permission, ResourceType};
+use crate::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use crate::principal::PrehashedHasher;
 use table::{StoredAcl, Table};
 
@@ -104,6 +104,43 @@ fn table_index(kind: ResourceType) -> usize {
     kind as usize
 }
 
+/// The resource patterns that have any ACL.
+#[derive(Clone, Default)]
+struct Patterns {
+    /// One rule for each pattern.
+    rules: Rules,
+    /// The ACL of that rule, which may have been deleted since, and the pattern's number of ACLs.
+    counts: OrdMap<PatternKey, (Arc<StoredAcl>, usize)>,
+}
+
+/// The table index, whether the pattern is a prefix, and the resource name.
+type PatternKey = (usize, bool, Arc<str>);
+
+impl Patterns {
+    fn key(acl: &Acl) -> PatternKey {
+        let is_prefixed = acl.pattern_type == PatternType::Prefixed;
+        (table_index(acl.resource_type), is_prefixed, acl.resource_name.as_str().into())
+    }
+
+    fn insert(&mut self, stored: &Arc<StoredAcl>) {
+        let (_, count) = self.counts.entry(Self::key(&stored.acl)).or_insert_with(|| {
+            self.rules.change(stored.acl.resource_type, |table| table.insert(Arc::clone(stored)));
+            (Arc::clone(stored), 0)
+        });
+        *count += 1;
+    }
+
+    fn remove(&mut self, acl: &Acl) {
+        let key = Self::key(acl);
+        let (first, count) = self.counts.get_mut(&key).expect("every stored ACL is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.rules.change(acl.resource_type, |table| table.remove(first));
+            self.counts.remove(&key);
+        }
+    }
+}
+
 type RulesByPrincipal =
     GenericHashMap<Principal, Rules, BuildHasherDefault<PrehashedHasher>, DefaultSharedPtr>;
 
@@ -117,9 +154,8 @@ pub struct Authorizer {
     by_principal: RulesByPrincipal,
     /// The rules of `User:*`.
     everyone: Rules,
-    /// The combined rules of all principals, to find out whether a resource has any ACL. `None` unless
-    /// `allow.everyone.if.no.acl.found` is set.
-    all_principals: Option<Rules>,
+    /// `None` unless `allow.everyone.if.no.acl.found` is set.
+    patterns: Option<Patterns>,
 }
 
 impl fmt::Debug for Authorizer {
@@ -127,7 +163,7 @@ impl fmt::Debug for Authorizer {
         f.debug_struct("Authorizer")
             .field("super_users", &self.super_users)
             .field("acls", &self.by_id.len())
-            .field("allows_by_default", &self.all_principals.is_some())
+            .field("allows_by_default", &self.patterns.is_some())
             .finish_non_exhaustive()
     }
 }
@@ -137,7 +173,7 @@ impl Authorizer {
     pub fn new(super_users: impl IntoIterator<Item = Principal>, allows_by_default: bool) -> Self {
         Self {
             super_users: super_users.into_iter().collect(),
-            all_principals: allows_by_default.then(Rules::default),
+            patterns: allows_by_default.then(Patterns::default),
             ..Self::default()
         }
     }
@@ -168,22 +204,21 @@ impl Authorizer {
         for (id, acl) in added {
             self.remove(id);
             let stored = Arc::new(StoredAcl { id, acl });
-            self.change_tables(&stored.acl, |table| table.insert(Arc::clone(&stored)));
+            self.change_table(&stored.acl, |table| table.insert(Arc::clone(&stored)));
+            self.patterns.iter_mut().for_each(|patterns| patterns.insert(&stored));
             self.by_id.insert(id, stored);
         }
     }
 
     fn remove(&mut self, id: Uuid) {
         if let Some(stored) = self.by_id.remove(&id) {
-            self.change_tables(&stored.acl, |table| table.remove(&stored));
+            self.change_table(&stored.acl, |table| table.remove(&stored));
+            self.patterns.iter_mut().for_each(|patterns| patterns.remove(&stored.acl));
         }
     }
 
-    /// Changes the tables that `acl` belongs in.
-    fn change_tables(&mut self, acl: &Acl, change: impl Fn(&mut Table)) {
-        if let Some(all) = &mut self.all_principals {
-            all.change(acl.resource_type, &change);
-        }
+    /// Changes the table that `acl` belongs in.
+    fn change_table(&mut self, acl: &Acl, change: impl Fn(&mut Table)) {
         if acl.principal.is_everyone() {
             return self.everyone.change(acl.resource_type, change);
         }
@@ -218,7 +253,7 @@ impl Authorizer {
                 return Decision::Denied(acl);
             }
         }
-        let all = self.all_principals.as_ref().and_then(|all| all.table(action.resource_type));
+        let all = self.patterns.as_ref().and_then(|all| all.rules.table(action.resource_type));
         match allowed {
             Some(acl) => Decision::Allowed(acl),
             None if all.is_some_and(|all| !all.has_rules_for(action.name)) => {

@@ -119,6 +119,22 @@ fn allocations_grow_linearly_with_input() {
     // In the same test, because the byte counts above include the allocations of all threads.
     let [few, many] = [300, 3_000].map(allocations_to_add_and_remove_acls);
     assert!(many < 15 * few, "{few} and {many} allocations for ACL changes");
+    let [few, many] = [300, 3_000].map(largest_allocation_to_remove_one_principal);
+    assert!(many < 2 * few, "{few} and {many} bytes to remove one of a topic's ACLs");
+}
+
+fn largest_allocation_to_remove_one_principal(principals: u64) -> u64 {
+    let mut authorizer = Authorizer::new([], true);
+    let acl = |number| {
+        let principal = Principal::user(&format!("u{number}"));
+        (
+            Uuid::from_parts(1, number),
+            Acl::allow(principal, Operation::Read, ResourceType::Topic, "t"),
+        )
+    };
+    authorizer.apply_changes([], (0..principals).map(acl));
+    let remove = || authorizer.clone().apply_changes([Uuid::from_parts(1, 0)], []);
+    CountingAllocator::measure(remove).1.largest as u64
 }
 
 /// Changes one ACL at a time, each in a clone of the authorizer, as a broker does.

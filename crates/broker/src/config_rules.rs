@@ -1,9 +1,10 @@
 //! Validates configs for the controller, using the tables in the `config` crate.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use ottla_config::{
-    ConfigError, Layers, Target, is_list, is_listener_config, table,
+    ConfigEntry, ConfigError, Layers, RawConfigs, Target, is_list, is_listener_config, table,
     validate_client_metrics_configs, validate_group_configs, validate_topic_configs,
 };
 use ottla_metadata::controller::{
@@ -15,15 +16,24 @@ use ottla_types::ErrorCode;
 /// Validates configs on top of this node's static settings.
 pub(crate) struct NodeConfigRules {
     layers: Layers,
+    /// The last dynamic configs of all brokers and of this one, and the result of merging them. Merging validates the
+    /// whole config, which takes longer than a topic's creation or an election.
+    merged: RefCell<Option<(RawConfigs, RawConfigs, Layers)>>,
 }
 
 impl NodeConfigRules {
     pub(crate) fn new(layers: Layers) -> Self {
-        Self { layers }
+        Self { layers, merged: RefCell::default() }
     }
 
-    fn merged_layers(&self, layers: TopicLayers<'_>) -> Layers {
-        self.layers.with_dynamic(layers.every_broker, layers.broker).0
+    fn describe_topic(&self, layers: TopicLayers<'_>) -> Vec<ConfigEntry> {
+        let TopicLayers { topic, broker, every_broker } = layers;
+        let mut merged = self.merged.borrow_mut();
+        merged.take_if(|last| (&last.0, &last.1) != (every_broker, broker));
+        let merge = || self.layers.with_dynamic(every_broker, broker).0;
+        let (.., merged) =
+            merged.get_or_insert_with(|| (every_broker.clone(), broker.clone(), merge()));
+        merged.describe_topic(topic)
     }
 }
 
@@ -85,13 +95,11 @@ impl ConfigRules for NodeConfigRules {
     }
 
     fn topic_config(&self, name: &str, layers: TopicLayers<'_>) -> Option<String> {
-        let described = self.merged_layers(layers).describe_topic(layers.topic);
-        described.into_iter().find(|config| config.name == name)?.value
+        self.describe_topic(layers).into_iter().find(|config| config.name == name)?.value
     }
 
     fn topic_configs(&self, layers: TopicLayers<'_>) -> Vec<EffectiveConfig> {
-        let described = self.merged_layers(layers).describe_topic(layers.topic);
-        described
+        self.describe_topic(layers)
             .into_iter()
             .map(|config| EffectiveConfig {
                 name: config.name.to_owned(),

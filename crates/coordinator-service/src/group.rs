@@ -99,7 +99,6 @@ impl GroupHandle {
     /// Applies a metadata delta: loads partitions that this broker now leads, unloads the others, and deletes the
     /// offsets of deleted topics.
     pub(crate) fn apply_delta(&self, delta: &ImageDelta, image: &SharedImage) {
-        self.reconfigure(image);
         self.update_topics(delta, image);
         self.shards.apply_delta(&self.replicas, delta);
         let deleted: Vec<_> = delta
@@ -120,7 +119,7 @@ impl GroupHandle {
             .broadcast(move |groups| groups.topics_changed(topics.clone(), &changed, created));
     }
 
-    fn reconfigure(&self, image: &SharedImage) {
+    pub(crate) fn reconfigure(&self, image: &SharedImage) {
         let config = self.replicas.node.config.load();
         let mut settings = GroupSettings::from_config(&config);
         settings.core.consumer_of_group =

@@ -12,8 +12,10 @@ mod write_markers;
 
 use std::sync::Arc;
 
-use ottla_metadata::ImageDelta;
-use ottla_node_context::{BrokerLinks, Forwarder, SharedImage};
+use arc_swap::ArcSwapOption;
+use ottla_config::BrokerConfig;
+use ottla_metadata::{ConfigKind, ImageDelta};
+use ottla_node_context::{BrokerLinks, Forwarder, NodeContext, SharedImage};
 use ottla_partitions::ReplicaManager;
 
 pub use coordinator::{CoordinatorResponse, LoadProblems};
@@ -43,6 +45,9 @@ pub struct Coordinators {
     pub producer_ids: ProducerIds,
     /// Sends verification requests to local and remote transaction coordinators.
     pub verifier: TransactionVerifier,
+    node: Arc<NodeContext>,
+    /// The broker config from which the groups' settings were last derived.
+    applied_config: ArcSwapOption<BrokerConfig>,
 }
 
 impl Coordinators {
@@ -54,14 +59,28 @@ impl Coordinators {
         let transactions = TransactionHandle::start(replicas, &groups, &links, &producer_ids);
         let verifier = TransactionVerifier::new(transactions.clone(), links);
         let shares = ShareHandle::start(replicas, &groups, forwarder);
-        Self { groups, shares, transactions, producer_ids, verifier }
+        let (node, applied_config) = (replicas.node.clone(), ArcSwapOption::empty());
+        Self { groups, shares, transactions, producer_ids, verifier, node, applied_config }
     }
 
     /// Applies a published metadata delta.
     pub fn apply(&self, delta: &ImageDelta, image: &SharedImage) {
+        // This takes time for each group with a config of its own, so other changes skip it.
+        if self.changes_group_settings(delta) {
+            self.groups.reconfigure(image);
+            self.shares.partitions.reconfigure(image);
+        }
         self.groups.apply_delta(delta, image);
         self.transactions.apply(delta, image);
         self.shares.apply(delta, image);
+    }
+
+    fn changes_group_settings(&self, delta: &ImageDelta) -> bool {
+        let config = self.node.config.load_full();
+        let previous = self.applied_config.swap(Some(config.clone()));
+        previous.is_none_or(|previous| !Arc::ptr_eq(&previous, &config))
+            || !delta.features.is_empty()
+            || delta.configs.iter().any(|resource| resource.kind == ConfigKind::Group)
     }
 
     /// The name and the load problems of each coordinator.

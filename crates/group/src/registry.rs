@@ -123,9 +123,11 @@ impl GroupRegistry {
 
     /// All groups, as clients see them.
     pub(crate) fn all_visible(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
-        let removed = self.removed.keys().filter(|id| !self.newest.contains_key(*id));
-        let ids = self.newest.keys().chain(removed);
-        ids.filter_map(|id| Some((id, self.get_visible(id)?)))
+        let newest = self.newest.iter().filter(|(_, slot)| slot.is_visible());
+        let is_replaced = |id: &GroupId| self.newest.get(id).is_some_and(GroupSlot::is_visible);
+        let removed = self.removed.keys().filter(move |id| !is_replaced(id));
+        let removed = removed.filter_map(|id| Some((id, self.get_visible(id)?)));
+        newest.map(|(id, slot)| (id, &slot.group)).chain(removed)
     }
 
     /// Adds a group; the creation is committed or undone later.

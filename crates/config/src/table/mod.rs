@@ -17,6 +17,9 @@ mod security;
 mod topic;
 mod txn;
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use crate::key::Key;
 
 /// A section of the table, used to group the documentation.
@@ -61,7 +64,10 @@ pub fn broker_keys() -> impl Iterator<Item = &'static Key> {
 
 /// Looks up a broker key by name, including dynamic-only keys.
 pub fn broker_key(name: &str) -> Option<&'static Key> {
-    broker_keys().chain(BROKER_DYNAMIC_ONLY).find(|key| key.name == name)
+    static BY_NAME: LazyLock<BTreeMap<&str, &Key>> = LazyLock::new(|| {
+        broker_keys().chain(BROKER_DYNAMIC_ONLY).map(|key| (key.name, key)).collect()
+    });
+    BY_NAME.get(name).copied()
 }
 
 /// Looks up a topic config by name.

@@ -89,17 +89,21 @@ impl SharePartitionManager {
         *configs.1.get(group).unwrap_or(&configs.0)
     }
 
-    pub(super) fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
+    pub(crate) fn reconfigure(&self, image: &ClusterImage) {
         let shares = &self.replicas.node.config.load().shares;
         let overrides = group_configs(image, shares).map(|(group, mut overrides)| {
             overrides.has_dead_letters &= 2 <= image.feature("share.version");
             (group.into(), overrides)
         });
         self.configs.store(Arc::new((shares.of_group(|_| None), overrides.collect())));
+    }
+
+    pub(super) fn apply(&self, delta: &ImageDelta, image: &ClusterImage) {
         if !Self::is_enabled(image) {
             return self.close();
         }
-        if delta.partitions.is_empty() && delta.topics_deleted.is_empty() {
+        let only_creates = delta.partitions.iter().all(|changed| changed.state.old.is_none());
+        if only_creates && delta.topics_deleted.is_empty() {
             return;
         }
         for handle in self.all_handles() {

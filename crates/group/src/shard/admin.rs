@@ -43,7 +43,7 @@ impl GroupShard {
             .filter(|group| matches_filter(&filter.states, group.state))
             .filter(|group| matches_filter(&filter.kinds, group.kind.name()))
             .collect();
-        groups.sort_by(|one, other| one.group.cmp(&other.group));
+        groups.sort_unstable_by(|one, other| one.group.cmp(&other.group));
         groups
     }
 
