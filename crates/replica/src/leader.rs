@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, PartitionEpoch};
 
-/// A follower keeps up if it has everything that the log had this long ago.
+/// A follower keeps up if it has everything that the log had this long ago. A slower one must show that twice in a row,
+/// so that a follower that returns from an outage does not hold back the high watermark while it fetches its backlog.
 const KEEPING_UP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Metadata of a partition that this broker leads.
@@ -123,6 +124,8 @@ struct Follower {
     eligible: bool,
     /// Set when the follower keeps up with the log; cleared when it lags too long or is removed from the ISR.
     recently_caught_up: bool,
+    /// Whether its last fetch reached the previous log end offset, but later than [`KEEPING_UP_INTERVAL`].
+    kept_up_slowly: bool,
     /// The follower's position at the last call to [`Leader::detect_stuck_follower`], if it was behind.
     last_stalled_at: Option<Offset>,
 }
@@ -138,6 +141,7 @@ impl Follower {
             last_fetch: (MonoTime::ZERO, Offset::ZERO),
             eligible: false,
             recently_caught_up: false,
+            kept_up_slowly: false,
             last_stalled_at: None,
         }
     }
@@ -164,8 +168,9 @@ pub struct Leader {
     epoch_start: Offset,
     recovering: bool,
     isr: Vec<NodeId>,
-    /// The ISR that has been or will be requested from the controller.
-    pending: Option<Vec<NodeId>>,
+    /// The ISR that has been or will be requested from the controller, with the broker epochs of that moment. A follower
+    /// that restarts before a retry may have lost records, so the controller must reject the retry (KIP-903).
+    pending: Option<Vec<(NodeId, Option<BrokerEpoch>)>>,
     followers: Vec<Follower>,
 }
 
@@ -314,13 +319,15 @@ impl Leader {
         let follower = self.followers.iter_mut().find(|follower| follower.node == fetched.node);
         let follower = follower.ok_or(UnknownReplica)?;
         let (last_time, last_end) = follower.last_fetch;
+        let kept_up_slowly = std::mem::take(&mut follower.kept_up_slowly);
         if log_end <= received {
             follower.last_caught_up = Some(now);
         } else if follower.end.is_some() && last_end <= received {
             // The follower has reached the offset that was the log end at the time of its previous fetch.
             follower.last_caught_up = follower.last_caught_up.max(Some(last_time));
             // Under continuous load, no fetch ever arrives at the log end offset.
-            follower.recently_caught_up |= now.since(last_time) <= KEEPING_UP_INTERVAL;
+            follower.kept_up_slowly = KEEPING_UP_INTERVAL < now.since(last_time);
+            follower.recently_caught_up |= kept_up_slowly || !follower.kept_up_slowly;
         }
         follower.last_fetch = (now, log_end);
         follower.end = Some(fetched.offset);
@@ -406,7 +413,7 @@ impl Leader {
 
     /// Whether a replica is in the current or the pending ISR.
     fn is_in_maximal_isr(&self, node: NodeId) -> bool {
-        self.isr.contains(&node) || self.pending.as_ref().is_some_and(|isr| isr.contains(&node))
+        self.isr.contains(&node) || self.pending.iter().flatten().any(|(it, _)| *it == node)
     }
 
     /// The lowest log start offset of all replicas on live brokers, for DeleteRecords.
@@ -446,8 +453,15 @@ impl Leader {
         }
         // A recovering leader is the only in-sync replica; the others join afterwards.
         let joining = if self.recovering { Vec::new() } else { joining };
-        self.pending = Some(self.isr.iter().copied().chain(joining).collect());
+        self.propose(self.isr.iter().copied().chain(joining).collect());
         true
+    }
+
+    fn propose(&mut self, isr: Vec<NodeId>) {
+        let epoch_of = |node: NodeId| {
+            self.followers.iter().find(|follower| follower.node == node)?.broker_epoch
+        };
+        self.pending = Some(isr.into_iter().map(|node| (node, epoch_of(node))).collect());
     }
 
     /// Proposes removing lagging followers from the ISR. Returns true if an ISR change must be requested. Called
@@ -472,7 +486,7 @@ impl Leader {
             self.isr.iter().copied().filter(|node| !is_lagging(node)).collect();
         let shrinks = remaining.len() < self.isr.len();
         if shrinks {
-            self.pending = Some(remaining);
+            self.propose(remaining);
         }
         shrinks
     }
@@ -505,14 +519,10 @@ impl Leader {
 
     /// The pending ISR change, to be sent or resent.
     pub fn pending_isr_request(&self) -> Option<IsrRequest> {
-        let epoch_of = |node: NodeId| {
-            self.followers.iter().find(|follower| follower.node == node)?.broker_epoch
-        };
-        let isr = self.pending.as_ref()?.iter().map(|node| (*node, epoch_of(*node)));
         Some(IsrRequest {
             leader_epoch: self.epoch,
             partition_epoch: self.partition_epoch,
-            isr: isr.collect(),
+            isr: self.pending.clone()?,
             before: self.isr.len(),
         })
     }
@@ -662,6 +672,34 @@ mod tests {
         assert_eq!((leader.pending_isr_request(), leader.isr_size()), (None, 3));
         leader.update(&assignment(1, &[1]), at(1));
         assert_eq!(leader.isr_size(), 3, "older metadata changes nothing");
+    }
+
+    #[test]
+    fn retried_isr_change_keeps_the_broker_epoch_from_before_a_restart() {
+        let mut leader = new_leader(&[1, 2]);
+        fetch(&mut leader, 3, 20, 20, 1);
+        assert!(leader.expand(Offset(20)));
+        let restarted = FollowerFetch {
+            node: NodeId(3),
+            broker_epoch: Some(BrokerEpoch(301)),
+            offset: Offset(0),
+            log_start: Offset(0),
+            eligible: true,
+        };
+        leader.on_follower_fetch(&restarted, Offset(20), at(2)).unwrap();
+        let request = leader.pending_isr_request().unwrap();
+        assert_eq!(request.isr[2], (NodeId(3), Some(BrokerEpoch(300))));
+    }
+
+    #[test]
+    fn slow_follower_holds_back_the_high_watermark_once_it_has_kept_up_twice() {
+        let mut leader = new_leader(&[1, 2]);
+        let high_watermarks = [1, 2, 3].map(|round| {
+            fetch(&mut leader, 3, 100 * round - 100, 100 * round, 2 * round);
+            fetch(&mut leader, 2, 100 * round, 100 * round, 2 * round);
+            leader.high_watermark(Offset(100 * round), &RULES).unwrap().0
+        });
+        assert_eq!(high_watermarks, [100, 200, 200]);
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(crate) const MUTANTS: [Mutant; 16] = [
     Mutant {
         name: "a leader shrinks the ISR without the controller",
         file: "replica/src/leader.rs",
-        find: "            self.pending = Some(remaining);",
+        find: "            self.propose(remaining);",
         replace: "            self.isr = remaining;",
         test: "it",
     },
@@ -83,7 +83,7 @@ pub(crate) const MUTANTS: [Mutant; 16] = [
     Mutant {
         name: "the high watermark ignores a pending ISR expansion",
         file: "replica/src/leader.rs",
-        find: "self.isr.contains(&node) || self.pending.as_ref().is_some_and(|isr| isr.contains(&node))",
+        find: "self.isr.contains(&node) || self.pending.iter().flatten().any(|(it, _)| *it == node)",
         replace: "self.isr.contains(&node)",
         test: "it",
     },

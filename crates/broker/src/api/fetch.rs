@@ -148,6 +148,8 @@ struct FetchingReplica {
     node: NodeId,
     epoch: Option<BrokerEpoch>,
     may_join_isr: bool,
+    /// Whether the broker has registered again since it sent the request. It may have lost records in between.
+    is_stale: bool,
 }
 
 impl FetchingReplica {
@@ -160,7 +162,8 @@ impl FetchingReplica {
         let may_join_isr = image.broker(node).is_some_and(|broker| {
             broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
         });
-        Some(Self { node, epoch, may_join_isr })
+        let is_stale = image.broker(node).zip(epoch).is_some_and(|(it, epoch)| epoch < it.epoch);
+        Some(Self { node, epoch, may_join_isr, is_stale })
     }
 
     fn to_follower_fetch(self, params: &FetchParams) -> Option<FollowerFetch> {
@@ -357,6 +360,7 @@ impl PendingFetch {
             None => ReaderKind::Consumer {
                 may_read_follower: FETCH_FROM_FOLLOWER_VERSION <= self.ctx.version,
             },
+            Some(replica) if replica.is_stale => return Err(ErrorCode::NotLeaderOrFollower),
             Some(replica) => {
                 let state = first.then(|| replica.to_follower_fetch(&target.params)).flatten();
                 ReaderKind::Replica(
