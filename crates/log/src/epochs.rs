@@ -155,9 +155,10 @@ impl LeaderEpochs {
         }
     }
 
-    /// Whether the checkpoint file is correct, except that it lacks an epoch that has records before `end`.
-    pub(crate) fn checkpoint_lacks_epoch_before(&self, end: Offset) -> bool {
-        matches!(self.changed, CheckpointState::MissingFrom(start) if start < end)
+    /// The start offset of the first epoch after `epoch`.
+    pub(crate) fn first_start_after(&self, epoch: Option<LeaderEpoch>) -> Option<Offset> {
+        let next = self.entries.partition_point(|entry| Some(entry.0) <= epoch);
+        self.entries.get(next).map(|entry| entry.1)
     }
 
     /// Makes the next flush write the checkpoint file if it differs at all from the entries in memory.

@@ -46,7 +46,7 @@ pub use assignments::Assignment;
 pub(crate) use assignments::{lost_replicas, write_blocked_replicas};
 pub use data_dir::{ConfiguredDirectory, METADATA_TOPIC, OpenedDirectory};
 use data_dir::{DataDir, DataDirSetup};
-use delete::{PendingDeletion, Trash};
+use delete::Trash;
 pub use leader_checks::LeaderCheck;
 pub(crate) use moves::MoveProgress;
 pub use moves::{MoveError, MoveView};
@@ -141,9 +141,8 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     /// Partitions whose open, recovery or repair must be retried; see [`Self::add_retries`].
     retry: Mutex<BTreeSet<PartitionId>>,
     retry_due: Notify,
-    deletions: Mutex<Vec<PendingDeletion>>,
-    /// For each directory: the deleted logs whose renames are not durable yet.
-    unsynced_deletions: Vec<delete::UnsyncedDeletions>,
+    /// One entry for each directory.
+    deletions: Vec<delete::Deletions>,
     bulk_sync_min: usize,
     trash: Mutex<Vec<(MonoTime, Trash<S>)>>,
     /// For each directory: held from collecting a checkpoint's entries until the file is written.
@@ -215,7 +214,7 @@ impl<S: Storage> LogDirectories<S> {
         }
         let checkpointing = opened.iter().map(|_| Mutex::default()).collect();
         let failure_handled = Mutex::new(vec![false; opened.len()]);
-        let unsynced_deletions = opened.iter().map(|_| Default::default()).collect();
+        let deletions = opened.iter().map(|_| Default::default()).collect();
         Ok(Self {
             node,
             partitions,
@@ -229,8 +228,7 @@ impl<S: Storage> LogDirectories<S> {
             leader_checks: leader_checks::LeaderChecks::default(),
             retry: Mutex::default(),
             retry_due: Notify::new(),
-            deletions: Mutex::default(),
-            unsynced_deletions,
+            deletions,
             bulk_sync_min: host.bulk_sync_min,
             trash: Mutex::default(),
             checkpointing,

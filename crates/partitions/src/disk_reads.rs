@@ -49,7 +49,7 @@ impl PageCacheLoader {
         let permit = self.permits(device).acquire_owned().await;
         // The thread holds the permit, because it stays blocked even if the client disconnects.
         let read = move || {
-            read();
+            ottla_sys::blocking::on_blocking_thread(read);
             drop(permit);
         };
         let _ = tokio::task::spawn_blocking(read).await;

@@ -136,6 +136,14 @@ impl<S: Storage> FetcherTask<S> {
             };
             // A partition can have left and rejoined this leader since the inbox was read.
             wait_until_durable(&unsynced).await;
+            let is_durable = |partition: &Arc<Partition<S>>| {
+                partition.fetch_progress(leader).is_some_and(|(at, durable)| at.offset <= durable)
+            };
+            if !unsynced.iter().all(is_durable) {
+                // A sync has failed, so the planned fetch offsets would acknowledge records that may be lost.
+                self.restart_after_backoff().await;
+                continue;
+            }
             let request = self.build_request(&plan);
             match self.send_fetch(&request).await {
                 Ok(response) if response.error_code != 0 => {

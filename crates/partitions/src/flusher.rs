@@ -3,8 +3,9 @@
 //! An append queues its partition once. When the partition is dequeued, a single sync covers everything appended so
 //! far, and the requests waiting for the high watermark complete. Several partitions can also share a sync: their new
 //! records are written to the directory's journal ([`Journal`]), and other threads sync the partitions' own files later
-//! ([`syncers`]). While no client is waiting, the thread lingers for [`LINGER`] between syncs, because a sync costs
-//! about the same regardless of the amount of data. The thread sleeps when the queue is empty.
+//! ([`syncers`]). A single partition's small appends use the journal too, because overwriting it is faster than growing
+//! a segment. While no client is waiting, the thread lingers for [`LINGER`] between syncs, because a sync costs about
+//! the same regardless of the amount of data. The thread sleeps when the queue is empty.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -20,15 +21,20 @@ use crate::config::IoThreads;
 use crate::directory::DirectoryHandle;
 
 mod disk_model;
+mod sync_rate;
 mod syncers;
 
 use disk_model::{DiskModel, moving_average};
+use sync_rate::SyncRate;
 use syncers::SyncThreadPool;
 
 /// A partition, as seen by the flusher.
 pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
     /// Returns the unsynced records for the journal, if they total at most `max_bytes` and the journal can accept them.
     fn prepare_journal_append(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> SyncPlan<S>;
+
+    /// Whether appends overwrite zeros, so that syncing the segment is as fast as syncing the journal.
+    fn is_preallocated(&self) -> bool;
 
     /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
     /// the log's files have changed since, in which case the files must be synced.
@@ -187,6 +193,14 @@ impl<S: Storage> FlusherShared<S> {
         }
     }
 
+    /// Runs a disk operation so that the hang monitor sees it.
+    fn track<T>(&self, operation: impl FnOnce() -> T) -> T {
+        match self.owner.get().and_then(Weak::upgrade) {
+            Some(directory) => directory.running_syncs().track(operation),
+            None => operation(),
+        }
+    }
+
     fn record_sync_time(&self, time: Duration) {
         // A concurrent update may be lost, which only drops a sample.
         let average = Duration::from_nanos(self.recent_sync_nanos.load(Ordering::Relaxed));
@@ -226,8 +240,10 @@ fn run<S: Storage>(mut worker: FlushWorker<S>) {
             .syncers
             .set_max_threads(worker.inner.io_threads.get().unwrap_or(&default_threads).get());
         let journal = worker.inner.journal.get().cloned();
+        let may_journal =
+            |it: &Arc<dyn SyncTarget<S>>| worker.uses_journal && !it.is_preallocated();
         match &journal {
-            Some(journal) if 1 < batch.len() => {
+            Some(journal) if 1 < batch.len() || batch.front().is_some_and(may_journal) => {
                 worker.sync_together(journal, batch);
                 must_recycle = true;
             }
@@ -242,6 +258,9 @@ struct FlushWorker<S: Storage> {
     inner: Arc<FlusherShared<S>>,
     syncers: SyncThreadPool<S>,
     disk: DiskModel,
+    /// Whether a single partition may use the journal, because it exists or is worth creating.
+    uses_journal: bool,
+    direct_syncs: SyncRate,
     /// The partitions with records in each journal file.
     partitions_by_file: HashMap<JournalFile, Vec<Weak<dyn SyncTarget<S>>>>,
 }
@@ -252,6 +271,8 @@ impl<S: Storage> FlushWorker<S> {
             inner,
             syncers: SyncThreadPool::new(name),
             disk: DiskModel::default(),
+            uses_journal: false,
+            direct_syncs: SyncRate::default(),
             partitions_by_file: HashMap::new(),
         }
     }
@@ -259,23 +280,29 @@ impl<S: Storage> FlushWorker<S> {
     /// Syncs one partition's files. A short sync runs on this thread, which saves a wakeup. A long one would delay the
     /// partitions that are queued in the meantime.
     fn sync_alone(&mut self, partition: Arc<dyn SyncTarget<S>>) {
-        match partition.can_flush_quickly(self.disk.max_journaled_bytes(1)) {
+        self.uses_journal = self.uses_journal || self.direct_syncs.record(threads::now());
+        match partition.can_flush_quickly(self.disk.max_quick_flush_bytes()) {
             true => _ = partition.flush(),
             false => self.syncers.queue_sync(partition),
         }
     }
 
-    /// Syncs several partitions, through the journal where that saves syncs.
+    /// Syncs partitions, through the journal where that is faster.
     fn sync_together(
         &mut self,
         journal: &Arc<Journal<S>>,
         batch: VecDeque<Arc<dyn SyncTarget<S>>>,
     ) {
-        let max_bytes = self.disk.max_journaled_bytes(self.syncers.max_threads());
+        let is_alone = batch.len() == 1;
+        let max_bytes = match is_alone {
+            true => MAX_JOURNALED_BYTES_ALONE,
+            false => self.disk.max_journaled_bytes(self.syncers.max_threads().min(batch.len())),
+        };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for partition in batch {
             match partition.prepare_journal_append(journal, max_bytes) {
                 SyncPlan::Nothing => {}
+                SyncPlan::Files if is_alone => self.sync_alone(partition),
                 SyncPlan::Files => self.syncers.queue_sync(partition),
                 SyncPlan::Share(append) => {
                     bytes += append.len();
@@ -306,30 +333,28 @@ impl<S: Storage> FlushWorker<S> {
         entries: Vec<JournalEntry<S>>,
         bytes: usize,
     ) {
-        // Sync a single partition directly: the journal would save no sync and write its records twice.
-        if entries.len() < 2 {
+        if entries.len() < if self.uses_journal { 1 } else { 2 } {
             return entries.into_iter().for_each(|(partition, _)| self.sync_alone(partition));
         }
         let start_time = threads::now();
-        let commit = || journal.commit(entries.iter().map(|(_, append)| append));
-        let committed = match self.inner.owner.get().and_then(Weak::upgrade) {
-            Some(directory) => directory.running_syncs().track(commit),
-            None => commit(),
-        };
+        let appends = || entries.iter().map(|(_, append)| append);
+        let committed = self.inner.track(|| journal.commit(appends()));
         let elapsed = threads::now() - start_time;
         match committed {
             Ok(Commit::Done { file, first }) => {
                 self.inner.record_sync_time(elapsed);
                 self.disk.record_commit(bytes, elapsed);
+                self.uses_journal = true;
                 let file_partitions = self.partitions_by_file.entry(file).or_default();
-                for ((partition, append), first) in entries.into_iter().zip(first) {
+                for ((partition, append), first) in entries.iter().zip(first) {
                     if first {
-                        file_partitions.push(Arc::downgrade(&partition));
+                        file_partitions.push(Arc::downgrade(partition));
                     }
-                    if !partition.complete_journal_append(&append) {
-                        self.syncers.queue_sync(partition);
+                    if !partition.complete_journal_append(append) {
+                        self.syncers.queue_sync(partition.clone());
                     }
                 }
+                self.inner.track(|| appends().for_each(JournalAppend::start_writeback));
             }
             Ok(Commit::Full) => {
                 entries.into_iter().for_each(|(partition, _)| self.syncers.queue_sync(partition));
@@ -342,6 +367,10 @@ impl<S: Storage> FlushWorker<S> {
         }
     }
 }
+
+/// The most bytes to write to the journal if no other partition shares the commit. Up to this size, that takes no more
+/// disk bandwidth than a segment's sync, which also writes the file system's metadata.
+const MAX_JOURNALED_BYTES_ALONE: usize = 8 << 10;
 
 /// Delay before syncing records that no request is waiting for. It delays no response; its only effect is that the high
 /// watermark advances this much later.

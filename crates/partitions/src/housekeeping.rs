@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_log::{Checkpoint, Storage};
 use ottla_node_context::NodeContext;
+use ottla_sys::blocking::on_blocking_thread;
 use ottla_sys::threads::Mutex;
 use ottla_types::MonoTime;
 use tokio::sync::watch;
@@ -47,7 +48,8 @@ impl HousekeepingTask {
                     () = housekeeping.components.directories.wait_for_failure_or_shortage() => Housekeeping::handle_failures_and_shortages,
                 };
                 let (worker, is_tick) = (housekeeping.clone(), due <= Instant::now());
-                if let Err(error) = tokio::task::spawn_blocking(move || work(&worker)).await {
+                let work = move || on_blocking_thread(|| work(&worker));
+                if let Err(error) = tokio::task::spawn_blocking(work).await {
                     tracing::error!(%error, "housekeeping failed");
                 }
                 if is_tick {

@@ -2,6 +2,7 @@
 //!
 //! Without a [hook](set_hook), the calls simply run.
 
+use std::cell::Cell;
 use std::sync::OnceLock;
 
 /// Why a call may block.
@@ -26,6 +27,20 @@ pub fn set_hook(hook: Hook) {
     HOOK.get_or_init(|| hook);
 }
 
+thread_local!(static MAY_BLOCK: Cell<bool> = const { Cell::new(false) });
+
+/// Runs `work` without the hook, on a thread that has no other tasks.
+pub fn on_blocking_thread<T>(work: impl FnOnce() -> T) -> T {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            MAY_BLOCK.set(self.0);
+        }
+    }
+    let _restore = Restore(MAY_BLOCK.replace(true));
+    work()
+}
+
 pub(crate) fn has_hook() -> bool {
     HOOK.get().is_some()
 }
@@ -44,7 +59,7 @@ pub fn disk_write<T>(write: impl FnOnce() -> T) -> T {
 
 #[inline]
 pub(crate) fn run<T>(kind: BlockingCall, call: impl FnOnce() -> T) -> T {
-    let Some(hook) = HOOK.get() else { return call() };
+    let Some(hook) = HOOK.get().filter(|_| !MAY_BLOCK.get()) else { return call() };
     let (mut call, mut result) = (Some(call), None);
     hook(kind, &mut || result = call.take().map(|call| call()));
     result.expect("the hook runs the call exactly once")

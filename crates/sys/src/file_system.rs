@@ -84,6 +84,29 @@ pub fn check_write_errors(file: &File) -> io::Result<()> {
     file.sync_data()
 }
 
+/// Starts writing a range of a file to disk, without waiting for the result; does nothing on other systems than Linux.
+///
+/// # Errors
+/// Writeback could not be started. A write error stays pending, so the next fsync still reports it.
+pub fn start_writeback(file: &File, range: std::ops::Range<u64>) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::fd::AsRawFd as _;
+        let start = range.start.try_into().map_err(io::Error::other)?;
+        let len = range.end.saturating_sub(range.start).try_into().map_err(io::Error::other)?;
+        // SAFETY: the call takes no pointer, and `file` keeps the descriptor open.
+        let result = unsafe {
+            libc::sync_file_range(file.as_raw_fd(), start, len, libc::SYNC_FILE_RANGE_WRITE)
+        };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = (file, range);
+        Ok(())
+    }
+}
+
 /// `syncfs` reports failed data writes since Linux 5.8, and failed journal commits since 5.17.
 #[cfg(target_os = "linux")]
 fn reports_sync_errors(release: &str) -> bool {

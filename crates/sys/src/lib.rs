@@ -31,7 +31,9 @@ pub use file::{
     is_resident, is_writable, make_resident, open_for_direct_io, open_without_atime, sendfile,
     write_all_at,
 };
-pub use file_system::{check_write_errors, device_id, supports_file_system_sync, sync_file_system};
+pub use file_system::{
+    check_write_errors, device_id, start_writeback, supports_file_system_sync, sync_file_system,
+};
 pub use gss::{GssContext, GssCredential, GssError, GssSource, GssStep, gss_default_realm};
 pub use host_name::canonical_host_name;
 pub use lock::lock_exclusive;

@@ -103,7 +103,9 @@ async fn replay_with_retry<K: CoordinatorKind>(
         let partition = shard.partition().clone();
         let reading =
             move || replay_log(&partition, chunk_size, &mut machine).map(|end| (machine, end));
-        match tokio::task::spawn_blocking(reading).await? {
+        match tokio::task::spawn_blocking(|| ottla_sys::blocking::on_blocking_thread(reading))
+            .await?
+        {
             Err(error) if Shortage::of(&error).is_some() && !shard.is_closed() => {}
             Err(error) => return Ok(Err(error)),
             Ok(loaded) => return Ok(check_skipped_records(shard, &loaded.0).map(|()| loaded)),

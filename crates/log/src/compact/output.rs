@@ -35,6 +35,8 @@ pub(crate) struct SegmentWriter<F> {
     buffer: Vec<u8>,
     /// Bytes written to the file.
     position: u64,
+    /// Bytes whose writeback has been started.
+    writeback_end: u64,
 }
 
 impl<F: StorageFile> SegmentWriter<F> {
@@ -49,7 +51,7 @@ impl<F: StorageFile> SegmentWriter<F> {
         let file =
             Arc::new(location.storage.create(&cleaned_path(&location.dir, base, LOG_SUFFIX))?);
         let segment = Segment::for_compaction_output(base, Arc::clone(&file));
-        Ok(Self { segment, file, buffer: Vec::new(), position: 0 })
+        Ok(Self { segment, file, buffer: Vec::new(), position: 0, writeback_end: 0 })
     }
 
     /// Whether a batch fits in the segment. As in Kafka, positions and relative offsets must fit the indexes' 32-bit
@@ -71,7 +73,16 @@ impl<F: StorageFile> SegmentWriter<F> {
     ) -> io::Result<()> {
         self.segment.index_batch(header, batch.len() as u64, index_interval);
         self.buffer.extend_from_slice(batch);
-        if self.buffer.len() < flush_at { Ok(()) } else { self.flush() }
+        if self.buffer.len() < flush_at {
+            return Ok(());
+        }
+        self.flush()?;
+        // The disk works while the next batches are filtered, so that the final sync has less to wait for.
+        if WRITEBACK_BYTES <= self.position - self.writeback_end {
+            self.file.start_writeback(self.writeback_end..self.position);
+            self.writeback_end = self.position;
+        }
+        Ok(())
     }
 
     pub(crate) fn push_aborted(&mut self, aborted: AbortedTransaction) {
@@ -124,3 +135,5 @@ pub(crate) fn remove_cleaned<S: Storage>(
     }
     Ok(())
 }
+
+const WRITEBACK_BYTES: u64 = 2 << 20;

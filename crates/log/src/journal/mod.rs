@@ -44,6 +44,8 @@ const JOURNAL_DIR: &str = "ottla-journal";
 /// Number of journal files. While one is being written, the segments with entries in the other are synced. With more
 /// files, each would be smaller and fill up sooner, so the same segments would be synced more often.
 const FILE_COUNT: u64 = 2;
+/// The unit in which journaled records are written to their segment's disk blocks in the background.
+const WRITEBACK_BYTES: u64 = 256 << 10;
 
 /// One partition's appended bytes, to be made durable by a group commit.
 #[derive(Debug)]
@@ -83,6 +85,18 @@ impl<F> JournalAppend<F> {
 
     pub(crate) fn is_durable(&self) -> bool {
         self.outcome.get().is_some_and(Result::is_ok)
+    }
+}
+
+impl<F: StorageFile> JournalAppend<F> {
+    /// Lets the disk write the parts of the segment that this append has completed. Otherwise the segment's next sync
+    /// would write up to a journal file's worth at once, and delay the commits meanwhile.
+    pub fn start_writeback(&self) {
+        let align = |position: u64| position / WRITEBACK_BYTES * WRITEBACK_BYTES;
+        let completed = align(self.position)..align(self.position + self.len as u64);
+        if !completed.is_empty() {
+            self.file.start_writeback(completed);
+        }
     }
 }
 

@@ -442,6 +442,7 @@ impl<S: Storage> PartitionLog<S> {
     }
 
     pub(super) fn roll_at(&mut self, base: Offset, now: WallTime) -> io::Result<()> {
+        self.secure_epochs_for_roll()?;
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         active.seal(location)?;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ottla_types::Offset;
+use ottla_types::{LeaderEpoch, Offset};
 
 use super::PartitionLog;
 use crate::error::LogError;
@@ -31,6 +31,7 @@ pub struct FlushJob<S: Storage> {
     /// Indexes of closed segments, and producer snapshots: recovery trusts them, so they must be synced.
     trusted_paths: Vec<PathBuf>,
     epochs: Option<(PathBuf, String)>,
+    latest_epoch: Option<LeaderEpoch>,
     /// Whether the leader epoch checkpoint could not be written because the disk was full.
     epochs_unwritten: AtomicBool,
     end: Offset,
@@ -174,6 +175,30 @@ impl<S: Storage> PartitionLog<S> {
         self.epochs.is_checkpoint_stale_before(self.active_segment_base())
     }
 
+    /// Keeps the active segment's epochs recoverable once it is closed. Kafka does not reread a segment that ends at the
+    /// recovery point, and retention may delete the segment before the next flush.
+    pub(super) fn secure_epochs_for_roll(&mut self) -> io::Result<()> {
+        match self.epochs.first_start_after(self.checkpointed_epoch) {
+            Some(start) if start < self.recovery_point() => return self.write_epochs_now(),
+            Some(start) if start < self.end => _ = self.epochs_valid_to.get_or_insert(self.flushed),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn write_epochs_now(&mut self) -> io::Result<()> {
+        // Such a job uses the same temporary file.
+        if self.flushing.iter().any(|work| work.epochs) {
+            self.revoke_flushes()?;
+        }
+        self.location
+            .storage
+            .replace_small(&self.epochs_path(), self.epochs.render().as_bytes())?;
+        self.epochs.set_checkpoint_stale(false);
+        (self.checkpointed_epoch, self.epochs_valid_to) = (self.epochs.latest(), None);
+        Ok(())
+    }
+
     /// `bases` are the base offsets of the unsynced segments.
     fn start_flush_job(
         &mut self,
@@ -193,6 +218,7 @@ impl<S: Storage> PartitionLog<S> {
             files,
             trusted_paths,
             epochs,
+            latest_epoch: self.epochs.latest(),
             epochs_unwritten: AtomicBool::new(false),
             end: self.end,
             end_position,
@@ -287,7 +313,7 @@ impl<S: Storage> PartitionLog<S> {
             self.epochs.set_checkpoint_stale(true);
             self.epochs_valid_to.get_or_insert(self.flushed);
         } else if job.work.epochs {
-            self.epochs_valid_to = None;
+            (self.checkpointed_epoch, self.epochs_valid_to) = (job.latest_epoch, None);
         }
         self.flushed = self.flushed.max(job.end);
         if job.end_position.0 == self.active_segment_base() {

@@ -73,7 +73,10 @@ pub struct PartitionLog<S: Storage> {
     /// The segments before the one that holds this offset have no unsynced records, so a flush need not visit them.
     unsynced_from: Offset,
     epochs: LeaderEpochs,
-    /// While the disk is too full to write the leader epoch checkpoint: the offset up to which that file is valid.
+    /// The latest epoch that is known to be in the leader epoch checkpoint on disk.
+    checkpointed_epoch: Option<LeaderEpoch>,
+    /// While the leader epoch checkpoint may lack epochs of closed segments, for example because the disk is full: the
+    /// offset up to which that file is valid.
     epochs_valid_to: Option<Offset>,
     producers: ProducerStateManager,
     /// Offsets of the snapshot files, ascending.
@@ -139,6 +142,10 @@ impl<S: Storage> PartitionLog<S> {
             end: parts.end,
             flushed: parts.flushed,
             unsynced_from: Offset::ZERO,
+            checkpointed_epoch: parts
+                .epochs
+                .latest()
+                .filter(|_| !parts.epochs.is_checkpoint_stale()),
             epochs: parts.epochs,
             epochs_valid_to: None,
             producers: parts.producers,

@@ -152,10 +152,6 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         if segments.len() == self.segments.len() {
-            // No batch will be left from which recovery could read the latest leader epoch.
-            if self.epochs.checkpoint_lacks_epoch_before(self.end) {
-                self.flush()?;
-            }
             // All segments have expired, so roll first: the log needs an active segment.
             self.roll(now).map_err(|error| match error {
                 AppendError::NoSpace { source, .. } | AppendError::Disk { source, .. } => source,
@@ -253,6 +249,10 @@ impl<S: Storage> PartitionLog<S> {
         if was_active {
             // Without the snapshot a restart forgets producers whose records are all deleted.
             ignore_shortage(self.take_snapshot(false))?;
+            // Nor is a batch left from which recovery could read the latest leader epoch.
+            if self.checkpointed_epoch < self.epochs.latest() {
+                ignore_shortage(self.write_epochs_now())?;
+            }
         }
         Ok(())
     }

@@ -183,7 +183,7 @@ impl<F: StorageFile> Segment<F> {
             entries.into_iter().chain(max).for_each(|entry| self.time_index.push(entry));
             self.max_timestamp = Some(max);
             self.time_index.unload(&*location.storage, &location.dir)?;
-            // A flush does not visit old segments. If this sync is lost, the next process verifies the index again.
+            // A flush does not visit old segments.
             sync_if_exists(&*location.storage, &self.time_index.path(&location.dir))?;
         }
         Ok(())

@@ -259,6 +259,11 @@ impl StorageFile for File {
         disk_call(|| self.sync_data())
     }
 
+    fn start_writeback(&self, range: std::ops::Range<u64>) {
+        // The sync writes whatever this call did not, and reports any write error.
+        let _ = disk_call(|| ottla_sys::start_writeback(self, range));
+    }
+
     fn check_write_errors(&self) -> io::Result<()> {
         disk_call(|| ottla_sys::check_write_errors(self))
     }

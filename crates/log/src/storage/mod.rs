@@ -207,6 +207,8 @@ pub trait StorageFile: Debug + Send + Sync + 'static {
     fn set_modified(&self, _: WallTime) -> io::Result<()> {
         Ok(())
     }
+    /// Hints that a range will be synced soon and not written again. This makes nothing durable.
+    fn start_writeback(&self, _: std::ops::Range<u64>) {}
     /// Makes content and length durable.
     fn sync(&self) -> io::Result<()>;
     /// After [`Storage::sync_file_system`]: fails if [`StorageFile::sync`] would, because of an earlier write error.

@@ -166,24 +166,21 @@ fn new_leader_epoch_needs_no_sync_of_its_own_and_survives_a_crash() {
 
 #[test]
 fn leader_epoch_is_checkpointed_once_recovery_cannot_read_it() {
-    let roll_and_flush = |log: &mut Log| {
-        log.roll(wall_time(2)).unwrap();
-        let job = log.prepare_flush().unwrap();
-        let result = job.run();
-        log.complete_flush(job, result).unwrap();
-    };
+    let roll = |log: &mut Log| log.roll(wall_time(2)).unwrap();
     let close = |log: &mut Log| log.close().unwrap();
-    let expire_all = |log: &mut Log| {
-        let retention = Some(std::time::Duration::ZERO);
-        log.set_config(Arc::new(LogConfig { retention, ..config() }));
-        drop(log.expire(wall_time(1 << 50), log.end_offset()).unwrap().unwrap());
-    };
-    for change in [roll_and_flush, close, expire_all] {
+    let expire = |log: &mut Log| drop(log.expire(wall_time(1 << 50), Offset(3)).unwrap().unwrap());
+    let purge = |log: &mut Log| drop(log.purge_expired(wall_time(1 << 50), Offset(3), 9).unwrap());
+    let changes: [(fn(&mut Log), &str); 4] =
+        [(roll, "5 2"), (close, "5 2"), (expire, "5 2"), (purge, "5 3")];
+    for (change, last_entry) in changes {
         let disk = TestDisk::new();
         let mut log = log_with_a_new_epoch(&disk);
+        let retention = Some(std::time::Duration::ZERO);
+        log.set_config(Arc::new(LogConfig { retention, ..config() }));
         change(&mut log);
         let stored = disk.crash().read_small(&log.dir().join("leader-epoch-checkpoint"));
-        assert_eq!(stored.unwrap().unwrap(), b"0\n2\n0 0\n5 2\n");
+        let stored = String::from_utf8(stored.unwrap().unwrap()).unwrap();
+        assert_eq!(stored.lines().last(), Some(last_entry));
     }
 }
 

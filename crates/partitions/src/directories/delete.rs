@@ -24,21 +24,28 @@ pub(super) enum Trash<S: Storage> {
     Directory(usize, PathBuf),
 }
 
-/// A deleted log whose directory could not be renamed yet because of a resource shortage.
-pub(super) struct PendingDeletion {
-    dir_index: usize,
+/// A deleted log whose directory has not been renamed yet.
+struct PendingDeletion {
     name: TopicPartition,
     path: PathBuf,
     unique_id: Uuid,
 }
 
-/// The deleted logs of one directory whose renames are not durable yet.
+/// The deleted logs of one log directory whose renames are not durable yet.
 #[derive(Default)]
-pub(super) struct UnsyncedDeletions {
-    /// Locked during the sync.
-    paths: Mutex<Vec<PathBuf>>,
-    /// Changed only under the lock of `paths`, but readable while a sync hangs.
+pub(super) struct Deletions {
+    /// Locked during renames and syncs, so that no new log takes a name too early.
+    state: Mutex<DeletionState>,
+    /// Their names, readable while the disk hangs. Changed only under the lock of `state`.
     names: Mutex<BTreeSet<TopicPartition>>,
+}
+
+#[derive(Default)]
+struct DeletionState {
+    /// Not renamed, because of a resource shortage.
+    pending: Vec<PendingDeletion>,
+    /// The new paths of the renamed ones.
+    renamed: Vec<PathBuf>,
 }
 
 impl<S: Storage> LogDirectories<S> {
@@ -77,62 +84,36 @@ impl<S: Storage> LogDirectories<S> {
     /// Deletes the directory of a log that is no longer in use.
     pub(super) fn delete_log(&self, dir_index: usize, name: &TopicPartition, path: PathBuf) {
         self.start_deletion(dir_index, name, path);
-        // A failed sync is retried every second.
-        drop(self.sync_deletions_in(dir_index));
+        // A failure is retried every second.
+        drop(self.finish_deletions_in(dir_index));
     }
 
     fn start_deletion(&self, dir_index: usize, name: &TopicPartition, path: PathBuf) {
+        let Some(deletions) = self.deletions.get(dir_index) else { return };
         let unique_id = Uuid(ottla_sys::random_bytes());
-        let deletion = PendingDeletion { dir_index, name: name.clone(), path, unique_id };
-        let mut pending = self.deletions.lock();
-        if self.try_delete(&deletion).is_err() {
-            pending.push(deletion);
+        let deletion = PendingDeletion { name: name.clone(), path, unique_id };
+        let mut state = deletions.state.lock();
+        deletions.names.lock().insert(name.clone());
+        match self.try_delete(dir_index, &deletion) {
+            Ok(renamed) => state.renamed.extend(renamed),
+            Err(_) => state.pending.push(deletion),
         }
     }
 
-    /// Retries the deletions that failed because of a resource shortage. Returns the log directory indexes of those
-    /// that failed again.
+    /// Retries the deletions that failed because of a resource shortage. Returns the indexes of the log directories in
+    /// which one failed again.
     pub(super) fn finish_deletions(&self) -> Vec<usize> {
-        let mut pending = self.deletions.lock();
-        pending.retain(|deletion| self.try_delete(deletion).is_err());
-        let failed = Vec::from_iter(pending.iter().map(|deletion| deletion.dir_index));
-        drop(pending);
-        let unsynced = (0..self.dirs.len()).filter(|at| self.sync_deletions_in(*at).is_err());
-        failed.into_iter().chain(unsynced).collect()
+        (0..self.dirs.len()).filter(|at| self.finish_deletions_in(*at).is_err()).collect()
     }
 
-    /// Makes the deletions so far durable, with one sync per directory. Skips a directory that another thread is syncing,
+    /// Makes the deletions so far durable, with one sync per directory. Skips a directory that another thread is using,
     /// since it may be hung. [`Self::finish_deletions`] completes the rest within a second.
     pub(crate) fn sync_deletions(&self) {
-        for (dir_index, _) in
-            self.unsynced_deletions.iter().enumerate().filter(|it| !it.1.paths.is_locked())
-        {
-            drop(self.sync_deletions_in(dir_index));
-        }
-    }
-
-    /// Syncs a log directory if it has renamed logs, and schedules their removal. Fails only on a resource shortage.
-    fn sync_deletions_in(&self, dir_index: usize) -> Result<(), DirectoryError> {
-        let found = self.dirs.get(dir_index).zip(self.unsynced_deletions.get(dir_index));
-        let Some((dir, unsynced)) = found else { return Ok(()) };
-        // Held during the sync, so that no new log takes a name whose rename is not durable yet.
-        let mut paths = unsynced.paths.lock();
-        let renamed = std::mem::take(&mut *paths);
-        let Some(log) = dir.if_online().filter(|_| !renamed.is_empty()) else { return Ok(()) };
-        match dir.handle.running_syncs().track(|| log.sync_entries()) {
-            Ok(()) => renamed.into_iter().for_each(|it| self.schedule_dir_removal(dir_index, it)),
-            Err(error) if Shortage::of(&error).is_some() => {
-                *paths = renamed;
-                return Err(error);
-            }
-            Err(error) => {
-                let source = std::error::Error::source(&error);
-                tracing::error!(%error, source, "failed to sync the deletion of partition directories");
-                dir.report_io_error(&error);
+        for (dir_index, deletions) in self.deletions.iter().enumerate() {
+            if !deletions.state.is_locked() {
+                drop(self.sync_renames(dir_index, deletions, &mut deletions.state.lock()));
             }
         }
-        unsynced.names.lock().clear();
-        Ok(())
     }
 
     /// Ensures that no deleted log still occupies the partition's directory name.
@@ -140,42 +121,85 @@ impl<S: Storage> LogDirectories<S> {
     /// # Errors
     /// Fails if a resource shortage prevents the deletion.
     pub(super) fn finish_deletions_of(&self, name: &TopicPartition) -> Result<(), DirectoryError> {
-        let mut pending = self.deletions.lock();
-        while let Some((at, deletion)) = pending.iter().enumerate().find(|(_, it)| it.name == *name)
-        {
-            self.try_delete(deletion)?;
-            pending.swap_remove(at);
-        }
-        drop(pending);
         // Leave the other directories alone, since they may be hung.
-        let unsynced = self.unsynced_deletions.iter().enumerate();
-        unsynced
-            .filter(|(_, unsynced)| unsynced.names.lock().contains(name))
-            .try_for_each(|(dir_index, _)| self.sync_deletions_in(dir_index))
+        let has_name = |(_, deletions): &(usize, &Deletions)| deletions.names.lock().contains(name);
+        for (dir_index, deletions) in self.deletions.iter().enumerate().filter(has_name) {
+            let mut state = deletions.state.lock();
+            self.retry_renames(dir_index, &mut state, |pending| pending.name == *name)?;
+            self.sync_renames(dir_index, deletions, &mut state)?;
+        }
+        Ok(())
     }
 
-    /// Renames the directory to `-delete`, or removes it immediately if the disk is too full for that. Fails only on a
-    /// resource shortage: after other errors, the next startup finds the directory and renames it to `-stray`.
-    fn try_delete(&self, deletion: &PendingDeletion) -> Result<(), DirectoryError> {
-        let PendingDeletion { dir_index, name, path, unique_id } = deletion;
-        let Some(dir) = self.dirs.get(*dir_index) else { return Ok(()) };
-        let Some(log) = dir.if_online() else { return Ok(()) };
+    fn finish_deletions_in(&self, dir_index: usize) -> Result<(), DirectoryError> {
+        let Some(deletions) = self.deletions.get(dir_index) else { return Ok(()) };
+        let mut state = deletions.state.lock();
+        let retried = self.retry_renames(dir_index, &mut state, |_| true);
+        self.sync_renames(dir_index, deletions, &mut state).and(retried)
+    }
+
+    fn retry_renames(
+        &self,
+        dir_index: usize,
+        DeletionState { pending, renamed }: &mut DeletionState,
+        is_selected: impl Fn(&PendingDeletion) -> bool,
+    ) -> Result<(), DirectoryError> {
+        let mut result = Ok(());
+        let mut try_delete = |deletion: &PendingDeletion| {
+            let deleted = self.try_delete(dir_index, deletion).map(|path| renamed.extend(path));
+            deleted.map_err(|error| result = Err(error)).is_ok()
+        };
+        pending.retain(|deletion| !is_selected(deletion) || !try_delete(deletion));
+        result
+    }
+
+    /// Syncs a log directory if it has renamed logs, and schedules their removal. Fails only on a resource shortage.
+    fn sync_renames(
+        &self,
+        dir_index: usize,
+        deletions: &Deletions,
+        state: &mut DeletionState,
+    ) -> Result<(), DirectoryError> {
+        let Some(dir) = self.dirs.get(dir_index) else { return Ok(()) };
+        let renamed = std::mem::take(&mut state.renamed);
+        if let Some(log) = dir.if_online().filter(|_| !renamed.is_empty()) {
+            match dir.handle.running_syncs().track(|| log.sync_entries()) {
+                Ok(()) => {
+                    renamed.into_iter().for_each(|it| self.schedule_dir_removal(dir_index, it))
+                }
+                Err(error) if Shortage::of(&error).is_some() => {
+                    state.renamed = renamed;
+                    return Err(error);
+                }
+                Err(error) => {
+                    let source = std::error::Error::source(&error);
+                    tracing::error!(%error, source, "failed to sync the deletion of partition directories");
+                    dir.report_io_error(&error);
+                }
+            }
+        }
+        *deletions.names.lock() = state.pending.iter().map(|it| it.name.clone()).collect();
+        Ok(())
+    }
+
+    /// Renames the directory to `-delete` and returns that path, or removes it immediately if the disk is too full for
+    /// that. Fails only on a resource shortage: after other errors, the next startup renames the directory to `-stray`.
+    fn try_delete(
+        &self,
+        dir_index: usize,
+        PendingDeletion { name, path, unique_id }: &PendingDeletion,
+    ) -> Result<Option<PathBuf>, DirectoryError> {
+        let Some(dir) = self.dirs.get(dir_index) else { return Ok(None) };
+        let Some(log) = dir.if_online() else { return Ok(None) };
         if let Ok(Some(target)) = log.storage().link_target(path) {
             tracing::warn!(partition = %name, target = %target.display(), "removing only the symbolic link of a deleted replica, as Kafka does; remove its target to free \
                  the space");
         }
         let rename = || log.rename_for_deletion_without_sync(name, path, *unique_id);
         let deleted = match dir.handle.running_syncs().track(rename) {
-            Ok(renamed) => {
-                if let Some(unsynced) = self.unsynced_deletions.get(*dir_index) {
-                    let mut paths = unsynced.paths.lock();
-                    paths.push(renamed);
-                    unsynced.names.lock().insert(name.clone());
-                }
-                Ok(())
-            }
+            Ok(renamed) => Ok(Some(renamed)),
             Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
-                let removed = remove_in_place(&**log.storage(), path);
+                let removed = remove_in_place(&**log.storage(), path).map(|()| None);
                 removed.map_err(|source| DirectoryError::Disk { path: path.clone(), source })
             }
             Err(error) => Err(error),
@@ -185,15 +209,15 @@ impl<S: Storage> LogDirectories<S> {
             Err(DirectoryError::Disk { source, .. })
                 if source.kind() == io::ErrorKind::NotFound =>
             {
-                Ok(())
+                Ok(None)
             }
             Err(error) => {
                 let source = std::error::Error::source(&error);
                 tracing::error!(partition = %name, %error, source, "failed to delete a partition directory");
                 dir.report_io_error(&error);
-                Ok(())
+                Ok(None)
             }
-            Ok(()) => Ok(()),
+            Ok(renamed) => Ok(renamed),
         }
     }
 

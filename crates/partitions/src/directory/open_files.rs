@@ -94,20 +94,18 @@ impl OpenFiles {
         }
     }
 
-    /// Closes the files of evicted partitions, and of those that have had no append since the last call.
+    /// Closes the files of partitions that have had no append since the last call. The others count as recent again.
     pub(crate) fn close_idle(&self) {
         let mut queues = self.queues.lock();
-        let (recent, evicted) =
-            (std::mem::take(&mut queues.recent), std::mem::take(&mut queues.evicted));
-        let taken = recent.len() + evicted.len();
+        let mut all = std::mem::take(&mut queues.evicted);
+        all.append(&mut queues.recent);
+        let taken = all.len();
         queues.closing += taken;
         drop(queues);
-        let recent = close_each(recent, FileOwner::close_idle_files);
-        let evicted = close_each(evicted, FileOwner::close_files);
+        let still_open = close_each(all, FileOwner::close_idle_files);
         let mut queues = self.queues.lock();
         queues.closing -= taken;
-        recent.into_iter().rev().for_each(|weak| queues.recent.push_front(weak));
-        queues.evicted.extend(evicted);
+        still_open.into_iter().rev().for_each(|weak| queues.recent.push_front(weak));
     }
 
     /// Syncs records that have been unsynced for `flush.ms`.
@@ -295,6 +293,33 @@ mod tests {
         all.iter().for_each(|it| it.sync_files());
         all[1_000..].iter().for_each(|it| files.add(it.clone()));
         assert_eq!(files.queues.lock().len(), 10);
+    }
+
+    #[test]
+    fn single_busy_partition_uses_the_journal() {
+        let dir = TempDir::new("open-files").unwrap();
+        let path = dir.path().display().to_string();
+        let directory = Arc::new(DirectoryHandle::start(0, path, Arc::default(), 4).unwrap());
+        let opened = LogDirectory::open(Arc::new(FsStorage::default()), dir.path()).unwrap();
+        directory.enable_group_commit(opened.journal(1 << 20));
+        let partition = partition(&dir, &directory, 0, Durability::Fsync);
+        let mut appends = 0;
+        wait_until("a record to be journaled", TIMEOUT, || {
+            (0..100).any(|_| {
+                append(&partition);
+                appends += 1;
+                let is_durable = |log: &mut PartitionLog<_>| log.flushed_to() == log.end_offset();
+                let deadline = std::time::Instant::now() + TIMEOUT;
+                while !partition.with_log(is_durable).unwrap() {
+                    assert!(std::time::Instant::now() < deadline, "the record was not synced");
+                    std::thread::yield_now();
+                }
+                !partition.with_log(|log| log.is_synced_in_segments()).unwrap()
+            })
+        })
+        .unwrap();
+        assert!(100 < appends, "a few syncs do not create the journal");
+        directory.close();
     }
 
     #[test]

@@ -10,6 +10,7 @@ use ottla_protocol::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_replica::{EpochEnd, Position};
+use ottla_sys::blocking::on_blocking_thread;
 use ottla_types::{ErrorCode, Offset};
 
 use super::{FetchOutcome, FetcherTask, topic_name};
@@ -136,8 +137,8 @@ impl<S: Storage> FetcherTask<S> {
         }
         let keys: Vec<_> = truncations.iter().map(|(partition, ..)| partition.id()).collect();
         let directories = self.directories.clone();
-        let failed =
-            tokio::task::spawn_blocking(move || directories.truncate_logs(truncations)).await;
+        let truncate = move || directories.truncate_logs(truncations);
+        let failed = tokio::task::spawn_blocking(|| on_blocking_thread(truncate)).await;
         // Have the next Fetch reread these positions. A failed log has no position, so it is omitted.
         keys.into_iter().for_each(|key| self.core.mark_position_changed(key));
         let max_backoff = self.node.config.load().replication.fetch_backoff;

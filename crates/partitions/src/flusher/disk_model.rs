@@ -62,6 +62,11 @@ impl DiskModel {
         (self.bytes_per_sync() / sync_threads.max(1)).clamp(16 << 10, 1 << 20)
     }
 
+    /// The most bytes that the flusher syncs on its own thread.
+    pub(super) fn max_quick_flush_bytes(&self) -> usize {
+        self.max_journaled_bytes(1).max(LARGE_COMMIT_BYTES)
+    }
+
     /// The most bytes per journal commit: enough to keep the disk busy, but the first partitions must not wait for too
     /// many others.
     pub(super) fn max_commit_bytes(&self) -> usize {

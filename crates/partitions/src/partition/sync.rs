@@ -19,9 +19,19 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
             return SyncPlan::Files;
         }
         let mut state = self.state.lock();
-        state.log_mut().map_or(SyncPlan::Nothing, |log| {
-            log.prepare_journal_append_without_sync(journal, max_bytes)
-        })
+        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
+            return SyncPlan::Nothing;
+        };
+        let plan = replica.log_mut().prepare_journal_append_without_sync(journal, max_bytes);
+        if matches!(plan, SyncPlan::Nothing) {
+            // A move between log directories may already have synced the log.
+            self.notify_waiters(waiting, &replica.advance_high_watermark());
+        }
+        plan
+    }
+
+    fn is_preallocated(&self) -> bool {
+        self.config.load().log.preallocate
     }
 
     fn complete_journal_append(&self, append: &JournalAppend<S::File>) -> bool {
@@ -42,11 +52,9 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
     }
 
     fn can_flush_quickly(&self, max_bytes: usize) -> bool {
-        let is_small = |log: &PartitionLog<S>| {
-            // A flush also writes the records that are durable only in the journal.
-            log.is_synced_in_segments()
-                && log.unsynced_bytes().is_some_and(|bytes| bytes <= max_bytes as u64)
-        };
+        // Records that are durable only in the journal add little, because their writeback has been started.
+        let is_small =
+            |log: &PartitionLog<S>| log.unsynced_bytes().is_some_and(|it| it <= max_bytes as u64);
         !self.sync_lock.is_locked() && self.state.lock().log().is_none_or(is_small)
     }
 
