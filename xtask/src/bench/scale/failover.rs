@@ -2,17 +2,20 @@
 //!
 //! The killed node is not the active controller. Each of the other nodes is next in line for half of the topics.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::JsonClient;
 use serde_json::json;
 
 use super::Measurements;
-use super::harness::{Harness, join, poll};
+use super::harness::{Harness, TIMEOUT, join, poll};
 use super::requests::{
     PartitionView, Topic, count_partitions, create_topic, topic_layout, write_all,
 };
+
+/// An extra topic with one partition, which is cheap to poll.
+const PROBE: &str = "probe";
 
 pub(super) fn measure(count: u32) -> Result<Measurements> {
     let mut harness = Harness::start_cluster(&[])?;
@@ -29,8 +32,10 @@ pub(super) fn measure(count: u32) -> Result<Measurements> {
         {
             topics.iter().try_for_each(|topic| create_topic(&mut client, topic, &replicas, &[]))?;
         }
+        create_topic(&mut client, &(PROBE.to_owned(), 1), &[victim, other, controller], &[])?;
         write_all(&mut client, &topics)
     })?;
+    let count = count + 1;
     let mut wait_until_in_sync = || {
         poll("all replicas to be in sync", || {
             Ok(count_partitions(&mut client, |it| it == (victim.into(), 3, 3))? == count)
@@ -80,6 +85,16 @@ fn time_recovery(
     start: Instant,
 ) -> Result<(f64, f64)> {
     let has_new_leader = |(leader, ..): PartitionView| 0 < leader && leader != i64::from(victim);
+    // Polling all partitions, or at growing intervals, would add to the result.
+    let request = json!({"topics": [{"name": PROBE}]});
+    loop {
+        let response = client.call(("Metadata", 1), &request)?;
+        if response["topics"][0]["partitions"][0]["leaderId"] != victim {
+            break;
+        }
+        ensure!(start.elapsed() < TIMEOUT, "timed out waiting for a new leader");
+        std::thread::sleep(Duration::from_millis(10));
+    }
     poll("new leaders", || Ok(count_partitions(&mut client, has_new_leader)? == count))?;
     let elected = start.elapsed().as_secs_f64();
     write_all(&mut client, topics)?;

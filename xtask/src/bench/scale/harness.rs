@@ -12,6 +12,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How often a short operation is repeated in one measurement.
 pub(super) const REPEATS: u32 = 5;
+/// The same for one that takes about a millisecond.
+pub(super) const QUICK_REPEATS: u32 = 20;
 
 /// The CPU seconds of each operation.
 pub(super) type Costs = Vec<(&'static str, f64)>;
