@@ -5,8 +5,8 @@
 //!
 //! Long polling: if fewer than `min_bytes` are available, the request waits up to `max_wait_ms` for one of its
 //! partitions to change. It does not wait if a size limit has already cut the response short. The first batch is always
-//! sent in full, even if it exceeds the limits (KIP-74). Record data is never copied here: it is sent as segment file
-//! ranges or, if small, from the buffer that it was read into.
+//! sent in full, even if it exceeds the limits (KIP-74). Record data is sent as segment file ranges or, if small, from
+//! the buffer that it was read into. It is copied only if file descriptors are scarce.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -33,6 +33,7 @@ use denied_topics::DeniedTopics;
 use watch::PartitionWatch;
 
 mod denied_topics;
+mod open_files;
 mod response;
 mod watch;
 
@@ -402,6 +403,7 @@ impl PendingFetch {
         if read.needs_isr_change {
             self.parts.replicas.isr_changes.enqueue(partition);
         }
+        open_files::release_if_scarce(&mut read, bytes_read)?;
         Ok(read)
     }
 

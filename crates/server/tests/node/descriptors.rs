@@ -1,14 +1,17 @@
 //! A node that runs out of file descriptors, and single system calls that fail because a resource is exhausted.
 
+use std::fs::Permissions;
 use std::io;
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_testkit::{
-    DescriptorLimit, DiskCall, Node, NodeOptions, fail_disk_call, free_port, run_ottla_at,
-    wait_until,
+    DescriptorLimit, DiskCall, JsonClient, Node, NodeOptions, fail_disk_call, free_port,
+    run_ottla_at, wait_until,
 };
+use serde_json::json;
 
 use crate::support::{http_get, running_node};
 
@@ -44,6 +47,36 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     wait_until("health", TIMEOUT, || http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200))?;
     run_ottla_at(node.bootstrap(), &["produce", "t"], "after\n")?;
     ensure!(consume(&node)? == "before\nafter\n");
+    node.stop().map(drop)
+}
+
+#[test]
+fn unread_fetch_response_leaves_descriptors_free() -> Result<()> {
+    const PARTITIONS: usize = 700;
+    const FETCH: (&str, i16) = ("Fetch", 4);
+    let mut node = running_node(NodeOptions::default())?;
+    let count = PARTITIONS.to_string();
+    run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", &count], "")?;
+    // Too large for a read buffer, and together too large for the socket's buffers.
+    let value = "x".repeat(40_000);
+    let record = |partition| format!("{}\n", json!({"partition": partition, "value": value}));
+    let records: String = (0..PARTITIONS).map(record).collect();
+    run_ottla_at(node.bootstrap(), &["produce", "t", "-i", "json", "--keep-partition"], &records)?;
+    node.stop()?;
+    let (script, ottla) = (node.dir().join("limited"), env!("CARGO_BIN_EXE_ottla"));
+    std::fs::write(&script, format!("#!/bin/sh\nulimit -n 512\nexec '{ottla}' \"$@\"\n"))?;
+    std::fs::set_permissions(&script, Permissions::from_mode(0o755))?;
+    node.use_program(Some(script));
+    node.restart()?;
+    ensure!(consume(&node)?.lines().count() == PARTITIONS);
+    let partition = |index| json!({"partition": index, "partitionMaxBytes": 1 << 20});
+    let topics =
+        json!([{"topic": "t", "partitions": Vec::from_iter((0..PARTITIONS).map(partition))}]);
+    let mut stalled = JsonClient::connect(node.bootstrap())?;
+    stalled.send(FETCH, &json!({"replicaId": -1, "maxBytes": 50 << 20, "topics": topics}))?;
+    ensure!(consume(&node)?.lines().count() == PARTITIONS);
+    // This fails if any partition has an error.
+    stalled.receive(FETCH)?;
     node.stop().map(drop)
 }
 
