@@ -31,7 +31,7 @@ use crate::checkpoint::{is_partial_metadata, parse_topic_id};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
 use crate::error::{CorruptDetail, LogError, OpenError, ReadError};
-use crate::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, file_name};
+use crate::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, file_name};
 use crate::partition::{LogParts, PartitionLog, shows_prior_use};
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
@@ -45,6 +45,7 @@ pub(crate) use files::remove_segment;
 use files::{DirContents, classify_files};
 use plan::{RecoveryPlan, RecoveryStep};
 pub(crate) use plan::{quarantine, quarantine_path};
+use producers::remove_unusable_snapshots;
 pub(crate) use producers::{ProducerRebuildArgs, rebuild_producers};
 
 /// The inputs for opening a log that are stored outside its directory.
@@ -515,10 +516,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         self.stored_epochs.iter().for_each(|stored| self.epochs.mark_current_if_equal(stored));
         let Self { location, info, mut segments, mut snapshots, epochs, mut steps, report, .. } =
             self;
-        let stray = snapshots.iter().filter(|&&at| at > end);
-        steps.extend(
-            stray.map(|&at| RecoveryStep::Remove(dir.join(file_name(at, SNAPSHOT_SUFFIX)))),
-        );
+        let listed = snapshots.clone();
         snapshots.retain(|&at| at <= end);
         let limits = &info.config.decompress_limits;
         let replay = ProducerRebuildArgs {
@@ -529,6 +527,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         };
         let producers = rebuild_producers(&location, &mut segments, &mut snapshots, replay)
             .map_err(to_open_error)?;
+        steps.extend(remove_unusable_snapshots(&dir, &segments, &listed, &snapshots));
         if let Some(rebuild_txn_index_from) = self.rebuild_txn_index_from {
             let rebuilt =
                 segments.iter().map(Segment::base).filter(|base| rebuild_txn_index_from <= *base);

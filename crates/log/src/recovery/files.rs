@@ -53,7 +53,11 @@ pub(super) fn classify_files<S: Storage>(
     let mut leftovers: BTreeMap<&str, &DirEntry> = BTreeMap::new();
     for entry in entries.iter().filter(|entry| !entry.is_dir) {
         let name = entry.name.as_str();
-        if [DELETED_SUFFIX, CLEANED_SUFFIX, ".tmp"].iter().any(|end| name.ends_with(end)) {
+        // The process was killed between creating such a snapshot and writing it.
+        let is_unwritten = entry.len == 0 && offset_in_name(name, SNAPSHOT_SUFFIX).is_some();
+        if is_unwritten
+            || [DELETED_SUFFIX, CLEANED_SUFFIX, ".tmp"].iter().any(|end| name.ends_with(end))
+        {
             leftovers.insert(name, entry);
             continue;
         }

@@ -1,10 +1,12 @@
 //! Rebuilds the producer state from a snapshot and the batches after it.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_record::DecompressLimits;
 use ottla_types::Offset;
 
+use super::plan::RecoveryStep;
 use crate::batch_scanner::{HeaderScanner, read_batch, read_corrected_header};
 use crate::error::ReadError;
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
@@ -12,7 +14,7 @@ use crate::partition::read_marker;
 use crate::producer::{ProducerStateManager, decode};
 use crate::read_window::ReadWindow;
 use crate::segment::{LogLocation, Segment};
-use crate::storage::Storage;
+use crate::storage::{Storage, StorageFile};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProducerRebuildArgs<'a> {
@@ -65,6 +67,18 @@ pub(crate) fn rebuild_producers<S: Storage>(
         }
     }
     Ok(producers)
+}
+
+/// The steps that remove the `listed` snapshots that were not `kept`: unreadable ones, and those beyond the log end.
+pub(super) fn remove_unusable_snapshots<F: StorageFile>(
+    dir: &Path,
+    segments: &[Segment<F>],
+    listed: &[Offset],
+    kept: &[Offset],
+) -> Vec<RecoveryStep> {
+    let first = segments.first().map_or(Offset::ZERO, Segment::base);
+    let unusable = listed.iter().filter(|at| first <= **at && kept.binary_search(at).is_err());
+    unusable.map(|at| RecoveryStep::Remove(dir.join(file_name(*at, SNAPSHOT_SUFFIX)))).collect()
 }
 
 /// For each producer whose last timestamp in the snapshot is 0 or less, reads the actual one from the records of its

@@ -136,6 +136,19 @@ fn recover(storage: &Arc<SimStorage>, name: &str, recovery_point: Offset) -> Log
     opened.unwrap().recover().unwrap().0
 }
 
+#[test]
+fn recovery_removes_a_snapshot_that_was_not_written_completely() {
+    for (name, content) in
+        [("00000000000000000001.snapshot", ""), ("00000000000000000000.snapshot", "x")]
+    {
+        let disk = TestDisk::new();
+        let path = disk.create("t-0").dir().join(name);
+        disk.storage.create(&path).unwrap().write_at(&[content.as_bytes()], 0).unwrap();
+        assert_eq!(recovered_values(&disk.storage, "t-0"), ["first"]);
+        assert_eq!(disk.storage.read_small(&path).unwrap(), None, "{name}");
+    }
+}
+
 /// A log whose record at offset 2 starts leader epoch 5, and is durable through the journal alone.
 fn log_with_a_new_epoch(disk: &TestDisk) -> Log {
     let mut log = disk.create("t-0");
@@ -170,9 +183,8 @@ fn leader_epoch_is_checkpointed_once_recovery_cannot_read_it() {
     let close = |log: &mut Log| log.close().unwrap();
     let expire = |log: &mut Log| drop(log.expire(wall_time(1 << 50), Offset(3)).unwrap().unwrap());
     let purge = |log: &mut Log| drop(log.purge_expired(wall_time(1 << 50), Offset(3), 9).unwrap());
-    let changes: [(fn(&mut Log), &str); 4] =
-        [(roll, "5 2"), (close, "5 2"), (expire, "5 2"), (purge, "5 3")];
-    for (change, last_entry) in changes {
+    let changes = [roll, close, expire, purge];
+    for (change, last_entry) in changes.into_iter().zip(["5 2", "5 2", "5 2", "5 3"]) {
         let disk = TestDisk::new();
         let mut log = log_with_a_new_epoch(&disk);
         let retention = Some(std::time::Duration::ZERO);

@@ -85,7 +85,10 @@ fn find_partitions(dir: &Path, terminal: Terminal) -> Result<Vec<(PathBuf, u64)>
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        if path.is_dir()
+        let name = path.as_os_str().as_encoded_bytes();
+        // The broker may have removed some files of a deleted replica already.
+        if !name.ends_with(ottla_log::format::DELETE_DIR_SUFFIX.as_bytes())
+            && path.is_dir()
             && let Some(bytes) = segment_bytes(&path)?
         {
             found.push((path, bytes));
