@@ -17,7 +17,9 @@ use ottla_metadata::controller::{
     Activation, Controller, Output as Decision, Proposal, Response, Token,
 };
 use ottla_node_context::{Clock, ControllerView, NodeContext};
-use ottla_quorum::{CommittedBatch, Input, Now, Output, Quorum, ReplicaKey, SnapshotId};
+use ottla_quorum::{
+    CommittedBatch, Input, Now, Output, ProposeError, Quorum, ReplicaKey, SnapshotId,
+};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_types::{ErrorOrigin, LeaderEpoch, MonoTime, Timestamp};
 use tokio::sync::oneshot;
@@ -311,21 +313,20 @@ impl QuorumDriver {
         }
         let proposed = batch
             .build()
-            .map_err(|error| (ErrorOrigin::Bug, error.to_string()))
-            .and_then(|batch| {
-                let proposed = self.quorum.propose(now, proposal.epoch, &batch);
-                proposed.map_err(|error| (error.blame(), error.to_string()))
-            });
+            .map_err(|error| ProposeError::Batch(error.to_string()))
+            .and_then(|batch| self.quorum.propose(now, proposal.epoch, &batch));
         match proposed {
             Ok(_) => {
                 let count = u64::try_from(proposal.values.len()).unwrap_or(u64::MAX);
                 self.recorder.record_proposal(count, proposal.base_offset.plus(count), now.mono);
             }
-            Err((blame, error)) => {
-                if blame == ErrorOrigin::Bug {
-                    tracing::error!(error, "invalid proposal; restarting the controller");
+            Err(error) => {
+                if error.blame() == ErrorOrigin::Bug {
+                    tracing::error!(%error, "invalid proposal; restarting the controller");
+                } else if matches!(error, ProposeError::NotLeader { .. }) {
+                    tracing::debug!(%error, "proposal rejected during a leader change");
                 } else {
-                    tracing::warn!(error, "proposal rejected; restarting the controller");
+                    tracing::warn!(%error, "proposal rejected; restarting the controller");
                 }
                 self.restart_controller();
             }

@@ -198,7 +198,12 @@ impl<S: Storage> LogDirectories<S> {
             let Some(log) = &dir.log else { continue };
             if let Some(replayed) = log.replay_summary() {
                 let (dir, segments, bytes) = (&dir.path, replayed.segments, replayed.bytes);
-                tracing::info!(dir, segments, bytes, "replayed the journal after a crash");
+                tracing::info!(
+                    dir,
+                    segments,
+                    restored_bytes = bytes,
+                    "replayed the journal after a crash"
+                );
             }
             for path in log.quarantined().iter().map(|path| path.display()) {
                 tracing::warn!(%path, "journal batches are not contiguous with their segment; quarantined them and left the \

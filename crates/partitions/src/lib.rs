@@ -23,6 +23,7 @@ mod mover;
 mod partition;
 mod partitions;
 mod pending_commits;
+mod progress;
 mod purgatory;
 mod rejection;
 mod scrub;

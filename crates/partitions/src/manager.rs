@@ -21,6 +21,7 @@ use crate::fetcher::ReplicaFetcherManager;
 use crate::housekeeping::{Housekeeping, HousekeepingComponents, HousekeepingTask};
 use crate::partition::Partition;
 use crate::partitions::{HostedTopic, Partitions};
+use crate::progress::Progress;
 use crate::rejection::Rejection;
 use crate::scrub::LogScrubber;
 use crate::stats::BrokerTopicStats;
@@ -167,9 +168,7 @@ impl<S: Storage> ReplicaManager<S> {
         if self.startup_aborted.load(Ordering::Acquire) {
             return;
         }
-        for topic in &delta.topics_deleted {
-            topic.partitions.keys().for_each(|index| self.delete_partition(topic, *index));
-        }
+        self.delete_topics(&delta.topics_deleted);
         let local_node = self.node.id();
         let (mut missing, mut leaderless) = (Vec::new(), false);
         for changed in &delta.partitions {
@@ -208,6 +207,20 @@ impl<S: Storage> ReplicaManager<S> {
             image.metadata_version().is_some_and(|version| version.supports_directory_assignment());
         self.startup_aborted.load(Ordering::Acquire)
             || can_report && self.directories.has_unreported_losses(image)
+    }
+
+    fn delete_topics(&self, topics: &[Arc<TopicImage>]) {
+        let all =
+            || topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
+        let is_local = |state: &PartitionState| state.replicas.contains(&self.node.id());
+        let local = all().filter(|(_, (_, state))| is_local(state)).count();
+        let progress = Progress::start("deleting logs", local);
+        for (topic, (index, state)) in all() {
+            self.delete_partition(topic, *index);
+            if is_local(state) {
+                progress.advance();
+            }
+        }
     }
 
     fn delete_partition(&self, topic: &TopicImage, index: PartitionIndex) {

@@ -208,7 +208,7 @@ pub struct CommittedBatch {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError {
-    /// This node is not the leader of that epoch, or the epoch's first batch is not committed yet.
+    /// This node is not the leader of that epoch, is handing over, or has not committed the epoch's first batch yet.
     #[error("not the leader of epoch {epoch}")]
     NotLeader {
         /// The epoch of the proposal.

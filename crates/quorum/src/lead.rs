@@ -92,7 +92,9 @@ impl Quorum {
     ) -> Result<Offset, ProposeError> {
         self.now = now;
         let expected = self.next_offset();
-        let expected = expected.filter(|_| epoch == self.epoch());
+        // Raft drops proposals while it transfers the leadership.
+        let is_handing_over = self.raw.raft.lead_transferee.is_some();
+        let expected = expected.filter(|_| epoch == self.epoch() && !is_handing_over);
         let expected = expected.ok_or(ProposeError::NotLeader { epoch })?;
         let parsed = Batch::parse_checked(batch.clone());
         let parsed = parsed.map_err(|error| ProposeError::Batch(error.to_string()))?;

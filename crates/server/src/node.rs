@@ -79,7 +79,8 @@ async fn serve(mut options: StartOptions) -> Result<Exit, Failure> {
 }
 
 fn announce_ready(node: &Node) {
-    tracing::info!(cluster_id = node.cluster_id(), "ready");
+    let worker_threads = tokio::runtime::Handle::current().metrics().num_workers();
+    tracing::info!(cluster_id = node.cluster_id(), worker_threads, "ready");
     // Tools such as Testcontainers wait for a specific line in Kafka's log. `OTTLA_READY_LINE` sets that line, which is
     // printed regardless of the log level.
     if let Some(line) = std::env::var("OTTLA_READY_LINE").ok().filter(|line| !line.is_empty()) {

@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "NAME", group = "mode", value_parser = PossibleValuesParser::new(DIMENSIONS.map(|it| it.0)))]
     only: Vec<String>,
     /// With --only, the smaller of the two sizes.
-    #[arg(long, value_name = "N", requires = "only", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, value_name = "N", requires = "only", conflicts_with_all = ["partitions", "failover"], value_parser = clap::value_parser!(u32).range(1..=100_000))]
     size: Option<u32>,
     /// Instead, measure memory, restart, shutdown, /metrics and deletion on one node with this many partitions.
     #[arg(long, value_name = "COUNT", group = "mode", value_parser = clap::value_parser!(u32).range(1..))]

@@ -399,10 +399,31 @@ async fn create(admin: &Admin, args: &CreateArgs, terminal: Terminal) -> Result<
             },
         });
     }
+    let new = created.iter().filter(|it| it.id.is_some()).map(|it| it.name.as_str());
+    wait_until_listed(admin, new.collect(), terminal).await;
     if !created.is_empty() {
         terminal.print(&created)?;
     }
     Ok(report_failures(terminal, topics.len(), failures))
+}
+
+/// Waits until a broker reports the new topics, so that the next command finds them. That takes seconds if the broker
+/// is creating or deleting thousands of logs.
+async fn wait_until_listed(admin: &Admin, names: Vec<&str>, terminal: Terminal) {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+    let is_unknown = Some(ErrorCode::UnknownTopicOrPartition);
+    let wait = async {
+        // Any other error does not concern the creation, and the next command reports it.
+        while !names.is_empty()
+            && let Ok(metadata) = admin.client().metadata(Some(&names), false).await
+            && metadata.topics.iter().any(|it| it.error.as_ref().map(|it| it.code) == is_unknown)
+        {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    if tokio::time::timeout(TIMEOUT, wait).await.is_err() {
+        terminal.warn("the brokers do not report every new topic yet; clients may have to retry");
+    }
 }
 
 async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Exit, Failure> {

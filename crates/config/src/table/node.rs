@@ -109,7 +109,7 @@ pub(super) const KEYS: &[Key] = &[
         .doc("The number of threads for background tasks."),
     int("num.io.threads").default_to("8").at_least(1).high_importance().cluster_wide()
         .doc("The number of parallel fsyncs per log directory. Twice as many reads of uncached records may wait for \
-             each disk."),
+             each disk. A dynamic update may at most halve or double it."),
     list("config.providers").default_to("").list_of(&[], true).low_importance().cluster_wide()
         .doc("The providers for references like ${env:NAME} in static configs (env and file are implicit) and in \
              dynamic TLS and SASL configs."),

@@ -6,6 +6,7 @@ use ottla_sys::threads::{self, Mutex};
 use super::LogDirectories;
 use super::data_dir::DataDir;
 use crate::partition::Partition;
+use crate::progress::Progress;
 
 /// The number of partitions that are closed together. It bounds the memory of their pending flushes.
 const CLOSE_BATCH: usize = 20_000;
@@ -25,6 +26,7 @@ impl<S: Storage> LogDirectories<S> {
         for (dir, logs) in self.dirs.iter().zip(by_dir) {
             let unsynced = logs.iter().filter(|log| log.flushed_to() < log.end_offset()).count();
             let Some(directory) = self.bulk_directory(dir, unsynced) else { continue };
+            let _progress = Progress::start("syncing recovered logs", unsynced);
             let prepared =
                 logs.into_iter().filter_map(|it| Some((it.prepare_bulk_flush(directory)?, it)));
             let prepared: Vec<_> = prepared.collect();
@@ -43,11 +45,12 @@ impl<S: Storage> LogDirectories<S> {
     pub(super) fn close_partitions(&self) -> Vec<usize> {
         let (all, failed) = (self.partitions.all(), Mutex::new(Vec::new()));
         let dirs = Vec::from_iter(self.dirs.iter().enumerate());
+        let progress = Progress::start("closing logs", all.len());
         for_each_in_parallel(&dirs, dirs.len(), |(dir_index, dir)| {
             let in_dir = all.iter().filter(|it| it.dir_index() == *dir_index);
             let partitions: Vec<&Partition<S>> = in_dir.map(|it| &**it).collect();
             for batch in partitions.chunks(CLOSE_BATCH) {
-                if !self.close_batch(dir, batch) {
+                if !self.close_batch(dir, batch, &progress) {
                     failed.lock().push(*dir_index);
                 }
             }
@@ -55,7 +58,7 @@ impl<S: Storage> LogDirectories<S> {
         std::mem::take(&mut *failed.lock())
     }
 
-    fn close_batch(&self, dir: &DataDir<S>, batch: &[&Partition<S>]) -> bool {
+    fn close_batch(&self, dir: &DataDir<S>, batch: &[&Partition<S>], progress: &Progress) -> bool {
         let threads = usize::try_from(self.node.config.load().logs.recovery_threads).unwrap_or(1);
         let changed =
             batch.iter().filter(|it| it.with_log(|log| log.needs_closing()) == Some(true));
@@ -77,6 +80,7 @@ impl<S: Storage> LogDirectories<S> {
             if !partition.close() {
                 *is_closed.lock() = false;
             }
+            progress.advance();
         });
         *is_closed.lock()
     }

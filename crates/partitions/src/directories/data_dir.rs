@@ -390,8 +390,8 @@ impl<S: Storage> DataDir<S> {
         let log = self.if_online().ok_or_else(|| to_open_error(self.offline_error()))?;
         match log.rename_to_stray(partition, path, Uuid(ottla_sys::random_bytes())) {
             Ok(path) => {
-                tracing::warn!(%partition, path = %path.display(), "renamed a directory to -stray: it is not the log of a current replica (different or \
-                     missing topic id, or an incomplete copy)");
+                tracing::warn!(%partition, path = %path.display(), "renamed a directory to -stray: it is not the log of a current replica, for \
+                     example because its topic was deleted while this broker was down; remove it if you do not need its records");
                 Ok(())
             }
             // The operator has removed the directory since startup.

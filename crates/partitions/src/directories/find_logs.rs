@@ -13,6 +13,7 @@ use super::assignments::original_directory_id;
 use super::data_dir::{DataDir, FoundLog, to_open_error};
 use super::open::OpenRequest;
 use crate::partition::{Partition, PartitionConfig};
+use crate::progress::Progress;
 
 #[allow(
     clippy::large_enum_variant,
@@ -173,6 +174,7 @@ impl<S: Storage> LogDirectories<S> {
                 queue.push_back(slot);
             }
         }
+        let progress = Progress::start("loading logs", queues.iter().map(VecDeque::len).sum());
         let count = usize::try_from(self.node.config.load().logs.recovery_threads).unwrap_or(1);
         let helpers: Vec<_> =
             queues.iter().map(|it| count.min(it.len().saturating_sub(1))).collect();
@@ -184,6 +186,7 @@ impl<S: Storage> LogDirectories<S> {
                 let Some(slot) = next else { return };
                 if let LogOnDisk::Unrecovered(found) = std::mem::replace(slot, LogOnDisk::Missing) {
                     *slot = self.recover(found);
+                    progress.advance();
                 }
             }
         };

@@ -21,6 +21,7 @@ use super::offline::{OfflinePartition, OfflineReason};
 use crate::config::{PartitionConfigCache, is_internal, is_tiered, to_replication};
 use crate::partition::{Partition, PartitionConfig};
 use crate::partitions::PartitionId;
+use crate::progress::Progress;
 
 /// Free memory is returned to the operating system after a metadata change that affects more partitions than this.
 const LARGE_CHANGE_PARTITIONS: usize = 500;
@@ -88,10 +89,13 @@ impl<S: Storage> LogDirectories<S> {
         self.sync_recovered(
             logs.iter_mut().flatten().flatten().map(|(dir_index, log)| (*dir_index, log)),
         );
+        let new_logs = logs.iter().flatten().filter(|log| log.is_none()).count();
+        let progress = Progress::start("creating logs", new_logs);
         let assessed =
             requests.into_iter().zip(logs).filter_map(|(request, log)| Some((request, log?)));
         let open = |(request, log): (OpenRequest<'a>, Option<PlacedLog<S>>)| {
-            let placed = log.map_or_else(|| self.create_log(&request), Ok);
+            let create = || self.create_log(&request).inspect(|_| progress.advance());
+            let placed = log.map_or_else(create, Ok);
             let placed =
                 placed.map_err(|error| self.handle_open_failure(&request, &error, None)).ok()?;
             Some((self.start_serving(&request, placed)?, request.state))

@@ -1,0 +1,50 @@
+//! Logs the progress of work on many logs, such as a recovery or a shutdown.
+
+use std::time::{Duration, Instant};
+
+use ottla_sys::threads;
+use parking_lot::Mutex;
+
+/// Work on fewer logs is too short to report.
+const LOGS_MIN: usize = 500;
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Reports when the work starts, while it runs, and when this value is dropped.
+pub(crate) struct Progress {
+    work: &'static str,
+    logs: usize,
+    start: Instant,
+    /// The number of finished logs, and the time of the last report.
+    state: Mutex<(usize, Instant)>,
+}
+
+impl Progress {
+    /// `work` completes "started" and "finished", as in "closing logs".
+    pub(crate) fn start(work: &'static str, logs: usize) -> Self {
+        if LOGS_MIN <= logs {
+            tracing::info!(logs, "started {work}");
+        }
+        let start = threads::now();
+        Self { work, logs, start, state: Mutex::new((0, start)) }
+    }
+
+    /// Counts a finished log.
+    pub(crate) fn advance(&self) {
+        let (now, mut state) = (threads::now(), self.state.lock());
+        let (done, reported) = &mut *state;
+        *done += 1;
+        if LOGS_MIN <= self.logs && REPORT_INTERVAL <= now - *reported {
+            *reported = now;
+            tracing::info!(done = *done, logs = self.logs, "still {}", self.work);
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if LOGS_MIN <= self.logs {
+            let elapsed_ms = (threads::now() - self.start).as_millis();
+            tracing::info!(logs = self.logs, elapsed_ms, "finished {}", self.work);
+        }
+    }
+}
