@@ -386,7 +386,7 @@ impl PendingFetch {
             reader,
             avoids_disk: first,
         };
-        let mut read = partition.read(&spec, self.parts.read_buffers.local())?;
+        let mut read = self.read_records(partition, &spec, bytes_read)?;
         read.throttled = throttled;
         read.full &= !is_delayed;
         read.caught_up &= read_ahead.is_none();
@@ -400,8 +400,25 @@ impl PendingFetch {
                 read.records = RecordData::default();
             }
         }
+        Ok(read)
+    }
+
+    /// Reads a partition so that the response holds no file descriptor that the broker needs.
+    fn read_records(
+        &self,
+        partition: &Arc<Partition>,
+        spec: &ReadSpec,
+        bytes_read: usize,
+    ) -> Result<ReadOutcome, ErrorCode> {
+        let buffers = self.parts.read_buffers.local();
+        let mut read = partition.read(spec, buffers)?;
         if read.needs_isr_change {
             self.parts.replicas.isr_changes.enqueue(partition);
+        }
+        if let Some(max_bytes) = open_files::smaller_read_size(&read, bytes_read) {
+            let reader = self.replica.map_or(spec.reader, |it| ReaderKind::Replica(it.node, None));
+            let spec = ReadSpec { max_bytes, reader, avoids_disk: false, ..*spec };
+            read = partition.read(&spec, buffers)?;
         }
         open_files::release_if_scarce(&mut read, bytes_read)?;
         Ok(read)

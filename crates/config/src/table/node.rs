@@ -108,8 +108,8 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("background work runs on the async runtime and on dedicated threads")
         .doc("The number of threads for background tasks."),
     int("num.io.threads").default_to("8").at_least(1).high_importance().cluster_wide()
-        .doc("The number of parallel fsyncs per log directory. Twice as many reads of uncached records may wait for \
-             each disk. A dynamic update may at most halve or double it."),
+        .doc("Parallel fsyncs per log directory; twice as many uncached reads per disk. \
+             A dynamic update may at most halve or double it."),
     list("config.providers").default_to("").list_of(&[], true).low_importance().cluster_wide()
         .doc("The providers for references like ${env:NAME} in static configs (env and file are implicit) and in \
              dynamic TLS and SASL configs."),

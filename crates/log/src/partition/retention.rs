@@ -152,6 +152,8 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         if segments.len() == self.segments.len() {
+            let written = self.checkpoint_latest_epoch();
+            written.inspect_err(|error| self.health.fail_unless_shortage(error))?;
             // All segments have expired, so roll first: the log needs an active segment.
             self.roll(now).map_err(|error| match error {
                 AppendError::NoSpace { source, .. } | AppendError::Disk { source, .. } => source,
@@ -162,6 +164,15 @@ impl<S: Storage> PartitionLog<S> {
         self.set_log_start(self.log_start.max(start));
         self.check_invariants();
         Ok(Some(PendingSegmentDeletion { segments, start }))
+    }
+
+    /// For a log that loses its last batch, from which recovery could otherwise read the epoch.
+    fn checkpoint_latest_epoch(&mut self) -> io::Result<()> {
+        if self.checkpointed_epoch < self.epochs.latest() {
+            self.write_epochs_now()
+        } else {
+            Ok(())
+        }
     }
 
     /// Removes the segments of `expiry` from the log. Their files are renamed, and the caller deletes them later.
@@ -249,10 +260,7 @@ impl<S: Storage> PartitionLog<S> {
         if was_active {
             // Without the snapshot a restart forgets producers whose records are all deleted.
             ignore_shortage(self.take_snapshot(false))?;
-            // Nor is a batch left from which recovery could read the latest leader epoch.
-            if self.checkpointed_epoch < self.epochs.latest() {
-                ignore_shortage(self.write_epochs_now())?;
-            }
+            ignore_shortage(self.checkpoint_latest_epoch())?;
         }
         Ok(())
     }

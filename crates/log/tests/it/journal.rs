@@ -178,6 +178,17 @@ fn new_leader_epoch_needs_no_sync_of_its_own_and_survives_a_crash() {
 }
 
 #[test]
+fn unflushed_leader_epoch_is_checkpointed_before_its_records_expire() {
+    let disk = TestDisk::new();
+    let mut log = disk.create("t-0");
+    log.set_config(Arc::new(LogConfig { retention: Some(std::time::Duration::ZERO), ..config() }));
+    log.append(&client_batch(&log, &["second"]), LeaderEpoch(5), wall_time(1)).unwrap();
+    drop(log.expire(wall_time(1 << 50), log.end_offset()).unwrap().unwrap());
+    let stored = disk.crash().read_small(&log.dir().join("leader-epoch-checkpoint"));
+    assert_eq!(stored.unwrap().unwrap(), b"0\n2\n0 0\n5 1\n");
+}
+
+#[test]
 fn leader_epoch_is_checkpointed_once_recovery_cannot_read_it() {
     let roll = |log: &mut Log| log.roll(wall_time(2)).unwrap();
     let close = |log: &mut Log| log.close().unwrap();

@@ -8,11 +8,18 @@ use ottla_codec::{FileRange, Part, RecordData};
 use ottla_partitions::ReadOutcome;
 use ottla_types::ErrorCode;
 
-/// While descriptors are scarce, a response gets no further partitions once it has this many bytes.
+/// No records are copied beyond this size of a response, except for its first batch.
 const COPIED_BYTES_MAX: usize = 4 << 20;
 
-/// If descriptors are scarce, releases the file of a partition's result: copies its records, or leaves them for the
-/// next fetch. `bytes_read` is the size of the response so far.
+/// The size with which to read a partition again, if its records must be copied but are too large for that.
+/// `bytes_read` is the size of the response so far.
+pub(super) fn smaller_read_size(read: &ReadOutcome, bytes_read: usize) -> Option<usize> {
+    let remaining = COPIED_BYTES_MAX.saturating_sub(bytes_read);
+    (remaining < read.bytes() && scarce_range(read).is_some()).then_some(remaining)
+}
+
+/// If descriptors are scarce, releases the file of a partition's result: copies its records, or leaves uncached ones
+/// for the next fetch.
 pub(super) fn release_if_scarce(
     read: &mut ReadOutcome,
     bytes_read: usize,
@@ -20,16 +27,7 @@ pub(super) fn release_if_scarce(
     if 0 < bytes_read && read.uncached_range.take_if(|range| is_scarce(range)).is_some() {
         read.full = true;
     }
-    let RecordData::Parts(parts) = &read.records else { return Ok(()) };
-    let [Part::File(range)] = parts.as_slice() else { return Ok(()) };
-    if !is_scarce(range) {
-        return Ok(());
-    }
-    if COPIED_BYTES_MAX <= bytes_read {
-        (read.records, read.full) = (RecordData::default(), true);
-        read.aborted.iter_mut().for_each(Vec::clear);
-        return Ok(());
-    }
+    let Some(range) = scarce_range(read) else { return Ok(()) };
     let mut bytes = vec![0; range.len];
     let copy = || range.file.read_exact_at(&mut bytes, range.position);
     ottla_sys::blocking::disk_call(copy).map_err(|error| {
@@ -38,6 +36,12 @@ pub(super) fn release_if_scarce(
     })?;
     read.records = RecordData::Bytes(bytes.into());
     Ok(())
+}
+
+fn scarce_range(read: &ReadOutcome) -> Option<&FileRange> {
+    let RecordData::Parts(parts) = &read.records else { return None };
+    let [Part::File(range)] = parts.as_slice() else { return None };
+    is_scarce(range).then_some(range)
 }
 
 /// The kernel assigns the lowest free number, so responses can hold no descriptor in the upper 3/8 of the limit.
