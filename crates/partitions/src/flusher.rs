@@ -333,7 +333,16 @@ impl<S: Storage> FlushWorker<S> {
         entries: Vec<JournalEntry<S>>,
         bytes: usize,
     ) {
-        if entries.len() < if self.uses_journal { 1 } else { 2 } {
+        let is_worthwhile = match entries.as_slice() {
+            [] => false,
+            [(partition, _)] => {
+                self.uses_journal
+                    && bytes <= MAX_JOURNALED_BYTES_ALONE
+                    && !partition.is_preallocated()
+            }
+            _ => true,
+        };
+        if !is_worthwhile {
             return entries.into_iter().for_each(|(partition, _)| self.sync_alone(partition));
         }
         let start_time = threads::now();
