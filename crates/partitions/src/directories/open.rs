@@ -89,7 +89,9 @@ impl<S: Storage> LogDirectories<S> {
         self.sync_recovered(
             logs.iter_mut().flatten().flatten().map(|(dir_index, log)| (*dir_index, log)),
         );
-        let new_logs = logs.iter().flatten().filter(|log| log.is_none()).count();
+        // Retries are not reported, because a full disk causes one every second.
+        let new_logs = requests.iter().zip(&logs).filter(|(request, _)| !request.is_retry);
+        let new_logs = new_logs.filter(|(_, log)| matches!(log, Some(None))).count();
         let progress = Progress::start("creating logs", new_logs);
         let assessed =
             requests.into_iter().zip(logs).filter_map(|(request, log)| Some((request, log?)));
