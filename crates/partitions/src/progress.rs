@@ -1,5 +1,6 @@
 //! Logs the progress of work on many logs, such as a recovery or a shutdown.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_sys::threads;
@@ -16,6 +17,7 @@ pub(crate) struct Progress {
     start: Instant,
     /// The number of finished logs, and the time of the last report.
     state: Mutex<(usize, Instant)>,
+    failed: AtomicUsize,
 }
 
 impl Progress {
@@ -25,7 +27,13 @@ impl Progress {
             tracing::info!(logs, "started {work}");
         }
         let start = threads::now();
-        Self { work, logs, start, state: Mutex::new((0, start)) }
+        Self { work, logs, start, state: Mutex::new((0, start)), failed: AtomicUsize::new(0) }
+    }
+
+    /// Counts a finished log, for which the work may have failed.
+    pub(crate) fn advance_with(&self, succeeded: bool) {
+        self.failed.fetch_add(usize::from(!succeeded), Ordering::Relaxed);
+        self.advance();
     }
 
     /// Counts a finished log.
@@ -44,7 +52,11 @@ impl Drop for Progress {
     fn drop(&mut self) {
         if LOGS_MIN <= self.logs {
             let elapsed_ms = (threads::now() - self.start).as_millis();
-            tracing::info!(logs = self.logs, elapsed_ms, "finished {}", self.work);
+            let (work, logs) = (self.work, self.logs);
+            match *self.failed.get_mut() {
+                0 => tracing::info!(logs, elapsed_ms, "finished {work}"),
+                failed => tracing::warn!(logs, failed, elapsed_ms, "finished {work}, with errors"),
+            }
         }
     }
 }

@@ -77,10 +77,9 @@ impl<S: Storage> LogDirectories<S> {
         }
         let is_closed = Mutex::new(true);
         for_each_in_parallel(batch, threads, |partition| {
-            if !partition.close() {
-                *is_closed.lock() = false;
-            }
-            progress.advance();
+            let succeeded = partition.close();
+            *is_closed.lock() &= succeeded;
+            progress.advance_with(succeeded);
         });
         *is_closed.lock()
     }

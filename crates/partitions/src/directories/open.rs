@@ -96,7 +96,11 @@ impl<S: Storage> LogDirectories<S> {
         let assessed =
             requests.into_iter().zip(logs).filter_map(|(request, log)| Some((request, log?)));
         let open = |(request, log): (OpenRequest<'a>, Option<PlacedLog<S>>)| {
-            let create = || self.create_log(&request).inspect(|_| progress.advance());
+            let create = || {
+                let created = self.create_log(&request);
+                progress.advance_with(created.is_ok());
+                created
+            };
             let placed = log.map_or_else(create, Ok);
             let placed =
                 placed.map_err(|error| self.handle_open_failure(&request, &error, None)).ok()?;
