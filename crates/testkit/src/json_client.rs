@@ -5,6 +5,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ottla_codec::Reader;
 use ottla_schema::{JsonStyle, Table, Type};
@@ -90,6 +92,9 @@ fn to_value(shape: MessageVersion<'_>, ty: &Type, json: &Json) -> Result<Value> 
         (_, Json::Number(value)) => Value::Number(value.as_i64().context("not an integer")?),
         (Type::Plain("string"), Json::String(text)) => Value::Text(text.clone()),
         (Type::Plain("bytes"), Json::String(hex)) => Value::Bytes(from_hex(hex)),
+        (Type::Plain("uuid"), Json::String(text)) => {
+            Value::Uuid(URL_SAFE_NO_PAD.decode(text)?.as_slice().try_into()?)
+        }
         (Type::Array(element), Json::Array(items)) => Value::Array(
             items.iter().map(|item| to_value(shape, element, item)).collect::<Result<_>>()?,
         ),

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, run_ottla_at, wait_until};
+use ottla_testkit::{Cluster, JsonClient, run_ottla_at, wait_until};
+use serde_json::json;
 
 use crate::workload::{Workload, WorkloadSpec};
 use crate::{
@@ -121,6 +122,26 @@ fn follower_ahead_of_leader_truncates() -> Result<()> {
     let read = count_records(&cluster)?;
     ensure!(read == 30, "read {read} records, expected the 10 + 20 that the current leader has");
     ensure_replicas_equal(cluster)
+}
+
+/// A follower that has registered again may have lost records, so its earlier requests acknowledge nothing (KIP-903).
+#[test]
+fn fetch_with_a_stale_broker_epoch_is_rejected() -> Result<()> {
+    let cluster = crate::start_with_dedicated_controllers(2, 1)?;
+    create_topic(&cluster, 1, 2)?;
+    let leader = first_partition_leader(&cluster)?;
+    let mut client = JsonClient::connect(cluster.bootstrap_of(leader))?;
+    let metadata = client.call(("Metadata", 12), &json!({"topics": [{"name": TOPIC}]}))?;
+    let topic = json!({"topicId": metadata["topics"][0]["topicId"], "partitions": [{}]});
+    let mut fetch = |epoch: i64| {
+        let replica = json!({"replicaId": 3 - leader, "replicaEpoch": epoch});
+        client.call(("Fetch", 15), &json!({"replicaState": replica, "topics": [topic]}))
+    };
+    let error = fetch(0).err().context("the fetch succeeded")?.to_string();
+    ensure!(error.contains(r#""errorCode":6"#), "{error}");
+    // The leader's metadata may lag behind a registration.
+    fetch(1 << 40)?;
+    cluster.stop()
 }
 
 /// J15: partitions are reassigned while brokers are killed.
