@@ -25,6 +25,7 @@ use ottla_replica::FollowerFetch;
 use ottla_telemetry::{ExpiredOperation, RequestSender};
 use ottla_types::{BrokerEpoch, ErrorCode, MonoTime, NodeId, Offset, TopicId};
 
+use super::open_files;
 use crate::fetch_session::{FetchContext, FetchParams, FetchTarget};
 use crate::parts::NodeParts;
 use crate::quotas::Quotas;
@@ -33,7 +34,6 @@ use denied_topics::DeniedTopics;
 use watch::PartitionWatch;
 
 mod denied_topics;
-mod open_files;
 mod response;
 mod watch;
 

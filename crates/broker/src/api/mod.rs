@@ -54,6 +54,7 @@ pub(crate) mod sync_group;
 pub(crate) mod txn_offset_commit;
 pub(crate) mod write_txn_markers;
 
+mod open_files;
 mod response_fields;
 mod route;
 

@@ -11,11 +11,14 @@ use ottla_testkit::{
     DescriptorLimit, DiskCall, JsonClient, Node, NodeOptions, fail_disk_call, free_port,
     run_ottla_at, wait_until,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::support::{http_get, running_node};
+use crate::support::{check_line, http_get, running_node};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+const PARTITIONS: usize = 700;
+/// The partitions in one response: the 4 MiB that it may copy, plus at most 5/8 of the descriptors.
+const READ_AT_ONCE: std::ops::Range<usize> = 100..450;
 
 /// A node with a topic in which every append rolls a new segment, and the address of its HTTP listener.
 fn start_node_with_topic() -> Result<(Node, String)> {
@@ -50,10 +53,8 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     node.stop().map(drop)
 }
 
-#[test]
-fn unread_fetch_response_leaves_descriptors_free() -> Result<()> {
-    const PARTITIONS: usize = 700;
-    const FETCH: (&str, i16) = ("Fetch", 4);
+/// A node whose topic `t` has one record in each of more partitions than the node has descriptors.
+fn start_node_with_few_descriptors() -> Result<Node> {
     let mut node = running_node(NodeOptions::default())?;
     let count = PARTITIONS.to_string();
     run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", &count], "")?;
@@ -69,6 +70,15 @@ fn unread_fetch_response_leaves_descriptors_free() -> Result<()> {
     node.use_program(Some(script));
     node.restart()?;
     ensure!(consume(&node)?.lines().count() == PARTITIONS);
+    let output = node.process()?.output();
+    ensure!(output.contains("started loading logs") && output.contains("finished loading logs"));
+    Ok(node)
+}
+
+#[test]
+fn unread_fetch_response_leaves_descriptors_free() -> Result<()> {
+    const FETCH: (&str, i16) = ("Fetch", 4);
+    let mut node = start_node_with_few_descriptors()?;
     let partition = |index| json!({"partition": index, "partitionMaxBytes": 1 << 20});
     let topics =
         json!([{"topic": "t", "partitions": Vec::from_iter((0..PARTITIONS).map(partition))}]);
@@ -76,7 +86,40 @@ fn unread_fetch_response_leaves_descriptors_free() -> Result<()> {
     stalled.send(FETCH, &json!({"replicaId": -1, "maxBytes": 50 << 20, "topics": topics}))?;
     ensure!(consume(&node)?.lines().count() == PARTITIONS);
     // This fails if any partition has an error.
-    stalled.receive(FETCH)?;
+    let response = stalled.receive(FETCH)?;
+    let partitions = response["responses"][0]["partitions"].as_array().into_iter().flatten();
+    let has_records = |it: &&Value| it["records"].as_str().is_some_and(|it| !it.is_empty());
+    let read = partitions.filter(has_records).count();
+    ensure!(READ_AT_ONCE.contains(&read), "the response has records of {read} partitions");
+    node.stop().map(drop)
+}
+
+#[test]
+fn unread_share_fetch_response_leaves_descriptors_free() -> Result<()> {
+    const SHARE_FETCH: (&str, i16) = ("ShareFetch", 1);
+    let mut node = start_node_with_few_descriptors()?;
+    let run = |line| check_line(node.bootstrap(), line, "", "");
+    run("config alter group g --set share.auto.offset.reset=earliest")?;
+    // Joining initializes the group's state.
+    run("consume t --share-group g -n 1 --ack release")?;
+    let mut stalled = JsonClient::connect(node.bootstrap())?;
+    let metadata = stalled.call(("Metadata", 12), &json!({"topics": [{"name": "t"}]}))?;
+    let partitions = Vec::from_iter((0..PARTITIONS).map(|index| json!({"partitionIndex": index})));
+    let topics = json!([{"topicId": metadata["topics"][0]["topicId"], "partitions": partitions}]);
+    let request = |epoch: i32, records: usize| {
+        json!({"groupId": "g", "memberId": "m", "shareSessionEpoch": epoch, "maxWaitMs": 30_000,
+            "maxBytes": 50 << 20, "maxRecords": records, "topics": topics})
+    };
+    // The first request loads the share-partitions.
+    stalled.call(SHARE_FETCH, &request(0, 1))?;
+    ensure!(consume(&node)?.lines().count() == PARTITIONS);
+    stalled.send(SHARE_FETCH, &request(1, PARTITIONS))?;
+    ensure!(consume(&node)?.lines().count() == PARTITIONS);
+    // This fails if any partition has an error.
+    let response = stalled.receive(SHARE_FETCH)?;
+    let partitions = response["responses"][0]["partitions"].as_array().into_iter().flatten();
+    let acquired = partitions.filter(|it| it["acquiredRecords"][0].is_object()).count();
+    ensure!(READ_AT_ONCE.contains(&acquired), "records were acquired in {acquired} partitions");
     node.stop().map(drop)
 }
 

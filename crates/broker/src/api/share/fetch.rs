@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::acknowledge::{PendingAcks, leader_hint, parse_acks, validate_member};
 use super::{admin, error_fields, error_response, to_wire_millis};
+use crate::api::open_files::release_acquired_if_scarce;
 use crate::parts::{NodeParts, broker_endpoints};
 use crate::request::{Reply, RequestContext};
 
@@ -264,6 +265,7 @@ impl PendingShareFetch {
             (parts.coordinators.shares.partitions.config(&self.id.0), parts.node.clock.now());
         self.record_acquirable_partitions(&config, may_wait);
         let (mut min_bytes, mut results) = (if may_wait { self.min_bytes } else { 0 }, Vec::new());
+        let mut bytes_read = 0;
         for (key, share_partition) in &self.share_partitions {
             let (member, mode, records, max_bytes) =
                 (&self.id.1, self.mode, self.max_records, self.max_bytes);
@@ -275,8 +277,8 @@ impl PendingShareFetch {
                 min_bytes,
                 max_bytes,
             };
-            let result = share_partition.deliver(now, &acquire, parts.read_buffers.local());
-            if let Ok(Delivery { records, acquired }) = &result {
+            let mut result = share_partition.deliver(now, &acquire, parts.read_buffers.local());
+            if let Ok(Delivery { records, acquired }) = &mut result {
                 if acquired.is_empty() {
                     continue;
                 }
@@ -285,6 +287,10 @@ impl PendingShareFetch {
                 self.max_records =
                     self.max_records.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
                 (self.max_bytes, min_bytes) = (self.max_bytes.saturating_sub(records.len()), 0);
+                if release_acquired_if_scarce(records, bytes_read) {
+                    self.max_bytes = 0;
+                }
+                bytes_read += records.len();
                 parts
                     .replicas
                     .stats

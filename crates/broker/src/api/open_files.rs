@@ -1,5 +1,5 @@
-//! Keeps Fetch responses from using up the file descriptors. A file range holds its file open until the client has read
-//! it, and a stalled client may have requested thousands of partitions.
+//! Keeps Fetch and ShareFetch responses from using up the file descriptors. A file range holds its file open until the
+//! client has read it, and a stalled client may have requested thousands of partitions.
 
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
@@ -15,7 +15,7 @@ const COPIED_BYTES_MAX: usize = 4 << 20;
 /// `bytes_read` is the size of the response so far.
 pub(super) fn smaller_read_size(read: &ReadOutcome, bytes_read: usize) -> Option<usize> {
     let remaining = COPIED_BYTES_MAX.saturating_sub(bytes_read);
-    (remaining < read.bytes() && scarce_range(read).is_some()).then_some(remaining)
+    (remaining < read.bytes() && scarce_range(&read.records).is_some()).then_some(remaining)
 }
 
 /// If descriptors are scarce, releases the file of a partition's result: copies its records, or leaves uncached ones
@@ -27,19 +27,30 @@ pub(super) fn release_if_scarce(
     if 0 < bytes_read && read.uncached_range.take_if(|range| is_scarce(range)).is_some() {
         read.full = true;
     }
-    let Some(range) = scarce_range(read) else { return Ok(()) };
+    copy_if_scarce(&mut read.records)
+}
+
+/// Like [`release_if_scarce`], for acquired records, which cannot be left for the next fetch. Returns whether they
+/// still hold a scarce descriptor, in which case the response must take no further partition.
+pub(super) fn release_acquired_if_scarce(records: &mut RecordData, bytes_read: usize) -> bool {
+    scarce_range(records).is_some()
+        && (COPIED_BYTES_MAX < bytes_read + records.len() || copy_if_scarce(records).is_err())
+}
+
+fn copy_if_scarce(records: &mut RecordData) -> Result<(), ErrorCode> {
+    let Some(range) = scarce_range(records) else { return Ok(()) };
     let mut bytes = vec![0; range.len];
     let copy = || range.file.read_exact_at(&mut bytes, range.position);
     ottla_sys::blocking::disk_call(copy).map_err(|error| {
-        tracing::warn!(%error, "failed to copy records into a Fetch response; the client will retry");
+        tracing::warn!(%error, "failed to copy records into a response; the client will retry");
         ErrorCode::KafkaStorageError
     })?;
-    read.records = RecordData::Bytes(bytes.into());
+    *records = RecordData::Bytes(bytes.into());
     Ok(())
 }
 
-fn scarce_range(read: &ReadOutcome) -> Option<&FileRange> {
-    let RecordData::Parts(parts) = &read.records else { return None };
+fn scarce_range(records: &RecordData) -> Option<&FileRange> {
+    let RecordData::Parts(parts) = records else { return None };
     let [Part::File(range)] = parts.as_slice() else { return None };
     is_scarce(range).then_some(range)
 }
