@@ -35,7 +35,11 @@ pub(crate) fn handle(
 /// Merges the groups of all coordinator shards (offsets topic partitions). Skips shards that this broker no longer
 /// coordinates.
 fn merge_responses(responses: Vec<Response>) -> ListGroupsResponse {
-    let mut groups = Vec::new();
+    let count = |response: &Response| match response {
+        Response::ListGroups(Ok(listed)) => listed.len(),
+        _ => 0,
+    };
+    let mut groups = Vec::with_capacity(responses.iter().map(count).sum());
     for response in responses {
         let Response::ListGroups(listed) = response else {
             unreachable!("expected a ListGroups response")

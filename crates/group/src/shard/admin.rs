@@ -36,15 +36,25 @@ impl GroupShard {
         let matches_filter = |filter: &[String], name: &str| {
             filter.is_empty() || filter.iter().any(|text| text.trim().eq_ignore_ascii_case(name))
         };
-        let mut groups: Vec<ListedGroup> = self
-            .groups
-            .all_visible()
-            .map(|(id, group)| to_listed_group(id, group))
-            .filter(|group| matches_filter(&filter.states, group.state))
-            .filter(|group| matches_filter(&filter.kinds, group.kind.name()))
-            .collect();
-        groups.sort_unstable_by(|one, other| one.group.cmp(&other.group));
-        groups
+        // Three passes, so that the CPU overlaps the cache misses of many groups. The atomic operation in a clone would
+        // make it wait for each.
+        let mut groups = Vec::with_capacity(self.groups.len());
+        groups.extend(
+            self.groups.all_visible().map(|(id, group)| (id, group.state(), kind_of(group))),
+        );
+        groups.retain(|(_, state, (kind, _))| {
+            matches_filter(&filter.states, state) && matches_filter(&filter.kinds, kind.name())
+        });
+        groups.sort_unstable_by_key(|(id, ..)| *id);
+        // Most groups have the same protocol type.
+        let mut protocol_type = ProtocolType::default();
+        let to_listed = |(id, state, (kind, name)): (&GroupId, _, (_, &str))| {
+            if protocol_type.as_str() != name {
+                protocol_type = name.into();
+            }
+            ListedGroup { group: id.clone(), protocol_type: protocol_type.clone(), state, kind }
+        };
+        groups.into_iter().map(to_listed).collect()
     }
 
     pub(super) fn delete_groups(&mut self, groups: Vec<GroupId>, token: Token) {
@@ -135,14 +145,14 @@ fn not_found_description(group: GroupId, message: String) -> DescribedGroup {
     }
 }
 
-fn to_listed_group(id: &GroupId, group: &Group) -> ListedGroup {
-    let (kind, protocol_type) = match group {
+/// The group's type and protocol type.
+fn kind_of(group: &Group) -> (GroupKind, &str) {
+    match group {
         Group::Classic(group) => {
-            (GroupKind::Classic, group.protocol_type.clone().unwrap_or_default())
+            (GroupKind::Classic, group.protocol_type.as_ref().map_or("", ProtocolType::as_str))
         }
-        Group::Consumer(_) => (GroupKind::Consumer, crate::subscription::CONSUMER.into()),
-        Group::Share(_) => (GroupKind::Share, "share".into()),
-        Group::Streams(_) => (GroupKind::Streams, "streams".into()),
-    };
-    ListedGroup { group: id.clone(), protocol_type, state: group.state(), kind }
+        Group::Consumer(_) => (GroupKind::Consumer, crate::subscription::CONSUMER),
+        Group::Share(_) => (GroupKind::Share, "share"),
+        Group::Streams(_) => (GroupKind::Streams, "streams"),
+    }
 }
