@@ -42,7 +42,7 @@ fn copy_if_scarce(records: &mut RecordData) -> Result<(), ErrorCode> {
     let mut bytes = vec![0; range.len];
     let copy = || range.file.read_exact_at(&mut bytes, range.position);
     ottla_sys::blocking::disk_call(copy).map_err(|error| {
-        tracing::warn!(%error, "failed to copy records into a response; the client will retry");
+        tracing::warn!(%error, "failed to copy records into a response");
         ErrorCode::KafkaStorageError
     })?;
     *records = RecordData::Bytes(bytes.into());
@@ -55,8 +55,9 @@ fn scarce_range(records: &RecordData) -> Option<&FileRange> {
     is_scarce(range).then_some(range)
 }
 
-/// The kernel assigns the lowest free number, so responses can hold no descriptor in the upper 3/8 of the limit.
-fn is_scarce(range: &FileRange) -> bool {
+/// Whether the descriptor is in the upper 3/8 of the limit. The kernel assigns the lowest free number, so the rest were
+/// in use when the file was opened.
+pub(super) fn is_scarce(range: &FileRange) -> bool {
     let number = u64::from(range.file.as_raw_fd().unsigned_abs());
     ottla_sys::open_files_max().is_some_and(|limit| limit / 8 * 5 <= number)
 }

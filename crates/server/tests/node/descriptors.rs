@@ -53,26 +53,63 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     node.stop().map(drop)
 }
 
-/// A node whose topic `t` has one record in each of more partitions than the node has descriptors.
-fn start_node_with_few_descriptors() -> Result<Node> {
-    let mut node = running_node(NodeOptions::default())?;
-    let count = PARTITIONS.to_string();
-    run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", &count], "")?;
+fn produce_to_each_partition(node: &Node) -> Result<()> {
     // Too large for a read buffer, and together too large for the socket's buffers.
     let value = "x".repeat(40_000);
     let record = |partition| format!("{}\n", json!({"partition": partition, "value": value}));
     let records: String = (0..PARTITIONS).map(record).collect();
-    run_ottla_at(node.bootstrap(), &["produce", "t", "-i", "json", "--keep-partition"], &records)?;
+    let produce = ["produce", "t", "-i", "json", "--keep-partition"];
+    run_ottla_at(node.bootstrap(), &produce, &records).map(drop)
+}
+
+fn restart_with_512_descriptors(node: &mut Node) -> Result<()> {
     node.stop()?;
     let (script, ottla) = (node.dir().join("limited"), env!("CARGO_BIN_EXE_ottla"));
     std::fs::write(&script, format!("#!/bin/sh\nulimit -n 512\nexec '{ottla}' \"$@\"\n"))?;
     std::fs::set_permissions(&script, Permissions::from_mode(0o755))?;
     node.use_program(Some(script));
-    node.restart()?;
+    node.restart().map(drop)
+}
+
+/// A node whose topic `t` has one record in each of more partitions than the node has descriptors.
+fn start_node_with_few_descriptors() -> Result<Node> {
+    let mut node = running_node(NodeOptions::default())?;
+    let count = PARTITIONS.to_string();
+    run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", &count], "")?;
+    produce_to_each_partition(&node)?;
+    restart_with_512_descriptors(&mut node)?;
     ensure!(consume(&node)?.lines().count() == PARTITIONS);
     let output = node.process()?.output();
     ensure!(output.contains("started loading logs") && output.contains("finished loading logs"));
     Ok(node)
+}
+
+#[test]
+fn fetch_copies_at_most_4_mib_or_one_batch_when_descriptors_are_scarce() -> Result<()> {
+    const MB: usize = 1_000_000;
+    let mut node = running_node(NodeOptions::default())?;
+    let run = |line, stdin: &str| check_line(node.bootstrap(), line, stdin, "");
+    run("topic create t -p 1 --config max.message.bytes=9000000", "")?;
+    let records = [5, 1, 1, 1, 1, 1, 1].map(|size| "x".repeat(size * MB) + "\n").concat();
+    run("produce t -X max.request.size=9000000 -X batch.size=1000", &records)?;
+    restart_with_512_descriptors(&mut node)?;
+    // The connections take the low descriptors before the segment is opened.
+    let mut clients = Vec::new();
+    for _ in 0..330 {
+        let mut client = JsonClient::connect(node.bootstrap())?;
+        client.call(("ApiVersions", 0), &json!({}))?;
+        clients.push(client);
+    }
+    for (offset, expected_mb) in [(0, 5), (1, 4), (5, 2)] {
+        let partition = json!({"fetchOffset": offset, "partitionMaxBytes": 50 * MB});
+        let topics = json!([{"topic": "t", "partitions": [partition]}]);
+        let request = json!({"replicaId": -1, "maxBytes": 50 * MB, "topics": topics});
+        clients[0].send(("Fetch", 4), &request)?;
+        let size = clients[0].receive_bytes(("Fetch", 4))?.len();
+        ensure!(size / MB == expected_mb, "{size} bytes at offset {offset}");
+    }
+    ensure!(consume(&node)? == records);
+    node.stop().map(drop)
 }
 
 #[test]
@@ -98,7 +135,7 @@ fn unread_fetch_response_leaves_descriptors_free() -> Result<()> {
 fn unread_share_fetch_response_leaves_descriptors_free() -> Result<()> {
     const SHARE_FETCH: (&str, i16) = ("ShareFetch", 1);
     let mut node = start_node_with_few_descriptors()?;
-    let run = |line| check_line(node.bootstrap(), line, "", "");
+    let run = |line: &str| check_line(node.bootstrap(), line, "", "");
     run("config alter group g --set share.auto.offset.reset=earliest")?;
     // Joining initializes the group's state.
     run("consume t --share-group g -n 1 --ack release")?;
@@ -106,15 +143,16 @@ fn unread_share_fetch_response_leaves_descriptors_free() -> Result<()> {
     let metadata = stalled.call(("Metadata", 12), &json!({"topics": [{"name": "t"}]}))?;
     let partitions = Vec::from_iter((0..PARTITIONS).map(|index| json!({"partitionIndex": index})));
     let topics = json!([{"topicId": metadata["topics"][0]["topicId"], "partitions": partitions}]);
-    let request = |epoch: i32, records: usize| {
-        json!({"groupId": "g", "memberId": "m", "shareSessionEpoch": epoch, "maxWaitMs": 30_000,
+    let request = |epoch: i32, records: usize, wait_ms: u32| {
+        json!({"groupId": "g", "memberId": "m", "shareSessionEpoch": epoch, "maxWaitMs": wait_ms,
             "maxBytes": 50 << 20, "maxRecords": records, "topics": topics})
     };
-    // The first request loads the share-partitions.
-    stalled.call(SHARE_FETCH, &request(0, 1))?;
-    ensure!(consume(&node)?.lines().count() == PARTITIONS);
-    stalled.send(SHARE_FETCH, &request(1, PARTITIONS))?;
-    ensure!(consume(&node)?.lines().count() == PARTITIONS);
+    // Another member loads all share-partitions, and this session keeps them loaded.
+    stalled.call(SHARE_FETCH, &request(0, 0, 0))?;
+    run(&format!("consume t --share-group g -n {PARTITIONS}"))?;
+    produce_to_each_partition(&node)?;
+    stalled.send(SHARE_FETCH, &request(1, PARTITIONS, 30_000))?;
+    ensure!(consume(&node)?.lines().count() == 2 * PARTITIONS);
     // This fails if any partition has an error.
     let response = stalled.receive(SHARE_FETCH)?;
     let partitions = response["responses"][0]["partitions"].as_array().into_iter().flatten();

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::acknowledge::{PendingAcks, leader_hint, parse_acks, validate_member};
 use super::{admin, error_fields, error_response, to_wire_millis};
-use crate::api::open_files::release_acquired_if_scarce;
+use crate::api::open_files::{is_scarce, release_acquired_if_scarce};
 use crate::parts::{NodeParts, broker_endpoints};
 use crate::request::{Reply, RequestContext};
 
@@ -49,7 +49,8 @@ pub(crate) fn handle(
                 .share_partitions
                 .iter()
                 .filter_map(|(_, it)| it.begin_fetch(&config, fetch.max_bytes));
-            let uncached = Vec::from_iter(uncached);
+            // A range holds its file open until it has been loaded.
+            let uncached = Vec::from_iter(uncached.filter(|range| !is_scarce(range)));
             let is_ready = uncached.is_empty() && fetch.revalidations.is_empty();
             if is_ready {
                 // Acquire available records right away, to preserve the order of the connection's requests.
