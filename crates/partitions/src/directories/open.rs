@@ -98,7 +98,9 @@ impl<S: Storage> LogDirectories<S> {
         let open = |(request, log): (OpenRequest<'a>, Option<PlacedLog<S>>)| {
             let create = || {
                 let created = self.create_log(&request);
-                progress.advance_with(created.is_ok());
+                if !request.is_retry {
+                    progress.advance_with(created.is_ok());
+                }
                 created
             };
             let placed = log.map_or_else(create, Ok);
