@@ -61,6 +61,9 @@ const DIMENSIONS: [Dimension; 10] = [
 /// The highest ratio that counts as linear.
 const RATIO_MAX: f64 = 12.0;
 
+/// How often a dimension with a higher ratio is measured at most.
+const ATTEMPTS_MAX: u32 = 4;
+
 #[derive(Debug, Serialize)]
 struct Row {
     dimension: &'static str,
@@ -134,8 +137,8 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Measures both sizes. If a ratio is too high, measures them again and keeps the lower time of each operation at each
-/// size, because other load on the machine only adds time.
+/// Measures both sizes. While a ratio is too high, measures them again and takes the mean. A minimum would favour
+/// the smaller size, whose runs are short enough to fall into a phase in which a shared machine is fast.
 fn measure_dimension((dimension, size, measure): Dimension) -> Result<Vec<Row>> {
     let measure_both = || -> Result<Vec<Row>> {
         let measure = |size| {
@@ -152,9 +155,13 @@ fn measure_dimension((dimension, size, measure): Dimension) -> Result<Vec<Row>> 
         Ok(pairs.map(to_row).collect())
     };
     let mut rows = measure_both()?;
-    if rows.iter().any(Row::is_superlinear) {
+    for done in (1..ATTEMPTS_MAX).map(f64::from) {
+        if !rows.iter().any(Row::is_superlinear) {
+            break;
+        }
         for (row, again) in rows.iter_mut().zip(measure_both()?) {
-            row.cpu_seconds = [0, 1].map(|at| row.cpu_seconds[at].min(again.cpu_seconds[at]));
+            row.cpu_seconds = [0, 1]
+                .map(|at| (done * row.cpu_seconds[at] + again.cpu_seconds[at]) / (done + 1.0));
         }
     }
     Ok(rows)
