@@ -129,6 +129,8 @@ fn follower_ahead_of_leader_truncates() -> Result<()> {
 fn fetch_with_a_stale_broker_epoch_is_rejected() -> Result<()> {
     let cluster = crate::start_with_dedicated_controllers(2, 1)?;
     create_topic(&cluster, 1, 2)?;
+    // After this write, the leader has opened the partition.
+    cluster.run_ottla(&["produce", TOPIC], "record\n")?;
     let leader = first_partition_leader(&cluster)?;
     let mut client = JsonClient::connect(cluster.bootstrap_of(leader))?;
     let metadata = client.call(("Metadata", 12), &json!({"topics": [{"name": TOPIC}]}))?;
