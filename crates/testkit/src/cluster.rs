@@ -60,6 +60,11 @@ impl Cluster {
         Self::start_in(TempDir::new("cluster")?, (brokers, controllers), overrides)
     }
 
+    /// Like [`Self::start_with_separate_roles`], in a [`TempDir::on_empty_disk`].
+    pub fn start_on_empty_disk(brokers: u32, controllers: u32, overrides: &[&str]) -> Result<Self> {
+        Self::start_in(TempDir::on_empty_disk("cluster")?, (brokers, controllers), overrides)
+    }
+
     /// Like [`Self::start`], with one node for each data directory in `disks`. The directories may be on different
     /// disks.
     pub fn start_on_disks(disks: &[&Path], overrides: &[&str]) -> Result<Self> {

@@ -165,7 +165,7 @@ impl Terminal {
 
     /// Starts a shell in an empty directory, without a node.
     fn without_node(ports: &[u16], exports: &[(&str, &str)]) -> Result<Self> {
-        let dir = TempDir::new("desk")?;
+        let dir = TempDir::on_empty_disk("tutorial")?;
         let ports = ports.iter().map(|port| free_port().map(|real| (*port, real)));
         let ports = ports.collect::<Result<_>>()?;
         let mut terminal = Self::start(dir.path().to_owned(), ports, exports)?;

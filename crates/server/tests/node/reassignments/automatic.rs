@@ -14,7 +14,7 @@ const ENABLE: &str = "config alter broker --set ottla.balancer.enable=true --set
 #[test]
 fn new_broker_is_filled_across_a_failover_and_evacuated_when_dead() -> Result<()> {
     binary();
-    let cluster = Cluster::start_with_separate_roles(3, 3, &["broker.heartbeat.interval.ms=200"])?;
+    let cluster = Cluster::start_on_empty_disk(3, 3, &["broker.heartbeat.interval.ms=200"])?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 6 -r 2")?;
     operator.run("partition move t --to 1,2")?;

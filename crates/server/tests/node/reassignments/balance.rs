@@ -13,7 +13,7 @@ fn lopsided_cluster() -> Result<Cluster> {
     binary();
     let one_batch = ["replica.fetch.max.bytes=1", "replica.fetch.response.max.bytes=1"];
     let timing = ["replication.quota.window.size.seconds=60", "replica.fetch.backoff.ms=0"];
-    let cluster = Cluster::start_with_separate_roles(2, 1, &[one_batch, timing].concat())?;
+    let cluster = Cluster::start_on_empty_disk(2, 1, &[one_batch, timing].concat())?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 6 -r 1")?;
     operator.run("partition move t --to 1")?;
@@ -84,7 +84,7 @@ fn resuming_without_a_throttle_releases_the_running_moves() -> Result<()> {
 
 #[test]
 fn replicas_are_spread_over_a_new_disk() -> Result<()> {
-    let dir = TempDir::new("disks")?;
+    let dir = TempDir::on_empty_disk("disks")?;
     let [old, new] = ["a", "b"].map(|name| dir.path().join(name).display().to_string());
     let options = NodeOptions::default().with_property("log.dirs", &format!("{old},{new}"));
     let node = running_node(options.with_property("cordoned.log.dirs", &new))?;

@@ -11,7 +11,7 @@ use crate::support::{binary, check_failure, running_node};
 #[test]
 fn broker_in_maintenance_leads_only_as_a_last_resort() -> Result<()> {
     binary();
-    let cluster = Cluster::start_with_separate_roles(2, 1, &["broker.heartbeat.interval.ms=200"])?;
+    let cluster = Cluster::start_on_empty_disk(2, 1, &["broker.heartbeat.interval.ms=200"])?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 4 -r 2")?;
     operator.produce(0, 1)?;
@@ -41,7 +41,7 @@ fn broker_in_maintenance_leads_only_as_a_last_resort() -> Result<()> {
 #[test]
 fn stopped_broker_is_drained_and_stays_empty_when_it_returns() -> Result<()> {
     binary();
-    let cluster = Cluster::start_with_separate_roles(3, 1, &[])?;
+    let cluster = Cluster::start_on_empty_disk(3, 1, &[])?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 3 -r 2")?;
     operator.run("topic create unreplicated -p 1 -r 1")?;
@@ -71,7 +71,7 @@ fn stopped_broker_is_drained_and_stays_empty_when_it_returns() -> Result<()> {
 #[test]
 fn drain_leaves_the_replicas_of_a_cordoned_broker_in_place() -> Result<()> {
     binary();
-    let cluster = Cluster::start_with_separate_roles(3, 1, &["broker.heartbeat.interval.ms=200"])?;
+    let cluster = Cluster::start_on_empty_disk(3, 1, &["broker.heartbeat.interval.ms=200"])?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 1 -r 2")?;
     operator.run("partition move t --to 1,2")?;
