@@ -99,6 +99,10 @@ pub(crate) struct ConsumerGroup {
     resolved: BTreeMap<Arc<str>, ResolvedRegex>,
     /// How many members prefer each assignor.
     assignors: BTreeMap<String, usize>,
+    /// How many members use the classic protocol.
+    classic_members: usize,
+    /// How many of those support each client-side assignor.
+    classic_protocols: BTreeMap<String, usize>,
     /// How many members are reconciled to each epoch.
     reconciled: BTreeMap<Epoch, usize>,
     /// The member epoch of each partition's current owner. A partition has an owner until its revocation completes.
@@ -134,6 +138,8 @@ impl EditableGroup for ConsumerGroup {
             regexes: BTreeMap::new(),
             resolved: BTreeMap::new(),
             assignors: BTreeMap::new(),
+            classic_members: 0,
+            classic_protocols: BTreeMap::new(),
             reconciled: BTreeMap::new(),
             partition_epochs: HashMap::new(),
             has_legacy_metadata: false,
@@ -301,6 +307,14 @@ impl ConsumerGroup {
         }
         if let Some(assignor) = &subscription.assignor {
             adjust_count(&mut self.assignors, assignor, increment);
+        }
+        if let Some(classic) = &subscription.classic {
+            self.classic_members =
+                if increment { self.classic_members + 1 } else { self.classic_members - 1 };
+            // A member may list a name twice.
+            for name in BTreeSet::from_iter(classic.protocols.iter().map(|(name, _)| name)) {
+                adjust_count(&mut self.classic_protocols, name, increment);
+            }
         }
     }
 

@@ -42,13 +42,13 @@ impl ConsumerGroup {
     /// Whether the group can be downgraded to a classic group once the members in `leaving` are removed. All other
     /// members must use the classic protocol.
     pub(crate) fn can_downgrade(&self, config: &GroupConfig, leaving: &BTreeSet<MemberId>) -> bool {
-        let mut rest = self.members.iter().filter(|(id, _)| !leaving.contains(*id));
-        let remaining =
-            self.members.len() - leaving.iter().filter(|id| self.member(id).is_some()).count();
+        let leaving = || leaving.iter().filter_map(|id| self.member(id));
+        let remaining = self.members.len() - leaving().count();
+        let leaving_classic = leaving().filter(|it| it.subscription.classic.is_some()).count();
         config.consumer_migration.allows_downgrade()
             && 0 < remaining
             && remaining <= config.group_size_max
-            && rest.all(|(_, member)| member.subscription.classic.is_some())
+            && remaining == self.classic_members - leaving_classic
     }
 
     /// Checks whether a classic member may join.
@@ -73,10 +73,11 @@ impl ConsumerGroup {
             .ok_or(GroupError::InconsistentGroupProtocol)?;
         let before = holder.map(|(_, member)| member).or_else(|| self.member(id));
         let uses_consumer_protocol = |member: &Member| member.subscription.classic.is_none();
-        let downgrades = holder.is_some_and(|(holder, member)| {
-            let replaced = BTreeSet::from([holder.clone()]);
-            let fits = self.members.len() <= config.group_size_max;
-            uses_consumer_protocol(member) && fits && self.can_downgrade_without(config, &replaced)
+        let downgrades = holder.is_some_and(|(_, member)| {
+            uses_consumer_protocol(member)
+                && self.classic_members + 1 == self.members.len()
+                && self.members.len() <= config.group_size_max
+                && config.consumer_migration.allows_downgrade()
         });
         Ok(ClassicJoin {
             member: id.clone(),
@@ -91,12 +92,6 @@ impl ConsumerGroup {
         })
     }
 
-    fn can_downgrade_without(&self, config: &GroupConfig, replaced: &BTreeSet<MemberId>) -> bool {
-        let mut rest = self.members.iter().filter(|(id, _)| !replaced.contains(*id));
-        config.consumer_migration.allows_downgrade()
-            && rest.all(|(_, member)| member.subscription.classic.is_some())
-    }
-
     /// Validates a join before the client is issued a member id.
     ///
     /// # Errors
@@ -109,17 +104,9 @@ impl ConsumerGroup {
     ) -> Result<(), GroupError> {
         check_group_size(self, config, id, request.instance.as_ref())
             .map_err(|rejected| rejected.error)?;
-        let classic: Vec<&ClassicMetadata> = self
-            .members
-            .values()
-            .filter_map(|member| member.subscription.classic.as_ref())
-            .collect();
-        let supports = |classic_metadata: &ClassicMetadata, name: &str| {
-            classic_metadata.protocols.iter().any(|(supported, _)| supported == name)
-        };
-        let mut names = request.protocols.iter().map(|(name, _)| name);
-        let common = names
-            .any(|name| classic.iter().all(|classic_metadata| supports(classic_metadata, name)));
+        let supporters = |name: &str| self.classic_protocols.get(name).copied().unwrap_or(0);
+        let common =
+            request.protocols.iter().any(|(name, _)| supporters(name) == self.classic_members);
         if &*request.protocol_type == CONSUMER && common {
             Ok(())
         } else {
@@ -164,9 +151,8 @@ impl ConsumerGroup {
         // If all members are classic, also request a rejoin when the member epoch is behind the group epoch; Kafka does
         // not. Without the rejoin, nothing would compute a new target assignment, and a departed member's partitions
         // would stay unassigned.
-        let all_are_classic = || self.members().all(|(_, m)| m.subscription.classic.is_some());
         let rejoin = current.epoch < self.target_epoch
-            || current.epoch < self.epoch && all_are_classic()
+            || current.epoch < self.epoch && self.classic_members == self.members.len()
             || current.state == MemberState::Unrevoked
             || current.state == MemberState::Unreleased
                 && !self.has_unreleased_partitions(id, current);

@@ -3,6 +3,7 @@
 //! allowed by the policy are accepted, and that each partition has exactly one owner after a session timeout without
 //! changes.
 
+mod admission;
 mod client;
 mod wire;
 
