@@ -32,12 +32,15 @@ pub(crate) fn handle(
         Some(topics) => ctx.version == 0 && topics.is_empty(),
     };
     let topics = if all_topics {
-        let topics = || image.topic_ids().values().filter_map(|id| image.topic_by_id(*id));
+        let topics: Vec<_> =
+            image.topic_ids().values().filter_map(|id| image.topic_by_id(*id)).collect();
         // Describing a partition is much cheaper than reading or writing it.
-        let partitions: usize = topics().map(|topic| topic.partitions.len()).sum();
+        let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
         crate::long_request::prepare(partitions / 16, 0);
-        let visible = topics().filter(|topic| ctx.may_describe_topic(&topic.name));
-        visible.map(|topic| describe_topic(&image, topic, ctx)).collect()
+        let mut described = Vec::with_capacity(topics.len());
+        let visible = topics.into_iter().filter(|topic| ctx.may_describe_topic(&topic.name));
+        described.extend(visible.map(|topic| describe_topic(&image, topic, ctx)));
+        described
     } else {
         let mut requested = request.topics.unwrap_or_default();
         let named_by_id =
