@@ -56,8 +56,11 @@ impl TempDir {
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        if std::thread::panicking() || std::env::var_os("OTTLA_KEEP").is_some() {
-            eprintln!("kept temporary directory {}", self.path.display());
+        // A tmpfs would use memory until someone unmounts it, so a panic alone does not keep it.
+        let keeps_for_panic = std::thread::panicking() && self.disk.is_none();
+        if keeps_for_panic || std::env::var_os("OTTLA_KEEP").is_some() {
+            let hint = if self.disk.is_some() { "; remove it with umount" } else { "" };
+            eprintln!("kept temporary directory {}{hint}", self.path.display());
             std::mem::forget(self.disk.take());
             return;
         }

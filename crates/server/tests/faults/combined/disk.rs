@@ -49,10 +49,19 @@ impl MountSupport {
         !self.candidates(&Features::from([feature])).is_empty()
     }
 
-    /// Chooses a file system that supports all these faults.
-    pub(super) fn choose(self, features: &Features, random_bits: u64) -> FileSystem {
+    /// Chooses a file system that supports all these faults. A run that balances avoids the host's, on which balancing
+    /// moves nothing if it is nearly full.
+    pub(super) fn choose(
+        self,
+        features: &Features,
+        balances: bool,
+        random_bits: u64,
+    ) -> FileSystem {
         let candidates = self.candidates(features);
-        candidates[usize::try_from(random_bits % candidates.len() as u64).unwrap()]
+        match candidates[usize::try_from(random_bits % candidates.len() as u64).unwrap()] {
+            FileSystem::Host if balances && self.tmpfs => FileSystem::Tmpfs,
+            chosen => chosen,
+        }
     }
 
     fn candidates(self, features: &Features) -> Vec<FileSystem> {

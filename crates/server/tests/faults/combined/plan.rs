@@ -100,7 +100,7 @@ impl Plan {
             .partition(|feature| support.allows(*feature));
         let mut plan = Self {
             seed,
-            file_system: support.choose(&features, random.next_u64()),
+            file_system: support.choose(&features, options.scales, random.next_u64()),
             features,
             skipped,
             brokers: shape.0,
