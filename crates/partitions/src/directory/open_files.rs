@@ -164,8 +164,12 @@ mod tests {
     }
 
     fn append(partition: &Arc<Partition>) {
+        append_value(partition, b"x");
+    }
+
+    fn append_value(partition: &Arc<Partition>, value: &[u8]) {
         let mut builder = BatchBuilder::new(Compression::None);
-        builder.push_pair(Timestamp(1), None, Some(b"x"));
+        builder.push_pair(Timestamp(1), None, Some(value));
         let batch: Bytes = builder.build().unwrap();
         let (origin, admission) = (AppendOrigin::Coordinator, Admission::default());
         let batch = CoordinatorBatch { records: batch, origin, admission };
@@ -296,29 +300,33 @@ mod tests {
     }
 
     #[test]
-    fn single_busy_partition_uses_the_journal() {
+    fn single_busy_partition_uses_the_journal_for_small_appends() {
         let dir = TempDir::new("open-files").unwrap();
         let path = dir.path().display().to_string();
         let directory = Arc::new(DirectoryHandle::start(0, path, Arc::default(), 4).unwrap());
         let opened = LogDirectory::open(Arc::new(FsStorage::default()), dir.path()).unwrap();
         directory.enable_group_commit(opened.journal(1 << 20));
         let partition = partition(&dir, &directory, 0, Durability::Fsync);
+        let is_journaled = |value: &[u8]| {
+            append_value(&partition, value);
+            let is_durable = |log: &mut PartitionLog<_>| log.flushed_to() == log.end_offset();
+            let deadline = std::time::Instant::now() + TIMEOUT;
+            while !partition.with_log(is_durable).unwrap() {
+                assert!(std::time::Instant::now() < deadline, "the record was not synced");
+                std::thread::yield_now();
+            }
+            !partition.with_log(|log| log.is_synced_in_segments()).unwrap()
+        };
         let mut appends = 0;
         wait_until("a record to be journaled", TIMEOUT, || {
             (0..100).any(|_| {
-                append(&partition);
                 appends += 1;
-                let is_durable = |log: &mut PartitionLog<_>| log.flushed_to() == log.end_offset();
-                let deadline = std::time::Instant::now() + TIMEOUT;
-                while !partition.with_log(is_durable).unwrap() {
-                    assert!(std::time::Instant::now() < deadline, "the record was not synced");
-                    std::thread::yield_now();
-                }
-                !partition.with_log(|log| log.is_synced_in_segments()).unwrap()
+                is_journaled(b"x")
             })
         })
         .unwrap();
         assert!(100 < appends, "a few syncs do not create the journal");
+        assert!(!is_journaled(&[0; 9 << 10]), "more than 8 KiB is synced in the segment");
         directory.close();
     }
 
