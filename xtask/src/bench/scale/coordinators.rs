@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ottla_testkit::JsonClient;
 use serde_json::{Value, json};
 
-use super::harness::{Costs, Harness, len, poll, retry};
+use super::harness::{Costs, Harness, QUICK_REPEATS, len, poll, retry};
 use super::requests::{create_and_write, create_topic, delete_topics, topic_layout};
 
 const TOPIC: &str = "input";
@@ -36,10 +36,12 @@ pub(super) fn groups(count: u32) -> Result<Costs> {
             client.call(("OffsetCommit", 2), &request).map(drop)
         })
     })?;
-    harness.measure_cold("ListGroups, 20 times, cold caches", || {
-        let found = count_groups(&mut client)?;
-        ensure!(found == count, "the coordinator has {found} groups");
-        Ok(())
+    harness.measure("ListGroups, 20 times", |_| {
+        (0..QUICK_REPEATS).try_for_each(|_| {
+            let found = count_groups(&mut client)?;
+            ensure!(found == count, "the coordinator has {found} groups");
+            Ok(())
+        })
     })?;
     harness.measure_scrapes(&format!("\"g{}\"", count - 1))?;
     harness.measure("create and delete N/20 topics", |_| {

@@ -13,10 +13,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 /// How often a short operation is repeated in one measurement.
 pub(super) const REPEATS: u32 = 5;
 /// The same for one that takes about a millisecond.
-const QUICK_REPEATS: u32 = 20;
-
-/// How much each core writes to evict a node's data from the CPU caches.
-const EVICTION_BYTES: usize = 32 << 20;
+pub(super) const QUICK_REPEATS: u32 = 20;
 
 /// The CPU seconds of each operation.
 pub(super) type Costs = Vec<(&'static str, f64)>;
@@ -99,24 +96,6 @@ impl Harness {
         eprintln!("  {name}: {cpu:.3} CPU seconds in {:.1?}", self.elapsed);
         self.costs.push((name, cpu));
         Ok(result)
-    }
-
-    /// Measures [`QUICK_REPEATS`] calls of a request, each with cold CPU caches, as on a broker that does other work in
-    /// between. Sent back to back, the requests could stay in the L2 cache at N, but not at 10 N. The cost of as many
-    /// ApiVersions requests is subtracted, because a fixed cost would lower the ratio.
-    pub(super) fn measure_cold(
-        &mut self,
-        name: &'static str,
-        request: impl FnMut() -> Result<()>,
-    ) -> Result<()> {
-        let (mut client, before) = (self.connect()?, self.cpu_time_when_idle()?);
-        repeat_cold(|| client.call(("ApiVersions", 0), &json!({})).map(drop))?;
-        let fixed = (self.cpu_time_when_idle()? - before).as_secs_f64();
-        self.measure(name, |_| repeat_cold(request))?;
-        let (_, cpu) = self.costs.last_mut().context("no measurement")?;
-        ensure!(fixed < *cpu, "{name} cost no more than ApiVersions; raise --size");
-        *cpu -= fixed;
-        Ok(())
     }
 
     /// The CPU time of all nodes, once they use less than a tenth of a core, or else after three seconds.
@@ -224,23 +203,6 @@ impl Harness {
         }
         Ok(found)
     }
-}
-
-/// Sends [`QUICK_REPEATS`] requests, and evicts the CPU caches before each.
-fn repeat_cold(mut request: impl FnMut() -> Result<()>) -> Result<()> {
-    let cores = std::thread::available_parallelism()?.get();
-    let mut buffers = vec![vec![0_u8; EVICTION_BYTES]; cores];
-    let evict = |buffer: &mut [u8]| {
-        std::hint::black_box(buffer).iter_mut().step_by(64).for_each(|byte| *byte ^= 1);
-    };
-    (0..QUICK_REPEATS).try_for_each(|_| {
-        std::thread::scope(|scope| {
-            for buffer in &mut buffers {
-                scope.spawn(|| evict(buffer));
-            }
-        });
-        request()
-    })
 }
 
 /// The config resource type of a group.

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ottla_testkit::JsonClient;
 use serde_json::{Value, json};
 
-use super::harness::{Costs, Harness, len, poll, retry};
+use super::harness::{Costs, Harness, QUICK_REPEATS, len, poll, retry};
 use super::requests::{
     PartitionView, TIMEOUT_MS, TOPIC, Topic, count_partitions, create_topic, delete_topics,
     end_offset, set_config, topic_layout, write_all,
@@ -57,9 +57,11 @@ fn measure_on_one_node(topics: &[Topic]) -> Result<Costs> {
             set_config(&mut client, (TOPIC, name), "retention.bytes", "2000000")
         })
     })?;
-    harness.measure_cold("Metadata for all, 20 times, cold caches", || {
-        ensure!(all_online(&mut client)?, "Metadata lacks partitions");
-        Ok(())
+    harness.measure("Metadata for all, 20 times", |_| {
+        (0..QUICK_REPEATS).try_for_each(|_| {
+            ensure!(all_online(&mut client)?, "Metadata lacks partitions");
+            Ok(())
+        })
     })?;
     harness.measure_scrapes(&format!("topic=\"{last}\""))?;
     harness.measure_restart_and_shutdown(|client| {
