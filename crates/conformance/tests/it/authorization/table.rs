@@ -76,7 +76,7 @@ table! {
     Metadata {
         [Describe Topic "t"] r#"13 {"topics": [{"name": "t"}, {"name": "u"}, {"name": "missing"}], "allowAutoTopicCreation": false, "includeTopicAuthorizedOperations": true}"#
         [Describe Topic "t"] r#"13 {"topics": [{"name": null, "topicId": "{t}"}, {"name": null, "topicId": "{u}"}]}"#
-        [Describe Topic "t"] r#"13 {"topics": null}"#
+        [Describe Topic "t"] r#"13 {"topics": null, "includeTopicAuthorizedOperations": true}"#
         [Describe Cluster "kafka-cluster"] r#"10 {"topics": [], "includeClusterAuthorizedOperations": true}"#
         [Describe Topic "asked-{who}"] r#"13 {"topics": [{"name": "asked-{who}"}], "allowAutoTopicCreation": true}"#
         [Describe Topic "made-{who}", Create Topic "made-{who}"] r#"13 {"topics": [{"name": "made-{who}"}], "allowAutoTopicCreation": true}"#
