@@ -27,7 +27,6 @@ mod request;
 mod request_timer;
 mod server_metrics;
 pub mod storage;
-mod streamed;
 mod topic_creation;
 
 pub use authorization::AUDIT_LOGGER;

@@ -12,10 +12,6 @@ use super::rust::{
     primitive_rust_type, rust_type,
 };
 
-/// The messages that get a second encoder, which takes the elements of this array from an iterator.
-const STREAMED_ARRAYS: [(&str, &str); 2] =
-    [("ListGroupsResponse", "Groups"), ("MetadataResponse", "Topics")];
-
 /// Returns the source of one message's module.
 pub(crate) fn emit_module(message: &Message) -> String {
     let mut out = String::new();
@@ -101,10 +97,6 @@ fn emit_struct(message: &Message, inner: &Struct) -> String {
         );
     }
     out.push_str("}\n\n");
-    let is_streamed = |field: &&Field| STREAMED_ARRAYS.contains(&(&inner.name, &field.name));
-    if let Some(field) = inner.fields.iter().find(is_streamed) {
-        emit_streaming_encoder(message, inner, field, &mut out);
-    }
     let tagged: String =
         inner.fields.iter().map(|field| emit_tagged_field_writer(message, field)).collect();
     if !tagged.is_empty() {
@@ -187,46 +179,14 @@ fn emit_encoder(message: &Message, inner: &Struct, is_top_level: bool, out: &mut
         out,
         "fn encode<S: Sink>(&self, {version}: i16, {sink}: &mut S) -> Result<(), EncodeError> {{"
     );
-    emit_encoder_body(message, inner, None, out);
-}
-
-fn emit_streaming_encoder(message: &Message, inner: &Struct, array: &Field, out: &mut String) {
-    let (name, vector) = (array.rust_name(), rust_type(array));
-    let element = vector.trim_start_matches("Vec<").trim_end_matches('>');
-    let _ = writeln!(
-        out,
-        "impl {} {{\n/// Like [`Message::encode`], but writes these `{name}` instead of its own, so that they need \
-         not all be in\n/// memory at once.\n///\n/// # Errors\n/// See [`Message::encode`].\n\
-         pub fn encode_with_{name}<S: Sink>(&self, version: i16, s: &mut S, \
-         mut {name}: impl ExactSizeIterator<Item = {element}>) -> Result<(), EncodeError> {{",
-        inner.name
-    );
-    emit_encoder_body(message, inner, Some(array), out);
-    out.push_str("}\n\n");
-}
-
-/// `streamed` is the array whose elements come from an iterator of the same name.
-fn emit_encoder_body(
-    message: &Message,
-    inner: &Struct,
-    streamed: Option<&Field>,
-    out: &mut String,
-) {
-    if inner.name == message.name {
+    if is_top_level {
         out.push_str("wire::check_encode(Self::NAME, version, Self::VERSIONS)?;\n");
     }
     for field in inner.fields.iter() {
         let name = field.rust_name();
         let versions = field.versions.intersection(message.versions);
         if field.tag.is_none() {
-            let line = match streamed.filter(|array| array.name == field.name) {
-                Some(Field { name: array, .. }) => format!(
-                    "wire::put_len(s, \"{array}\", {}, Some({name}.len()))?;\n\
-                     {name}.try_for_each(|element| element.encode(version, s))?;\n",
-                    field_flexible_condition(message, array)
-                ),
-                None => emit_field_write(message, field, &format!("self.{name}")),
-            };
+            let line = emit_field_write(message, field, &format!("self.{name}"));
             out.push_str(&wrap_in_version_check(message, versions, &line));
         }
         if !field.ignorable && !versions.covers(message.versions) {

@@ -2,79 +2,61 @@
 
 use std::sync::Arc;
 
-use ottla_codec::{EncodeError, Sink, Str};
+use ottla_codec::Str;
 use ottla_coordinator_service::{Coordinators, group_wire_code};
 use ottla_group::{GroupError, ListGroups, ListedGroup as Listed, Request, Response};
 use ottla_protocol::list_groups_request::ListGroupsRequest;
 use ottla_protocol::list_groups_response::{ListGroupsResponse, ListedGroup};
 
 use crate::coordinator_reply::reply_all;
-use crate::quotas::Quotas;
 use crate::request::{Reply, RequestContext};
-use crate::streamed::{Elements, Streamed};
 
 pub(crate) fn handle(
-    (coordinators, quotas): (&Arc<Coordinators>, &Arc<Quotas>),
+    coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
     request: ListGroupsRequest,
-) -> Reply<Streamed<ListGroupsResponse, GroupsByShard>> {
+) -> Reply<ListGroupsResponse> {
     let to_strings = |names: &[Str]| names.iter().map(|name| name.as_str().to_owned()).collect();
     let filter = ListGroups {
         states: to_strings(&request.states_filter),
         kinds: to_strings(&request.types_filter),
     };
-    let (ctx, has_client_quotas) = (ctx.clone(), quotas.has_client_quotas());
+    let ctx = ctx.clone();
     reply_all(coordinators.groups.submit_to_all(&Request::ListGroups(filter)), move |responses| {
-        let mut streamed = merge_responses(responses);
+        let mut response = merge_responses(responses);
         // A client with Describe permission on the cluster sees all groups.
         if ctx.check_cluster().is_err() {
-            for groups in streamed.elements.iter_mut().flat_map(|shards| &mut shards.0) {
-                groups.retain(|listed| ctx.check_group(listed.group.as_str()).is_ok());
-            }
+            response.groups.retain(|group| ctx.check_group(&group.group_id).is_ok());
         }
-        streamed.chargeable(has_client_quotas)
+        response
     })
 }
 
-/// The groups of each coordinator shard (offsets topic partition).
-pub(crate) struct GroupsByShard(Vec<Vec<Listed>>);
-
-impl Elements<ListGroupsResponse> for GroupsByShard {
-    fn encode<S: Sink>(
-        &self,
-        response: &ListGroupsResponse,
-        version: i16,
-        sink: &mut S,
-    ) -> Result<(), EncodeError> {
-        let groups = Vec::from_iter(self.0.iter().flatten());
-        response.encode_with_groups(version, sink, groups.into_iter().map(group_to_wire))
-    }
-
-    fn store_in(&self, response: &mut ListGroupsResponse) {
-        response.groups = self.0.iter().flatten().map(group_to_wire).collect();
-    }
-}
-
-/// Merges the groups of all shards. Skips shards that this broker no longer coordinates.
-fn merge_responses(responses: Vec<Response>) -> Streamed<ListGroupsResponse, GroupsByShard> {
-    let mut shards = Vec::with_capacity(responses.len());
+/// Merges the groups of all coordinator shards (offsets topic partitions). Skips shards that this broker no longer
+/// coordinates.
+fn merge_responses(responses: Vec<Response>) -> ListGroupsResponse {
+    let count = |response: &Response| match response {
+        Response::ListGroups(Ok(listed)) => listed.len(),
+        _ => 0,
+    };
+    let mut groups = Vec::with_capacity(responses.iter().map(count).sum());
     for response in responses {
         let Response::ListGroups(listed) = response else {
             unreachable!("expected a ListGroups response")
         };
         match listed {
-            Ok(listed) => shards.push(listed),
+            Ok(listed) => groups.extend(listed.into_iter().map(group_to_wire)),
             Err(GroupError::NotCoordinator) => {}
             Err(error) => {
                 let error_code = group_wire_code(Some(error));
-                return ListGroupsResponse { error_code, ..Default::default() }.into();
+                return ListGroupsResponse { error_code, ..Default::default() };
             }
         }
     }
-    Streamed { response: ListGroupsResponse::default(), elements: Some(GroupsByShard(shards)) }
+    ListGroupsResponse { groups, ..Default::default() }
 }
 
-fn group_to_wire(group: &Listed) -> ListedGroup {
+fn group_to_wire(group: Listed) -> ListedGroup {
     ListedGroup {
         group_id: Str::from(group.group.as_str()),
         protocol_type: Str::from(group.protocol_type.as_str()),
@@ -85,18 +67,9 @@ fn group_to_wire(group: &Listed) -> ListedGroup {
 
 #[cfg(test)]
 mod tests {
-    use ottla_codec::{decode_exact, encode_to_bytes};
     use ottla_group::GroupKind;
 
     use super::*;
-
-    fn received_response(responses: Vec<Response>) -> ListGroupsResponse {
-        let streamed = merge_responses(responses).chargeable(false);
-        assert!(streamed.response.groups.is_empty());
-        let received = decode_exact(encode_to_bytes(&streamed, 5).unwrap(), 5).unwrap();
-        assert_eq!(streamed.chargeable(true).response, received, "with quotas");
-        received
-    }
 
     #[test]
     fn moved_shard_is_skipped_and_loading_shard_fails_the_request() {
@@ -109,10 +82,10 @@ mod tests {
         let loaded = Response::ListGroups(Ok(vec![listed]));
         let moved = Response::ListGroups(Err(GroupError::NotCoordinator));
         let loading = Response::ListGroups(Err(GroupError::CoordinatorLoadInProgress));
-        let response = received_response(vec![loaded.clone(), moved]);
+        let response = merge_responses(vec![loaded.clone(), moved]);
         assert_eq!((response.error_code, response.groups.len()), (0, 1));
         assert_eq!(&*response.groups[0].group_type, "classic");
-        let response = received_response(vec![loaded, loading]);
+        let response = merge_responses(vec![loaded, loading]);
         assert_eq!((response.error_code, response.groups.len()), (14, 0));
     }
 }

@@ -6,9 +6,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use ottla_codec::{EncodeError, Sink, Str};
+use ottla_codec::Str;
 use ottla_metadata::{ClusterImage, PartitionView, ReplicaProblem, TopicImage};
-use ottla_node_context::{NodeContext, SharedImage};
+use ottla_node_context::NodeContext;
 use ottla_partitions::is_internal;
 use ottla_protocol::ApiKey;
 use ottla_protocol::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -18,43 +18,49 @@ use ottla_protocol::metadata_response::{
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicName};
 
 use crate::error_code::downgrade_error;
-use crate::quotas::Quotas;
 use crate::request::{Reply, RequestContext};
-use crate::streamed::{Elements, Streamed};
 use crate::topic_creation::AutoTopicCreator;
 
 pub(crate) fn handle(
-    (node, topic_creation, quotas): (&Arc<NodeContext>, &Arc<AutoTopicCreator>, &Arc<Quotas>),
+    (node, topic_creation): (&Arc<NodeContext>, &Arc<AutoTopicCreator>),
     ctx: &RequestContext,
     request: MetadataRequest,
-) -> Reply<Streamed<MetadataResponse, AllTopics>> {
+) -> Reply<MetadataResponse> {
     let image = node.image.load_full();
     let all_topics = match &request.topics {
         None => true,
         Some(topics) => ctx.version == 0 && topics.is_empty(),
     };
-    let (topics, elements) = if all_topics {
-        let with_operations = request.include_topic_authorized_operations;
-        (Vec::new(), Some(AllTopics { image: image.clone(), ctx: ctx.clone(), with_operations }))
+    let topics = if all_topics {
+        let topics: Vec<_> =
+            image.topic_ids().values().filter_map(|id| image.topic_by_id(*id)).collect();
+        // Describing a partition is much cheaper than reading or writing it.
+        let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+        crate::long_request::prepare(partitions / 16, 0);
+        let mut described = Vec::with_capacity(topics.len());
+        let visible = topics.into_iter().filter(|topic| ctx.may_describe_topic(&topic.name));
+        described.extend(visible.map(|topic| describe_topic(&image, topic, ctx)));
+        described
     } else {
         let mut requested = request.topics.unwrap_or_default();
         let named_by_id =
             requested.iter().any(|topic| !topic.topic_id.is_zero() || topic.name.is_none());
         if named_by_id && ctx.version < 12 {
-            return Reply::Now(topic_ids_unsupported_response(&requested).into());
+            return Reply::Now(topic_ids_unsupported_response(&requested));
         }
         dedup_topics(&mut requested);
         let auto_create = node.config.load().topics.auto_create
             && (ctx.version < 4 || request.allow_auto_topic_creation);
-        let (mut results, missing) = topic_results(&image, &requested, ctx, auto_create);
+        let (results, missing) = topic_results(&image, &requested, ctx, auto_create);
         if auto_create {
             topic_creation.create_missing(missing, Some(ctx));
         }
-        if request.include_topic_authorized_operations {
-            results.iter_mut().for_each(|topic| set_authorized_operations(topic, ctx));
-        }
-        (results, None)
+        results
     };
+    let mut topics: Vec<MetadataResponseTopic> = topics;
+    if request.include_topic_authorized_operations {
+        topics.iter_mut().for_each(|topic| set_authorized_operations(topic, ctx));
+    }
     let mut response = MetadataResponse {
         brokers: brokers(&image, &ctx.listener),
         cluster_id: Some(Str::from(node.cluster_id())),
@@ -65,49 +71,7 @@ pub(crate) fn handle(
     if (8..=10).contains(&ctx.version) && request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = ctx.cluster_operations();
     }
-    Reply::Now(Streamed { response, elements }.chargeable(quotas.has_client_quotas()))
-}
-
-/// All topics that a client may describe.
-pub(crate) struct AllTopics {
-    image: SharedImage,
-    ctx: RequestContext,
-    with_operations: bool,
-}
-
-impl AllTopics {
-    /// The topics, sorted by name.
-    fn describe(&self) -> impl ExactSizeIterator<Item = MetadataResponseTopic> {
-        let Self { image, ctx, with_operations } = self;
-        let mut topics = Vec::with_capacity(image.topics().len());
-        topics.extend(image.topic_ids().values().filter_map(|id| image.topic_by_id(*id)));
-        // Describing a partition is much cheaper than reading or writing it.
-        let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-        crate::long_request::prepare(partitions / 16, 0);
-        topics.retain(|topic| ctx.may_describe_topic(&topic.name));
-        topics.into_iter().map(move |topic| {
-            let mut described = describe_topic(image, topic, ctx);
-            if *with_operations {
-                set_authorized_operations(&mut described, ctx);
-            }
-            described
-        })
-    }
-}
-
-impl Elements<MetadataResponse> for AllTopics {
-    fn encode<S: Sink>(
-        &self,
-        response: &MetadataResponse,
-        version: i16,
-        sink: &mut S,
-    ) -> Result<(), EncodeError> {
-        response.encode_with_topics(version, sink, self.describe())
-    }
-
-    fn store_in(&self, response: &mut MetadataResponse) {
-        response.topics = self.describe().collect();
-    }
+    Reply::Now(response)
 }
 
 /// Fills in the client's authorized operations on a topic, whether or not the topic exists. Does nothing if the topic's
@@ -251,10 +215,13 @@ fn describe_topic(
     topic: &TopicImage,
     ctx: &RequestContext,
 ) -> MetadataResponseTopic {
-    let mut partitions = Vec::with_capacity(topic.partitions.len());
-    partitions.extend(topic.partitions.iter().map(|(index, state)| {
-        partition_to_wire(image.partition_view(*index, state, &ctx.listener), ctx.version)
-    }));
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|(index, state)| {
+            partition_to_wire(image.partition_view(*index, state, &ctx.listener), ctx.version)
+        })
+        .collect();
     MetadataResponseTopic {
         name: Some(Str::from(topic.name.as_str())),
         topic_id: topic.id.0,

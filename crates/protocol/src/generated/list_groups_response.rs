@@ -58,32 +58,6 @@ impl Message for ListGroupsResponse {
     }
 }
 
-impl ListGroupsResponse {
-    /// Like [`Message::encode`], but writes these `groups` instead of its own, so that they need not all be in
-    /// memory at once.
-    ///
-    /// # Errors
-    /// See [`Message::encode`].
-    pub fn encode_with_groups<S: Sink>(
-        &self,
-        version: i16,
-        s: &mut S,
-        mut groups: impl ExactSizeIterator<Item = ListedGroup>,
-    ) -> Result<(), EncodeError> {
-        wire::check_encode(Self::NAME, version, Self::VERSIONS)?;
-        if version >= 1 {
-            s.put_i32(self.throttle_time_ms);
-        }
-        s.put_error_code(self.error_code);
-        wire::put_len(s, "Groups", version >= 3, Some(groups.len()))?;
-        groups.try_for_each(|element| element.encode(version, s))?;
-        if version >= 3 {
-            s.put_uvarint(0);
-        }
-        Ok(())
-    }
-}
-
 /// `ListedGroup` of [`ListGroupsResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListedGroup {

@@ -121,49 +121,6 @@ impl Message for MetadataResponse {
     }
 }
 
-impl MetadataResponse {
-    /// Like [`Message::encode`], but writes these `topics` instead of its own, so that they need not all be in
-    /// memory at once.
-    ///
-    /// # Errors
-    /// See [`Message::encode`].
-    pub fn encode_with_topics<S: Sink>(
-        &self,
-        version: i16,
-        s: &mut S,
-        mut topics: impl ExactSizeIterator<Item = MetadataResponseTopic>,
-    ) -> Result<(), EncodeError> {
-        wire::check_encode(Self::NAME, version, Self::VERSIONS)?;
-        if version >= 3 {
-            s.put_i32(self.throttle_time_ms);
-        }
-        wire::put_array(s, "Brokers", version >= 9, &self.brokers, |s, element| {
-            element.encode(version, s)
-        })?;
-        if version >= 2 {
-            wire::put_nullable_string(s, "ClusterId", version >= 9, self.cluster_id.as_ref())?;
-        }
-        if version >= 1 {
-            s.put_i32(self.controller_id);
-        }
-        wire::put_len(s, "Topics", version >= 9, Some(topics.len()))?;
-        topics.try_for_each(|element| element.encode(version, s))?;
-        if (8..=10).contains(&version) {
-            s.put_i32(self.cluster_authorized_operations);
-        }
-        if !(8..=10).contains(&version) && self.cluster_authorized_operations != i32::MIN {
-            wire::not_in_version("ClusterAuthorizedOperations", version)?;
-        }
-        if version >= 13 {
-            s.put_error_code(self.error_code);
-        }
-        if version >= 9 {
-            s.put_uvarint(0);
-        }
-        Ok(())
-    }
-}
-
 /// `MetadataResponseBroker` of [`MetadataResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetadataResponseBroker {
