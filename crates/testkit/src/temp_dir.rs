@@ -56,7 +56,7 @@ impl TempDir {
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        // A tmpfs would use memory until someone unmounts it, so a panic alone does not keep it.
+        // A tmpfs uses memory until it is unmounted, so a panic alone does not keep it.
         let keeps_for_panic = std::thread::panicking() && self.disk.is_none();
         if keeps_for_panic || std::env::var_os("OTTLA_KEEP").is_some() {
             let hint = if self.disk.is_some() { "; remove it with umount" } else { "" };
