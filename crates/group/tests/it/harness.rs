@@ -1,11 +1,12 @@
-//! A test harness for share and streams groups: a shard with an in-memory log whose appends commit immediately or fail.
+//! A test harness: a shard with an in-memory log whose appends commit immediately or fail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_group::{
-    AppendFailure, GroupConfig, GroupShard, LoggedRecord, Now, Output, Request, Response, Token,
-    Topic, TopicInfo, Topics,
+    AppendFailure, ConsumerGroupHeartbeat, GroupConfig, GroupShard, HeartbeatKind, LoggedRecord,
+    Now, Output, Request, Response, Token, Topic, TopicInfo, Topics,
 };
 use ottla_types::{MonoTime, Offset, PartitionIndex, TopicId, Uuid, WallTime};
 
@@ -77,10 +78,30 @@ impl Harness {
     }
 
     pub(crate) fn advance_time(&mut self, millis: u64) {
-        let time = std::time::Duration::from_millis(millis);
+        let time = Duration::from_millis(millis);
         self.now = Now { mono: self.now.mono.after(time), wall: self.now.wall.plus(time) };
         self.shard.handle_timeout(self.now);
         self.drain_outputs();
+    }
+
+    /// Adds member `m`, which uses the consumer protocol and subscribes to `t`.
+    pub(crate) fn join_consumer_group(&mut self, group: &str) {
+        let heartbeat = ConsumerGroupHeartbeat {
+            group: group.into(),
+            member: "m".into(),
+            beat: HeartbeatKind::Join,
+            instance: None,
+            rack: None,
+            rebalance_timeout: Some(Duration::from_secs(60)),
+            topics: Some(vec!["t".into()]),
+            regex: None,
+            assignor: None,
+            owned: Some(Vec::new()),
+            client_id: "c".into(),
+            client_host: "/h".into(),
+        };
+        let response = self.handle(Request::ConsumerGroupHeartbeat(Box::new(heartbeat)));
+        assert!(matches!(response, Response::ConsumerGroupHeartbeat(Ok(_))));
     }
 
     pub(crate) fn handle(&mut self, request: Request) -> Response {

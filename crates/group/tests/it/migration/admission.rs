@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use ottla_group::{
-    ConsumerGroupHeartbeat, GroupConfig, GroupError, HeartbeatKind, JoinGroup, LeaveGroup,
-    LeavingMember, Request, Response,
+    GroupConfig, GroupError, JoinGroup, LeaveGroup, LeavingMember, Request, Response,
 };
 use ottla_testkit::CountingAllocator;
 use ottla_types::Uuid;
 
+use super::OwnedPartitions;
 use super::wire::encode_subscription;
-use super::{OwnedPartitions, TOPIC};
 use crate::harness::Harness;
 
 const TIMEOUT: Duration = Duration::from_secs(45);
@@ -19,22 +18,7 @@ const REJECTED: Option<GroupError> = Some(GroupError::InconsistentGroupProtocol)
 /// A group with one member, which uses the consumer protocol.
 fn consumer_group() -> Harness {
     let mut harness = Harness::new(GroupConfig::default());
-    let heartbeat = ConsumerGroupHeartbeat {
-        group: "g".into(),
-        member: "m".into(),
-        beat: HeartbeatKind::Join,
-        instance: None,
-        rack: None,
-        rebalance_timeout: Some(TIMEOUT),
-        topics: Some(vec![TOPIC.into()]),
-        regex: None,
-        assignor: None,
-        owned: Some(Vec::new()),
-        client_id: "c".into(),
-        client_host: "/h".into(),
-    };
-    let response = harness.handle(Request::ConsumerGroupHeartbeat(Box::new(heartbeat)));
-    assert!(matches!(response, Response::ConsumerGroupHeartbeat(Ok(_))));
+    harness.join_consumer_group("g");
     harness
 }
 
