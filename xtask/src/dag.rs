@@ -26,7 +26,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["broker"],
         ],
     ),
-    (TOOLS, &[&["cli-support"], &["kafka-tools", "load"], &["cli"], &["devcluster"]]),
+    (TOOLS, &[&["cli-support"], &["kafka-tools", "load"], &["cli"], &["console", "devcluster"]]),
     ("binary", &[&["server"]]),
     ("development", &[&["testkit"], &["sim", "storage-sim", "conformance", "xtask"], &["benches"]]),
 ];
@@ -86,6 +86,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "load",
             "kafka-tools",
             "cli",
+            "console",
             "devcluster",
             "server",
             "storage-sim",
@@ -106,6 +107,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "cli-support",
             "kafka-tools",
             "cli",
+            "console",
             "conformance",
             "benches",
         ],
@@ -118,7 +120,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
     ),
     (
         "axum",
-        &["telemetry", "load", "devcluster"],
+        &["telemetry", "load", "console", "devcluster"],
         "HTTP servers belong in `telemetry`; a core returns `Stats`",
     ),
     (

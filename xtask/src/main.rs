@@ -16,6 +16,7 @@ mod bench;
 mod codegen;
 mod codestat;
 mod conformance;
+mod console;
 mod crash;
 mod dag;
 mod dist;
@@ -57,6 +58,12 @@ enum Command {
     /// Generate Rust code from the schema tables; with --check, only verify that it is up to date.
     Codegen {
         /// Change nothing; fail if a generated file is stale.
+        #[arg(long)]
+        check: bool,
+    },
+    /// Format, lint and build the web console's front end; with --check, only verify that the assets are up to date.
+    Console {
+        /// Change nothing; fail on a lint, a type error or a stale asset.
         #[arg(long)]
         check: bool,
     },
@@ -121,6 +128,7 @@ fn execute(command: Command) -> Result<()> {
         Command::Test(arguments) => test::run(&arguments),
         Command::Peers(arguments) => peers::run(&arguments),
         Command::Codegen { check } => codegen::run(check),
+        Command::Console { check } => console::run(check),
         Command::Dag => dag::run(),
         Command::Tidy => tidy::run(),
         Command::Embed(arguments) => embed::run(&arguments),

@@ -110,6 +110,20 @@ const PEERS: &[Peer] = &[
         fetch: clients::fetch_oidc_provider,
     },
     Peer {
+        name: crate::console::PEER,
+        description: "the web console's libraries, build tools and browser driver (npm)",
+        required_programs: &[("node", "nodejs"), ("npm", "npm"), ("sh", "dash")],
+        required_in_ci: true,
+        fetch: clients::fetch_console_packages,
+    },
+    Peer {
+        name: "chromium",
+        description: "Chromium, from the PATH or from Debian",
+        required_programs: &[],
+        required_in_ci: false,
+        fetch: clients::fetch_chromium,
+    },
+    Peer {
         name: "go",
         description: "franz-go, sarama, kafka-go (Go modules)",
         required_programs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],

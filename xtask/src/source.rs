@@ -151,7 +151,7 @@ fn walk(root: &Path, subdir: &Path) -> Result<Vec<PathBuf>> {
         let name = entry.file_name();
         let path = subdir.join(&name);
         if entry.file_type()?.is_dir() {
-            if !matches!(name.to_str(), Some("target" | ".git" | "data")) {
+            if !matches!(name.to_str(), Some("target" | ".git" | "data" | "node_modules")) {
                 found.extend(walk(root, &path)?);
             }
         } else {

@@ -17,7 +17,7 @@ use crate::peers::{self, Peer, PeerStatus};
 use crate::process;
 use crate::summary::{self, Summary};
 use crate::workspace::{self, Workspace};
-use crate::{codegen, conformance, dag, embed, tidy};
+use crate::{codegen, conformance, console, dag, embed, tidy};
 
 /// Selects the checks.
 #[derive(clap::Args)]
@@ -89,6 +89,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         join_thread(statuses)
     });
     summary.run_check("peers", || peers::check_statuses(&statuses, peers::is_ci()));
+    if statuses
+        .iter()
+        .any(|(peer, status)| peer.name == console::PEER && matches!(status, PeerStatus::Ready))
+    {
+        summary.run_check("console --check", || console::run(true));
+    }
     let start = Instant::now();
     match build(&workspace, &[]) {
         Ok(artifacts) => {

@@ -343,6 +343,9 @@ impl Dispatcher {
         let fetch_tags = || ReadAheadPositions::header_tags(frame, body.position());
         let fetch_header_tags = (api == ApiKey::Fetch).then(fetch_tags).flatten();
         session.client.record_request(api, version, header.client_id.as_ref());
+        if !is_allowed_before_auth(api) {
+            session.client.set_principal(identity.principal.as_str());
+        }
         let ctx = RequestContext {
             api,
             version,

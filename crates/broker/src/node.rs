@@ -23,6 +23,7 @@ use crate::storage::{self, FormatOptions, FoundDirectories, StorageError};
 mod assemble;
 mod catch_up;
 mod certificates;
+mod console;
 mod disk_calls;
 mod dynamic_listeners;
 mod format;
@@ -37,6 +38,7 @@ use runtimes::ControlPlane;
 use security::NodeSecurity;
 
 pub(crate) use certificates::Certificates;
+pub use console::{ConsoleAccess, ConsoleRoutes};
 pub(crate) use listeners::apply_connection_limits;
 pub(crate) use metadata::quorum_config;
 pub(crate) use reconfigure::{
@@ -64,6 +66,8 @@ pub struct StartOptions {
     pub log_levels: Option<Arc<dyn LogLevels>>,
     /// Resolves references to config providers in dynamic configs; by default none can be resolved.
     pub lookup: Arc<dyn Lookup + Send + Sync>,
+    /// Adds a web console to the HTTP listener.
+    pub console: Option<ConsoleRoutes>,
 }
 
 impl std::fmt::Debug for StartOptions {
@@ -89,6 +93,7 @@ impl StartOptions {
             http_optional: false,
             log_levels: None,
             lookup: Arc::new(NoLookup),
+            console: None,
         }
     }
 }
@@ -249,7 +254,7 @@ impl Node {
             Self::serve(&parts, &control_plane, listeners, static_listeners);
         tasks.extend(Self::spawn_maintenance_tasks(&parts, &control_plane, publisher));
         tasks.extend(metadata_directory.as_ref().map(metadata::spawn_reserved_space_task));
-        let http = Self::start_telemetry(&parts, http, &mut tasks);
+        let http = Self::start_telemetry(&parts, http, options.console, &mut tasks);
         let housekeeping = parts.replicas.start_housekeeping();
         let mover = MoverThread::start(parts.node.clone(), parts.replicas.directories.clone())?;
         Ok(Self {
@@ -321,12 +326,17 @@ impl Node {
     fn start_telemetry(
         parts: &NodeParts,
         http: Option<BoundHttpPort>,
+        console: Option<ConsoleRoutes>,
         tasks: &mut Vec<JoinHandle<()>>,
     ) -> Option<HttpServer> {
         if http.is_some() || parts.node.config.load().otlp.is_some() {
             telemetry::register(&parts.telemetry);
         }
-        let http = http.map(|bound| HttpServer::start(&parts.telemetry, bound));
+        let console = console.map(|routes| routes(ConsoleAccess(parts.node.clone())));
+        let http = http
+            .map(|bound| HttpServer::start(&parts.telemetry, bound, console.unwrap_or_default()));
+        // Any console in the cluster may ask for this broker's history.
+        tasks.extend(parts.node.is_broker().then(|| telemetry::sample_traffic(&parts.telemetry)));
         tasks.extend(telemetry::push(&parts.telemetry));
         http
     }

@@ -7,6 +7,8 @@
 #![doc = include_str!("../README.md")]
 
 mod controller_file;
+pub mod coordinator_records;
+pub mod leader_requests;
 mod membership;
 mod messages;
 mod metadata_files;

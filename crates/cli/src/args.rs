@@ -5,16 +5,17 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use ottla_client::Admin;
 
 use crate::client_config::ClientConfigs;
 use crate::commands::{
     acl::AclCommand, broker::BrokerCommand, client::ClientCommand, cluster::ClusterCommand,
-    config::ConfigCommand, consume::ConsumeArgs, doctor::DoctorArgs, generate::GenerateCommand,
-    group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs, load::LoadCommand, log::LogCommand,
-    metadata::MetadataCommand, metrics::MetricsCommand, partition::PartitionCommand,
-    produce::ProduceArgs, profile::ProfileCommand, quorum::QuorumCommand, quota::QuotaCommand,
-    security::SecurityCommand, top::TopArgs, topic::TopicCommand, txn::TxnCommand,
-    user::UserCommand,
+    config::ConfigCommand, console::ConsoleArgs, consume::ConsumeArgs, doctor::DoctorArgs,
+    generate::GenerateCommand, group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs,
+    load::LoadCommand, log::LogCommand, metadata::MetadataCommand, metrics::MetricsCommand,
+    partition::PartitionCommand, produce::ProduceArgs, profile::ProfileCommand,
+    quorum::QuorumCommand, quota::QuotaCommand, security::SecurityCommand, top::TopArgs,
+    topic::TopicCommand, txn::TxnCommand, user::UserCommand,
 };
 use crate::exit::EXIT_CODES;
 use crate::units::parse_seconds;
@@ -58,7 +59,7 @@ pub struct Cli {
 }
 
 /// Options for connecting to the brokers.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct ConnectionArgs {
     /// Bootstrap brokers, as host:port[,host:port...]
     #[arg(
@@ -106,6 +107,16 @@ pub struct ConnectionArgs {
     /// Client ID, used in broker logs and for quotas
     #[arg(long, global = true, default_value = "ottla", value_name = "NAME", hide = true)]
     pub client_id: String,
+
+    /// An existing client, which replaces all other options.
+    #[arg(skip)]
+    pub(crate) admin: Option<Admin>,
+}
+
+impl ConnectionArgs {
+    pub(crate) fn with_admin(admin: Admin) -> Self {
+        Self { admin: Some(admin), ..Self::default() }
+    }
 }
 
 /// Where the values of the connection options come from.
@@ -161,6 +172,11 @@ pub(crate) enum Command {
     Server(ServerArgs),
     /// Run a throwaway node or cluster for development
     Dev(DevArgs),
+    /// Serve the web console for any Kafka-compatible cluster
+    ///
+    /// If the client configs select SASL without credentials, users sign in with their own. If they include
+    /// credentials, or --listen is not a loopback address, the command prints an access code for the browser.
+    Console(ConsoleArgs),
     /// Format and inspect a node's storage directories, like kafka-storage
     #[command(subcommand)]
     Storage(StorageCommand),

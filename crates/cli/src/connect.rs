@@ -10,7 +10,10 @@ use crate::exit::Failure;
 
 /// Creates an admin client for the brokers in `args`.
 pub(crate) fn create_admin(args: &ConnectionArgs) -> Result<Admin, Failure> {
-    Ok(Admin::new(start_client(build_client_options(args)?, args)))
+    match &args.admin {
+        Some(admin) => Ok(admin.clone()),
+        None => Ok(Admin::new(start_client(build_client_options(args)?, args))),
+    }
 }
 
 pub(crate) fn start_client(options: ClientOptions, args: &ConnectionArgs) -> Client {

@@ -5,9 +5,10 @@ use std::fmt;
 use ottla_client::{BrokerError, ClientError};
 use ottla_types::ErrorCode;
 pub use ottla_types::format_with_causes;
+use serde::Serialize;
 
 /// Exit codes; scripts rely on them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[repr(u8)]
 pub enum Exit {
     /// Success.
@@ -56,7 +57,7 @@ pub(crate) const EXIT_CODES: &str = "Exit codes: 0 success, 1 rejected or failed
      timeout, 5 access denied, 6 not found, 7 already exists or conflict, 10 unhealthy, 130 interrupted.";
 
 /// Why a command failed.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Failure {
     /// The exit code.
     pub exit: Exit,
@@ -95,13 +96,19 @@ impl std::error::Error for Failure {}
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
-        let exit = match (&error, error.code()) {
+        Self::from(&error)
+    }
+}
+
+impl From<&ClientError> for Failure {
+    fn from(error: &ClientError) -> Self {
+        let exit = match (error, error.code()) {
             (ClientError::Invalid(_), _) => Exit::Usage,
             (_, Some(code)) => exit_for_code(code),
             _ if error.is_connection_failure() => Exit::Connection,
             _ => Exit::Failed,
         };
-        Self { exit, message: format_with_causes(&error), hint: error.hint() }
+        Self { exit, message: format_with_causes(error), hint: error.hint() }
     }
 }
 

@@ -122,7 +122,7 @@ impl HttpArgs {
 }
 
 /// Reads a secret from a file, decoding it as the node does and trimming surrounding whitespace.
-fn read_secret(file: &Path, option: &str) -> Result<String, Failure> {
+pub(crate) fn read_secret(file: &Path, option: &str) -> Result<String, Failure> {
     let text = ottla_cli_support::read_properties(file)
         .map_err(|error| Failure::usage(format!("{option} {}: {error}", file.display())))?;
     Ok(text.trim().to_owned())

@@ -17,6 +17,7 @@ mod args;
 mod client_config;
 mod commands;
 mod connect;
+mod embedded;
 mod exit;
 mod format;
 mod http;
@@ -33,9 +34,14 @@ pub use args::{
     Cli, Color, ConnectionArgs, DevArgs, DevFormat, LogFormat, OutputFormat, ServerArgs,
     StorageCommand, StorageFormatArgs, StorageInfoArgs,
 };
+pub use commands::console::{ConsoleArgs, ConsoleClient};
+pub use commands::consume::output::record_to_json;
 pub use commands::doctor::describe_port_owner;
+pub use commands::produce::record::parse_json_record;
 pub use commands::quorum::{QuorumRecoverArgs, QuorumRepairArgs};
 pub use commands::storage::joining_node_hint;
+pub use commands::topic::require_topic;
+pub use embedded::{CommandOutput, EmbeddedCommand, SharedOutput};
 pub use exit::{Exit, Failure, format_with_causes};
 pub use ottla_cli_support::{SystemLookup, apply_java_trust_store, read_secrets, write_stderr};
 pub use ottla_kafka_tools::{FormatRequest, InitialVoters, StorageFormatter, Tool};

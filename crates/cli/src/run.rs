@@ -8,11 +8,12 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use crate::args::StorageInfoArgs;
 use crate::args::{
-    Cli, Command, DevArgs, Origin, Origins, OutputFormat, ServerArgs, StorageCommand,
-    StorageFormatArgs,
+    Cli, Command, ConnectionArgs, DevArgs, Origin, Origins, OutputFormat, ServerArgs,
+    StorageCommand, StorageFormatArgs,
 };
 use crate::commands;
 use crate::commands::config::ConfigCommand;
+use crate::commands::console::ConsoleArgs;
 use crate::commands::group::GroupCommand;
 use crate::commands::quorum::{QuorumCommand, QuorumRecoverArgs, QuorumRepairArgs};
 use crate::commands::quota::QuotaCommand;
@@ -27,6 +28,8 @@ pub enum BinaryCommand {
     Server(ServerArgs),
     /// Run a throwaway node or cluster.
     Dev(DevArgs),
+    /// Serve the web console.
+    Console(ConsoleArgs, Box<ConnectionArgs>),
     /// Format a node's directories.
     StorageFormat(StorageFormatArgs),
     /// Show how a node's directories are formatted.
@@ -85,6 +88,9 @@ impl Cli {
             None => Some(BinaryCommand::Server(ServerArgs::default())),
             Some(Command::Server(args)) => Some(BinaryCommand::Server(args.clone())),
             Some(Command::Dev(args)) => Some(BinaryCommand::Dev(args.clone())),
+            Some(Command::Console(args)) => {
+                Some(BinaryCommand::Console(args.clone(), Box::new(self.connection.clone())))
+            }
             Some(Command::Storage(StorageCommand::Format(args))) => {
                 Some(BinaryCommand::StorageFormat(args.clone()))
             }
@@ -130,6 +136,7 @@ impl Command {
             | Self::Quota(_)
             | Self::User(_)
             | Self::Acl(_)
+            | Self::Console(_)
             | Self::Doctor(_) => true,
             Self::Server(_)
             | Self::Dev(_)
@@ -283,7 +290,7 @@ async fn dispatch(
             clap_complete::generate(shell, &mut Cli::command(), "ottla", &mut script);
             terminal.write_raw(&script).map(|()| Exit::Ok)
         }
-        None | Some(Command::Server(_) | Command::Dev(_)) => {
+        None | Some(Command::Server(_) | Command::Dev(_) | Command::Console(_)) => {
             Err(Failure::usage("this command is only available in the `ottla` binary"))
         }
     }

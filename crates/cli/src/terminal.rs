@@ -6,6 +6,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ottla_cli_support::write_stderr;
 
 use crate::args::{Color, OutputFormat};
+use crate::embedded::{push_bounded, write_output};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, render};
 
@@ -19,6 +20,8 @@ pub struct Terminal {
     forces_color: bool,
     /// Whether `--quiet` is set, which limits stderr to warnings and errors.
     quiet: bool,
+    /// Whether the command is [embedded](crate::embedded), and so must not use the process's standard streams.
+    is_embedded: bool,
 }
 
 impl Terminal {
@@ -33,7 +36,15 @@ impl Terminal {
             Color::Auto if is_set("CLICOLOR_FORCE") => true,
             Color::Auto => io::stderr().is_terminal() && !dumb,
         };
-        Self { format, no_header, color, forces_color, quiet }
+        Self { format, no_header, color, forces_color, quiet, is_embedded: false }
+    }
+
+    pub(crate) fn embedded() -> Self {
+        Self { is_embedded: true, ..Self::new(OutputFormat::Json, Color::Never, false, true) }
+    }
+
+    pub(crate) fn is_embedded(&self) -> bool {
+        self.is_embedded
     }
 
     /// The output format.
@@ -46,6 +57,11 @@ impl Terminal {
     /// # Errors
     /// Fails if stdout is closed or full.
     pub fn print(&self, value: &impl Render) -> Result<(), Failure> {
+        if self.is_embedded {
+            let result = serde_json::to_value(value).map_err(io::Error::from)?;
+            write_output(|output| output.result = result);
+            return Ok(());
+        }
         self.write_raw(render(value, self.format, self.no_header)?.as_bytes())
     }
 
@@ -76,13 +92,22 @@ impl Terminal {
 
     /// Prints a status message on stderr, unless `--quiet` is set.
     pub fn info(&self, line: impl AsRef<str>) {
-        if !self.quiet {
+        if self.is_embedded {
+            write_output(|it| {
+                push_bounded(&mut it.messages, line.as_ref().to_owned(), str::to_owned)
+            });
+        } else if !self.quiet {
             write_stderr(&format!("{}\n", line.as_ref()));
         }
     }
 
     /// Warns on stderr.
     pub fn warn(&self, line: impl AsRef<str>) {
+        if self.is_embedded {
+            return write_output(|it| {
+                push_bounded(&mut it.warnings, line.as_ref().to_owned(), str::to_owned)
+            });
+        }
         write_stderr(&format!("{} {}\n", self.paint("33", "warning:"), line.as_ref()));
     }
 
@@ -90,6 +115,10 @@ impl Terminal {
     pub fn report_failure(&self, failure: &Failure) {
         if failure.exit == Exit::Ok {
             return;
+        }
+        if self.is_embedded {
+            let overflow = |text: &str| Failure::new(failure.exit, text);
+            return write_output(|it| push_bounded(&mut it.errors, failure.clone(), overflow));
         }
         write_stderr(&format!("{} {}\n", self.paint("1;31", "error:"), failure.message));
         if let Some(hint) = &failure.hint {
@@ -147,7 +176,7 @@ impl Terminal {
         if let Some(warning) = warning {
             self.warn(warning);
         }
-        if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        if self.is_embedded || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
             return Err(Failure::usage("cannot ask for confirmation without a terminal")
                 .with_hint("Add --yes to confirm."));
         }

@@ -4,12 +4,14 @@
 //! own partitions. For group membership, see [`crate::GroupConsumer`]. The next fetch is sent while the application
 //! processes the previous records.
 
+mod batches;
 pub(crate) mod records;
 mod resets;
 mod session;
 mod tasks;
 mod validation;
 
+pub use batches::{FetchedBatch, FetchedBatches};
 pub use resets::{PositionReset, ResetCause};
 
 use std::collections::{BTreeMap, BTreeSet};

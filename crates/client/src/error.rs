@@ -141,7 +141,10 @@ impl std::error::Error for BrokerError {}
 
 impl BrokerError {
     /// Returns `Ok` for error code 0, and otherwise an error about the item that `what` names.
-    pub(crate) fn check(
+    ///
+    /// # Errors
+    /// Fails for any other error code.
+    pub fn check(
         raw_code: i16,
         message: Option<&str>,
         what: impl FnOnce() -> String,

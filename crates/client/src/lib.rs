@@ -42,7 +42,8 @@ pub use api::Request;
 pub use client::{Client, ClientOptions};
 pub use connection::{Connection, ConnectionOptions};
 pub use consumer::{
-    ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets, PositionReset, ResetCause,
+    ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets, FetchedBatch,
+    FetchedBatches, PositionReset, ResetCause,
 };
 pub use error::{BrokerError, ClientError, hint};
 pub use group::{GroupConsumer, GroupOptions, GroupPosition, GroupProtocol, RebalanceEvent};

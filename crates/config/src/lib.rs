@@ -17,6 +17,7 @@ mod address;
 mod balancer;
 mod broker;
 mod client;
+mod console;
 mod defaults;
 mod describe;
 mod dynamic;
@@ -58,6 +59,7 @@ pub use broker::{
     TopicPolicy, TransactionConfig, effective_topic_texts,
 };
 pub use client::resolve_client_settings;
+pub use console::{ConsoleConfig, ConsoleMode, SchemaRegistryConfig};
 pub use describe::{ConfigEntry, ConfigSynonym, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};
 pub use dynamic_listeners::is_listener_config;

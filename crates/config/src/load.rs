@@ -427,6 +427,8 @@ impl Loader {
                  authentication: set ottla.http.token.file or ottla.http.password.file, or listen on 127.0.0.1"
             )));
         }
+        let console = crate::ConsoleConfig::read(config, &texts).warnings(config, &texts);
+        self.notices.extend(console.into_iter().map(Notice::Doubtful));
         for listener in &config.listeners.advertised {
             if listener.host.is_none() && config.roles.broker {
                 self.notices.push(Notice::Doubtful(format!(

@@ -237,6 +237,7 @@ impl Cluster {
         if format == DevFormat::Json {
             let mut line = self.describe();
             if let Value::Object(line) = &mut line {
+                line.insert("console".to_owned(), json!(self.console_url()));
                 line.insert("faults".to_owned(), json!(faults));
                 line.insert("data".to_owned(), json!(data.display().to_string()));
                 line.insert("pid".to_owned(), json!(std::process::id()));
@@ -257,13 +258,20 @@ impl Cluster {
             ]);
         }
         write_stdout(&format!(
-            "Ottla is ready: a cluster of {} nodes.\n{}  bootstrap.servers  {}\n  faults             curl \
-             http://{faults}/help\n  data               {}\nPress Ctrl-C to stop.\n",
+            "Ottla is ready: a cluster of {} nodes.\n{}  bootstrap.servers  {}\n  console            {}\n  \
+             faults             curl http://{faults}/help\n  data               {}\nPress Ctrl-C to stop.\n",
             self.nodes.len(),
             table.render(true),
             self.bootstrap_servers(),
+            self.console_url(),
             data.display()
         ));
+    }
+
+    /// Every broker serves the console; this is the first one's.
+    fn console_url(&self) -> String {
+        let broker = self.nodes.iter().find(|node| node.spec.client_port.is_some());
+        format!("http://127.0.0.1:{}/console/", broker.map_or(0, |node| node.spec.http_port))
     }
 }
 

@@ -5,6 +5,7 @@
 //! reader passes in.
 
 mod counter;
+mod interval;
 mod shard;
 
 use std::{
@@ -18,6 +19,7 @@ use std::{
 use parking_lot::Mutex;
 
 pub use counter::Counter;
+pub use interval::IntervalReader;
 use shard::Padded;
 
 /// Counts events and tracks their rate per second over the last 1, 5 and 15 minutes.

@@ -36,7 +36,7 @@ mod topic;
 pub use definition::{Definition, MetricType};
 pub use docs::page;
 pub use instrument::{
-    Counter, Distribution, Gauge, Histogram, Meter, QUANTILES, Rates, WindowedStats,
+    Counter, Distribution, Gauge, Histogram, IntervalReader, Meter, QUANTILES, Rates, WindowedStats,
 };
 pub use jolokia::{Jolokia, JolokiaReply};
 pub use otlp::{

@@ -125,6 +125,16 @@ impl RequestTypeMetrics {
         self.throttle.record_time(phases.throttle);
     }
 
+    /// The time from arrival to response, in microseconds.
+    pub fn total_time(&self) -> &Histogram {
+        &self.total
+    }
+
+    /// The processing time on this node, in microseconds.
+    pub fn local_time(&self) -> &Histogram {
+        &self.local
+    }
+
     /// Deprecated alias of [`Self::record_request`].
     #[deprecated(since = "0.1.2", note = "renamed to `record_request`")]
     pub fn answered(&self, version: i16, bytes: u64, phases: &Phases) {

@@ -472,6 +472,7 @@ impl<S: Service> Acceptor<S> {
             tls: None,
             received_bytes: AtomicU64::default(),
             sent_bytes: AtomicU64::default(),
+            throttled_ms: AtomicU64::default(),
             throttle_ms: AtomicU32::default(),
         };
         NetStats::add(&self.shared.stats.accepted, 1);

@@ -153,6 +153,8 @@ pub struct ConnectionContext {
     pub received_bytes: AtomicU64,
     /// Bytes written to the client.
     pub sent_bytes: AtomicU64,
+    /// The total time for which quotas have muted the connection, in milliseconds.
+    pub throttled_ms: AtomicU64,
     /// Milliseconds for which the connection will be muted after the next response.
     pub(crate) throttle_ms: AtomicU32,
 }
@@ -160,7 +162,7 @@ pub struct ConnectionContext {
 impl ConnectionContext {
     /// A context without a socket, for tests of a service.
     pub fn detached(id: u64, listener: &str, local: SocketAddr, peer: SocketAddr) -> Self {
-        let (received_bytes, sent_bytes, throttle_ms) = Default::default();
+        let (received_bytes, sent_bytes, throttled_ms, throttle_ms) = Default::default();
         let listener = Arc::from(listener);
         Self {
             id,
@@ -171,6 +173,7 @@ impl ConnectionContext {
             tls: None,
             received_bytes,
             sent_bytes,
+            throttled_ms,
             throttle_ms,
         }
     }
@@ -178,7 +181,10 @@ impl ConnectionContext {
     /// Throttles the client after the next response (KIP-219): the connection is muted for this long. If called several
     /// times, the longest duration applies.
     pub fn pause(&self, duration: Duration) {
-        self.throttle_ms
-            .fetch_max(u32::try_from(duration.as_millis()).unwrap_or(u32::MAX), Relaxed);
+        let millis = u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
+        let added = millis.saturating_sub(self.throttle_ms.fetch_max(millis, Relaxed));
+        if 0 < added {
+            self.throttled_ms.fetch_add(added.into(), Relaxed);
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! The `ottla_cli` crate implements the commands that talk to a cluster, and `ottla_devcluster` runs several nodes for
 //! `ottla dev`. This crate contains the commands that run a single node or write its files.
 
+mod console;
 mod escape;
 mod logging;
 mod node;
@@ -60,6 +61,9 @@ fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit, Fail
             block_on(None, node::run_dev_cluster(args))?
         }
         BinaryCommand::Dev(args) => node::run_dev_node(args, terminal),
+        BinaryCommand::Console(args, connection) => {
+            block_on(Some(1), console::run(args, *connection, terminal))?
+        }
         BinaryCommand::StorageFormat(args) => block_on(None, storage::format(&args, terminal))?,
         BinaryCommand::QuorumRecover(args) => block_on(None, quorum::recover(&args, terminal))?,
         BinaryCommand::QuorumRejoin(args) => block_on(None, quorum::rejoin(&args, terminal))?,

@@ -10,11 +10,11 @@ use ottla_cli::{
 };
 use ottla_config::ThreadConfig;
 
-use crate::logging;
 use crate::restart::{RETRY_BACKOFF, StartRetries, StoppingMarker};
 use crate::runtime::block_on;
 use crate::signals::ShutdownSignals;
 use crate::startup_error::{PortSource, node_failure};
+use crate::{console, logging};
 
 /// Shutdown timeout; connections that are still open after it are closed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,6 +59,7 @@ async fn serve(mut options: StartOptions) -> Result<Exit, Failure> {
         tracing::warn!("{warning}");
     }
     let marker = StoppingMarker::new(&options.loaded.config);
+    let console_scheme = console::node_scheme(&options.loaded);
     let Some(node) = start_node(options, PortSource::ListenersConfig, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
@@ -69,7 +70,7 @@ async fn serve(mut options: StartOptions) -> Result<Exit, Failure> {
     tokio::select! {
         biased;
         () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
-        () = node.ready() => announce_ready(&node),
+        () = node.ready() => announce_ready(&node, console_scheme),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
@@ -78,7 +79,10 @@ async fn serve(mut options: StartOptions) -> Result<Exit, Failure> {
     }
 }
 
-fn announce_ready(node: &Node) {
+fn announce_ready(node: &Node, console_scheme: Option<&str>) {
+    if let Some((scheme, address)) = console_scheme.zip(node.http_address()) {
+        tracing::info!("web console at {}", console::url(scheme, address));
+    }
     let worker_threads = tokio::runtime::Handle::current().metrics().num_workers();
     tracing::info!(cluster_id = node.cluster_id(), worker_threads, "ready");
     // Tools such as Testcontainers wait for a specific line in Kafka's log. `OTTLA_READY_LINE` sets that line, which is
@@ -143,13 +147,14 @@ async fn serve_dev_node(
 ) -> Result<Exit, Failure> {
     let mut signals = ShutdownSignals::new()?;
     let marker = StoppingMarker::new(&options.loaded.config);
+    let console_scheme = console::node_scheme(&options.loaded);
     let Some(node) = start_node(options, PortSource::PortFlag, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
     tokio::select! {
         biased;
         () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
-        () = node.ready() => print_dev_endpoints(&node, &data.path, format, terminal),
+        () = node.ready() => print_dev_endpoints(&node, console_scheme, &data.path, format, terminal),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
@@ -186,6 +191,7 @@ async fn start_node(
         Err(error) => tracing::warn!(%error, "failed to raise the open-file limit"),
     }
     options.lookup = std::sync::Arc::new(ottla_cli::SystemLookup);
+    options.console = Some(console::node_routes(&options.loaded)?);
     let marker = StoppingMarker::new(&options.loaded.config);
     let mut retries = StartRetries::new(marker.clone());
     loop {
@@ -235,11 +241,19 @@ async fn try_start(
     }
 }
 
-fn print_dev_endpoints(node: &Node, data: &std::path::Path, format: DevFormat, terminal: Terminal) {
+fn print_dev_endpoints(
+    node: &Node,
+    console_scheme: Option<&str>,
+    data: &std::path::Path,
+    format: DevFormat,
+    terminal: Terminal,
+) {
     let bootstrap: Vec<String> =
         node.bootstrap_addresses().iter().map(ToString::to_string).collect();
     let bootstrap = bootstrap.join(",");
     let http = node.http_address().map(|address| address.to_string());
+    let console =
+        console_scheme.zip(node.http_address()).map(|(scheme, at)| console::url(scheme, at));
     let mut text = Text::default();
     match format {
         DevFormat::Json => {
@@ -247,6 +261,7 @@ fn print_dev_endpoints(node: &Node, data: &std::path::Path, format: DevFormat, t
                 "bootstrap": bootstrap,
                 "cluster_id": node.cluster_id(),
                 "http": http,
+                "console": console,
                 "data": data.display().to_string(),
                 "pid": std::process::id(),
             });
@@ -255,6 +270,9 @@ fn print_dev_endpoints(node: &Node, data: &std::path::Path, format: DevFormat, t
         DevFormat::Text => {
             text.line("Ottla is ready.");
             text.line(format!("  bootstrap.servers  {bootstrap}"));
+            if let Some(url) = console {
+                text.line(format!("  console            {url}"));
+            }
             if let Some(http) = http {
                 text.line(format!("  metrics            http://{http}/metrics"));
             }

@@ -32,6 +32,8 @@ pub struct ClientConnection {
     id: OnceLock<Str>,
     /// Client software name and version, if reported (KIP-511).
     software: OnceLock<(Str, Str)>,
+    /// The principal that the client first authenticated as.
+    principal: OnceLock<Box<str>>,
     /// For each API key, a bitmask of the versions that this connection has used.
     used_versions: [AtomicU32; API_KEYS],
 }
@@ -47,6 +49,7 @@ impl ClientConnections {
             connected_at: now,
             id: OnceLock::new(),
             software: OnceLock::new(),
+            principal: OnceLock::new(),
             used_versions: std::array::from_fn(|_| AtomicU32::new(0)),
         });
         self.open.lock().insert(client.key(), client.clone());
@@ -67,6 +70,19 @@ impl ClientConnections {
         let mut all = self.all();
         all.sort_by_key(|client| client.connected_at);
         all.iter().map(|client| client.to_json(now)).collect()
+    }
+
+    /// The number of connections, and at most `limit` of them as JSON: throttled ones first, then by traffic.
+    pub(crate) fn busiest_to_json(&self, now: MonoTime, limit: usize) -> (usize, Vec<Value>) {
+        let mut all = self.all();
+        // The keys are cached because the counters change during the sort.
+        all.sort_by_cached_key(|client| {
+            let ConnectionContext { throttled_ms, received_bytes, sent_bytes, .. } =
+                &*client.connection;
+            let traffic = received_bytes.load(Relaxed) + sent_bytes.load(Relaxed);
+            (throttled_ms.load(Relaxed) == 0, std::cmp::Reverse(traffic))
+        });
+        (all.len(), all.iter().take(limit).map(|client| client.to_json(now)).collect())
     }
 }
 
@@ -92,6 +108,11 @@ impl ClientConnection {
     /// Records the client's software; only the first call has an effect.
     pub fn set_software(&self, software: (Str, Str)) {
         let _ = self.software.set(software);
+    }
+
+    /// Records the client's principal; only the first call has an effect.
+    pub fn set_principal(&self, principal: &str) {
+        self.principal.get_or_init(|| principal.into());
     }
 
     /// The client software name and version.
@@ -120,6 +141,8 @@ impl ClientConnection {
             "connectedSeconds": now.since(self.connected_at).as_secs(),
             "receivedBytes": self.connection.received_bytes.load(Relaxed),
             "sentBytes": self.connection.sent_bytes.load(Relaxed),
+            "principal": self.principal.get(),
+            "throttledMs": self.connection.throttled_ms.load(Relaxed),
             "apis": used.collect::<Vec<_>>(),
         })
     }

@@ -2,8 +2,9 @@
 //! `/healthz` for health checks, `/scrub` for each partition's latest scrub result, `/clients` for open connections,
 //! `/quotas` for quota usage, and `/groups/history` for the causes of recent rebalances.
 //!
-//! It is read-only and binds to loopback unless `ottla.http.listener` is set otherwise. If a password or token is
-//! configured, everything except the health checks requires authentication.
+//! These routes are read-only; the caller may add the web console's. The listener binds to loopback unless
+//! `ottla.http.listener` is set otherwise. If a password or token is configured, everything except the health checks
+//! requires authentication.
 
 mod auth;
 mod connections;
@@ -22,7 +23,6 @@ use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 use ottla_config::BrokerConfig;
-use ottla_group::{GroupChange, GroupEvent, MemberId};
 use ottla_metrics::{Format, Jolokia, JolokiaReply, MetricsRules, Registry};
 use ottla_net::{BindError, BoundListener, ListenerOptions};
 use ottla_node_context::BrokerPhase;
@@ -32,6 +32,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::scrape::Scrape;
+use crate::status::{group_history, quota_usage};
 use crate::{Telemetry, storage};
 use auth::HttpCredentials;
 use connections::HttpAcceptor;
@@ -124,8 +125,8 @@ impl BoundHttpPort {
 const BACKLOG: u32 = 1024;
 
 impl HttpServer {
-    /// Starts serving on a bound port.
-    pub fn start(telemetry: &Arc<Telemetry>, bound: BoundHttpPort) -> Self {
+    /// Starts serving on a bound port, with `console` beside the built-in routes.
+    pub fn start(telemetry: &Arc<Telemetry>, bound: BoundHttpPort, console: Router) -> Self {
         let BoundHttpPort { listener, tls, credentials, rules } = bound;
         let address = listener.address();
         let mut routes = Router::new()
@@ -137,7 +138,8 @@ impl HttpServer {
             .route("/scrub", json_route(scrub_results))
             .route("/clients", json_route(clients))
             .route("/quotas", json_route(quota_usage))
-            .route("/groups/history", json_route(group_history));
+            .route("/groups/history", json_route(group_history))
+            .merge(console.with_state(()));
         if let Some(credentials) = credentials {
             let credentials = Arc::new(credentials);
             routes =
@@ -310,59 +312,6 @@ fn scrub_results(telemetry: &Telemetry) -> Value {
 
 fn clients(telemetry: &Telemetry) -> Value {
     telemetry.clients.to_json(telemetry.node.clock.now())
-}
-
-fn quota_usage(telemetry: &Telemetry) -> Value {
-    let usages = telemetry.server.quota_usage();
-    let entries = usages.into_iter().map(|usage| {
-        json!({
-            "quota": usage.kind.key(),
-            "user": usage.user,
-            "clientId": usage.client_id,
-            "limit": usage.limit,
-            "rate": usage.rate,
-            "throttledMs": usage.throttled_ms,
-        })
-    });
-    entries.collect()
-}
-
-/// The recent history of the groups that this broker coordinates.
-fn group_history(telemetry: &Telemetry) -> Value {
-    let events = telemetry.coordinators.groups.history();
-    events.iter().map(group_event_to_json).collect()
-}
-
-fn group_event_to_json(event: &GroupEvent) -> Value {
-    let (change, member, why) = match &event.what {
-        GroupChange::Joined { member, client_id, client_host } => {
-            ("joined", Some(member), Some(format!("{client_id} at {client_host}")))
-        }
-        GroupChange::Asked(member, reason) => {
-            ("asked for a rebalance", Some(member), reason.clone())
-        }
-        GroupChange::Left(member, reason) => ("left", Some(member), reason.clone()),
-        GroupChange::Away(member) => ("left, and is expected back", Some(member), None),
-        GroupChange::Silent(member) => ("was removed", Some(member), Some("no heartbeat".into())),
-        GroupChange::Late(member) => {
-            ("was removed", Some(member), Some("too slow in a rebalance".into()))
-        }
-        GroupChange::Rebalancing => ("rebalance began", None, None),
-        GroupChange::Rebalanced { generation, members, took } => {
-            let summary = format!(
-                "generation {generation}, members: {members}, took {} ms",
-                took.as_millis()
-            );
-            ("rebalance ended", None, Some(summary))
-        }
-    };
-    json!({
-        "atMs": event.at.as_millis(),
-        "group": event.group.as_str(),
-        "change": change,
-        "member": member.map(MemberId::as_str),
-        "why": why,
-    })
 }
 
 /// The startup probe: succeeds once log recovery and metadata loading have finished. Restarting the node before then

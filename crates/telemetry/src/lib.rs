@@ -37,10 +37,13 @@ mod quotas;
 mod requests;
 mod scrape;
 mod shares;
+mod status;
 mod storage;
 mod traces;
+mod traffic;
 mod transactions;
 
+pub use axum::Router as HttpRoutes;
 pub use client_metrics::{ClientAttributes, ClientMetrics, ClientSubscription, check_patterns};
 pub use clients::{ClientConnection, ClientConnections};
 pub use gauges::register;
@@ -48,6 +51,7 @@ pub use http::{BoundHttpPort, HttpError, HttpServer};
 pub use otlp_push::start as push;
 pub use requests::{ExpiredOperation, RequestSender, RequestStats};
 pub use traces::{RequestSpan, RequestTracer, TracedRequest};
+pub use traffic::sample_traffic;
 
 /// The sources of a node's metrics, traces and health checks.
 pub struct Telemetry {
@@ -68,6 +72,7 @@ pub struct Telemetry {
     /// Metrics maintained by the server.
     pub server: Arc<dyn ServerMetrics>,
     memory: Arc<memory::MemoryReleaser>,
+    traffic: Mutex<traffic::TrafficHistory>,
     /// Time of each broker's last heartbeat, while this node is the active controller.
     heartbeats: Mutex<BTreeMap<NodeId, MonoTime>>,
 }
@@ -143,6 +148,7 @@ impl Telemetry {
             client_metrics: ClientMetrics::default(),
             server,
             memory: memory::MemoryReleaser::new(),
+            traffic: Mutex::default(),
             heartbeats: Mutex::default(),
         }
     }

@@ -72,6 +72,11 @@ impl RequestStats {
         let slot = self.by_api.get(slot_of(api)).expect("every API has a slot");
         slot.get_or_init(|| self.requests.for_request_type(name))
     }
+
+    /// The metrics of an API's client requests, if there has been one. Unlike [`Self::for_api`], it registers nothing.
+    pub(crate) fn if_used(&self, api: ApiKey) -> Option<&RequestTypeMetrics> {
+        self.by_api.get(slot_of(api))?.get().map(|metrics| &**metrics)
+    }
 }
 
 fn slot_of(api: ApiKey) -> usize {

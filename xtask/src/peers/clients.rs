@@ -3,6 +3,7 @@
 //! Each package set has its own subdirectory of the peers directory. A copy of the lock file there marks the download
 //! as complete and records its versions.
 
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -63,6 +64,41 @@ pub(super) fn fetch_nodejs_clients(workspace: &Workspace) -> Result<(), FetchErr
 pub(super) fn fetch_oidc_provider(workspace: &Workspace) -> Result<(), FetchError> {
     let lock = "crates/conformance/clients/identity/package-lock.json";
     PackageSet { name: "identity", lock, fetch: install_npm_packages }.prepare(workspace)
+}
+
+/// Fetches the web console's packages, and links them into its sources, where Node's tools look for them.
+pub(super) fn fetch_console_packages(workspace: &Workspace) -> Result<(), FetchError> {
+    let (name, lock) = (crate::console::PEER, "crates/console/ui/package-lock.json");
+    PackageSet { name, lock, fetch: install_npm_packages }.prepare(workspace)?;
+    let link = workspace.root.join(crate::console::SOURCES).join("node_modules");
+    let target = workspace::peers_dir(workspace).join(name).join("node_modules");
+    let linked = match std::fs::read_link(&link) {
+        Ok(current) if current == target => Ok(()),
+        Ok(_) => std::fs::remove_file(&link).and_then(|()| symlink(target, &link)),
+        // A developer has run `npm install`.
+        Err(_) if link.is_dir() => Ok(()),
+        Err(_) => symlink(target, &link),
+    };
+    linked.map_err(|error| FetchError::Other(format!("{}: {error}", link.display())))
+}
+
+/// Fetches Debian's Chromium and the libraries that this machine lacks, unless Chromium is installed. The version is not
+/// locked, because Debian replaces it every few weeks.
+pub(super) fn fetch_chromium(workspace: &Workspace) -> Result<(), FetchError> {
+    if process::is_on_path("chromium") {
+        return Ok(());
+    }
+    if !process::is_on_path("apt-get") {
+        return Err(FetchError::Other(
+            "not found in PATH: chromium, or apt-get to fetch it".to_owned(),
+        ));
+    }
+    let fetch = |sources: &Path, dir: &Path| {
+        let download = ["install", "--download-only", "--yes", "--no-install-recommends"];
+        unpack_debs_with(&download, None, sources, dir)
+    };
+    PackageSet { name: "chromium", lock: "crates/conformance/clients/chromium/packages.txt", fetch }
+        .prepare(workspace)
 }
 
 fn install_npm_packages(sources: &Path, dir: &Path) -> Result<()> {
@@ -204,9 +240,18 @@ fn unpack_debs(sources: &Path, dir: &Path) -> Result<()> {
     unpack_debs_for(None, sources, dir)
 }
 
-/// Unpacks Debian packages without installing them, so root is not needed. apt-get verifies the signatures, using
-/// package lists in a private directory.
 fn unpack_debs_for(architecture: Option<&str>, sources: &Path, dir: &Path) -> Result<()> {
+    unpack_debs_with(&["download"], architecture, sources, dir)
+}
+
+/// Unpacks Debian packages without installing them, so root is not needed. `download` is the apt-get command that fetches
+/// them. apt-get verifies the signatures, using package lists in a private directory.
+fn unpack_debs_with(
+    download: &[&str],
+    architecture: Option<&str>,
+    sources: &Path,
+    dir: &Path,
+) -> Result<()> {
     let lock = std::fs::read_to_string(sources.join("packages.txt"))?;
     let apt = dir.join("apt");
     for subdir in ["lists/partial", "cache/archives/partial"] {
@@ -229,9 +274,9 @@ fn unpack_debs_for(architecture: Option<&str>, sources: &Path, dir: &Path) -> Re
     };
     apt_get(&["update", "--error-on=any"])?;
     let download_arguments: Vec<&str> =
-        ["download"].into_iter().chain(lock.split_whitespace()).collect();
+        download.iter().copied().chain(lock.split_whitespace()).collect();
     apt_get(&download_arguments)?;
-    for entry in std::fs::read_dir(&apt)? {
+    for entry in std::fs::read_dir(&apt)?.chain(std::fs::read_dir(apt.join("cache/archives"))?) {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "deb") {
             run_fetch_command(Command::new("dpkg-deb").arg("--extract").args([&path, dir]))?;

@@ -13,14 +13,15 @@ use ottla_protocol::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
     DescribeConfigsSynonym,
 };
+use ottla_telemetry::Telemetry;
 use ottla_types::{ErrorCode, TopicName};
 
-use super::broker_loggers;
+use super::{broker_loggers, status};
 use crate::log_levels::LogLevels;
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn handle(
-    (node, log_levels): (&Arc<NodeContext>, Option<&Arc<dyn LogLevels>>),
+    (telemetry, log_levels): (&Arc<Telemetry>, Option<&Arc<dyn LogLevels>>),
     ctx: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> Reply<DescribeConfigsResponse> {
@@ -52,7 +53,16 @@ pub(crate) fn handle(
             };
             let described = match &unknown_type {
                 Some(rejection) => Err(rejection.clone()),
-                None => authorized.and_then(|()| describe(node, log_levels, resource, options)),
+                None => authorized.and_then(|()| {
+                    // Status pages are large, so a request gets at most one.
+                    let is_alone = request.resources.len() == 1;
+                    let page =
+                        is_alone.then(|| status::describe(telemetry, ctx, resource)).flatten();
+                    page.map_or_else(
+                        || describe(&telemetry.node, log_levels, resource, options),
+                        Ok,
+                    )
+                }),
             };
             match described {
                 Ok(configs) => result.configs = retain_requested(configs, resource),

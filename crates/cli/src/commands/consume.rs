@@ -1,7 +1,7 @@
 //! `ottla consume`: prints records, standalone or as a member of a consumer group or share group.
 
 mod group;
-mod output;
+pub(crate) mod output;
 mod range;
 mod share;
 mod standalone;

@@ -23,6 +23,7 @@ struct GroupReport {
     state: String,
     protocol: String,
     assignor: String,
+    coordinator: u32,
     members: Vec<MemberRow>,
     offsets: Vec<OffsetRow>,
     total_lag: u64,
@@ -37,6 +38,7 @@ struct MemberRow {
     client_id: String,
     host: String,
     partitions: usize,
+    assignment: BTreeMap<String, Vec<u32>>,
     #[serde(flatten)]
     thread: Option<StreamThread>,
 }
@@ -197,6 +199,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
         state: group.state.clone(),
         protocol: group.protocol_type.clone(),
         assignor: group.assignor.clone(),
+        coordinator: group.coordinator.id.0,
         members: group
             .members
             .iter()
@@ -253,6 +256,11 @@ fn member_row(member: &ottla_client::GroupMember, thread: Option<&StreamsMember>
         client_id: member.client_id.clone(),
         host: member.host.clone(),
         partitions: member.assigned.values().map(Vec::len).sum(),
+        assignment: member
+            .assigned
+            .iter()
+            .map(|(topic, indexes)| (topic.clone(), indexes.iter().map(|it| it.0).collect()))
+            .collect(),
     }
 }
 
@@ -272,11 +280,13 @@ mod tests {
             client_id: client.map(str::to_owned),
         };
         let group = GroupReport {
+            coordinator: 1,
             group: "billing".to_owned(),
             state: "Stable".to_owned(),
             protocol: "consumer".to_owned(),
             assignor: "range".to_owned(),
             members: vec![MemberRow {
+                assignment: BTreeMap::new(),
                 id: "app-1".to_owned(),
                 instance_id: None,
                 client_id: "app".to_owned(),

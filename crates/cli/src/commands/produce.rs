@@ -1,7 +1,7 @@
 //! `ottla produce`: produces one record per line of stdin or a file.
 
 mod input;
-mod record;
+pub(crate) mod record;
 
 use std::collections::VecDeque;
 use std::fs::File;

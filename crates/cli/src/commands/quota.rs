@@ -1,5 +1,7 @@
 //! `ottla quota`: client quotas and their usage.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use ottla_client::{ClientError, QuotaType};
 use ottla_types::ErrorCode;
@@ -92,13 +94,15 @@ struct QuotaRow {
     entity: String,
     quota: String,
     limit: f64,
+    /// The entity's names by type; null is the default entity.
+    components: BTreeMap<String, Option<String>>,
 }
 
 impl TableRow for QuotaRow {
     const HEADER: &'static [&'static str] = &["entity", "quota", "limit"];
 
     fn cells(&self) -> Vec<String> {
-        let Self { entity, quota, limit } = self;
+        let Self { entity, quota, limit, .. } = self;
         vec![entity.clone(), quota.clone(), limit.to_string()]
     }
 }
@@ -143,7 +147,13 @@ pub(crate) async fn run(
             let found = create_admin(connection)?.describe_client_quotas(&[], false).await?;
             let quotas = found.into_iter().flat_map(|entry| {
                 let entity = describe_entity(&entry.entity);
-                let set = move |(quota, limit)| QuotaRow { entity: entity.clone(), quota, limit };
+                let components = BTreeMap::from_iter(entry.entity);
+                let set = move |(quota, limit)| QuotaRow {
+                    entity: entity.clone(),
+                    quota,
+                    limit,
+                    components: components.clone(),
+                };
                 entry.values.into_iter().map(set)
             });
             terminal.print_rows(quotas.collect::<Vec<_>>(), "No quotas.")?;

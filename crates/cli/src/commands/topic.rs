@@ -310,7 +310,10 @@ async fn describe_topic(admin: &Admin, name: &str, offsets: bool) -> Result<Topi
 }
 
 /// Fetches a topic's metadata; if the topic does not exist, the failure suggests a similar name.
-pub(crate) async fn require_topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
+///
+/// # Errors
+/// Also fails if the user is not authorized to describe the topic, or no broker responds.
+pub async fn require_topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
     match admin.client().refreshed_topic(name, false).await {
         Ok(topic) => Ok(topic),
         Err(error) => {

@@ -1,9 +1,12 @@
 //! `ottla txn`: list, describe, open, abort, fence.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Subcommand;
+use ottla_cli_support::leader_requests::have_open_transactions;
+use ottla_cli_support::pluralize;
 use ottla_client::{
     Admin, PartitionProducer, TopicPartition, TransactionDescription, TransactionListing,
 };
@@ -210,6 +213,8 @@ struct OpenTransaction {
     transactional_id: Option<String>,
     /// Seconds since the producer's last write to the partition.
     silent_for_seconds: u64,
+    /// Seconds since the transaction started, if its coordinator tracks it.
+    open_for_seconds: Option<u64>,
     /// Whether no coordinator tracks the transaction for this partition, so that only an operator can end it.
     hangs: bool,
 }
@@ -252,19 +257,48 @@ impl Render for Vec<OpenTransaction> {
     }
 }
 
-async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Result<Exit, Failure> {
-    let mut partitions = Vec::new();
-    if topics.is_empty() {
-        for topic in admin.client().metadata(None, false).await?.topics {
-            let all = topic.partitions.iter().map(|it| it.index);
-            partitions.extend(all.map(|index| TopicPartition::new(topic.name.clone(), index)));
+/// The partitions that may have an open transaction, and a failure if some partitions cannot be checked.
+async fn find_candidates(
+    admin: &Admin,
+    names: &[String],
+) -> Result<(Vec<TopicPartition>, Option<Failure>), Failure> {
+    let mut topics = Vec::new();
+    if names.is_empty() {
+        topics = admin.client().metadata(None, false).await?.topics;
+    }
+    for name in BTreeSet::from_iter(names) {
+        topics.push(require_topic(admin, name).await?);
+    }
+    let (mut candidates, mut unchecked, mut is_outage) = (Vec::new(), Vec::new(), false);
+    for (topic, results) in have_open_transactions(admin.client(), &topics).await {
+        for (index, result) in results {
+            let partition = TopicPartition::new(topic.as_str(), index);
+            match result {
+                Ok(is_open) => candidates.extend(is_open.then_some(partition)),
+                // The leader may have just changed. Wait for it, but only once per command.
+                Err(error) if error.is_retriable() && !is_outage => {
+                    match admin.partition_producers(&partition).await {
+                        Ok(_) => candidates.push(partition),
+                        Err(error) => {
+                            is_outage = true;
+                            unchecked.push((partition, Arc::new(error)));
+                        }
+                    }
+                }
+                Err(error) => unchecked.push((partition, error)),
+            }
         }
     }
-    for name in topics {
-        let topic = require_topic(admin, name).await?;
-        let all = topic.partitions.iter().map(|it| it.index);
-        partitions.extend(all.map(|index| TopicPartition::new(name.as_str(), index)));
-    }
+    let failure = unchecked.first().map(|(first, error)| {
+        let (failure, count) = (Failure::from(&**error), pluralize(unchecked.len(), "partition"));
+        let message = format!("{count} could not be checked, such as {first}: {}", failure.message);
+        Failure { message, ..failure }
+    });
+    Ok((candidates, failure))
+}
+
+async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Result<Exit, Failure> {
+    let (partitions, unchecked) = find_candidates(admin, topics).await?;
     let mut open_txns = Vec::new();
     for partition in &partitions {
         for producer in admin.partition_producers(partition).await? {
@@ -276,6 +310,7 @@ async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Resu
                 producer_id: producer.producer.0,
                 transactional_id: None,
                 silent_for_seconds: seconds_since(producer.last),
+                open_for_seconds: None,
                 hangs: true,
             });
         }
@@ -291,13 +326,19 @@ async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Resu
             let described = admin.describe_transaction(&id.id).await?;
             let index = PartitionIndex(it.partition);
             let topic_partition = TopicPartition::new(it.topic.as_str(), index);
-            it.hangs = !described.partitions.contains(&topic_partition)
+            let is_tracked = described.partitions.contains(&topic_partition);
+            it.open_for_seconds = described.started.filter(|_| is_tracked).map(seconds_since);
+            it.hangs = !is_tracked
                 && !has_completed(admin, &topic_partition, Offset(it.from_offset)).await?;
         }
     }
     let any_hanging = open_txns.iter().any(|it| it.hangs);
-    terminal.print(&open_txns)?;
-    Ok(if any_hanging { Exit::Unhealthy } else { Exit::Ok })
+    // "No open transactions" would be wrong if some partitions are unchecked.
+    if unchecked.is_none() || !open_txns.is_empty() {
+        terminal.print(&open_txns)?;
+    }
+    unchecked.iter().for_each(|failure| terminal.report_failure(failure));
+    Ok(if any_hanging { Exit::Unhealthy } else { unchecked.map_or(Exit::Ok, |it| it.exit) })
 }
 
 /// Whether the transaction whose first offset is `from` is no longer open in the partition.

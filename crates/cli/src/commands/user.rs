@@ -9,7 +9,7 @@ use ottla_types::Secret;
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
-use crate::connect::{build_client_options, create_admin};
+use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
 use crate::output::TableRow;
 use crate::terminal::Terminal;
@@ -110,15 +110,15 @@ pub(crate) async fn run(
                 let hint = format!("Run `ottla user password {user}` to change the password.");
                 return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
             }
-            set_password(&admin, &user, &[(mechanism, iterations)]).await?;
+            set_password(&admin, &user, &[(mechanism, iterations)], terminal).await?;
         }
         UserCommand::Password { user } => {
             let existing = fetch_user_mechanisms(&admin, &user).await?;
-            set_password(&admin, &user, &existing).await?;
+            set_password(&admin, &user, &existing, terminal).await?;
         }
         UserCommand::Delete { user, yes } => {
-            let login = build_client_options(connection)?.connection.login;
-            if matches!(&login, Some(Login::Scram { user: current_user, .. }) if *current_user == user)
+            let login = &admin.client().options().connection.login;
+            if matches!(login, Some(Login::Scram { user: current_user, .. }) if *current_user == user)
             {
                 let warning = format!("you are authenticated as {user} and will be locked out");
                 terminal.confirm_with_warning(yes, Some(&warning), "Delete this user?")?;
@@ -168,8 +168,15 @@ async fn set_password(
     admin: &Admin,
     user: &str,
     targets: &[(ScramMechanism, u32)],
+    terminal: Terminal,
 ) -> Result<(), Failure> {
-    let password = read_password(user)?;
+    let password = match terminal.is_embedded() {
+        true => crate::embedded::password().unwrap_or_default(),
+        false => read_password(user)?,
+    };
+    if password.expose().is_empty() {
+        return Err(Failure::usage("the password is empty"));
+    }
     for &(mechanism, iterations) in targets {
         let salt: [u8; 32] = ottla_sys::random_bytes();
         let password = password.expose().as_bytes();
@@ -204,9 +211,5 @@ fn read_password(user: &str) -> Result<Secret, Failure> {
         Failure::usage("the password is not UTF-8 or UTF-16 text")
             .with_hint("Save the file as UTF-8.")
     })?;
-    let line = text.lines().next().unwrap_or_default();
-    if line.is_empty() {
-        return Err(Failure::usage("the password is empty"));
-    }
-    Ok(Secret::from(line))
+    Ok(Secret::from(text.lines().next().unwrap_or_default()))
 }

@@ -29,7 +29,8 @@ pub enum OffsetSpec {
 }
 
 impl OffsetSpec {
-    fn to_wire(self) -> i64 {
+    /// The value of a ListOffsets request's timestamp field.
+    pub fn to_wire(self) -> i64 {
         match self {
             Self::Latest => -1,
             Self::Earliest => -2,

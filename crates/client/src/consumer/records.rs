@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_codec::RecordData;
 use ottla_protocol::fetch_response::PartitionData;
-use ottla_record::{Batch, Batches, DecompressLimits};
+use ottla_record::{Batch, BatchHeader, Batches, DecompressLimits, Record};
 use ottla_types::Offset;
 
 use super::{ConsumedRecord, FetchPosition, PartitionKey};
@@ -43,7 +43,7 @@ pub(super) fn read_partition(
 
 /// Decodes one batch's records at or after offset `next` into `records`, skipping aborted and control batches.
 pub(crate) fn read_batch(
-    (topic, index): &PartitionKey,
+    key: &PartitionKey,
     batch: &Batch,
     next: Offset,
     aborted: &mut AbortedTransactions,
@@ -58,18 +58,26 @@ pub(crate) fn read_batch(
         let record = record.map_err(|error| error.to_string())?;
         // A batch may begin before the requested offset.
         if is_data && next <= record.offset {
-            records.push(ConsumedRecord {
-                topic: Arc::clone(topic),
-                partition: *index,
-                offset: record.offset,
-                timestamp: record.timestamp,
-                timestamp_type: header.attributes.timestamp_type(),
-                leader_epoch: header.leader_epoch,
-                key: record.key,
-                value: record.value,
-                headers: record.headers.into_iter().map(|h| (h.key, h.value)).collect(),
-            });
+            records.push(to_consumed(key, &header, record));
         }
     }
     Ok(())
+}
+
+pub(super) fn to_consumed(
+    (topic, index): &PartitionKey,
+    header: &BatchHeader,
+    record: Record,
+) -> ConsumedRecord {
+    ConsumedRecord {
+        topic: Arc::clone(topic),
+        partition: *index,
+        offset: record.offset,
+        timestamp: record.timestamp,
+        timestamp_type: header.attributes.timestamp_type(),
+        leader_epoch: header.leader_epoch,
+        key: record.key,
+        value: record.value,
+        headers: record.headers.into_iter().map(|h| (h.key, h.value)).collect(),
+    }
 }

@@ -463,6 +463,6 @@ pub(super) fn partition_name((topic, index): &PartitionKey) -> String {
 }
 
 /// Highest version of Fetch that uses topic names instead of ids.
-const MAX_FETCH_VERSION_WITH_TOPIC_NAMES: i16 = 12;
+pub(super) const MAX_FETCH_VERSION_WITH_TOPIC_NAMES: i16 = 12;
 /// Backoff before refreshing the metadata of a topic that cannot be fetched.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);

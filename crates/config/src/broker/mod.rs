@@ -9,7 +9,7 @@ mod http;
 mod listeners;
 mod quotas;
 mod replication;
-mod security;
+pub(crate) mod security;
 mod share;
 mod streams;
 mod topic;

@@ -425,7 +425,7 @@ pub(super) fn key_store_password(value: Value, has_file: bool, kind: &str) -> Op
 }
 
 /// The secret in `value`, if it is set and not empty.
-pub(super) fn non_empty_secret(value: Value) -> Option<Secret> {
+pub(crate) fn non_empty_secret(value: Value) -> Option<Secret> {
     match value {
         Value::Secret(secret) => {
             Some(secret.reveal()).filter(|text| !text.is_empty()).map(Secret::from)

@@ -35,9 +35,24 @@ pub(super) const KEYS: &[Key] = &[
              over its partitions."),
     boolean("ottla.client.telemetry.enable").default_to("true").cluster_wide()
         .doc("Whether brokers advertise the client telemetry APIs (KIP-714). A change applies to new connections."),
+    string("ottla.console.mode").default_to("auto").one_of(&["auto", "off", "read-only", "read-write"])
+        .doc("The web console on the HTTP listener. With auto, it is read-write for local browsers if the listener is \
+             on loopback, else off."),
+    list("ottla.console.allowed.hosts").default_to("")
+        .doc("Host names under which browsers may reach the web console, besides localhost and IP addresses."),
+    string("ottla.console.listener.name").default_null()
+        .doc("The Kafka listener that the web console connects to. By default, one with SASL if any listener \
+             authenticates clients."),
+    string("ottla.console.schema.registry.url").default_null()
+        .doc("The URL of a Confluent-compatible schema registry, with which the web console decodes records."),
+    password("ottla.console.schema.registry.basic.auth.user.info").default_null()
+        .doc("USER:PASSWORD for HTTP Basic authentication with the schema registry."),
+    string("ottla.console.schema.registry.ca.location").default_null()
+        .doc("The path of a PEM file with the CA of the schema registry's certificate. If not set, the system trust \
+             store is used."),
     string("ottla.http.listener").default_to("127.0.0.1:9404").check(Check::HttpListener)
-        .doc("The address for metrics and health checks; none disables HTTP. If unset and the port is in use, the \
-             node starts without HTTP."),
+        .doc("The address for metrics, health checks and the console; none disables HTTP. If unset and the port is \
+             in use, HTTP is off."),
     string("ottla.http.user").default_to("ottla")
         .doc("The username for HTTP Basic authentication on the HTTP listener, used with ottla.http.password."),
     password("ottla.http.password").default_null()

@@ -53,3 +53,4 @@ mod tools;
 mod transactions;
 mod tutorials;
 mod upgrade;
+mod web_console;

@@ -114,7 +114,7 @@ pub(super) fn abbreviate_list(names: &[String]) -> String {
 }
 
 pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
-    let state = fetch_state(admin).await?;
+    let state = fetch_state(admin, terminal).await?;
     let findings = findings(&state);
     let topics = &state.metadata.topics;
     let healthy = findings.is_empty();
@@ -155,7 +155,7 @@ async fn fetch_advisories(
     found
 }
 
-async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
+async fn fetch_state(admin: &Admin, terminal: Terminal) -> Result<ClusterState, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
     let mut state = ClusterState {
         brokers: admin.describe_cluster().await?.brokers,
@@ -167,7 +167,12 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
         let is_under_replicated =
             |partition: &&PartitionMetadata| partition.isr.len() < partition.replicas.len();
         if topic.partitions.iter().any(|partition| is_under_replicated(&partition)) {
-            state.min_isr.insert(topic.name.clone(), fetch_min_isr(admin, &topic.name).await?);
+            match fetch_min_isr(admin, &topic.name).await {
+                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                    terminal.warn(format!("cannot check min.insync.replicas: {error}"));
+                }
+                min_isr => drop(state.min_isr.insert(topic.name.clone(), min_isr?)),
+            }
         }
         if topic.partitions.iter().any(|partition| partition.leader.is_none()) {
             // Older brokers cannot list eligible leader replicas; the advice is then based on the ISR alone.
@@ -178,12 +183,12 @@ async fn fetch_state(admin: &Admin) -> Result<ClusterState, Failure> {
     }
     state.metadata = metadata;
     // Last, because a request that waits for a controller holds up later requests on the same connection.
-    add_controller_state(admin, &mut state).await;
+    add_controller_state(admin, &mut state, terminal).await;
     Ok(state)
 }
 
 /// Adds what only the active controller knows. Without one, this takes a single timeout.
-async fn add_controller_state(admin: &Admin, state: &mut ClusterState) {
+async fn add_controller_state(admin: &Admin, state: &mut ClusterState, terminal: Terminal) {
     let quorum = admin.describe_quorum().await;
     let may_have_controller = match &quorum {
         Ok(quorum) => quorum.leader.is_some(),
@@ -198,10 +203,20 @@ async fn add_controller_state(admin: &Admin, state: &mut ClusterState) {
     if may_have_controller && quorum.is_ok() {
         state.quorum_conflict = find_quorum_conflict(admin).await.unwrap_or_default();
     }
-    state.quorum = Some(quorum.map_err(|error| match error {
-        ClientError::TimedOut { .. } => "timed out describing the metadata quorum".to_owned(),
-        other => other.to_string(),
-    }));
+    state.quorum = match quorum {
+        Ok(quorum) => Some(Ok(quorum)),
+        Err(ClientError::TimedOut { .. }) => {
+            Some(Err("timed out describing the metadata quorum".to_owned()))
+        }
+        Err(error)
+            if matches!(error, ClientError::Unsupported { .. })
+                || error.code() == Some(ErrorCode::ClusterAuthorizationFailed) =>
+        {
+            terminal.warn(format!("cannot check the controllers: {error}"));
+            None
+        }
+        Err(other) => Some(Err(other.to_string())),
+    };
 }
 
 /// A topic's `min.insync.replicas`, or 0 if the topic has been deleted since it was listed.

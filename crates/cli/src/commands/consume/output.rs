@@ -44,6 +44,14 @@ impl Printer {
     }
 }
 
+/// A record as one line of `ottla consume --json`, without the line break.
+///
+/// # Errors
+/// Fails if serialization does.
+pub fn record_to_json(record: &ConsumedRecord) -> serde_json::Result<String> {
+    serde_json::to_string(&RecordOutput::new(record, None))
+}
+
 /// A record in JSON or YAML output.
 #[derive(Serialize)]
 struct RecordOutput<'a> {

@@ -38,7 +38,7 @@ impl<'a> RecordParser<'a> {
             _ if is_blank && (args.skip_blank_lines || args.input == InputFormat::Json) => {
                 return Ok(None);
             }
-            (_, InputFormat::Json) => record = parse_json(line, args.keep_partition)?,
+            (_, InputFormat::Json) => record = parse_json_record(line, args.keep_partition)?,
             (None, _) => {
                 (record.key, record.value) =
                     (args.key.clone().map(Bytes::from), Some(line.clone()));
@@ -123,7 +123,11 @@ fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<String>>
     Option::deserialize(field).map(Some)
 }
 
-fn parse_json(line: &[u8], keep_partition: bool) -> Result<OutgoingRecord, Failure> {
+/// Parses one line of `ottla produce --input json`.
+///
+/// # Errors
+/// Fails if the line is not a valid record.
+pub fn parse_json_record(line: &[u8], keep_partition: bool) -> Result<OutgoingRecord, Failure> {
     let parsed = serde_json::from_slice::<JsonRecord>(line).map_err(|error| {
         // The parser sees one line, so its line number is always 1.
         let text = error.to_string();

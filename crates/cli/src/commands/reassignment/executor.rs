@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::snapshot::{self, to_client};
 use super::{Execution, throttles};
+use crate::embedded::write_output;
 use crate::exit::{Exit, Failure};
 use crate::output::format_bytes;
 
@@ -85,7 +86,10 @@ impl<'a> Executor<'a> {
             let status = format!(
                 "{done} of {total} partitions done, {running} in progress, at most {left} to copy{note}"
             );
-            if !terminal.shows_progress() && REPORT_INTERVAL <= last_report.elapsed() {
+            if terminal.is_embedded() {
+                let progress = (done + progress.failed, total, status.clone());
+                write_output(|output| output.progress = Some(progress));
+            } else if !terminal.shows_progress() && REPORT_INTERVAL <= last_report.elapsed() {
                 last_report = Instant::now();
                 terminal.info(&status);
             }

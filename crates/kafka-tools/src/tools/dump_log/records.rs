@@ -7,11 +7,14 @@ use std::fmt::Write;
 use std::path::Path;
 
 use bytes::Bytes;
+use ottla_cli_support::coordinator_records::{
+    self, GROUP_RECORDS, SHARE_RECORDS, TRANSACTION_RECORDS,
+};
 use ottla_cli_support::segment_file::walk_batches;
 use ottla_codec::{DecodeError, Reader};
 use ottla_record::{Batch, ControlType, DecompressLimits, Record, TimestampType};
 use ottla_schema::{JsonStyle, Table};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{absolute_path, parse_base_offset, read_file};
 use crate::early_exit::{EarlyExit, ToolResult, option_exception, uncaught_exception};
@@ -124,11 +127,6 @@ impl Decoder {
 
 static METADATA_RECORDS: Table = Table::new(ottla_metadata::SCHEMA);
 static CONTROL_RECORDS: Table = Table::new(ottla_record::SCHEMA);
-static GROUP_RECORDS: Table = Table::new(ottla_group::SCHEMA);
-static TRANSACTION_RECORDS: Table = Table::new(ottla_txn::SCHEMA);
-static SHARE_RECORDS: Table = Table::new(ottla_share::SCHEMA);
-/// Schemas of the consumer subscriptions and assignments embedded in group records.
-static CONSUMER_DATA: Table = Table::new(ottla_protocol::DATA_SCHEMA);
 
 /// Prints a log segment or a metadata snapshot, and collects offset gaps in `gaps`.
 pub(super) fn dump(
@@ -407,48 +405,18 @@ fn screaming_snake_case(name: &str) -> String {
 
 /// Decodes the key and value of a coordinator record; `None` if its type is unknown.
 fn decode_coordinator_record(
-    schemas: &Table,
+    schemas: &'static Table,
     key: Bytes,
     value: Option<Bytes>,
 ) -> Result<Option<(String, String)>, DecodeError> {
-    let mut reader = Reader::new(key);
-    let kind = reader.i16("type")?;
-    let (Some(key_schema), Some(value_schema)) =
-        (schemas.by_key("coordinator-key", kind), schemas.by_key("coordinator-value", kind))
-    else {
-        return Ok(None);
-    };
-    let key = key_schema.read_json(0, &mut reader, JsonStyle::Kafka)?;
-    let key = json!({"type": kind.to_string(), "data": key}).to_string();
-    let Some(value) = value else { return Ok(Some((key, "<DELETE>".to_owned()))) };
-    let mut reader = Reader::new(value);
-    let version = reader.i16("version")?;
-    let mut data = value_schema.read_json(version, &mut reader, JsonStyle::Kafka)?;
-    if value_schema.name == "GroupMetadataValue"
-        && data.get("protocolType").is_some_and(|kind| kind == "consumer")
-    {
-        for member in data.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten() {
-            decode_consumer_protocol_field(member, "subscription", "ConsumerProtocolSubscription");
-            decode_consumer_protocol_field(member, "assignment", "ConsumerProtocolAssignment");
-        }
-    }
-    Ok(Some((key, json!({"version": version.to_string(), "data": data}).to_string())))
-}
-
-/// Replaces the bytes of a consumer's subscription or assignment with their decoded form, if they are valid.
-fn decode_consumer_protocol_field(member: &mut Value, field: &str, name: &str) {
-    use base64::Engine;
-    let Some(slot) = member.get_mut(field) else { return };
-    let text = slot.as_str().unwrap_or_default();
-    let Ok(bytes) = base64::engine::general_purpose::STANDARD.decode(text) else { return };
-    let mut reader = Reader::new(bytes.into());
-    let Some(message) = CONSUMER_DATA.by_name(name) else { return };
-    let version = reader.i16("version").ok().filter(|version| message.versions.contains(*version));
-    if let Some(decoded) =
-        version.and_then(|version| message.read_json(version, &mut reader, JsonStyle::Kafka).ok())
-    {
-        *slot = decoded;
-    }
+    Ok(coordinator_records::decode(schemas, key, value)?.map(|record| {
+        let key = json!({"type": record.kind.to_string(), "data": record.key});
+        let value = record.value.map_or_else(
+            || "<DELETE>".to_owned(),
+            |(version, data)| json!({"version": version.to_string(), "data": data}).to_string(),
+        );
+        (key.to_string(), value)
+    }))
 }
 
 #[cfg(test)]

@@ -1,0 +1,104 @@
+//! How a web console in this process reaches the cluster: as an ordinary client of one of the node's listeners, without
+//! the node's own credentials.
+
+use std::sync::Arc;
+
+use ottla_client::{ClientOptions, HostPort};
+use ottla_config::{BrokerConfig, ClientAuth, Listener, RevocationConfig};
+use ottla_node_context::{NodeContext, tls_settings};
+use ottla_telemetry::HttpRoutes;
+use ottla_tls::{ClientTls, TlsError};
+
+/// Builds the console's routes for the HTTP listener.
+pub type ConsoleRoutes = Arc<dyn Fn(ConsoleAccess) -> HttpRoutes + Send + Sync>;
+
+/// What a console needs to know about the node that serves it.
+#[derive(Clone)]
+pub struct ConsoleAccess(pub(super) Arc<NodeContext>);
+
+/// The SASL mechanisms that take a user name and a password.
+const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
+
+impl ConsoleAccess {
+    /// Returns the options for connecting to the `configured` listener or to a selected one, and the SASL mechanisms
+    /// that users may sign in with; none if the listener does not authenticate clients.
+    ///
+    /// # Errors
+    /// Returns a message for the user if the console cannot use any listener.
+    pub fn client_options(
+        &self,
+        configured: Option<&str>,
+    ) -> Result<(ClientOptions, Vec<String>), String> {
+        let config = self.0.config.load();
+        let name = &select_listener(&config, configured)?.name;
+        let image = self.0.image.load();
+        let endpoint = image.endpoint(self.0.id(), name).ok_or_else(|| {
+            format!("this broker has not registered listener {name} yet; wait until it is ready")
+        })?;
+        let mut options = ClientOptions::new(vec![HostPort::new(&endpoint.host, endpoint.port)]);
+        let security = config.security.listeners.get(name);
+        if let Some(security) = security.filter(|it| it.protocol.has_tls()) {
+            let revocation = RevocationConfig::of_listener(self.0.layers.load().texts(), name);
+            let without_key = || -> Result<ClientTls, TlsError> {
+                // With the node's certificate, a user would have the node's permissions.
+                let mut settings = tls_settings(&security.tls, &revocation)?;
+                (settings.key_store, settings.key_store_password) = (None, None);
+                (settings.key, settings.key_password, settings.certificate_chain) =
+                    (None, None, None);
+                ClientTls::client(settings)
+            };
+            let tls = without_key().map_err(|error| format!("listener {name}: {error}"))?;
+            options.connection.outbound.tls = Some(Arc::new(tls));
+        }
+        Ok((options, password_mechanisms(&config, name)))
+    }
+
+    /// Whether the authorizer has an ACL that applies only to some client addresses.
+    pub fn has_host_acls(&self) -> bool {
+        self.0.config.load().security.authorizer.is_some()
+            && self.0.image.load().acls().values().any(|acl| acl.host != ottla_auth::WILDCARD)
+    }
+}
+
+/// If any client listener authenticates, so must the console: an internal PLAINTEXT listener is often a super user.
+fn select_listener<'a>(
+    config: &'a BrokerConfig,
+    configured: Option<&str>,
+) -> Result<&'a Listener, String> {
+    let mut listeners = Vec::from_iter(config.listeners.broker().filter(|_| config.roles.broker));
+    if listeners.is_empty() {
+        return Err("this node is a dedicated controller; open the console on a broker".to_owned());
+    }
+    if let Some(name) = configured {
+        listeners.retain(|it| it.name == name);
+        if listeners.is_empty() {
+            return Err(format!("ottla.console.listener.name: this broker has no listener {name}"));
+        }
+    }
+    // The inter-broker listener comes first, because its advertised addresses are reachable from a broker.
+    listeners.sort_by_key(|it| it.name != config.listeners.inter_broker);
+    let client_auth = |listener: &Listener| {
+        let security = config.security.listeners.get(&listener.name);
+        let security = security.filter(|it| it.protocol.has_tls());
+        security.map_or(ClientAuth::None, |it| it.tls.client_auth)
+    };
+    let authenticates = |it: &&Listener| {
+        it.protocol.has_sasl() || (configured.is_none() && client_auth(it) != ClientAuth::None)
+    };
+    let needs_sign_in = listeners.iter().any(authenticates);
+    let is_usable = |it: &&Listener| {
+        client_auth(it) != ClientAuth::Required
+            && (!needs_sign_in || !password_mechanisms(config, &it.name).is_empty())
+    };
+    listeners.into_iter().find(is_usable).ok_or_else(|| {
+        "signing in needs a listener with PLAIN or SCRAM that does not require a client certificate; with other \
+         credentials, run `ottla console -b HOST:PORT -F client.properties`"
+            .to_owned()
+    })
+}
+
+fn password_mechanisms(config: &BrokerConfig, listener: &str) -> Vec<String> {
+    let security = config.security.listeners.get(listener).filter(|it| it.protocol.has_sasl());
+    let enabled = security.into_iter().flat_map(|it| &it.sasl.mechanisms);
+    enabled.filter(|it| PASSWORD_MECHANISMS.contains(&it.as_str())).cloned().collect()
+}

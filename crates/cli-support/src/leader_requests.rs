@@ -1,0 +1,140 @@
+//! Requests about many partitions of many topics: one request to each leader, concurrently and without retries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_client::{BrokerError, Client, ClientError, OffsetSpec, Request, TopicMetadata};
+use ottla_codec::Str;
+use ottla_protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::{DescribeProducersRequest, ListOffsetsRequest, describe_producers_request};
+use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex};
+use tokio::task::JoinSet;
+
+/// One result for each requested partition, by topic.
+pub type PartitionResults<T> = BTreeMap<String, BTreeMap<PartitionIndex, PartitionResult<T>>>;
+/// The partitions of a failed request share its error.
+pub type PartitionResult<T> = Result<T, Arc<ClientError>>;
+
+type TopicPartitions = Vec<(Str, Vec<i32>)>;
+
+/// Looks up an offset in each partition of `topics`; `None` if there is no record at or after a timestamp. With
+/// `read_committed`, the latest offset is the last stable offset.
+pub async fn list_offsets(
+    client: &Client,
+    topics: &[TopicMetadata],
+    spec: OffsetSpec,
+    read_committed: bool,
+) -> PartitionResults<Option<Offset>> {
+    let timestamp = spec.to_wire();
+    let request = |topics: TopicPartitions| {
+        let partition = |partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        };
+        let topics = topics.into_iter().map(|(name, indexes)| ListOffsetsTopic {
+            name,
+            partitions: indexes.into_iter().map(partition).collect(),
+        });
+        let timeout = client.options().connection.request_timeout;
+        ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: i8::from(read_committed),
+            topics: topics.collect(),
+            timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
+        }
+    };
+    send_to_leaders(client, topics, request, |response, report| {
+        for topic in response.topics {
+            for it in topic.partitions {
+                report(
+                    &topic.name,
+                    it.partition_index,
+                    it.error_code,
+                    Offset::from_wire(it.offset),
+                );
+            }
+        }
+    })
+    .await
+}
+
+/// Finds out which partitions of `topics` have an open transaction.
+pub async fn have_open_transactions(
+    client: &Client,
+    topics: &[TopicMetadata],
+) -> PartitionResults<bool> {
+    let request = |topics: TopicPartitions| {
+        let topics = topics.into_iter().map(|(name, partition_indexes)| {
+            describe_producers_request::TopicRequest { name, partition_indexes }
+        });
+        DescribeProducersRequest { topics: topics.collect() }
+    };
+    send_to_leaders(client, topics, request, |response, report| {
+        for topic in response.topics {
+            for it in topic.partitions {
+                let is_open = it.active_producers.iter().any(|it| 0 <= it.current_txn_start_offset);
+                report(&topic.name, it.partition_index, it.error_code, is_open);
+            }
+        }
+    })
+    .await
+}
+
+/// `read` passes each partition of a response to its callback: the topic, the partition, the error code and the value.
+async fn send_to_leaders<Q, T>(
+    client: &Client,
+    topics: &[TopicMetadata],
+    request: impl Fn(TopicPartitions) -> Q,
+    read: impl Fn(Q::Response, &mut dyn FnMut(&str, i32, i16, T)),
+) -> PartitionResults<T>
+where
+    Q: Request + Send + Sync + 'static,
+    Q::Response: Send,
+{
+    // Every partition starts with an error, so that none is lost if a response omits it.
+    let what = "partition".to_owned();
+    let no_leader = BrokerError { what, code: ErrorCode::LeaderNotAvailable, message: None };
+    let no_leader = Arc::new(ClientError::from(no_leader));
+    let (mut results, mut by_leader) =
+        (PartitionResults::new(), BTreeMap::<NodeId, TopicPartitions>::new());
+    for topic in topics {
+        let name = Str::from(topic.name.as_str());
+        let pending = topic.partitions.iter().map(|it| (it.index, Err(no_leader.clone())));
+        results.insert(topic.name.clone(), pending.collect());
+        for (leader, index) in topic.partitions.iter().filter_map(|it| Some((it.leader?, it.index)))
+        {
+            let led = by_leader.entry(leader).or_default();
+            match led.last_mut().filter(|(last, _)| *last == name) {
+                Some((_, indexes)) => indexes.push(index.to_wire()),
+                None => led.push((name.clone(), vec![index.to_wire()])),
+            }
+        }
+    }
+    let send = |(leader, led): (NodeId, TopicPartitions)| {
+        let (client, request) = (client.clone(), request(led.clone()));
+        async move {
+            (led, async { client.connect_to_broker(leader).await?.send(&request).await }.await)
+        }
+    };
+    for (led, response) in JoinSet::from_iter(by_leader.into_iter().map(send)).join_all().await {
+        let mut set = |topic: &str, index: i32, result: PartitionResult<T>| {
+            let slot = results.get_mut(topic).zip(PartitionIndex::from_wire(index));
+            if let Some(slot) = slot.and_then(|(partitions, index)| partitions.get_mut(&index)) {
+                *slot = result;
+            }
+        };
+        match response.map_err(Arc::new) {
+            Ok(response) => read(response, &mut |topic, index, code, value| {
+                let checked = BrokerError::check(code, None, || format!("{topic}-{index}"));
+                set(topic, index, checked.map(|()| value).map_err(|it| Arc::new(it.into())));
+            }),
+            Err(error) => {
+                for (topic, indexes) in led {
+                    indexes.into_iter().for_each(|index| set(&topic, index, Err(error.clone())));
+                }
+            }
+        }
+    }
+    results
+}

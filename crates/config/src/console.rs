@@ -1,0 +1,112 @@
+//! The web console's settings: `ottla.console.*`.
+
+use ottla_types::Secret;
+
+use crate::broker::BrokerConfig;
+use crate::broker::security::non_empty_secret;
+use crate::load::is_loopback;
+use crate::reader::Reader;
+use crate::settings::RawConfigs;
+
+/// What the web console may do (`ottla.console.mode`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConsoleMode {
+    /// The console is not served.
+    Off,
+    /// Like [`Self::ReadWrite`], but only for a browser on the node's machine that does not use a proxy.
+    Local,
+    /// The console changes nothing, whatever the user's permissions.
+    ReadOnly,
+    /// The console does whatever the user is authorized to do.
+    ReadWrite,
+}
+
+/// A Confluent-compatible schema registry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SchemaRegistryConfig {
+    /// The base URL.
+    pub url: String,
+    /// `USER:PASSWORD` for HTTP Basic authentication.
+    pub user_info: Option<Secret>,
+    /// A PEM file with the CAs to trust; `None` means the system trust store.
+    pub ca_file: Option<String>,
+}
+
+/// The web console's settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConsoleConfig {
+    /// The effective mode: `auto` is resolved from the HTTP listener's address.
+    pub mode: ConsoleMode,
+    /// Host names under which browsers may reach the console, besides `localhost` and IP addresses.
+    pub allowed_hosts: Vec<String>,
+    /// The Kafka listener that the console connects to, in upper case; `None` selects one.
+    pub listener: Option<String>,
+    /// The registry for decoding Avro, Protobuf and JSON Schema records.
+    pub schema_registry: Option<SchemaRegistryConfig>,
+}
+
+const REGISTRY_URL: &str = "ottla.console.schema.registry.url";
+const REGISTRY_USER_INFO: &str = "ottla.console.schema.registry.basic.auth.user.info";
+const REGISTRY_CA: &str = "ottla.console.schema.registry.ca.location";
+
+impl ConsoleConfig {
+    /// Reads validated settings; `config` must have been parsed from `texts`.
+    pub fn read(config: &BrokerConfig, texts: &RawConfigs) -> Self {
+        let r = Reader::new(texts);
+        let text = |name| r.text(name).filter(|text| !text.trim().is_empty());
+        let mode = match (&config.http_listener, text("ottla.console.mode").as_deref()) {
+            (Some(_), Some("read-only")) => ConsoleMode::ReadOnly,
+            (Some(_), Some("read-write")) => ConsoleMode::ReadWrite,
+            (Some(at), Some("auto")) if is_loopback(&at.to_string()) => ConsoleMode::Local,
+            _ => ConsoleMode::Off,
+        };
+        let user_info = non_empty_secret(r.value(REGISTRY_USER_INFO));
+        Self {
+            mode,
+            allowed_hosts: r.list("ottla.console.allowed.hosts"),
+            listener: text("ottla.console.listener.name").map(|name| name.to_uppercase()),
+            schema_registry: text(REGISTRY_URL).map(|url| SchemaRegistryConfig {
+                url,
+                user_info,
+                ca_file: text(REGISTRY_CA),
+            }),
+        }
+    }
+
+    /// Warnings about settings that have no effect, or that expose the cluster.
+    pub(crate) fn warnings(&self, config: &BrokerConfig, texts: &RawConfigs) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let is_explicit = matches!(self.mode, ConsoleMode::ReadOnly | ConsoleMode::ReadWrite);
+        if !is_explicit && !self.allowed_hosts.is_empty() {
+            warnings.push(
+                "ottla.console.allowed.hosts has no effect unless ottla.console.mode is read-only or read-write"
+                    .to_owned(),
+            );
+        }
+        for key in [REGISTRY_USER_INFO, REGISTRY_CA] {
+            if self.schema_registry.is_none() && texts.contains_key(key) {
+                warnings.push(format!("{key} has no effect without {REGISTRY_URL}"));
+            }
+        }
+        let exposed = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
+        let Some(address) = exposed.filter(|_| is_explicit) else { return warnings };
+        let has_sasl = config.listeners.broker().any(|it| {
+            it.protocol.has_sasl() && self.listener.as_ref().is_none_or(|name| *name == it.name)
+        });
+        if !has_sasl && !config.http.has_login() {
+            warnings.push(format!(
+                "the console on {address} serves records to other machines without authentication: add a SASL \
+                 listener, or set ottla.http.password.file"
+            ));
+        } else if config.http.tls.is_none() {
+            warnings.push(format!(
+                "the console on {address} receives passwords without encryption: set \
+                 ottla.http.ssl.keystore.location"
+            ));
+        }
+        warnings
+    }
+}

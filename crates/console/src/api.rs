@@ -1,0 +1,205 @@
+//! The JSON API below `/console/api/`. Every call is a POST. It is private to the console's own page.
+
+mod cluster;
+mod commands;
+mod groups;
+mod records;
+mod status;
+mod topics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use ottla_cli::{Exit, Failure};
+use ottla_client::ClientError;
+use ottla_config::ConsoleMode;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::routes::Console;
+use crate::session::Session;
+use crate::sign_in;
+
+pub(crate) use commands::Job;
+pub(crate) use groups::{LagHistories, sample_lags};
+
+const TIMEOUT: Duration = Duration::from_secs(45);
+const BODY_MAX: usize = 64 << 10;
+/// The limit for the calls whose request holds a record, or a position in each partition.
+const LARGE_BODY_MAX: usize = 16 << 20;
+/// JavaScript's `Number.MAX_SAFE_INTEGER`.
+const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
+
+pub(crate) type ApiResult = Result<Value, ApiError>;
+
+/// A failed call.
+#[derive(Debug)]
+pub(crate) struct ApiError {
+    status: StatusCode,
+    pub(crate) failure: Failure,
+}
+
+pub(crate) async fn handle(
+    console: &Arc<Console>,
+    name: &str,
+    request: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let with_cookie =
+        |cookie| ([(header::SET_COOKIE, cookie)], json_response(Value::Null)).into_response();
+    let call = async {
+        match name {
+            "session" => sign_in::describe_session(console, request).map(json_response),
+            "sign-in" => {
+                let credentials = read_json(body, BODY_MAX).await?;
+                sign_in::sign_in(console, request, credentials).await.map(with_cookie)
+            }
+            "sign-out" => Ok(with_cookie(sign_in::sign_out(console, request))),
+            _ => {
+                let session =
+                    sign_in::find_session(console, request)?.ok_or_else(ApiError::signed_out)?;
+                // Permits are granted in order, and the session's comes first, so one user cannot take them all.
+                let _permits = (session.requests.acquire().await, console.requests.acquire().await);
+                Box::pin(dispatch(console, &session, name, body)).await.map(json_response)
+            }
+        }
+    };
+    tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| {
+        let message = format!("timed out after {} seconds", TIMEOUT.as_secs());
+        Err(Failure::new(Exit::Connection, message)
+            .with_hint("A change may still have been applied.")
+            .into())
+    })
+}
+
+async fn dispatch(console: &Console, session: &Session, name: &str, body: Body) -> ApiResult {
+    match name {
+        "command" => commands::run(console, session, read_json(body, BODY_MAX).await?).await,
+        "job-start" => commands::start_job(console, session, read_json(body, BODY_MAX).await?),
+        "job-dismiss" => commands::dismiss_job(console, session),
+        "job" => Ok(commands::describe_job(session)),
+        "cluster" => cluster::describe(session).await,
+        "disks" => cluster::disks(session).await,
+        "reassignments" => cluster::reassignments(session).await,
+        "topics" => topics::list(session, read_json(body, BODY_MAX).await?).await,
+        "topic" => topics::describe(session, read_json(body, BODY_MAX).await?).await,
+        "topic-groups" => groups::of_topics(session, read_json(body, BODY_MAX).await?).await,
+        "group" => groups::describe(console, session, read_json(body, BODY_MAX).await?).await,
+        "group-lags" => Ok(groups::lags(session, read_json(body, BODY_MAX).await?).await),
+        "group-history" => status::group_history(session, read_json(body, BODY_MAX).await?).await,
+        "status" => status::of_brokers(session, read_json(body, BODY_MAX).await?).await,
+        "records" => records::scan(console, session, read_json(body, LARGE_BODY_MAX).await?).await,
+        "record" => records::get(console, session, read_json(body, BODY_MAX).await?).await,
+        "produce" => {
+            records::produce(console, session, read_json(body, LARGE_BODY_MAX).await?).await
+        }
+        _ => Err(Failure::new(Exit::NotFound, "no such API call").into()),
+    }
+}
+
+/// Must be called before anything that changes the cluster.
+fn ensure_writable(console: &Console) -> Result<(), ApiError> {
+    match console.settings.mode {
+        ConsoleMode::Local | ConsoleMode::ReadWrite => Ok(()),
+        _ => Err(ApiError::denied("this console is read-only")),
+    }
+}
+
+async fn read_json<T: DeserializeOwned>(body: Body, limit: usize) -> Result<T, ApiError> {
+    let bytes = axum::body::to_bytes(body, limit).await;
+    let bytes = bytes.map_err(|_| {
+        ApiError::invalid(format!("the request is incomplete or larger than {} KiB", limit >> 10))
+    })?;
+    // The parser's message could quote a password.
+    serde_json::from_slice(&bytes).map_err(|error| {
+        ApiError::invalid(format!("the request is malformed at column {}", error.column()))
+    })
+}
+
+fn json_response(mut value: Value) -> Response {
+    quote_large_integers(&mut value);
+    ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
+}
+
+/// Turns the integers that JavaScript would round into strings.
+fn quote_large_integers(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(quote_large_integers),
+        Value::Object(fields) => fields.values_mut().for_each(quote_large_integers),
+        Value::Number(number) => {
+            let magnitude = number.as_u64().or_else(|| number.as_i64().map(i64::unsigned_abs));
+            if magnitude.is_some_and(|it| SAFE_INTEGER_MAX < it) {
+                *value = Value::String(number.to_string());
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The wall clock, in milliseconds since the Unix epoch.
+fn now_ms() -> i64 {
+    chrono::Utc::now().timestamp_millis()
+}
+
+impl ApiError {
+    pub(crate) fn denied(message: impl Into<String>) -> Self {
+        Failure::new(Exit::Denied, message).into()
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Failure::usage(message).into()
+    }
+
+    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+        Failure::new(Exit::Connection, message).into()
+    }
+
+    /// Not 401, which would make the browser forget the HTTP listener's Basic credentials.
+    fn signed_out() -> Self {
+        let failure = Failure::new(Exit::Denied, "you are not signed in");
+        Self { status: StatusCode::PRECONDITION_REQUIRED, failure }
+    }
+}
+
+impl From<Failure> for ApiError {
+    fn from(failure: Failure) -> Self {
+        let status = match failure.exit {
+            Exit::Usage => StatusCode::BAD_REQUEST,
+            Exit::Denied => StatusCode::FORBIDDEN,
+            Exit::NotFound => StatusCode::NOT_FOUND,
+            Exit::Connection => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::CONFLICT,
+        };
+        Self { status, failure }
+    }
+}
+
+impl From<ClientError> for ApiError {
+    fn from(error: ClientError) -> Self {
+        Failure::from(error).into()
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        (self.status, json_response(json!(self.failure))).into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_that_javascript_would_round_become_strings() {
+        let mut value = json!({"a": [SAFE_INTEGER_MAX, SAFE_INTEGER_MAX + 1, i64::MIN, -1, 1e300]});
+        quote_large_integers(&mut value);
+        let expected =
+            json!({"a": [SAFE_INTEGER_MAX, "9007199254740992", "-9223372036854775808", -1, 1e300]});
+        assert_eq!(value, expected);
+    }
+}

@@ -1,0 +1,294 @@
+//! Groups: lag in records and seconds, its history, and the groups that consume a topic.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_cli::Failure;
+use ottla_cli_support::leader_requests::list_offsets;
+use ottla_client::{Admin, ClientError, GroupListing, OffsetSpec};
+use ottla_types::{Offset, PartitionIndex};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use super::commands::query;
+use super::topics::offset_of;
+use super::{ApiResult, now_ms};
+use crate::records::timestamp_at;
+use crate::routes::Console;
+use crate::session::Session;
+
+/// The most groups whose lag a session samples, and for how long after the group was last viewed.
+const WATCHED_GROUPS_MAX: usize = 8;
+const WATCH_TIME: Duration = Duration::from_secs(30 * 60);
+const SAMPLES_MAX: usize = 720;
+const SAMPLE_INTERVAL_MS: i64 = 2_500;
+/// Lag in seconds costs a fetch per partition, so it is measured only for the partitions with the most lag.
+const TIMED_PARTITIONS_MAX: usize = 32;
+const TIMING_TIMEOUT: Duration = Duration::from_secs(2);
+/// The limits of a call about many groups.
+const GROUPS_MAX: usize = 2_000;
+const CONCURRENT_GROUPS_MAX: usize = 8;
+const MANY_GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The lag history of the groups that a session has viewed.
+#[derive(Default)]
+pub(crate) struct LagHistories {
+    groups: HashMap<String, LagHistory>,
+    is_sampling: bool,
+}
+
+struct LagHistory {
+    viewed_at: Instant,
+    /// The time, the lag in records, and the age of the oldest unconsumed record in seconds.
+    samples: VecDeque<(i64, u64, Option<u64>)>,
+    /// The timestamps of the records at the committed offsets; a stuck consumer's record is then fetched only once.
+    timestamps: HashMap<Position, i64>,
+}
+
+type Position = (String, PartitionIndex, Offset);
+
+#[derive(Deserialize)]
+pub(super) struct DescribeRequest {
+    id: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct LagsRequest {
+    ids: Vec<String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct TopicsRequest {
+    topics: Vec<String>,
+}
+
+async fn describe_group(admin: Admin, id: &str) -> ApiResult {
+    let mut groups = query(admin, &["group", "describe", "--", id]).await?;
+    Ok(groups.get_mut(0).map(Value::take).unwrap_or_default())
+}
+
+pub(super) async fn describe(
+    console: &Console,
+    session: &Session,
+    request: DescribeRequest,
+) -> ApiResult {
+    let group = sample(console, session, &request.id, true).await?;
+    let histories = session.lag_histories.lock();
+    let history = histories.groups.get(&request.id).map(|it| &it.samples);
+    Ok(json!({"atMs": now_ms(), "group": group, "history": history}))
+}
+
+/// Describes a group, adds `lag_seconds` to its partitions, and records a sample.
+async fn sample(console: &Console, session: &Session, id: &str, is_viewed: bool) -> ApiResult {
+    let mut group = describe_group(session.admin(), id).await?;
+    let known = session
+        .lag_histories
+        .lock()
+        .groups
+        .get(id)
+        .map(|it| it.timestamps.clone())
+        .unwrap_or_default();
+    let (mut timestamps, deadline) = (HashMap::new(), Instant::now() + TIMING_TIMEOUT);
+    let lag_of = |row: &Value| row.get("lag").and_then(Value::as_u64).unwrap_or(0);
+    let rows = group.get_mut("offsets").and_then(Value::as_array_mut).into_iter().flatten();
+    let mut lagging = Vec::from_iter(rows.filter(|row| 0 < lag_of(row)));
+    lagging.sort_by_key(|row| Reverse(lag_of(row)));
+    let mut max_seconds = lagging.is_empty().then_some(0);
+    for row in lagging.into_iter().take(TIMED_PARTITIONS_MAX) {
+        let Some(position) = position_of(row) else { continue };
+        let timestamp = match known.get(&position) {
+            Some(timestamp) => Some(*timestamp),
+            None if deadline <= Instant::now() => None,
+            // Without permission to read the topic, or if the record is deleted, the lag in seconds is unknown.
+            None => {
+                timeout_at(deadline, timestamp_at(&console.scans, &session.reader(), &position))
+                    .await
+                    .ok()
+                    .flatten()
+            }
+        };
+        let Some(timestamp) = timestamp else { continue };
+        let seconds = Some(now_ms().saturating_sub(timestamp).max(0).unsigned_abs() / 1000);
+        row.as_object_mut().map(|row| row.insert("lag_seconds".to_owned(), json!(seconds)));
+        max_seconds = max_seconds.max(seconds);
+        timestamps.insert(position, timestamp);
+    }
+    let total = group.get("total_lag").and_then(Value::as_u64).unwrap_or(0);
+    session.lag_histories.lock().record(id, is_viewed, (now_ms(), total, max_seconds), timestamps);
+    Ok(group)
+}
+
+fn position_of(row: &Value) -> Option<Position> {
+    let partition = u32::try_from(row.get("partition")?.as_u64()?).ok()?;
+    Some((
+        row.get("topic")?.as_str()?.to_owned(),
+        PartitionIndex(partition),
+        Offset(row.get("committed")?.as_u64()?),
+    ))
+}
+
+impl LagHistories {
+    fn record(
+        &mut self,
+        id: &str,
+        is_viewed: bool,
+        sample: (i64, u64, Option<u64>),
+        timestamps: HashMap<Position, i64>,
+    ) {
+        let now = Instant::now();
+        if is_viewed {
+            let new = || LagHistory {
+                viewed_at: now,
+                samples: VecDeque::new(),
+                timestamps: HashMap::new(),
+            };
+            self.groups.entry(id.to_owned()).or_insert_with(new).viewed_at = now;
+        }
+        if let Some(history) = self.groups.get_mut(id) {
+            history.timestamps = timestamps;
+            if history.samples.back().is_none_or(|last| last.0 + SAMPLE_INTERVAL_MS <= sample.0) {
+                history.samples.push_back(sample);
+            }
+            history.samples.drain(..history.samples.len().saturating_sub(SAMPLES_MAX));
+        }
+        if WATCHED_GROUPS_MAX < self.groups.len()
+            && let Some(oldest) =
+                self.groups.iter().min_by_key(|(_, it)| it.viewed_at).map(|(id, _)| id.clone())
+        {
+            self.groups.remove(&oldest);
+        }
+    }
+}
+
+/// Continues the histories of the groups that the session's user has viewed.
+pub(crate) async fn sample_lags(console: Arc<Console>, session: Arc<Session>) {
+    let ids = {
+        let mut histories = session.lag_histories.lock();
+        histories.groups.retain(|_, it| it.viewed_at.elapsed() < WATCH_TIME);
+        if std::mem::replace(&mut histories.is_sampling, true) {
+            return;
+        }
+        Vec::from_iter(histories.groups.keys().cloned())
+    };
+    for id in ids {
+        // A failure leaves a gap in the plot, and the view reports it when the user returns.
+        let _ =
+            tokio::time::timeout(MANY_GROUPS_TIMEOUT, sample(&console, &session, &id, false)).await;
+    }
+    session.lag_histories.lock().is_sampling = false;
+}
+
+/// Runs `call` for a few items at a time, and returns the results that arrive before the timeout.
+async fn for_each_bounded<I, T, F>(items: Vec<I>, call: impl Fn(I) -> F) -> Vec<T>
+where
+    T: 'static,
+    F: Future<Output = T> + 'static,
+{
+    let (permits, deadline) =
+        (Arc::new(Semaphore::new(CONCURRENT_GROUPS_MAX)), Instant::now() + MANY_GROUPS_TIMEOUT);
+    let mut tasks = JoinSet::new();
+    for item in items.into_iter().take(GROUPS_MAX) {
+        let (permits, call) = (permits.clone(), call(item));
+        tasks.spawn_local(async move {
+            let _permit = permits.acquire().await;
+            call.await
+        });
+    }
+    let mut results = Vec::new();
+    while let Ok(Some(result)) = timeout_at(deadline, tasks.join_next()).await {
+        results.extend(result);
+    }
+    results
+}
+
+/// The members and the lag of the groups on one page of the list. A group that cannot be described has an error.
+pub(super) async fn lags(session: &Session, request: LagsRequest) -> Value {
+    let admin = session.admin();
+    let summarize = |id: String| {
+        let admin = admin.clone();
+        async move {
+            match Box::pin(describe_group(admin, &id)).await {
+                Ok(group) => {
+                    let members = group.get("members").and_then(Value::as_array).map(Vec::len);
+                    json!({"id": id, "members": members, "lag": group.get("total_lag")})
+                }
+                Err(error) => json!({"id": id, "error": error.failure.message}),
+            }
+        }
+    };
+    for_each_bounded(request.ids, summarize).await.into()
+}
+
+/// The groups' offsets in some topics. Kafka has no index by topic, so every group is asked.
+pub(super) async fn of_topics(session: &Session, request: TopicsRequest) -> ApiResult {
+    let admin = session.admin();
+    let names = Vec::from_iter(request.topics.iter().map(String::as_str));
+    let topics = admin.client().metadata(Some(&names), false).await?.topics;
+    let groups = admin.list_groups().await?;
+    let (total, selected) = (groups.len(), Arc::new(request.topics.clone()));
+    let read = |group: GroupListing| {
+        let (admin, selected) = (admin.clone(), selected.clone());
+        async move {
+            let mut offsets = Box::pin(read_offsets(&admin, &group)).await?;
+            offsets.retain(|(topic, _), _| selected.contains(topic));
+            Ok::<_, ClientError>((group, offsets))
+        }
+    };
+    let results = for_each_bounded(groups, read).await;
+    let ends = list_offsets(admin.client(), &topics, OffsetSpec::Latest, false).await;
+    let mut rows = Vec::new();
+    for (group, offsets) in results.iter().flatten() {
+        rows.extend(offsets.iter().map(|((topic, index), offset)| {
+            let end = offset_of(&ends, topic, *index);
+            json!({"group": group.id, "state": group.state, "topic": topic, "partition": index.0, "committed": offset.0, "end": end})
+        }));
+    }
+    let errors = Vec::from_iter(results.iter().find_map(|it| it.as_ref().err()).map(Failure::from));
+    Ok(
+        json!({"offsets": rows, "unchecked": total - results.iter().flatten().count(), "errors": errors}),
+    )
+}
+
+async fn read_offsets(
+    admin: &Admin,
+    group: &GroupListing,
+) -> Result<BTreeMap<(String, PartitionIndex), Offset>, ClientError> {
+    Ok(match group.kind.as_str() {
+        "share" => admin
+            .share_group_offsets(&group.id)
+            .await?
+            .into_iter()
+            .map(|(key, it)| (key, it.start))
+            .collect(),
+        _ => admin
+            .group_offsets(&group.id)
+            .await?
+            .into_iter()
+            .map(|(key, it)| (key, it.offset))
+            .collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn histories_are_bounded_and_only_a_view_starts_one() {
+        let mut histories = LagHistories::default();
+        histories.record("not viewed", false, (0, 1, None), HashMap::new());
+        assert!(histories.groups.is_empty());
+        (0..10_000).for_each(|second| {
+            histories.record("g", true, (second * 1000, 1, None), HashMap::new())
+        });
+        assert_eq!(histories.groups["g"].samples.len(), SAMPLES_MAX);
+        (0..100)
+            .for_each(|id| histories.record(&id.to_string(), true, (0, 1, None), HashMap::new()));
+        assert_eq!(histories.groups.len(), WATCHED_GROUPS_MAX);
+    }
+}

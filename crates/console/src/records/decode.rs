@@ -1,0 +1,256 @@
+//! Turns a record's key and value into something readable: by the user's choice, the topic, or a schema id.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_cli_support::coordinator_records;
+use ottla_client::ConsumedRecord;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use super::SchemaRegistry;
+use super::registry::Schema;
+
+/// Binary data that merely starts like a schema id may have a different id in every record.
+const FAILED_LOOKUPS_MAX: usize = 8;
+/// Decoding with a schema can take fifty times the payload's size in memory.
+const SCHEMA_PAYLOAD_MAX: usize = 2 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Format {
+    Auto,
+    Text,
+    Hex,
+    /// A big-endian signed integer, as Kafka's serializers write it.
+    Integer,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) struct Formats {
+    key: Format,
+    value: Format,
+}
+
+/// A key or a value.
+#[derive(Debug, Default)]
+pub(crate) struct Payload {
+    /// What filters search and the page shows: decoded text, or the original bytes. `None` is null.
+    pub(super) content: Option<Bytes>,
+    /// The format's name; `None` if it is still to be detected from the content.
+    format: Option<&'static str>,
+    pub(super) schema_id: Option<u32>,
+    /// Why the payload could not be decoded.
+    pub(super) error: Option<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Decoded {
+    pub(super) key: Payload,
+    pub(super) value: Payload,
+}
+
+impl Payload {
+    pub(super) fn raw(content: Option<Bytes>) -> Self {
+        Self { content, ..Self::default() }
+    }
+
+    fn decoded(format: &'static str, text: impl Into<Bytes>) -> Self {
+        Self { content: Some(text.into()), format: Some(format), ..Self::default() }
+    }
+
+    pub(super) fn format(&self) -> &'static str {
+        let Some(content) = &self.content else { return "null" };
+        self.format.unwrap_or_else(|| match std::str::from_utf8(content) {
+            Ok(text)
+                if text.trim_start().starts_with(['{', '['])
+                    && serde_json::from_str::<IgnoredAny>(text).is_ok() =>
+            {
+                "json"
+            }
+            Ok(text) if text.bytes().all(|byte| b' ' <= byte || b"\t\n\r\x1b".contains(&byte)) => {
+                "text"
+            }
+            _ => "hex",
+        })
+    }
+}
+
+pub(crate) struct Decoder {
+    topic: String,
+    formats: Formats,
+    registry: Option<Arc<SchemaRegistry>>,
+    failed_lookups: usize,
+    first_error: Option<String>,
+}
+
+impl Decoder {
+    pub(crate) fn new(
+        topic: &str,
+        formats: Formats,
+        registry: Option<Arc<SchemaRegistry>>,
+    ) -> Self {
+        Self { topic: topic.to_owned(), formats, registry, failed_lookups: 0, first_error: None }
+    }
+
+    /// The reason for the first payload that could not be decoded.
+    pub(super) fn first_error(&self) -> Option<&str> {
+        self.first_error.as_deref()
+    }
+
+    pub(crate) async fn decode(&mut self, record: &ConsumedRecord) -> Decoded {
+        let (mut key, mut value) = self.decode_internal(record).unzip();
+        for (payload, bytes, format) in [
+            (&mut key, &record.key, self.formats.key),
+            (&mut value, &record.value, self.formats.value),
+        ] {
+            if let Some(bytes) =
+                bytes.clone().filter(|_| payload.is_none() || format != Format::Auto)
+            {
+                *payload = Some(self.decode_payload(bytes, format).await);
+            }
+            if self.first_error.is_none() {
+                self.first_error = payload.as_ref().and_then(|it| it.error.clone());
+            }
+        }
+        Decoded { key: key.unwrap_or_default(), value: value.unwrap_or_default() }
+    }
+
+    fn decode_internal(&self, record: &ConsumedRecord) -> Option<(Payload, Payload)> {
+        let schemas = coordinator_records::schemas_of(&self.topic)?;
+        let decoded =
+            match coordinator_records::decode(schemas, record.key.clone()?, record.value.clone()) {
+                Ok(Some(decoded)) => decoded,
+                failed => {
+                    let error = Some(failed.map_or_else(
+                        |error| error.to_string(),
+                        |_| "the record type is unknown".to_owned(),
+                    ));
+                    return Some((
+                        Payload { error, ..Payload::raw(record.key.clone()) },
+                        Payload::raw(record.value.clone()),
+                    ));
+                }
+            };
+        let mut key = serde_json::Map::from_iter([(
+            "type".to_owned(),
+            json!(decoded.name.trim_end_matches("Key")),
+        )]);
+        key.extend(decoded.key.as_object().cloned().unwrap_or_default());
+        let value =
+            decoded.value.map(|(_, fields)| Payload::decoded("internal", fields.to_string()));
+        Some((Payload::decoded("internal", json!(key).to_string()), value.unwrap_or_default()))
+    }
+
+    async fn decode_payload(&mut self, bytes: Bytes, format: Format) -> Payload {
+        let failed =
+            |error: String| Payload { error: Some(error), ..Payload::raw(Some(bytes.clone())) };
+        match (format, &*bytes) {
+            (Format::Text, _) => Payload::decoded("text", bytes),
+            (Format::Hex, _) => Payload::decoded("hex", bytes),
+            (Format::Integer, [first, rest @ ..]) if [2, 4, 8].contains(&bytes.len()) => {
+                let number = rest.iter().fold(i64::from(first.cast_signed()), |number, byte| {
+                    number << 8 | i64::from(*byte)
+                });
+                Payload::decoded("integer", number.to_string())
+            }
+            (Format::Integer, _) => {
+                failed(format!("an integer has 2, 4 or 8 bytes, not {}", bytes.len()))
+            }
+            // Confluent's wire format: a zero byte and the schema id, which starts at 1.
+            (Format::Auto, [0, a, b, c, d, ..])
+                if self.registry.is_some() && [*a, *b, *c, *d] != [0; 4] =>
+            {
+                let id = u32::from_be_bytes([*a, *b, *c, *d]);
+                let decoded = Box::pin(self.decode_with_schema(id, bytes.slice(5..))).await;
+                Payload {
+                    schema_id: Some(id),
+                    ..decoded.unwrap_or_else(|error| failed(format!("schema {id}: {error}")))
+                }
+            }
+            (Format::Auto, _) => Payload::raw(Some(bytes)),
+        }
+    }
+
+    async fn decode_with_schema(&mut self, id: u32, body: Bytes) -> Result<Payload, String> {
+        let registry = self.registry.as_ref().ok_or("no schema registry is configured")?;
+        let schema = match registry.cached(id) {
+            Some(cached) => cached?,
+            None if FAILED_LOOKUPS_MAX <= self.failed_lookups => {
+                return Err("too many schema lookups have failed".to_owned());
+            }
+            None => registry.load(id).await.inspect_err(|_| self.failed_lookups += 1)?,
+        };
+        match &*schema {
+            Schema::Json => Ok(Payload::raw(Some(body))),
+            _ if SCHEMA_PAYLOAD_MAX < body.len() => {
+                Err(format!("payloads above {} MiB are not decoded", SCHEMA_PAYLOAD_MAX >> 20))
+            }
+            Schema::Avro(schema) => Ok(Payload::decoded("avro", schema.to_json(&body)?)),
+            Schema::Protobuf(schema) => Ok(Payload::decoded("protobuf", schema.to_json(&body)?)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::{Offset, PartitionIndex};
+
+    use super::*;
+
+    async fn decode(topic: &str, format: Format, key: &'static [u8]) -> (&'static str, String) {
+        let mut record = ConsumedRecord::new(topic, PartitionIndex(0), Offset(0));
+        record.key = Some(Bytes::from_static(key));
+        let decoded = Decoder::new(topic, Formats { key: format, value: Format::Auto }, None)
+            .decode(&record)
+            .await;
+        assert_eq!(decoded.value.format(), "null");
+        let text = String::from_utf8_lossy(decoded.key.content.as_ref().unwrap()).into_owned();
+        (decoded.key.format(), decoded.key.error.unwrap_or(text))
+    }
+
+    #[tokio::test]
+    async fn formats_are_detected_or_follow_the_choice() {
+        for (format, bytes, expected) in [
+            (Format::Auto, &b" {\"a\":1}"[..], "json"),
+            (Format::Auto, b"{\"a\":", "text"),
+            (Format::Auto, b"", "text"),
+            (Format::Auto, b"\0\0\0\0\0\0\0\x07", "hex"),
+            (Format::Auto, b"\xff", "hex"),
+            (Format::Text, b"\xff", "text"),
+            (Format::Hex, b"{}", "hex"),
+        ] {
+            assert_eq!(decode("t", format, bytes).await.0, expected, "{bytes:?}");
+        }
+        assert_eq!(
+            decode("t", Format::Integer, b"\xff\xff\xff\xfe").await,
+            ("integer", "-2".to_owned())
+        );
+        assert_eq!(
+            decode("t", Format::Integer, b"\x7f\xff\xff\xff\xff\xff\xff\xff").await.1,
+            i64::MAX.to_string()
+        );
+        assert_eq!(
+            decode("t", Format::Integer, b"abc").await.1,
+            "an integer has 2, 4 or 8 bytes, not 3"
+        );
+    }
+
+    #[tokio::test]
+    async fn internal_topics_are_decoded() {
+        let commit =
+            decode("__consumer_offsets", Format::Auto, b"\0\x01\0\x01g\0\x01t\0\0\0\x02").await;
+        assert_eq!(
+            commit,
+            (
+                "internal",
+                r#"{"type":"OffsetCommit","group":"g","topic":"t","partition":2}"#.to_owned()
+            )
+        );
+        assert_eq!(
+            decode("__consumer_offsets", Format::Auto, b"\0\x63").await,
+            ("hex", "the record type is unknown".to_owned())
+        );
+    }
+}

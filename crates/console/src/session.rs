@@ -1,0 +1,186 @@
+//! Sessions: a user's connections to the cluster, and the limits on their number and lifetime.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ottla_client::{Admin, Client, ClientOptions};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::api::{Job, LagHistories};
+use crate::routes::Console;
+
+const SESSIONS_MAX: usize = 32;
+const SESSIONS_PER_USER_MAX: usize = 8;
+const REQUESTS_PER_SESSION_MAX: usize = 16;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// Connections are replaced at this age. That frees cached metadata, and ends the access of a deleted user.
+const CLIENT_LIFETIME: Duration = Duration::from_secs(5 * 60);
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The client id, for quotas and logs.
+const CLIENT_ID: &str = "ottla-console";
+/// Timeouts are short because a person is waiting, and views retry by themselves.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The SHA-256 of a session's cookie, so that lookups take no time that depends on the cookie. `None` is the session
+/// that all users share if there is no sign-in.
+pub(crate) type SessionKey = Option<[u8; 32]>;
+
+pub(crate) struct Session {
+    /// The name that the user signed in with.
+    pub(crate) user: Option<String>,
+    pub(crate) options: ClientOptions,
+    pub(crate) requests: Semaphore,
+    pub(crate) lag_histories: Mutex<LagHistories>,
+    pub(crate) job: Mutex<Option<Job>>,
+    clients: Mutex<Option<Clients>>,
+}
+
+struct Clients {
+    admin: Admin,
+    /// Records are read on separate connections, because a quota mutes the connection that exceeded it.
+    reader: Client,
+    created_at: Instant,
+}
+
+impl Session {
+    pub(crate) fn new(user: Option<String>, mut options: ClientOptions) -> Self {
+        if options.connection.client_id == "ottla" {
+            CLIENT_ID.clone_into(&mut options.connection.client_id);
+        }
+        (options.api_timeout, options.start_patience) = (REQUEST_TIMEOUT, Duration::ZERO);
+        options.connection.request_timeout = REQUEST_TIMEOUT;
+        options.connection.outbound.connect_timeout = CONNECT_TIMEOUT;
+        let (lag_histories, job, clients) = Default::default();
+        let requests = Semaphore::new(REQUESTS_PER_SESSION_MAX);
+        Self { user, options, requests, lag_histories, job, clients }
+    }
+
+    pub(crate) fn admin(&self) -> Admin {
+        self.with_clients(|clients| clients.admin.clone())
+    }
+
+    pub(crate) fn reader(&self) -> Client {
+        self.with_clients(|clients| clients.reader.clone())
+    }
+
+    fn with_clients<T>(&self, read: impl FnOnce(&Clients) -> T) -> T {
+        let client = || Client::new(self.options.clone());
+        let new = || Clients {
+            admin: Admin::new(client()),
+            reader: client(),
+            created_at: Instant::now(),
+        };
+        read(self.clients.lock().get_or_insert_with(new))
+    }
+}
+
+struct Entry {
+    session: Arc<Session>,
+    created_at: Instant,
+    used_at: Instant,
+}
+
+impl Entry {
+    fn is_live(&self, now: Instant) -> bool {
+        let has_running_job = self.session.job.lock().as_ref().is_some_and(Job::is_running);
+        now - self.created_at < LIFETIME && (now - self.used_at < IDLE_TIMEOUT || has_running_job)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions(HashMap<SessionKey, Entry>);
+
+impl Sessions {
+    pub(crate) fn get(&mut self, key: &SessionKey, now: Instant) -> Option<Arc<Session>> {
+        let entry = self.0.get_mut(key).filter(|entry| entry.is_live(now))?;
+        entry.used_at = now;
+        Some(entry.session.clone())
+    }
+
+    /// At a limit, the least recently used session ends: the same user's, if that user has too many.
+    pub(crate) fn insert(&mut self, key: SessionKey, session: Arc<Session>, now: Instant) {
+        let is_own = |entry: &Entry| entry.session.user == session.user;
+        let has_too_many = SESSIONS_PER_USER_MAX <= self.0.values().filter(|it| is_own(it)).count();
+        if has_too_many || SESSIONS_MAX <= self.0.len() {
+            let candidates = self.0.iter().filter(|(_, entry)| !has_too_many || is_own(entry));
+            if let Some(oldest) =
+                candidates.min_by_key(|(_, entry)| entry.used_at).map(|(key, _)| *key)
+            {
+                self.0.remove(&oldest);
+            }
+        }
+        self.0.insert(key, Entry { session, created_at: now, used_at: now });
+        assert!(self.0.len() <= SESSIONS_MAX, "too many sessions");
+    }
+
+    pub(crate) fn remove(&mut self, key: &SessionKey) {
+        self.0.remove(key);
+    }
+
+    /// Drops expired sessions and old connections; returns whether there were any.
+    fn expire(&mut self, now: Instant) -> bool {
+        let before = self.0.len();
+        self.0.retain(|_, entry| entry.is_live(now));
+        let is_old = |clients: &mut Clients| CLIENT_LIFETIME <= now - clients.created_at;
+        let closed = self.0.values().filter_map(|it| it.session.clients.lock().take_if(is_old));
+        0 < closed.count() || self.0.len() < before
+    }
+}
+
+/// Expires sessions, and samples the lag of the groups that their users have viewed.
+pub(crate) async fn run_housekeeping(console: Weak<Console>) {
+    loop {
+        tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
+        let Some(console) = console.upgrade() else { return };
+        let mut sessions = console.sessions.lock();
+        if sessions.expire(Instant::now()) {
+            ottla_sys::release_free_memory();
+        }
+        for entry in sessions.0.values() {
+            tokio::task::spawn_local(crate::api::sample_lags(
+                console.clone(),
+                entry.session.clone(),
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sign_in(sessions: &mut Sessions, id: u8, user: &str, now: Instant) {
+        let session = Session::new(Some(user.to_owned()), ClientOptions::new(Vec::new()));
+        sessions.insert(Some([id; 32]), Arc::new(session), now);
+    }
+
+    #[test]
+    fn one_user_cannot_end_the_sessions_of_others() {
+        let (mut sessions, start) = (Sessions::default(), Instant::now());
+        let at = |seconds: u8| start + Duration::from_secs(seconds.into());
+        sign_in(&mut sessions, 0, "alice", start);
+        (1..100).for_each(|id| sign_in(&mut sessions, id, "mallory", at(id)));
+        assert_eq!(sessions.0.len(), 1 + SESSIONS_PER_USER_MAX);
+        assert!(sessions.get(&Some([0; 32]), at(100)).is_some());
+        (101..200).for_each(|id| sign_in(&mut sessions, id, &format!("user{id}"), at(id)));
+        assert_eq!(sessions.0.len(), SESSIONS_MAX);
+    }
+
+    #[test]
+    fn sessions_end_when_idle_or_old() {
+        let (mut sessions, start) = (Sessions::default(), Instant::now());
+        sign_in(&mut sessions, 1, "idle", start);
+        sign_in(&mut sessions, 2, "busy", start);
+        assert!(sessions.get(&Some([1; 32]), start + IDLE_TIMEOUT).is_none());
+        let uses = (1..100)
+            .take_while(|n| sessions.get(&Some([2; 32]), start + IDLE_TIMEOUT / 2 * *n).is_some());
+        assert_eq!(uses.count(), 47);
+        assert!(sessions.expire(start + LIFETIME) && sessions.0.is_empty());
+    }
+}

@@ -1,0 +1,161 @@
+//! Signing in and out. The brokers check the credentials; the browser keeps only a random cookie.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::header;
+use axum::http::request::Parts;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ottla_auth::ScramMechanism;
+use ottla_client::Login;
+use ottla_config::ConsoleMode;
+use ottla_types::Secret;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+use tokio::time::Instant;
+
+use crate::api::ApiError;
+use crate::guard;
+use crate::routes::Console;
+use crate::session::{Session, SessionKey};
+
+/// Slows down guessing. The brokers add `connection.failed.authentication.delay.ms`.
+const FAILURE_DELAY: Duration = Duration::from_millis(250);
+
+#[derive(Deserialize)]
+pub(crate) struct Credentials {
+    #[serde(default)]
+    user: String,
+    /// The password, or the access code.
+    password: String,
+    #[serde(default)]
+    mechanism: String,
+}
+
+/// Returns the request's session; `None` if the user must sign in.
+pub(crate) fn find_session(
+    console: &Console,
+    request: &Parts,
+) -> Result<Option<Arc<Session>>, ApiError> {
+    let now = Instant::now();
+    for key in cookie_keys(request).chain([None]) {
+        if let Some(session) = console.sessions.lock().get(&key, now) {
+            return Ok(Some(session));
+        }
+    }
+    let (options, mechanisms) =
+        console.settings.cluster.client_options().map_err(ApiError::unavailable)?;
+    if !mechanisms.is_empty() || console.settings.access_code.is_some() {
+        return Ok(None);
+    }
+    let shared = Arc::new(Session::new(None, options));
+    console.sessions.lock().insert(None, shared.clone(), now);
+    Ok(Some(shared))
+}
+
+/// What the page needs before it shows a view or the sign-in form.
+pub(crate) fn describe_session(console: &Console, request: &Parts) -> Result<Value, ApiError> {
+    let settings = &console.settings;
+    let Some(session) = find_session(console, request)? else {
+        let (_, mechanisms) = settings.cluster.client_options().map_err(ApiError::unavailable)?;
+        return Ok(json!({"signedIn": false, "mechanisms": mechanisms}));
+    };
+    let brokers = Vec::from_iter(session.options.bootstrap.iter().map(ToString::to_string));
+    Ok(json!({
+        "signedIn": true,
+        "user": session.user,
+        "canSignOut": session.user.is_some() || settings.access_code.is_some(),
+        "readOnly": settings.mode == ConsoleMode::ReadOnly,
+        "brokers": brokers.join(","),
+        "hasSchemaRegistry": settings.schema_registry.is_some(),
+        "version": env!("CARGO_PKG_VERSION"),
+    }))
+}
+
+/// Starts a session, and returns the `Set-Cookie` header for it.
+pub(crate) async fn sign_in(
+    console: &Console,
+    request: &Parts,
+    credentials: Credentials,
+) -> Result<String, ApiError> {
+    let _permit = console.sign_ins.acquire().await;
+    let session = authenticate(console, credentials).await;
+    if session.is_err() {
+        tokio::time::sleep(FAILURE_DELAY).await;
+    }
+    let token = URL_SAFE_NO_PAD.encode(ottla_sys::random_bytes::<32>());
+    console.sessions.lock().insert(key_of(&token), Arc::new(session?), Instant::now());
+    Ok(cookie(console, request, &token))
+}
+
+async fn authenticate(console: &Console, credentials: Credentials) -> Result<Session, ApiError> {
+    let Credentials { user, password, mechanism } = credentials;
+    let password = Secret::from(password);
+    let (mut options, mechanisms) =
+        console.settings.cluster.client_options().map_err(ApiError::unavailable)?;
+    if mechanisms.is_empty() {
+        let matches = |code: &Secret| {
+            code.expose().as_bytes().ct_eq(password.expose().trim().as_bytes()).into()
+        };
+        return match console.settings.access_code.as_ref().is_some_and(matches) {
+            true => Ok(Session::new(None, options)),
+            false => Err(ApiError::denied(
+                "the access code is wrong; `ottla console` printed it when it started",
+            )),
+        };
+    }
+    if !mechanisms.contains(&mechanism) {
+        return Err(ApiError::invalid(format!(
+            "the mechanism must be one of {}",
+            mechanisms.join(", ")
+        )));
+    }
+    options.connection.login = Some(match ScramMechanism::from_name(&mechanism) {
+        Some(mechanism) => {
+            Login::Scram { mechanism, user: user.clone(), password, is_token: false }
+        }
+        None => Login::Plain { user: user.clone(), password },
+    });
+    let session = Session::new(Some(user), options);
+    session.admin().client().connect_to_any_broker().await?;
+    Ok(session)
+}
+
+/// Ends the request's session, and returns the `Set-Cookie` header that deletes its cookie.
+pub(crate) fn sign_out(console: &Console, request: &Parts) -> String {
+    cookie_keys(request).for_each(|key| console.sessions.lock().remove(&key));
+    cookie(console, request, "") + "; Max-Age=0"
+}
+
+/// Without a `Path`, the cookie is sent only to the directory of the request that set it, which is the API.
+fn cookie(console: &Console, request: &Parts, token: &str) -> String {
+    let origin = request.headers.get(header::ORIGIN);
+    let is_encrypted = console.settings.is_encrypted
+        || origin.is_some_and(|it| it.as_bytes().starts_with(b"https:"));
+    let secure = if is_encrypted { "; Secure" } else { "" };
+    format!("{}={token}; HttpOnly; SameSite=Strict{secure}", cookie_name(request))
+}
+
+/// Browsers share cookies between the ports of a host, so two consoles need different names.
+fn cookie_name(request: &Parts) -> String {
+    format!(
+        "ottla-console-{}",
+        guard::host_header(request).and_then(|it| it.port_u16()).unwrap_or(0)
+    )
+}
+
+fn cookie_keys(request: &Parts) -> impl Iterator<Item = SessionKey> {
+    let name = cookie_name(request);
+    let lines = request.headers.get_all(header::COOKIE).into_iter();
+    // Other applications' cookies may not be ASCII.
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let pairs = pairs.filter_map(|pair| std::str::from_utf8(pair).ok()?.trim().split_once('='));
+    pairs.filter(move |(key, _)| *key == name).map(|(_, token)| key_of(token))
+}
+
+fn key_of(token: &str) -> SessionKey {
+    Some(Sha256::digest(token).into())
+}

@@ -1,0 +1,251 @@
+// Explains why a group's consumers are stuck. Pure: the views load the evidence.
+
+import { count, duration, plural, quotaValue, ranges } from "./format";
+import { href } from "./router";
+import type { Connection, Group, GroupEvent, LagSample, OpenTransaction, Quota, QuotaUsage } from "./types";
+
+export interface Finding {
+  severity: "failed" | "warning" | "note";
+  title: string;
+  /** The affected resources, or the evidence. */
+  detail?: string;
+  /** What to do; text in backticks is code. */
+  advice: string;
+  link?: [label: string, url: string];
+}
+
+export interface Evidence {
+  nowMs: number;
+  group: Group;
+  history: LagSample[];
+  transactions: OpenTransaction[];
+  events: GroupEvent[];
+  usages: QuotaUsage[];
+  connections: Connection[];
+  /** The configured quotas, if the cluster does not report their usage. */
+  quotas: Quota[];
+}
+
+const LOOP_WINDOW_MS = 15 * 60_000;
+const LOOP_ACTIVE_MS = 6 * 60_000;
+const LOOP_REBALANCES = 3;
+const LONG_TRANSACTION_SECONDS = 10;
+const STALL_MS = 60_000;
+const POISON_DELIVERIES = 3;
+
+export function diagnose(evidence: Evidence): Finding[] {
+  const { group, nowMs } = evidence;
+  const consumed = new Set(group.offsets.map((it) => `${it.topic}-${it.partition}`));
+  const causes = [
+    ...transactionFindings(evidence.transactions.filter((it) => consumed.has(`${it.topic}-${it.partition}`))),
+    ...rebalanceLoop(evidence.events, nowMs),
+    ...quotaFindings(evidence),
+    ...stateFindings(group),
+  ];
+  return causes.some((it) => it.severity !== "note") ? causes : [...stall(evidence), ...causes];
+}
+
+function list(names: string[]): string {
+  return names.slice(0, 5).join(", ") + (names.length > 5 ? ` and ${names.length - 5} more` : "");
+}
+
+export function transactionFindings(transactions: OpenTransaction[]): Finding[] {
+  const where = (all: OpenTransaction[]): string =>
+    list(all.map((it) => `${it.topic}-${it.partition} from offset ${it.from_offset}`));
+  const hanging = transactions.filter((it) => it.hangs);
+  const long = transactions.filter((it) => !it.hangs && (it.open_for_seconds ?? 0) >= LONG_TRANSACTION_SECONDS);
+  const findings: Finding[] = [];
+  if (hanging.length > 0) {
+    findings.push({
+      severity: "failed",
+      title: "A hanging transaction blocks read_committed consumers",
+      detail: where(hanging),
+      advice: "No coordinator tracks it, so it never times out. Abort it.",
+      link: ["Show transactions", href("transactions")],
+    });
+  }
+  if (long.length > 0) {
+    const oldest = long.reduce((one, other) =>
+      (one.open_for_seconds ?? 0) < (other.open_for_seconds ?? 0) ? other : one,
+    );
+    findings.push({
+      severity: "warning",
+      title: `Transaction ${oldest.transactional_id} has been open for ${duration(oldest.open_for_seconds)}`,
+      detail: where(long),
+      advice:
+        "Consumers with `isolation.level=read_committed` wait until it ends or times out. If its producer is stuck, fence it.",
+      link: ["Show transactions", href("transactions")],
+    });
+  }
+  return findings;
+}
+
+/** What an event says about the cause of a rebalance, and what to do; undefined if it is not a disruption. */
+function disruption({ change, why }: GroupEvent): [cause: string, advice: string] | undefined {
+  if (why === "too slow in a rebalance" || why?.includes("poll timeout")) {
+    return ["members do not poll in time", "Raise `max.poll.interval.ms`, or lower `max.poll.records`."];
+  }
+  if (why === "no heartbeat") {
+    return ["members stop sending heartbeats", "Look for crashes, long GC pauses or network problems on their hosts."];
+  }
+  if (change === "left") {
+    const advice = "Check whether the consumers restart. With `group.instance.id`, a restart causes no rebalance.";
+    return [`members leave the group${why ? ` (${why})` : ""}`, advice];
+  }
+  if (change === "asked for a rebalance") {
+    return [`members request rebalances${why ? ` (${why})` : ""}`, "Check whether their subscriptions keep changing."];
+  }
+  return undefined;
+}
+
+/** A loop is several recent rebalances that members caused by leaving or asking. Joining alone is a group starting. */
+export function rebalanceLoop(events: GroupEvent[], nowMs: number): Finding[] {
+  const recent = events.filter((it) => nowMs - it.atMs <= LOOP_WINDOW_MS);
+  const disrupted = rebalances(recent).filter((it) => it.events.some(disruption));
+  const last = disrupted.at(-1);
+  const hasRejoins =
+    disrupted[0] && recent.some((it) => it.change === "joined" && it.atMs > (disrupted[0]?.endMs ?? nowMs));
+  const onlyLeft = recent.every((it) => !disruption(it) || it.change !== "asked for a rebalance") && !hasRejoins;
+  if (!last || disrupted.length < LOOP_REBALANCES || nowMs - last.startMs > LOOP_ACTIVE_MS || onlyLeft) return [];
+  const tally = new Map<string, [times: number, advice: string]>();
+  for (const [cause, advice] of recent.map(disruption).filter((it) => it !== undefined)) {
+    tally.set(cause, [(tally.get(cause)?.[0] ?? 0) + 1, advice]);
+  }
+  const [cause, [, advice]] = [...tally].reduce((one, other) => (one[1][0] < other[1][0] ? other : one));
+  const id = last.events[0]?.group;
+  return [
+    {
+      severity: "warning",
+      title: `Group ${id} keeps rebalancing`,
+      detail: `${plural(disrupted.length, "rebalance")} in the last 15 minutes, mostly because ${cause}`,
+      advice,
+      link: ["Show the timeline", href("group", { id, tab: "rebalances" })],
+    },
+  ];
+}
+
+export interface Rebalance {
+  startMs: number;
+  /** Undefined while it is in progress. */
+  endMs: number | undefined;
+  /** The coordinator's summary of the result. */
+  outcome: string | null;
+  /** The membership events that caused it or happened during it. */
+  events: GroupEvent[];
+  hasBegun: boolean;
+}
+
+/** Groups one group's events, oldest first, into rebalances. */
+export function rebalances(events: GroupEvent[]): Rebalance[] {
+  const all: Rebalance[] = [];
+  for (const event of events) {
+    let current = all.at(-1);
+    if (!current || current.endMs !== undefined) {
+      current = { startMs: event.atMs, endMs: undefined, outcome: null, events: [], hasBegun: false };
+      all.push(current);
+    }
+    if (event.change === "rebalance ended") Object.assign(current, { endMs: event.atMs, outcome: event.why });
+    else if (event.change !== "rebalance began") current.events.push(event);
+    else if (!current.hasBegun) Object.assign(current, { startMs: event.atMs, hasBegun: true });
+  }
+  return all;
+}
+
+/** Whether a quota's usage includes a client. An empty user or client id stands for any. */
+export function covers(usage: QuotaUsage, clientId: string, principal: string | null | undefined): boolean {
+  const user = principal?.slice(principal.indexOf(":") + 1);
+  return (usage.clientId === "" || usage.clientId === clientId) && (usage.user === "" || usage.user === user);
+}
+
+export function throttledFinding(usage: QuotaUsage): Finding {
+  const who = [usage.user && `user ${usage.user}`, usage.clientId && `client ${usage.clientId}`].filter(Boolean);
+  return {
+    severity: "warning",
+    title: `A quota throttles ${who.join(", ") || "clients without an id"}`,
+    detail: `${usage.quota} is ${quotaValue(usage.quota, usage.limit)} per broker; throttled requests wait ${duration(usage.throttledMs / 1000)} on average`,
+    advice: "Raise the quota, or reduce the client's traffic.",
+    link: ["Show quotas", href("quotas")],
+  };
+}
+
+/** The throttled quotas, each once although several brokers report it. */
+export function throttled(usages: QuotaUsage[]): QuotaUsage[] {
+  const sorted = usages.filter((it) => it.throttledMs > 0).sort((one, other) => one.throttledMs - other.throttledMs);
+  return [...new Map(sorted.map((it) => [JSON.stringify([it.quota, it.user, it.clientId]), it])).values()];
+}
+
+function quotaFindings({ group, usages, connections, quotas }: Evidence): Finding[] {
+  const clientIds = new Set(group.members.map((it) => it.client_id));
+  const clients = [
+    ...[...clientIds].map((clientId) => ({ clientId, principal: null })),
+    ...connections.filter((it) => clientIds.has(it.clientId)),
+  ];
+  const slowsConsumers = ({ quota }: { quota: string }): boolean =>
+    ["consumer_byte_rate", "request_percentage"].includes(quota);
+  const active = throttled(usages.filter(slowsConsumers)).filter((usage) =>
+    clients.some((it) => covers(usage, it.clientId, it.principal)),
+  );
+  const mayApply = quotas.filter(slowsConsumers).filter(({ components }) => {
+    const clientId = components["client-id"];
+    return clientIds.size > 0 && BigInt(group.total_lag) > 0n && (clientId == null || clientIds.has(clientId));
+  });
+  if (mayApply.length === 0) return active.slice(0, 5).map(throttledFinding);
+  const detail = list(mayApply.map((it) => `${it.quota} of ${it.entity} is ${quotaValue(it.quota, it.limit)}`));
+  const advice = "Check the consumers' `fetch-throttle-time-avg` metric.";
+  return [
+    { severity: "note", title: "A quota may limit this group", detail, advice, link: ["Show quotas", href("quotas")] },
+  ];
+}
+
+function stateFindings(group: Group): Finding[] {
+  const findings: Finding[] = [];
+  const unavailable = group.offsets.filter((it) => it.end === null);
+  if (unavailable[0]) {
+    const { topic } = unavailable[0];
+    findings.push({
+      severity: "failed",
+      title: `${plural(unavailable.length, "partition")} did not report an end offset`,
+      detail: `${topic}: ${ranges(unavailable.filter((it) => it.topic === topic).map((it) => it.partition))}`,
+      advice: "The leader may be down, or the topic deleted.",
+      link: ["Show partitions", href("topic", { name: topic, tab: "partitions" })],
+    });
+  }
+  if (group.members.length === 0 && BigInt(group.total_lag) > 0n) {
+    const advice =
+      "Start a consumer. Consumers that assign their own partitions are not members, and may still be running.";
+    findings.push({ severity: "warning", title: "The group has lag but no members", advice });
+  }
+  const poison = group.in_flight?.find((it) => it.deliveries >= POISON_DELIVERIES);
+  if (poison) {
+    findings.push({
+      severity: "warning",
+      title: `A record has been delivered ${poison.deliveries} times`,
+      detail: `${poison.topic}-${poison.partition}, offset ${poison.oldest}`,
+      advice: "Its consumers release it or time out. Read it, and archive it if it cannot be processed.",
+      link: ["Show records in flight", href("group", { id: group.group, tab: "in-flight" })],
+    });
+  }
+  return findings;
+}
+
+/** Lag in seconds that grows as fast as the clock means that the committed offset does not move. */
+function stall({ group, history, nowMs }: Evidence): Finding[] {
+  const [latest, earlier] = [history.at(-1), history.findLast(([atMs]) => nowMs - atMs >= STALL_MS)];
+  if (latest?.[2] == null || !earlier?.[2] || latest[2] - earlier[2] < (latest[0] - earlier[0]) / 1000 - 2) return [];
+  const oldest = group.offsets.reduce((one, other) =>
+    (one.lag_seconds ?? 0) < (other.lag_seconds ?? 0) ? other : one,
+  );
+  return [
+    {
+      severity: "warning",
+      title: "The group has not committed past a record for over a minute",
+      detail: `${oldest.topic}-${oldest.partition}, offset ${oldest.committed}; ${count(oldest.lag)} behind`,
+      advice: "The consumer may be blocked, paused, or failing on this record. Check its log.",
+      link: ["Show the record", recordLink(oldest.topic, oldest.partition, String(oldest.committed))],
+    },
+  ];
+}
+
+export function recordLink(name: string, partition: number, offset: string): string {
+  return href("topic", { name, partition, from: "offset", at: offset, open: `${partition}:${offset}` });
+}

@@ -1,0 +1,35 @@
+// Indents JSON without parsing it, so that numbers keep their digits and truncated text still works.
+
+export interface Token {
+  kind: "name" | "string" | "literal" | "plain";
+  text: string;
+}
+
+const INDENT_MAX = 24;
+
+export function indentJson(json: string): Token[] {
+  const tokens: Token[] = [];
+  let depth = 0;
+  const plain = (text: string): void => {
+    const last = tokens.at(-1);
+    if (last?.kind === "plain") last.text += text;
+    else tokens.push({ kind: "plain", text });
+  };
+  const newLine = (): string => `\n${"  ".repeat(Math.max(Math.min(depth, INDENT_MAX), 0))}`;
+  for (const [text] of json.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"?|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/gs)) {
+    if (text === "{" || text === "[") {
+      depth += 1;
+      plain(text + newLine());
+    } else if (text === "}" || text === "]") {
+      depth -= 1;
+      plain(newLine() + text);
+    } else if (text === ":") {
+      const name = tokens.at(-1);
+      if (name?.kind === "string") name.kind = "name";
+      plain(": ");
+    } else if (text === ",") plain(text + newLine());
+    else if (/^[{[]/.test(text)) plain(text.replace(/\s/g, ""));
+    else tokens.push({ kind: text.startsWith('"') ? "string" : "literal", text });
+  }
+  return tokens;
+}

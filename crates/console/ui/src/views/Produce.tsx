@@ -1,0 +1,82 @@
+// Produces one record.
+
+import type { JSX } from "preact";
+import { Field, Notice, Options } from "../components/basics";
+import { CommandLine, Dialog } from "../components/dialogs";
+import { call, events } from "../lib/api";
+import { commandLine, lines, quote, words } from "../lib/command";
+import { useConsole, useForm } from "../lib/hooks";
+import type { Int } from "../lib/types";
+
+function isInvalidJson(text: string): boolean {
+  try {
+    return /^\s*[{[]/.test(text) && JSON.parse(text) === undefined;
+  } catch {
+    return true;
+  }
+}
+
+export function Produce({ name, partitions }: { name: string; partitions: number }): JSX.Element {
+  const [form, bind] = useForm({ key: "", value: "", headers: "", partition: "", encoding: "text" });
+  const headers = lines(form.headers).map((line) => {
+    const at = line.indexOf("=");
+    return at < 0 ? [line, null] : [line.slice(0, at), line.slice(at + 1)];
+  });
+  const value =
+    form.encoding === "base64"
+      ? { value_base64: form.value.replace(/\s/g, "") }
+      : { value: form.encoding === "null" ? null : form.value };
+  const line = JSON.stringify({
+    key: form.key || undefined,
+    ...value,
+    headers: headers.length > 0 ? headers : undefined,
+  });
+  const command = commandLine(
+    useConsole().brokers,
+    words("produce", [name], { input: "json", partition: form.partition }),
+  );
+  const produce = async (): Promise<string[]> => {
+    const partition = form.partition === "" ? null : Number(form.partition);
+    const sent = await call<{ partition: number; offset: Int }>("produce", { topic: name, line, partition });
+    events.dispatchEvent(new Event("changed"));
+    return [`Produced to partition ${sent.partition} at offset ${sent.offset}`];
+  };
+  return (
+    <Dialog title={`Produce to ${name}`} submit="Produce" onSubmit={produce}>
+      <Field label="Key">
+        <input class="mono" placeholder="null" spellcheck={false} {...bind("key")} />
+      </Field>
+      {form.encoding !== "null" && (
+        <Field label="Value">
+          <textarea class="mono" rows={6} spellcheck={false} {...bind("value")} />
+        </Field>
+      )}
+      {form.encoding === "text" && isInvalidJson(form.value) && (
+        <small class="muted">This is not valid JSON. It is sent as it is.</small>
+      )}
+      {form.encoding === "null" && (
+        <Notice tone="warning">In a compacted topic, a tombstone deletes the earlier records with this key.</Notice>
+      )}
+      <div class="row">
+        <Field label="Encoding">
+          <select {...bind("encoding")}>
+            <Options
+              of={[
+                ["text", "Text or JSON"],
+                ["base64", "Base64"],
+                ["null", "Null (tombstone)"],
+              ]}
+            />
+          </select>
+        </Field>
+        <Field label="Partition">
+          <input type="number" min={0} max={partitions - 1} placeholder="by key" {...bind("partition")} />
+        </Field>
+      </div>
+      <Field label="Headers" hint="One name=value per line.">
+        <textarea class="mono" rows={2} spellcheck={false} {...bind("headers")} />
+      </Field>
+      <CommandLine text={`printf '%s\\n' ${quote(line)} | ${command}`} />
+    </Dialog>
+  );
+}

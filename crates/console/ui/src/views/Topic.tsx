@@ -1,0 +1,300 @@
+// One topic: its records, partitions, consumers and configs.
+
+import type { JSX } from "preact";
+import {
+  Await,
+  Badge,
+  Empty,
+  Field,
+  GroupLink,
+  Incomplete,
+  Name,
+  Notice,
+  Options,
+  Page,
+  Stats,
+  selectedTab,
+  Tabs,
+} from "../components/basics";
+import { Configs } from "../components/Configs";
+import { Change, Open } from "../components/dialogs";
+import { Table } from "../components/Table";
+import { call } from "../lib/api";
+import { words } from "../lib/command";
+import { approximate, bytes, count, distance, NONE, plural, sum } from "../lib/format";
+import { useForm, useLoad, usePrevious } from "../lib/hooks";
+import { href, parameter } from "../lib/router";
+import type { GroupOffsets, Partition, Topic } from "../lib/types";
+import { GroupState } from "./Groups";
+import { Produce } from "./Produce";
+import { Reassign } from "./Reassignments";
+import { Records } from "./Records";
+
+interface Props {
+  name: string;
+  topic: Topic;
+}
+
+const TABS: [string, string][] = [
+  ["records", "Records"],
+  ["partitions", "Partitions"],
+  ["consumers", "Consumers"],
+  ["configs", "Configs"],
+];
+
+const recordsIn = (partitions: Partition[]): bigint => sum(partitions.map((it) => distance(it.start, it.end)));
+const isComplete = (topic: Topic): boolean => topic.partitions.every((it) => it.start !== null && it.end !== null);
+
+function sizeOf({ partitions }: Topic): number | null {
+  return partitions.every((it) => it.bytes === null) ? null : Number(sum(partitions.map((it) => it.bytes)));
+}
+
+function rate(before: Topic | undefined, now: Topic): string {
+  if (!before || !isComplete(before) || !isComplete(now) || now.atMs <= before.atMs) return NONE;
+  const added = sum(now.partitions.map((it) => it.end)) - sum(before.partitions.map((it) => it.end));
+  return approximate((Math.max(Number(added), 0) * 1000) / (now.atMs - before.atMs));
+}
+
+export function TopicPage(): JSX.Element {
+  const [name, tab] = [parameter("name"), selectedTab(TABS)];
+  const loaded = useLoad(name, (signal) => call<Topic>("topic", { name }, signal), 3);
+  const [topic, previous] = [loaded.data, usePrevious(loaded.data)];
+  const actions = topic && !topic.internal && (
+    <>
+      <Open dialog={<DeleteRecords name={name} topic={topic} />}>Delete records</Open>
+      <Open dialog={<DeleteTopic name={name} topic={topic} />}>Delete topic</Open>
+      <Open class="primary" dialog={<Produce name={name} partitions={topic.partitions.length} />}>
+        Produce
+      </Open>
+    </>
+  );
+  return (
+    <Page
+      title={name}
+      parent={["Topics", "topics"]}
+      badges={topic?.internal && <Badge>internal</Badge>}
+      actions={actions}
+    >
+      <Await loaded={loaded}>
+        {(topic) => (
+          <>
+            <Incomplete errors={topic.errors} />
+            <Stats
+              items={[
+                ["Records", isComplete(topic) ? count(recordsIn(topic.partitions)) : NONE],
+                ["Records/s", rate(previous, topic)],
+                ["Size on disk", bytes(sizeOf(topic))],
+                ["Partitions", count(topic.partitions.length)],
+                ["Replicas", count(topic.partitions[0]?.replicas.length)],
+              ]}
+            />
+            <Tabs page="topic" keep={{ name }} tabs={TABS} />
+            {tab === "records" && (
+              <Records name={name} partitions={topic.partitions.length} isInternal={topic.internal} />
+            )}
+            {tab === "partitions" && <Partitions name={name} topic={topic} />}
+            {tab === "consumers" && <Consumers name={name} />}
+            {tab === "configs" && <Configs kind="topic" name={name} />}
+          </>
+        )}
+      </Await>
+    </Page>
+  );
+}
+
+function Replicas({ partition: { replicas, isr } }: { partition: Partition }): JSX.Element {
+  return (
+    <>
+      {replicas.map((id) => (
+        <Badge key={id} tone={isr.includes(id) ? "note" : "warning"}>
+          {id}
+          {!isr.includes(id) && " out of sync"}
+        </Badge>
+      ))}
+    </>
+  );
+}
+
+function Partitions({ name, topic }: Props): JSX.Element {
+  return (
+    <>
+      <div class="toolbar">
+        {!topic.internal && <Open dialog={<AddPartitions name={name} topic={topic} />}>Add partitions</Open>}
+        <Open dialog={<Reassign topic={name} />}>Reassign</Open>
+        <span class="muted">
+          Topic id <span class="mono">{topic.id}</span>
+        </span>
+      </div>
+      <Table
+        label="Partitions"
+        rows={topic.partitions}
+        rowKey={(it) => it.partition}
+        empty={<Empty title="The topic has no partitions" />}
+        columns={[
+          {
+            title: "Partition",
+            kind: "short",
+            sort: (it) => it.partition,
+            cell: (it) => <a href={href("topic", { name, partition: it.partition })}>Partition {it.partition}</a>,
+          },
+          {
+            title: "Leader",
+            sort: (it) => it.leader ?? -1,
+            cell: (it) => it.leader ?? <Badge tone="failed">offline</Badge>,
+          },
+          {
+            title: "Replicas",
+            kind: "short",
+            sort: (it) => it.isr.length - it.replicas.length,
+            cell: (it) => <Replicas partition={it} />,
+          },
+          { title: "Start offset", kind: "number", cell: (it) => it.start ?? NONE },
+          { title: "End offset", kind: "number", cell: (it) => it.end ?? NONE },
+          { title: "Records", amount: (it) => distance(it.start, it.end) },
+          { title: "Size on disk", amount: (it) => it.bytes, format: bytes },
+        ]}
+      />
+    </>
+  );
+}
+
+function Consumers({ name }: { name: string }): JSX.Element {
+  const loaded = useLoad(name, (signal) => call<GroupOffsets>("topic-groups", { topics: [name] }, signal), 10);
+  return (
+    <Await loaded={loaded}>
+      {({ offsets, unchecked }) => {
+        const groups = new Map<string, { id: string; state: string; partitions: number; lag: bigint }>();
+        for (const it of offsets) {
+          const { partitions, lag } = groups.get(it.group) ?? { partitions: 0, lag: 0n };
+          groups.set(it.group, {
+            id: it.group,
+            state: it.state,
+            partitions: partitions + 1,
+            lag: lag + (distance(it.committed, it.end) ?? 0n),
+          });
+        }
+        return (
+          <>
+            {unchecked > 0 && <Notice tone="warning">{plural(unchecked, "group")} could not be checked.</Notice>}
+            <Table
+              label="Consumers"
+              rows={[...groups.values()]}
+              rowKey={(it) => it.id}
+              sortBy="Group"
+              empty={
+                <Empty title="No group has committed an offset in this topic">
+                  A group appears here after its first commit.
+                </Empty>
+              }
+              columns={[
+                { title: "Group", kind: "wide", sort: (it) => it.id, cell: (it) => <GroupLink id={it.id} /> },
+                { title: "State", kind: "short", cell: (it) => <GroupState state={it.state} /> },
+                { title: "Partitions", amount: (it) => it.partitions },
+                { title: "Lag", amount: (it) => it.lag },
+              ]}
+            />
+          </>
+        );
+      }}
+    </Await>
+  );
+}
+
+function AddPartitions({ name, topic }: Props): JSX.Element {
+  const [form, bind] = useForm({ partitions: String(topic.partitions.length + 1) });
+  return (
+    <Change title={`Add partitions to ${name}`} submit="Add partitions" words={words("topic alter", [name], form)}>
+      <Field label="New partition count">
+        <input type="number" required min={topic.partitions.length + 1} {...bind("partitions")} />
+      </Field>
+      <Notice tone="warning">
+        Partitions cannot be removed again. Keys map to other partitions afterwards, which breaks their order.
+      </Notice>
+    </Change>
+  );
+}
+
+function DeleteTopic({ name, topic }: Props): JSX.Element {
+  const [form, bind] = useForm({ name: "" });
+  const [size, records] = [sizeOf(topic), plural(recordsIn(topic.partitions), "record")];
+  return (
+    <Change
+      title={`Delete ${name}`}
+      submit="Delete topic"
+      isDestructive
+      isReady={form.name === name}
+      words={words("topic delete", [name], { yes: true })}
+      next={href("topics")}
+    >
+      <Notice tone="failed">
+        This permanently deletes {isComplete(topic) ? records : "all records"} in{" "}
+        {plural(topic.partitions.length, "partition")}
+        {size !== null && ` (${bytes(size)} on disk)`}, the topic's configs, and every group's offsets for it.
+      </Notice>
+      <Field label="Type the topic's name to confirm">
+        <input autocomplete="off" {...bind("name")} />
+      </Field>
+    </Change>
+  );
+}
+
+function DeleteRecords({ name, topic }: Props): JSX.Element {
+  const [form, bind] = useForm({ scope: "time", time: "", offset: "", partition: "" });
+  const selected = topic.partitions.filter((it) => form.partition === "" || it.partition === Number(form.partition));
+  const date = new Date(form.time);
+  const before =
+    { end: "end", offset: form.offset.trim(), time: Number.isNaN(date.getTime()) ? "" : `@${date.toISOString()}` }[
+      form.scope
+    ] ?? "";
+  const below = (it: Partition): Partition =>
+    /^\d+$/.test(before) && BigInt(before) < BigInt(it.end ?? 0) ? { ...it, end: before } : it;
+  const amount = isComplete(topic) ? plural(recordsIn(selected.map(below)), "record") : "the records";
+  const loss = {
+    end: `all records (now ${amount})`,
+    offset: `${amount} before that offset`,
+    time: "every record before that time",
+  }[form.scope];
+  return (
+    <Change
+      title={`Delete records from ${name}`}
+      submit="Delete records"
+      isDestructive
+      isReady={before !== ""}
+      done="Deleted the records"
+      words={words("topic trim", [name], { before, partition: form.partition, yes: true })}
+    >
+      <div class="row">
+        <Field label="Delete">
+          <select {...bind("scope")}>
+            <Options
+              of={[
+                ["time", "Before a time"],
+                ["offset", "Before an offset"],
+                ["end", "All records"],
+              ]}
+            />
+          </select>
+        </Field>
+        {form.scope === "time" && (
+          <Field label="Local time">
+            <input type="datetime-local" step={1} required {...bind("time")} />
+          </Field>
+        )}
+        {form.scope === "offset" && (
+          <Field label="Offset">
+            <input inputMode="numeric" pattern="\d+" required {...bind("offset")} />
+          </Field>
+        )}
+        <Field label="Partition">
+          <input type="number" min={0} max={topic.partitions.length - 1} placeholder="all" {...bind("partition")} />
+        </Field>
+      </div>
+      {before && (
+        <Notice tone="failed">
+          This permanently deletes {loss} in {plural(selected.length, "partition")} of <Name text={name} />, whether or
+          not they were consumed.
+        </Notice>
+      )}
+    </Change>
+  );
+}

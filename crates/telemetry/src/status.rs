@@ -1,0 +1,102 @@
+//! Status pages as JSON: connections, quota usage, group history and traffic. The HTTP listener serves them whole, and
+//! the broker serves bounded versions over the Kafka protocol.
+
+use ottla_group::{GroupChange, GroupEvent, MemberId};
+use serde_json::{Value, json};
+
+use crate::Telemetry;
+
+/// The maximum number of rows in a bounded page.
+const ROWS_MAX: usize = 2_000;
+/// The maximum length of a string in a bounded page, in bytes. Clients choose most of the strings.
+const TEXT_MAX: usize = 512;
+
+impl Telemetry {
+    /// The connections with the most traffic.
+    pub fn clients_status(&self) -> Value {
+        let (total, rows) = self.clients.busiest_to_json(self.node.clock.now(), ROWS_MAX);
+        bounded_page(total, rows)
+    }
+
+    /// The quotas with the highest utilization.
+    pub fn quotas_status(&self) -> Value {
+        let mut usages = self.server.quota_usage();
+        usages.sort_by(|one, other| other.utilization().total_cmp(&one.utilization()));
+        bounded_page(usages.len(), usages.iter().take(ROWS_MAX).map(quota_to_json).collect())
+    }
+
+    /// The latest events of the selected groups, oldest first.
+    pub fn group_history_status(&self, is_selected: impl Fn(&str) -> bool) -> Value {
+        let mut events = self.coordinators.groups.history();
+        events.retain(|event| is_selected(event.group.as_str()));
+        let latest = events.iter().skip(events.len().saturating_sub(ROWS_MAX));
+        bounded_page(events.len(), latest.map(group_event_to_json).collect())
+    }
+
+    /// The last hour of throughput and latency.
+    pub fn traffic_status(&self) -> Value {
+        self.traffic.lock().to_json()
+    }
+}
+
+fn bounded_page(total: usize, mut rows: Vec<Value>) -> Value {
+    for value in rows.iter_mut().filter_map(Value::as_object_mut).flat_map(|row| row.values_mut()) {
+        if let Value::String(text) = value {
+            text.truncate(text.floor_char_boundary(TEXT_MAX));
+        }
+    }
+    json!({"total": total, "rows": rows})
+}
+
+pub(crate) fn quota_usage(telemetry: &Telemetry) -> Value {
+    telemetry.server.quota_usage().iter().map(quota_to_json).collect()
+}
+
+fn quota_to_json(usage: &crate::QuotaUsage) -> Value {
+    json!({
+        "quota": usage.kind.key(),
+        "user": usage.user,
+        "clientId": usage.client_id,
+        "limit": usage.limit,
+        "rate": usage.rate,
+        "throttledMs": usage.throttled_ms,
+    })
+}
+
+/// The recent history of the groups that this broker coordinates.
+pub(crate) fn group_history(telemetry: &Telemetry) -> Value {
+    let events = telemetry.coordinators.groups.history();
+    events.iter().map(group_event_to_json).collect()
+}
+
+fn group_event_to_json(event: &GroupEvent) -> Value {
+    let (change, member, why) = match &event.what {
+        GroupChange::Joined { member, client_id, client_host } => {
+            ("joined", Some(member), Some(format!("{client_id} at {client_host}")))
+        }
+        GroupChange::Asked(member, reason) => {
+            ("asked for a rebalance", Some(member), reason.clone())
+        }
+        GroupChange::Left(member, reason) => ("left", Some(member), reason.clone()),
+        GroupChange::Away(member) => ("left, and is expected back", Some(member), None),
+        GroupChange::Silent(member) => ("was removed", Some(member), Some("no heartbeat".into())),
+        GroupChange::Late(member) => {
+            ("was removed", Some(member), Some("too slow in a rebalance".into()))
+        }
+        GroupChange::Rebalancing => ("rebalance began", None, None),
+        GroupChange::Rebalanced { generation, members, took } => {
+            let summary = format!(
+                "generation {generation}, members: {members}, took {} ms",
+                took.as_millis()
+            );
+            ("rebalance ended", None, Some(summary))
+        }
+    };
+    json!({
+        "atMs": event.at.as_millis(),
+        "group": event.group.as_str(),
+        "change": change,
+        "member": member.map(MemberId::as_str),
+        "why": why,
+    })
+}
