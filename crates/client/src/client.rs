@@ -277,6 +277,11 @@ impl Client {
         }
     }
 
+    /// Frees the cached metadata of all topics. Connections stay open.
+    pub fn forget_topics(&self) {
+        drop(std::mem::take(&mut self.state().topics));
+    }
+
     /// Makes [`Self::connect_to_any_broker`] connect to a different broker next time, if more than one address is
     /// known.
     pub(crate) fn switch_broker(&self) {

@@ -86,6 +86,28 @@ impl ConsoleConfig {
                     .to_owned(),
             );
         }
+        for host in self.allowed_hosts.iter().filter(|it| it.contains([':', '/', '*'])) {
+            warnings.push(format!(
+                "ottla.console.allowed.hosts: {host} matches no host; use a host name without a scheme, port or wildcard"
+            ));
+        }
+        if let Some(name) = self.listener.as_ref().filter(|_| config.roles.broker) {
+            match config.listeners.broker().find(|it| it.name == *name) {
+                None => warnings.push(format!(
+                    "ottla.console.listener.name: this broker has no listener {name}"
+                )),
+                Some(selected)
+                    if !selected.protocol.has_sasl()
+                        && config.listeners.broker().any(|it| it.protocol.has_sasl()) =>
+                {
+                    warnings.push(format!(
+                        "ottla.console.listener.name: listener {name} has no SASL, so console users do not sign in \
+                         and act as User:ANONYMOUS"
+                    ));
+                }
+                Some(_) => {}
+            }
+        }
         for key in [REGISTRY_USER_INFO, REGISTRY_CA] {
             if self.schema_registry.is_none() && texts.contains_key(key) {
                 warnings.push(format!("{key} has no effect without {REGISTRY_URL}"));

@@ -670,3 +670,25 @@ fn controller_listener_is_added_only_without_a_file() {
         "{output}"
     );
 }
+
+#[test]
+fn console_is_off_on_an_exposed_listener_and_warns_about_unsafe_settings() {
+    use ottla_config::{ConsoleConfig, ConsoleMode};
+    let exposed = "ottla.http.listener=0.0.0.0:9404\n";
+    for (settings, expected) in [
+        (String::new(), ConsoleMode::Local),
+        (exposed.to_owned(), ConsoleMode::Off),
+        (format!("{exposed}ottla.console.mode=read-only"), ConsoleMode::ReadOnly),
+    ] {
+        let loaded = load(&input(&format!("{COMBINED}{settings}")), &NoLookup).unwrap();
+        assert_eq!(ConsoleConfig::read(&loaded.config, &loaded.settings.texts()).mode, expected);
+    }
+    for (settings, expected) in [
+        (format!("{exposed}ottla.console.mode=read-only"), "without authentication"),
+        ("ottla.console.allowed.hosts=a.example:9404".to_owned(), "a.example:9404 matches no host"),
+        ("ottla.console.listener.name=other".to_owned(), "has no listener OTHER"),
+    ] {
+        let summary = load_and_summarize(&format!("{COMBINED}{settings}"));
+        assert!(summary.contains(expected), "{summary}");
+    }
+}

@@ -10,7 +10,7 @@ mod topics;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -19,9 +19,10 @@ use ottla_client::ClientError;
 use ottla_config::ConsoleMode;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::routes::Console;
-use crate::session::Session;
+use crate::session::Caller;
 use crate::sign_in;
 
 pub(crate) use commands::Job;
@@ -31,6 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 const BODY_MAX: usize = 64 << 10;
 /// The limit for the calls whose request holds a record, or a position in each partition.
 const LARGE_BODY_MAX: usize = 16 << 20;
+/// Smaller requests and responses are bounded by the number of connections alone.
+const UNCOUNTED_BYTES_MAX: usize = 256 << 10;
 /// JavaScript's `Number.MAX_SAFE_INTEGER`.
 const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
 
@@ -64,7 +67,12 @@ pub(crate) async fn handle(
                     sign_in::find_session(console, request)?.ok_or_else(ApiError::signed_out)?;
                 // Permits are granted in order, and the session's comes first, so one user cannot take them all.
                 let _permits = (session.requests.acquire().await, console.requests.acquire().await);
-                Box::pin(dispatch(console, &session, name, body)).await.map(json_response)
+                let size = body.size_hint().upper().and_then(|it| usize::try_from(it).ok());
+                let request_buffer =
+                    reserve(&console.buffers, size.unwrap_or(usize::MAX).min(LARGE_BODY_MAX))?;
+                let value = Box::pin(dispatch(console, &session.caller(), name, body)).await?;
+                drop(request_buffer);
+                counted_response(&console.buffers, value)
             }
         }
     };
@@ -76,7 +84,7 @@ pub(crate) async fn handle(
     })
 }
 
-async fn dispatch(console: &Console, session: &Session, name: &str, body: Body) -> ApiResult {
+async fn dispatch(console: &Console, session: &Caller<'_>, name: &str, body: Body) -> ApiResult {
     match name {
         "command" => commands::run(console, session, read_json(body, BODY_MAX).await?).await,
         "job-start" => commands::start_job(console, session, read_json(body, BODY_MAX).await?),
@@ -120,9 +128,39 @@ async fn read_json<T: DeserializeOwned>(body: Body, limit: usize) -> Result<T, A
     })
 }
 
-fn json_response(mut value: Value) -> Response {
+const JSON: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
+
+fn json_text(mut value: Value) -> String {
     quote_large_integers(&mut value);
-    ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
+    value.to_string()
+}
+
+fn json_response(value: Value) -> Response {
+    (JSON, json_text(value)).into_response()
+}
+
+fn reserve(buffers: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
+    let permits =
+        if bytes <= UNCOUNTED_BYTES_MAX { 0 } else { u32::try_from(bytes).unwrap_or(u32::MAX) };
+    let permit = buffers.clone().try_acquire_many_owned(permits);
+    permit
+        .map_err(|_| ApiError::unavailable("the console is transferring too much data; try again"))
+}
+
+/// A response that counts against `buffers` until it has been sent, which a slow browser delays.
+fn counted_response(buffers: &Arc<Semaphore>, value: Value) -> Result<Response, ApiError> {
+    struct Counted {
+        text: String,
+        _permit: OwnedSemaphorePermit,
+    }
+    impl AsRef<[u8]> for Counted {
+        fn as_ref(&self) -> &[u8] {
+            self.text.as_bytes()
+        }
+    }
+    let text = json_text(value);
+    let permit = reserve(buffers, text.len())?;
+    Ok((JSON, Bytes::from_owner(Counted { text, _permit: permit })).into_response())
 }
 
 /// Turns the integers that JavaScript would round into strings.
@@ -193,6 +231,16 @@ impl IntoResponse for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unsent_responses_are_limited_in_total() {
+        let buffers = Arc::new(Semaphore::new(3 << 19));
+        let respond = |bytes| counted_response(&buffers, json!("a".repeat(bytes)));
+        let unsent = respond(1 << 20).unwrap();
+        assert!(respond(1 << 20).is_err() && respond(1_000).is_ok());
+        drop(unsent);
+        assert!(respond(1 << 20).is_ok());
+    }
 
     #[test]
     fn integers_that_javascript_would_round_become_strings() {

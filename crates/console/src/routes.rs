@@ -29,10 +29,13 @@ pub(crate) struct Console {
     /// Permits for authenticating with the brokers.
     pub(crate) sign_ins: Semaphore,
     pub(crate) scans: ScanLimiter,
+    /// A permit for each byte of the large requests and responses in transfer.
+    pub(crate) buffers: Arc<Semaphore>,
     worker: Mutex<Option<Arc<Worker>>>,
 }
 
 const REQUESTS_MAX: usize = 48;
+const BUFFERED_BYTES_MAX: usize = 256 << 20;
 const SIGN_INS_MAX: usize = 4;
 
 /// Scripts and styles come only from the console's own files, and no script can turn text into markup.
@@ -48,6 +51,7 @@ pub fn routes(settings: Settings) -> Router {
         requests: Semaphore::new(REQUESTS_MAX),
         sign_ins: Semaphore::new(SIGN_INS_MAX),
         scans: ScanLimiter::new(),
+        buffers: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
         worker: Mutex::default(),
     };
     let paths = ["/", "/console", "/console/", "/console/{*path}"];

@@ -19,12 +19,17 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// Connections are replaced at this age. That frees cached metadata, and ends the access of a deleted user.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(5 * 60);
+const IDLE_CLIENTS_MAX: usize = 6;
+/// After a call this slow, the session's connections may lead to a stalled broker.
+const SLOW_CALL: Duration = Duration::from_secs(2);
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The client id, for quotas and logs.
 const CLIENT_ID: &str = "ottla-console";
 /// Timeouts are short because a person is waiting, and views retry by themselves.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// Leaves time to try another broker after a request times out.
+const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The SHA-256 of a session's cookie, so that lookups take no time that depends on the cookie. `None` is the session
@@ -42,7 +47,8 @@ pub(crate) struct Session {
 }
 
 struct Clients {
-    admin: Admin,
+    /// The admin clients that no [`Caller`] is using.
+    idle: Vec<Admin>,
     /// Records are read on separate connections, because a quota mutes the connection that exceeded it.
     reader: Client,
     created_at: Instant,
@@ -53,7 +59,7 @@ impl Session {
         if options.connection.client_id == "ottla" {
             CLIENT_ID.clone_into(&mut options.connection.client_id);
         }
-        (options.api_timeout, options.start_patience) = (REQUEST_TIMEOUT, Duration::ZERO);
+        (options.api_timeout, options.start_patience) = (CALL_TIMEOUT, Duration::ZERO);
         options.connection.request_timeout = REQUEST_TIMEOUT;
         options.connection.outbound.connect_timeout = CONNECT_TIMEOUT;
         let (lag_histories, job, clients) = Default::default();
@@ -61,22 +67,61 @@ impl Session {
         Self { user, options, requests, lag_histories, job, clients }
     }
 
-    pub(crate) fn admin(&self) -> Admin {
-        self.with_clients(|clients| clients.admin.clone())
+    pub(crate) fn caller(&self) -> Caller<'_> {
+        let idle = self.with_clients(|clients| clients.idle.pop());
+        let admin = idle.unwrap_or_else(|| Admin::new(Client::new(self.options.clone())));
+        Caller { session: self, admin, started_at: Instant::now() }
     }
 
     pub(crate) fn reader(&self) -> Client {
         self.with_clients(|clients| clients.reader.clone())
     }
 
-    fn with_clients<T>(&self, read: impl FnOnce(&Clients) -> T) -> T {
-        let client = || Client::new(self.options.clone());
+    fn with_clients<T>(&self, read: impl FnOnce(&mut Clients) -> T) -> T {
         let new = || Clients {
-            admin: Admin::new(client()),
-            reader: client(),
+            idle: Vec::new(),
+            reader: Client::new(self.options.clone()),
             created_at: Instant::now(),
         };
         read(self.clients.lock().get_or_insert_with(new))
+    }
+}
+
+/// A session during one API call, with connections of its own. A broker answers a connection's requests in order, so
+/// on a shared connection one request that waits for the controller would delay every view.
+pub(crate) struct Caller<'a> {
+    session: &'a Session,
+    admin: Admin,
+    started_at: Instant,
+}
+
+impl Caller<'_> {
+    pub(crate) fn admin(&self) -> Admin {
+        self.admin.clone()
+    }
+}
+
+impl std::ops::Deref for Caller<'_> {
+    type Target = Session;
+
+    fn deref(&self) -> &Session {
+        self.session
+    }
+}
+
+impl Drop for Caller<'_> {
+    fn drop(&mut self) {
+        let mut clients = self.session.clients.lock();
+        // If the session's connections were replaced during the call, these are too old to keep.
+        let Some(clients) = clients.as_mut().filter(|it| it.created_at <= self.started_at) else {
+            return;
+        };
+        if SLOW_CALL <= self.started_at.elapsed() {
+            clients.idle.clear();
+        } else if clients.idle.len() < IDLE_CLIENTS_MAX {
+            self.admin.client().forget_topics();
+            clients.idle.push(self.admin.clone());
+        }
     }
 }
 
@@ -138,7 +183,13 @@ pub(crate) async fn run_housekeeping(console: Weak<Console>) {
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
         let Some(console) = console.upgrade() else { return };
+        let needs_sign_in =
+            console.settings.cluster.client_options().is_ok_and(|(_, it)| !it.is_empty());
         let mut sessions = console.sessions.lock();
+        if needs_sign_in {
+            // A listener with authentication may have been added since the shared session started.
+            sessions.remove(&None);
+        }
         if sessions.expire(Instant::now()) {
             ottla_sys::release_free_memory();
         }
@@ -170,6 +221,20 @@ mod tests {
         assert!(sessions.get(&Some([0; 32]), at(100)).is_some());
         (101..200).for_each(|id| sign_in(&mut sessions, id, &format!("user{id}"), at(id)));
         assert_eq!(sessions.0.len(), SESSIONS_MAX);
+    }
+
+    #[tokio::test]
+    async fn idle_connections_are_bounded_and_dropped_after_a_slow_call() {
+        let session = Session::new(None, ClientOptions::new(Vec::new()));
+        let idle = || session.with_clients(|it| it.idle.len());
+        drop(Vec::from_iter((0..20).map(|_| session.caller())));
+        assert_eq!(idle(), IDLE_CLIENTS_MAX);
+        let mut slow = session.caller();
+        assert_eq!(idle(), IDLE_CLIENTS_MAX - 1);
+        slow.started_at -= SLOW_CALL;
+        session.with_clients(|it| it.created_at -= SLOW_CALL);
+        drop(slow);
+        assert_eq!(idle(), 0);
     }
 
     #[test]

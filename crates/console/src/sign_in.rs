@@ -120,7 +120,7 @@ async fn authenticate(console: &Console, credentials: Credentials) -> Result<Ses
         None => Login::Plain { user: user.clone(), password },
     });
     let session = Session::new(Some(user), options);
-    session.admin().client().connect_to_any_broker().await?;
+    session.caller().admin().client().connect_to_any_broker().await?;
     Ok(session)
 }
 

@@ -43,11 +43,18 @@ pub struct Records {
     body: Reader,
     index: u32,
     failed: bool,
+    max_headers: usize,
 }
 
 impl Records {
     pub(crate) fn new(header: BatchHeader, body: Bytes) -> Self {
-        Self { header, body: Reader::new(body), index: 0, failed: false }
+        Self { header, body: Reader::new(body), index: 0, failed: false, max_headers: usize::MAX }
+    }
+
+    /// Makes a record with more than `max` headers an error. An empty header is 2 bytes in a batch but 64 in memory.
+    #[must_use]
+    pub fn with_max_headers(self, max: usize) -> Self {
+        Self { max_headers: max, ..self }
     }
 
     fn read(&mut self) -> Result<Record, BatchError> {
@@ -61,7 +68,8 @@ impl Records {
             return Err(record_error(DecodeError { field: "record size", kind }));
         }
         let start = self.body.position();
-        let record = read_fields(&mut self.body, &self.header).map_err(record_error)?;
+        let record =
+            read_fields(&mut self.body, &self.header, self.max_headers).map_err(record_error)?;
         let consumed = self.body.position() - start;
         let last = index.checked_add(1) == Some(self.header.record_count);
         // As in Kafka, a record must fill its declared size exactly, and no bytes may follow the last record.
@@ -86,7 +94,11 @@ impl Iterator for Records {
     }
 }
 
-fn read_fields(body: &mut Reader, header: &BatchHeader) -> Result<Record, DecodeError> {
+fn read_fields(
+    body: &mut Reader,
+    header: &BatchHeader,
+    max_headers: usize,
+) -> Result<Record, DecodeError> {
     body.skip("record attributes", 1)?;
     let timestamp_delta = body.varlong("record timestamp delta")?;
     let timestamp = match header.attributes.timestamp_type() {
@@ -108,8 +120,9 @@ fn read_fields(body: &mut Reader, header: &BatchHeader) -> Result<Record, Decode
     let value = read_nullable(body, "record value")?;
     let count = body.varint("record header count")?;
     let count = non_negative_length("record header count", count)?;
-    if count > body.remaining() {
-        let kind = DecodeErrorKind::TooLong { len: count, limit: body.remaining() };
+    let limit = body.remaining().min(max_headers);
+    if count > limit {
+        let kind = DecodeErrorKind::TooLong { len: count, limit };
         return Err(DecodeError { field: "record header count", kind });
     }
     let mut headers = Vec::new();

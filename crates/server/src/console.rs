@@ -65,8 +65,11 @@ pub(crate) fn node_routes(loaded: &Loaded) -> Result<ConsoleRoutes, Failure> {
 /// The URL scheme of a node's console; `None` if it is off or the node is a dedicated controller.
 pub(crate) fn node_scheme(loaded: &Loaded) -> Option<&'static str> {
     let mode = ConsoleConfig::read(&loaded.config, &loaded.settings.texts()).mode;
-    let scheme = if loaded.config.http.tls.is_some() { "https" } else { "http" };
-    (mode != ConsoleMode::Off && loaded.config.roles.broker).then_some(scheme)
+    (mode != ConsoleMode::Off && loaded.config.roles.broker).then(|| http_scheme(loaded))
+}
+
+pub(crate) fn http_scheme(loaded: &Loaded) -> &'static str {
+    if loaded.config.http.tls.is_some() { "https" } else { "http" }
 }
 
 pub(crate) fn url(scheme: &str, address: SocketAddr) -> String {

@@ -132,6 +132,7 @@ pub(crate) fn run_dev_node(args: DevArgs, terminal: Terminal) -> Result<Exit, Fa
     ];
     overrides.extend(args.overrides);
     let loaded = read_settings(None, &overrides, false)?;
+    loaded.notices.iter().for_each(|notice| tracing::warn!("{notice}"));
     let mut options = StartOptions::new(loaded);
     options.format = true;
     options.http_optional = true;
@@ -147,14 +148,14 @@ async fn serve_dev_node(
 ) -> Result<Exit, Failure> {
     let mut signals = ShutdownSignals::new()?;
     let marker = StoppingMarker::new(&options.loaded.config);
-    let console_scheme = console::node_scheme(&options.loaded);
+    let schemes = (console::http_scheme(&options.loaded), console::node_scheme(&options.loaded));
     let Some(node) = start_node(options, PortSource::PortFlag, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
     tokio::select! {
         biased;
         () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
-        () = node.ready() => print_dev_endpoints(&node, console_scheme, &data.path, format, terminal),
+        () = node.ready() => print_dev_endpoints(&node, schemes, &data.path, format, terminal),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
@@ -243,7 +244,7 @@ async fn try_start(
 
 fn print_dev_endpoints(
     node: &Node,
-    console_scheme: Option<&str>,
+    (http_scheme, console_scheme): (&str, Option<&str>),
     data: &std::path::Path,
     format: DevFormat,
     terminal: Terminal,
@@ -274,7 +275,7 @@ fn print_dev_endpoints(
                 text.line(format!("  console            {url}"));
             }
             if let Some(http) = http {
-                text.line(format!("  metrics            http://{http}/metrics"));
+                text.line(format!("  metrics            {http_scheme}://{http}/metrics"));
             }
             text.line(format!("  data               {}", data.display()));
             text.line("Press Ctrl-C to stop.");

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_cli_support::pluralize;
+use ottla_cli_support::{leader_requests, pluralize};
 use ottla_client::{Admin, GroupDescription, OffsetSpec, StreamsMember};
-use ottla_types::PartitionIndex;
+use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
 
 use super::group::add_group_hint;
@@ -144,6 +144,46 @@ pub(super) async fn run(
     Ok(report_failures(terminal, ids.len(), failures))
 }
 
+/// Each retry can wait for a timeout, so only a few topics get one.
+const RETRIED_TOPICS_MAX: usize = 8;
+
+/// The end offsets that are available. A partition may be offline, or its topic deleted while the group has offsets.
+async fn end_offsets(
+    admin: &Admin,
+    keys: &BTreeSet<&(String, PartitionIndex)>,
+) -> Result<BTreeMap<(String, PartitionIndex), Offset>, Failure> {
+    let names = Vec::from_iter(BTreeSet::from_iter(keys.iter().map(|(topic, _)| topic.as_str())));
+    let mut topics = admin.client().metadata(Some(&names), false).await?.topics;
+    for topic in &mut topics {
+        topic.partitions.retain(|it| keys.contains(&(topic.name.clone(), it.index)));
+    }
+    let (mut ends, mut retries) = (BTreeMap::new(), BTreeMap::<String, Vec<_>>::new());
+    for (topic, partitions) in
+        leader_requests::list_offsets(admin.client(), &topics, OffsetSpec::Latest, false).await
+    {
+        for (index, result) in partitions {
+            match result {
+                Ok(end) => ends.extend(end.map(|end| ((topic.clone(), index), end))),
+                Err(error)
+                    if error.is_retriable()
+                        && error.code() != Some(ErrorCode::LeaderNotAvailable) =>
+                {
+                    retries.entry(topic.clone()).or_default().push(index);
+                }
+                Err(_) => {}
+            }
+        }
+    }
+    for (topic, indexes) in retries.into_iter().take(RETRIED_TOPICS_MAX) {
+        for (index, end) in
+            admin.list_offsets(&topic, &indexes, OffsetSpec::Latest).await.unwrap_or_default()
+        {
+            ends.extend(end.ok().and_then(|it| it.offset).map(|end| ((topic.clone(), index), end)));
+        }
+    }
+    Ok(ends)
+}
+
 async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure> {
     let GroupOffsets { share, offsets: committed, lags } = GroupOffsets::read(admin, id).await?;
     let is_share = share.is_some();
@@ -160,15 +200,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
     }
     let owners = owners(&group);
     let keys: BTreeSet<&(String, PartitionIndex)> = committed.keys().chain(owners.keys()).collect();
-    let (mut ends, mut in_flight) = (BTreeMap::new(), Vec::new());
-    for (topic, indexes) in partitions_by_topic(keys.iter().copied()) {
-        // The topic may have been deleted while the group still has offsets for it.
-        for (index, end) in
-            admin.list_offsets(topic, &indexes, OffsetSpec::Latest).await.unwrap_or_default()
-        {
-            ends.insert((topic.to_owned(), index), end.ok().and_then(|end| end.offset));
-        }
-    }
+    let (ends, mut in_flight) = (Box::pin(end_offsets(admin, &keys)).await?, Vec::new());
     for (topic, indexes) in partitions_by_topic(committed.keys().filter(|_| is_share)) {
         in_flight.extend(group_records::fetch_in_flight(admin, &group, topic, &indexes).await);
     }
@@ -176,7 +208,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
         .into_iter()
         .map(|key| {
             let committed_offset = committed.get(key).copied();
-            let end = ends.get(key).copied().flatten();
+            let end = ends.get(key).copied();
             // In a share group, a partition has no single owner.
             let owner = owners.get(key).filter(|_| !is_share);
             OffsetRow {

@@ -19,6 +19,9 @@ use crate::admin::duration_to_wire_ms;
 use crate::client::Client;
 use crate::error::{BrokerError, ClientError};
 
+/// The most headers in a record, which bounds its size in memory.
+const HEADERS_MAX: usize = 10_000;
+
 /// The record batches of one Fetch response, in offset order. The first may begin before the requested offset.
 #[derive(Debug)]
 pub struct FetchedBatches {
@@ -127,11 +130,10 @@ impl Iterator for FetchedBatches {
     type Item = Result<FetchedBatch, ClientError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let batch = self.batches.next()?.and_then(|batch| {
-            ottla_record::check_crc(batch.bytes())?;
+        let batch = self.batches.next()?.map(|batch| {
             let is_data =
                 !self.aborted.should_skip(&batch) && !batch.header().attributes.is_control();
-            Ok(FetchedBatch { key: self.key.clone(), batch, limits: self.limits, is_data })
+            FetchedBatch { key: self.key.clone(), batch, limits: self.limits, is_data }
         });
         Some(batch.map_err(|error| invalid_records(&self.key, &error)))
     }
@@ -151,15 +153,20 @@ impl FetchedBatch {
     /// Decompresses the batch and iterates over its records. Control batches and aborted transactions have none.
     ///
     /// # Errors
-    /// Fails if the batch is corrupt or exceeds the decompression limits.
+    /// Fails if the batch is corrupt or exceeds the decompression limits. A record with more than 10,000 headers is an
+    /// error too.
     pub fn records(
         &self,
     ) -> Result<impl Iterator<Item = Result<ConsumedRecord, ClientError>>, ClientError> {
+        ottla_record::check_crc(self.batch.bytes())
+            .map_err(|error| invalid_records(&self.key, &error))?;
         let records = self.is_data.then(|| self.batch.records(&self.limits)).transpose();
         let records = records.map_err(|error| invalid_records(&self.key, &error))?;
-        Ok(records.into_iter().flatten().map(|record| match record {
-            Ok(record) => Ok(to_consumed(&self.key, self.batch.header(), record)),
-            Err(error) => Err(invalid_records(&self.key, &error)),
+        Ok(records.into_iter().flat_map(|it| it.with_max_headers(HEADERS_MAX)).map(|record| {
+            match record {
+                Ok(record) => Ok(to_consumed(&self.key, self.batch.header(), record)),
+                Err(error) => Err(invalid_records(&self.key, &error)),
+            }
         }))
     }
 }

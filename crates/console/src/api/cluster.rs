@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::ApiResult;
-use crate::session::Session;
+use crate::session::Caller;
 
 /// The size of each replica, by topic, partition and broker.
 pub(super) type ReplicaSizes = HashMap<Str, BTreeMap<(i32, NodeId), u64>>;
@@ -20,7 +20,7 @@ pub(super) type ReplicaSizes = HashMap<Str, BTreeMap<(i32, NodeId), u64>>;
 /// The most reassignments that are listed.
 const REASSIGNMENTS_MAX: usize = 1_000;
 
-pub(super) async fn describe(session: &Session) -> ApiResult {
+pub(super) async fn describe(session: &Caller<'_>) -> ApiResult {
     let admin = session.admin();
     let metadata = admin.client().metadata(Some(&[]), false).await?;
     let mut is_ottla = false;
@@ -101,7 +101,7 @@ pub(super) async fn replica_sizes(
     (sizes, first_failure)
 }
 
-pub(super) async fn disks(session: &Session) -> ApiResult {
+pub(super) async fn disks(session: &Caller<'_>) -> ApiResult {
     let admin = session.admin();
     let brokers = admin.client().metadata(Some(&[]), false).await?.brokers;
     let (mut disks, mut errors) = (Vec::new(), Vec::new());
@@ -123,7 +123,7 @@ pub(super) async fn disks(session: &Session) -> ApiResult {
     Ok(json!({"disks": disks, "errors": errors}))
 }
 
-pub(super) async fn reassignments(session: &Session) -> ApiResult {
+pub(super) async fn reassignments(session: &Caller<'_>) -> ApiResult {
     let admin = session.admin();
     let mut moves = admin.list_reassignments(None).await?;
     let total = moves.len();

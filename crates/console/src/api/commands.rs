@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use super::{ApiError, ApiResult, ensure_writable};
 use crate::routes::Console;
-use crate::session::Session;
+use crate::session::Caller;
 
 #[derive(Deserialize)]
 pub(super) struct CommandRequest {
@@ -48,7 +48,7 @@ fn parse(console: &Console, words: &[String]) -> Result<EmbeddedCommand, ApiErro
 /// A command that fails without a result is an error. Otherwise its failures are part of its output.
 pub(super) async fn run(
     console: &Console,
-    session: &Session,
+    session: &Caller<'_>,
     request: CommandRequest,
 ) -> ApiResult {
     let (command, output) = (parse(console, &request.words)?, SharedOutput::default());
@@ -72,7 +72,7 @@ pub(super) async fn query(admin: Admin, words: &[&str]) -> ApiResult {
 
 pub(super) fn start_job(
     console: &Console,
-    session: &Session,
+    session: &Caller<'_>,
     request: CommandRequest,
 ) -> ApiResult {
     ensure_writable(console)?;
@@ -96,13 +96,13 @@ pub(super) fn start_job(
 }
 
 /// Stops the job if it is running, and forgets it.
-pub(super) fn dismiss_job(console: &Console, session: &Session) -> ApiResult {
+pub(super) fn dismiss_job(console: &Console, session: &Caller<'_>) -> ApiResult {
     ensure_writable(console)?;
     session.job.lock().take();
     Ok(Value::Null)
 }
 
-pub(super) fn describe_job(session: &Session) -> Value {
+pub(super) fn describe_job(session: &Caller<'_>) -> Value {
     let job = session.job.lock();
     let Some(job) = &*job else { return Value::Null };
     let is_running = job.is_running();

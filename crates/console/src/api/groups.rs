@@ -20,7 +20,7 @@ use super::topics::offset_of;
 use super::{ApiResult, now_ms};
 use crate::records::timestamp_at;
 use crate::routes::Console;
-use crate::session::Session;
+use crate::session::{Caller, Session};
 
 /// The most groups whose lag a session samples, and for how long after the group was last viewed.
 const WATCHED_GROUPS_MAX: usize = 8;
@@ -29,6 +29,8 @@ const SAMPLES_MAX: usize = 720;
 const SAMPLE_INTERVAL_MS: i64 = 2_500;
 /// Lag in seconds costs a fetch per partition, so it is measured only for the partitions with the most lag.
 const TIMED_PARTITIONS_MAX: usize = 32;
+/// The most partitions of a group that are checked for a stall.
+const TRACKED_PARTITIONS_MAX: usize = 1_000;
 const TIMING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limits of a call about many groups.
 const GROUPS_MAX: usize = 2_000;
@@ -46,8 +48,16 @@ struct LagHistory {
     viewed_at: Instant,
     /// The time, the lag in records, and the age of the oldest unconsumed record in seconds.
     samples: VecDeque<(i64, u64, Option<u64>)>,
-    /// The timestamps of the records at the committed offsets; a stuck consumer's record is then fetched only once.
-    timestamps: HashMap<Position, i64>,
+    /// The committed offsets that had lag in the last sample.
+    positions: HashMap<Position, Sighting>,
+}
+
+#[derive(Clone, Copy)]
+struct Sighting {
+    /// When the group was first seen at this position with lag.
+    since_ms: i64,
+    /// The timestamp of the record there; a stuck consumer's record is then fetched only once.
+    timestamp: Option<i64>,
 }
 
 type Position = (String, PartitionIndex, Offset);
@@ -74,7 +84,7 @@ async fn describe_group(admin: Admin, id: &str) -> ApiResult {
 
 pub(super) async fn describe(
     console: &Console,
-    session: &Session,
+    session: &Caller<'_>,
     request: DescribeRequest,
 ) -> ApiResult {
     let group = sample(console, session, &request.id, true).await?;
@@ -83,43 +93,46 @@ pub(super) async fn describe(
     Ok(json!({"atMs": now_ms(), "group": group, "history": history}))
 }
 
-/// Describes a group, adds `lag_seconds` to its partitions, and records a sample.
-async fn sample(console: &Console, session: &Session, id: &str, is_viewed: bool) -> ApiResult {
+/// Describes a group, adds `lag_seconds` and `stalled_seconds` to its partitions, and records a sample.
+async fn sample(console: &Console, session: &Caller<'_>, id: &str, is_viewed: bool) -> ApiResult {
     let mut group = describe_group(session.admin(), id).await?;
     let known = session
         .lag_histories
         .lock()
         .groups
         .get(id)
-        .map(|it| it.timestamps.clone())
+        .map(|it| it.positions.clone())
         .unwrap_or_default();
-    let (mut timestamps, deadline) = (HashMap::new(), Instant::now() + TIMING_TIMEOUT);
+    let (mut positions, deadline) = (HashMap::new(), Instant::now() + TIMING_TIMEOUT);
     let lag_of = |row: &Value| row.get("lag").and_then(Value::as_u64).unwrap_or(0);
     let rows = group.get_mut("offsets").and_then(Value::as_array_mut).into_iter().flatten();
     let mut lagging = Vec::from_iter(rows.filter(|row| 0 < lag_of(row)));
     lagging.sort_by_key(|row| Reverse(lag_of(row)));
     let mut max_seconds = lagging.is_empty().then_some(0);
-    for row in lagging.into_iter().take(TIMED_PARTITIONS_MAX) {
-        let Some(position) = position_of(row) else { continue };
-        let timestamp = match known.get(&position) {
-            Some(timestamp) => Some(*timestamp),
-            None if deadline <= Instant::now() => None,
+    for (rank, row) in lagging.into_iter().take(TRACKED_PARTITIONS_MAX).enumerate() {
+        let Some((position, fields)) = position_of(row).zip(row.as_object_mut()) else { continue };
+        let mut seen = known
+            .get(&position)
+            .copied()
+            .unwrap_or_else(|| Sighting { since_ms: now_ms(), timestamp: None });
+        if seen.timestamp.is_none() && rank < TIMED_PARTITIONS_MAX && Instant::now() < deadline {
             // Without permission to read the topic, or if the record is deleted, the lag in seconds is unknown.
-            None => {
-                timeout_at(deadline, timestamp_at(&console.scans, &session.reader(), &position))
-                    .await
-                    .ok()
-                    .flatten()
-            }
-        };
-        let Some(timestamp) = timestamp else { continue };
-        let seconds = Some(now_ms().saturating_sub(timestamp).max(0).unsigned_abs() / 1000);
-        row.as_object_mut().map(|row| row.insert("lag_seconds".to_owned(), json!(seconds)));
-        max_seconds = max_seconds.max(seconds);
-        timestamps.insert(position, timestamp);
+            let reader = session.reader();
+            seen.timestamp = timeout_at(deadline, timestamp_at(&console.scans, &reader, &position))
+                .await
+                .ok()
+                .flatten();
+        }
+        let age = |millis: i64| now_ms().saturating_sub(millis).max(0).unsigned_abs() / 1000;
+        fields.insert("stalled_seconds".to_owned(), json!(age(seen.since_ms)));
+        if let Some(seconds) = seen.timestamp.map(age) {
+            fields.insert("lag_seconds".to_owned(), json!(seconds));
+            max_seconds = max_seconds.max(Some(seconds));
+        }
+        positions.insert(position, seen);
     }
     let total = group.get("total_lag").and_then(Value::as_u64).unwrap_or(0);
-    session.lag_histories.lock().record(id, is_viewed, (now_ms(), total, max_seconds), timestamps);
+    session.lag_histories.lock().record(id, is_viewed, (now_ms(), total, max_seconds), positions);
     Ok(group)
 }
 
@@ -138,19 +151,19 @@ impl LagHistories {
         id: &str,
         is_viewed: bool,
         sample: (i64, u64, Option<u64>),
-        timestamps: HashMap<Position, i64>,
+        positions: HashMap<Position, Sighting>,
     ) {
         let now = Instant::now();
         if is_viewed {
             let new = || LagHistory {
                 viewed_at: now,
                 samples: VecDeque::new(),
-                timestamps: HashMap::new(),
+                positions: HashMap::new(),
             };
             self.groups.entry(id.to_owned()).or_insert_with(new).viewed_at = now;
         }
         if let Some(history) = self.groups.get_mut(id) {
-            history.timestamps = timestamps;
+            history.positions = positions;
             if history.samples.back().is_none_or(|last| last.0 + SAMPLE_INTERVAL_MS <= sample.0) {
                 history.samples.push_back(sample);
             }
@@ -177,8 +190,11 @@ pub(crate) async fn sample_lags(console: Arc<Console>, session: Arc<Session>) {
     };
     for id in ids {
         // A failure leaves a gap in the plot, and the view reports it when the user returns.
-        let _ =
-            tokio::time::timeout(MANY_GROUPS_TIMEOUT, sample(&console, &session, &id, false)).await;
+        let _ = tokio::time::timeout(
+            MANY_GROUPS_TIMEOUT,
+            sample(&console, &session.caller(), &id, false),
+        )
+        .await;
     }
     session.lag_histories.lock().is_sampling = false;
 }
@@ -207,7 +223,7 @@ where
 }
 
 /// The members and the lag of the groups on one page of the list. A group that cannot be described has an error.
-pub(super) async fn lags(session: &Session, request: LagsRequest) -> Value {
+pub(super) async fn lags(session: &Caller<'_>, request: LagsRequest) -> Value {
     let admin = session.admin();
     let summarize = |id: String| {
         let admin = admin.clone();
@@ -225,7 +241,7 @@ pub(super) async fn lags(session: &Session, request: LagsRequest) -> Value {
 }
 
 /// The groups' offsets in some topics. Kafka has no index by topic, so every group is asked.
-pub(super) async fn of_topics(session: &Session, request: TopicsRequest) -> ApiResult {
+pub(super) async fn of_topics(session: &Caller<'_>, request: TopicsRequest) -> ApiResult {
     let admin = session.admin();
     let names = Vec::from_iter(request.topics.iter().map(String::as_str));
     let topics = admin.client().metadata(Some(&names), false).await?.topics;

@@ -20,7 +20,7 @@ use crate::records::{
     Decoder, Direction, Filter, Formats, Output, Range, Scan, read_record, render_detail,
 };
 use crate::routes::Console;
-use crate::session::Session;
+use crate::session::Caller;
 
 const PAGE_RECORDS_MAX: usize = 1_000;
 
@@ -54,30 +54,53 @@ enum Start {
 
 #[derive(Deserialize, Serialize)]
 struct Cursor {
+    topic_id: String,
+    is_tail: bool,
     direction: Direction,
     ranges: Vec<Range>,
 }
 
-/// The end offset of each partition.
-type Ends = BTreeMap<u32, u64>;
+/// Where a live tail continues.
+#[derive(Default, Deserialize, Serialize)]
+struct Ends {
+    topic_id: String,
+    offsets: BTreeMap<u32, u64>,
+}
 
-pub(super) async fn scan(console: &Console, session: &Session, request: ScanRequest) -> ApiResult {
+pub(super) async fn scan(
+    console: &Console,
+    session: &Caller<'_>,
+    request: ScanRequest,
+) -> ApiResult {
     let filter = Filter::parse(&request.filter).map_err(ApiError::invalid)?;
     let (client, mut warnings) = (session.reader(), Vec::new());
+    let admin = session.admin();
+    let mut topic = require_topic(&admin, &request.topic).await?;
     let (cursor, ends) = match &request.from {
-        Start::Cursor(text) => (parse_position(text)?, None),
+        Start::Cursor(text) => {
+            let cursor: Cursor = parse_position(text)?;
+            if cursor.topic_id != topic.id.to_string() {
+                let failure = Failure::new(
+                    Exit::NotFound,
+                    "the topic was deleted and created again during the scan",
+                );
+                return Err(failure.with_hint("Search again.").into());
+            }
+            (cursor, None)
+        }
         _ => {
-            let mut topic = require_topic(&session.admin(), &request.topic).await?;
             topic.partitions.retain(|it| request.partition.is_none_or(|index| it.index.0 == index));
             if topic.partitions.is_empty() {
                 return Err(Failure::new(Exit::NotFound, "the topic has no such partition").into());
             }
-            let (cursor, ends) = find_ranges(&client, topic, &request, &mut warnings).await?;
+            let (cursor, ends) =
+                find_ranges(admin.client(), topic, &request, &mut warnings).await?;
             (cursor, Some(json!(ends).to_string()))
         }
     };
     let length = |ranges: &[Range]| ranges.iter().map(Range::len).fold(0, u64::saturating_add);
-    let (Cursor { direction, ranges }, _permit) = (cursor, console.scans.acquire().await);
+    let (Cursor { topic_id, is_tail, direction, ranges }, _permit) =
+        (cursor, console.scans.acquire().await);
     let before = length(&ranges);
     let scan = Scan {
         client: &client,
@@ -92,12 +115,13 @@ pub(super) async fn scan(console: &Console, session: &Session, request: ScanRequ
         ),
         output: request.output,
         limit: request.limit.clamp(1, PAGE_RECORDS_MAX),
+        is_tail,
     };
     let page = scan.run(direction, ranges).await?;
     warnings.extend(page.warnings);
     let remaining = length(&page.ranges);
-    let cursor =
-        (0 < remaining).then(|| json!(Cursor { direction, ranges: page.ranges }).to_string());
+    let cursor = (0 < remaining)
+        .then(|| json!(Cursor { topic_id, is_tail, direction, ranges: page.ranges }).to_string());
     Ok(json!({
         "records": page.records,
         "cursor": cursor,
@@ -106,6 +130,7 @@ pub(super) async fn scan(console: &Console, session: &Session, request: ScanRequ
         "remainingOffsets": remaining,
         "fetchedBytes": page.fetched_bytes,
         "warnings": warnings,
+        "waiting": page.waiting,
     }))
 }
 
@@ -128,14 +153,15 @@ async fn find_ranges(
     request: &ScanRequest,
     warnings: &mut Vec<String>,
 ) -> Result<(Cursor, Ends), ApiError> {
-    let (direction, spec, mut ends) = match &request.from {
-        Start::Newest => (Direction::Backward, OffsetSpec::Earliest, Ends::new()),
-        Start::Since(text) => (Direction::Backward, OffsetSpec::Earliest, parse_position(text)?),
-        Start::Time(millis) => {
-            (Direction::Forward, OffsetSpec::At(Timestamp((*millis).max(0))), Ends::new())
-        }
-        _ => (Direction::Forward, OffsetSpec::Earliest, Ends::new()),
+    let (direction, spec) = match &request.from {
+        Start::Newest | Start::Since(_) => (Direction::Backward, OffsetSpec::Earliest),
+        Start::Time(millis) => (Direction::Forward, OffsetSpec::At(Timestamp((*millis).max(0)))),
+        _ => (Direction::Forward, OffsetSpec::Earliest),
     };
+    let previous: Option<Ends> =
+        if let Start::Since(text) = &request.from { Some(parse_position(text)?) } else { None };
+    let (topic_id, is_tail) = (topic.id.to_string(), previous.is_some());
+    let mut ends = previous.filter(|it| it.topic_id == topic_id).unwrap_or_default().offsets;
     let lowest = if let Start::Offset(text) = &request.from { parse_offset(text)?.0 } else { 0 };
     let topics = std::slice::from_ref(&topic);
     let (starts, latest) = tokio::join!(
@@ -149,9 +175,11 @@ async fn find_ranges(
             .find_map(|all| all.get(&topic.name)?.get(&index)?.as_ref().err());
         let Some(end) = offset_of(&latest, &topic.name, index).filter(|_| error.is_none()) else {
             unavailable.extend(error.map(|error| (index, Failure::from(&**error))));
+            // When the partition returns, a tail must not take its old records for new ones.
+            ends.entry(index.0).or_insert(if is_tail { 0 } else { u64::MAX });
             continue;
         };
-        // An end offset decreases if the log is truncated or the topic is recreated. The tail then continues from there.
+        // An end offset decreases if the log is truncated. The tail then continues from there.
         let previous_end = ends.insert(index.0, end).unwrap_or(0);
         let start =
             offset_of(&starts, &topic.name, index).unwrap_or(end).max(lowest).max(previous_end);
@@ -168,7 +196,15 @@ async fn find_ranges(
         };
         warnings.push(format!("skipped partition {index}{others}: {}", failure.message));
     }
-    Ok((Cursor { direction, ranges }, ends))
+    if is_tail && !ranges.is_empty() {
+        // A round may have no time for all partitions, so each round starts with another.
+        let first = usize::from(u16::from_be_bytes(ottla_sys::random_bytes())) % ranges.len();
+        ranges.rotate_left(first);
+    }
+    Ok((
+        Cursor { topic_id: topic_id.clone(), is_tail, direction, ranges },
+        Ends { topic_id, offsets: ends },
+    ))
 }
 
 #[derive(Deserialize)]
@@ -181,7 +217,7 @@ pub(super) struct GetRequest {
     raw: bool,
 }
 
-pub(super) async fn get(console: &Console, session: &Session, request: GetRequest) -> ApiResult {
+pub(super) async fn get(console: &Console, session: &Caller<'_>, request: GetRequest) -> ApiResult {
     let position =
         (request.topic, PartitionIndex(request.partition), parse_offset(&request.offset)?);
     let (topic, index, offset) = &position;
@@ -213,7 +249,7 @@ pub(super) struct ProduceRequest {
 
 pub(super) async fn produce(
     console: &Console,
-    session: &Session,
+    session: &Caller<'_>,
     request: ProduceRequest,
 ) -> ApiResult {
     ensure_writable(console)?;

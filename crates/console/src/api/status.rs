@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::ApiResult;
 use super::cluster::ask_brokers;
-use crate::session::Session;
+use crate::session::Caller;
 
 #[derive(Deserialize)]
 pub(super) struct StatusRequest {
@@ -23,7 +23,7 @@ pub(super) struct HistoryRequest {
     group: String,
 }
 
-pub(super) async fn of_brokers(session: &Session, request: StatusRequest) -> ApiResult {
+pub(super) async fn of_brokers(session: &Caller<'_>, request: StatusRequest) -> ApiResult {
     let client = session.admin().client().clone();
     let brokers = client.metadata(Some(&[]), false).await?.brokers;
     let for_broker = |id: ottla_types::NodeId| {
@@ -46,7 +46,7 @@ pub(super) async fn of_brokers(session: &Session, request: StatusRequest) -> Api
 }
 
 pub(super) async fn group_history(
-    session: &Session,
+    session: &Caller<'_>,
     HistoryRequest { group }: HistoryRequest,
 ) -> ApiResult {
     let coordinator = session.admin().client().connect_to_coordinator(&group).await?;

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::cluster::replica_sizes;
 use super::{ApiResult, now_ms};
-use crate::session::Session;
+use crate::session::Caller;
 
 type Offsets = PartitionResults<Option<Offset>>;
 
@@ -27,7 +27,7 @@ pub(super) struct DescribeRequest {
     name: String,
 }
 
-pub(super) async fn list(session: &Session, request: ListRequest) -> ApiResult {
+pub(super) async fn list(session: &Caller<'_>, request: ListRequest) -> ApiResult {
     let client = session.admin().client().clone();
     let metadata = client.metadata(None, false).await?;
     let (mut starts, mut ends, mut sizes, mut failure) = Default::default();
@@ -73,7 +73,7 @@ fn first_failure(offsets: &Offsets) -> Option<Failure> {
     results.find_map(|result| result.as_ref().err()).map(|error| Failure::from(&**error))
 }
 
-pub(super) async fn describe(session: &Session, request: DescribeRequest) -> ApiResult {
+pub(super) async fn describe(session: &Caller<'_>, request: DescribeRequest) -> ApiResult {
     let admin = session.admin();
     let (client, topic) = (admin.client(), require_topic(&admin, &request.name).await?);
     let brokers = client.metadata(Some(&[]), false).await?.brokers;

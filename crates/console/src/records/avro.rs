@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 
 /// A few bytes can declare a huge array, so one record's allocations are limited.
 const ALLOCATION_MAX: usize = 32 << 20;
+/// A union counts as a level, so the library's default rejects ordinary records.
+const DEPTH_MAX: usize = 128;
 /// Printing a decimal takes quadratic time.
 const DECIMAL_BITS_MAX: u64 = 1024;
 
@@ -24,6 +26,7 @@ impl AvroSchema {
     /// `referenced` holds names and sources, each after those that it references.
     pub(super) fn parse(source: &str, referenced: &[(String, String)]) -> Result<Self, String> {
         apache_avro::util::max_allocation_bytes(ALLOCATION_MAX);
+        apache_avro::util::max_decode_recursion_depth(DEPTH_MAX);
         let parsed =
             Schema::parse_str_with_list(source, referenced.iter().map(|(_, source)| source));
         let (root, referenced) = parsed.map_err(|error| format!("invalid Avro schema: {error}"))?;
@@ -129,6 +132,11 @@ mod tests {
         let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
         let list = AvroSchema::parse(list, &[]).unwrap();
         assert_eq!(list.to_json(&[2, 0]).unwrap(), r#"{"next":{"next":null}}"#);
-        assert!(list.to_json(&vec![2; 1 << 20]).is_err());
+        let worker = crate::worker::Worker::start().unwrap();
+        let nested = move |levels| list.to_json(&[vec![2; levels], vec![0]].concat()).is_ok();
+        assert_eq!(
+            worker.spawn(async move || [50, 1 << 20].map(nested)).blocking_recv(),
+            Ok([true, false])
+        );
     }
 }

@@ -15,12 +15,19 @@ const TERMS_MAX: usize = 16;
 /// Matching takes time in proportion to a pattern's compiled size.
 const PATTERN_BYTES_MAX: usize = 32 << 10;
 const TEXT_PATTERN_BYTES_MAX: usize = 1 << 20;
+/// How much of a key or value a regular expression searches, because one match cannot be interrupted.
+const REGEX_INPUT_MAX: usize = 1 << 20;
+/// Opening and closing quotes, including those that word processors substitute.
+const QUOTES: [(char, char); 4] = [('"', '"'), ('“', '”'), ('\'', '\''), ('‘', '’')];
 
 /// Longer operators come before their prefixes.
 const OPERATORS: [&str; 9] = ["==", "!=", "<=", ">=", "=", "<", ">", ":", "~"];
 
 #[derive(Debug)]
-pub(crate) struct Filter(Expression);
+pub(crate) struct Filter {
+    expression: Expression,
+    has_regex: bool,
+}
 
 #[derive(Debug)]
 enum Expression {
@@ -42,6 +49,7 @@ enum Field {
 
 #[derive(Debug)]
 enum Predicate {
+    Contains(Regex),
     Matches(Regex),
     Compares(&'static [Ordering], Literal),
 }
@@ -59,13 +67,21 @@ impl Filter {
         if FILTER_BYTES_MAX < text.len() {
             return Err(format!("the filter is longer than {FILTER_BYTES_MAX} bytes"));
         }
-        let mut parser = Parser { rest: text.trim(), depth: 0, terms: 0 };
+        let mut parser = Parser { rest: text.trim(), depth: 0, terms: 0, has_regex: false };
         let expression = (!parser.rest.is_empty()).then(|| parser.any()).transpose();
-        expression.map(|it| it.map(Self)).map_err(|reason| format!("invalid filter: {reason}"))
+        expression
+            .map(|it| it.map(|expression| Self { expression, has_regex: parser.has_regex }))
+            .map_err(|reason| format!("invalid filter: {reason}"))
     }
 
     pub(super) fn matches(&self, record: &ConsumedRecord, decoded: &Decoded) -> bool {
-        self.0.matches(record, decoded)
+        self.expression.matches(record, decoded)
+    }
+
+    /// Whether a regular expression does not see all of the record.
+    pub(super) fn truncates(&self, decoded: &Decoded) -> bool {
+        let mut contents = [&decoded.key, &decoded.value].into_iter().flat_map(|it| &it.content);
+        self.has_regex && contents.any(|it| REGEX_INPUT_MAX < it.len())
     }
 }
 
@@ -106,7 +122,9 @@ impl Expression {
 impl Predicate {
     fn accepts(&self, candidate: Option<&[u8]>) -> bool {
         match (self, candidate) {
-            (Self::Matches(pattern), _) => candidate.is_some_and(|it| pattern.is_match(it)),
+            (Self::Contains(text), _) => candidate.is_some_and(|it| text.is_match(it)),
+            (Self::Matches(pattern), _) => candidate
+                .is_some_and(|it| pattern.is_match(it.get(..REGEX_INPUT_MAX).unwrap_or(it))),
             (Self::Compares(accepted, literal), None) => {
                 !literal.is_quoted && literal.text == "null" && accepted.contains(&Ordering::Equal)
             }
@@ -118,6 +136,22 @@ impl Predicate {
 }
 
 impl Literal {
+    /// Rejects the notations of other tools, which would silently match something else.
+    fn check(&self, operator: &str) -> Result<(), String> {
+        let Self { text, is_quoted: false } = self else { return Ok(()) };
+        let has_separator = text.contains(',') && text.replace(',', "").parse::<f64>().is_ok();
+        if operator.starts_with(['<', '>']) && has_separator {
+            return Err(format!("{text} is not a number; write numbers like 1000 or 0.5"));
+        }
+        if operator == "~" && 2 < text.len() && text.starts_with('/') && text.ends_with('/') {
+            return Err(
+                "write the regular expression without slashes, or in double quotes to match them"
+                    .to_owned(),
+            );
+        }
+        Ok(())
+    }
+
     /// How `candidate` orders relative to this literal. A number compares only with numbers, and integers exactly.
     fn compare(&self, candidate: &[u8]) -> Option<Ordering> {
         let number = self.text.parse::<f64>().ok().filter(|it| it.is_finite() && !self.is_quoted);
@@ -136,12 +170,13 @@ struct Parser<'a> {
     /// The number of open parentheses.
     depth: usize,
     terms: usize,
+    has_regex: bool,
 }
 
 impl Parser<'_> {
     fn any(&mut self) -> Result<Expression, String> {
         let mut alternatives = vec![self.all()?];
-        while self.keyword("or") {
+        while self.keyword("or") || self.keyword("||") {
             alternatives.push(self.all()?);
         }
         Ok(Expression::Any(alternatives))
@@ -151,9 +186,12 @@ impl Parser<'_> {
         let mut terms = vec![self.term()?];
         while !(self.rest.is_empty()
             || self.at_keyword("or")
+            || self.at_keyword("||")
             || (0 < self.depth && self.rest.starts_with(')')))
         {
-            self.keyword("and");
+            if !self.keyword("and") {
+                self.keyword("&&");
+            }
             terms.push(self.term()?);
         }
         Ok(Expression::All(terms))
@@ -181,8 +219,10 @@ impl Parser<'_> {
         }
         let (field, operator) = self.field_and_operator()?.unwrap_or((Field::Anywhere, ":"));
         let literal = self.literal()?;
+        literal.check(operator)?;
+        self.has_regex |= operator == "~";
         let predicate = match operator {
-            ":" => Predicate::Matches(compile(
+            ":" => Predicate::Contains(compile(
                 RegexBuilder::new(&regex::escape(&literal.text)).case_insensitive(true),
                 TEXT_PATTERN_BYTES_MAX,
             )?),
@@ -219,6 +259,14 @@ impl Parser<'_> {
             "header" | "headers" => Field::Header(Some(
                 path.trim_start_matches(['.', '[', '"']).trim_end_matches([']', '"']).to_owned(),
             )),
+            "offset" | "partition" | "timestamp"
+                if ![":", "="].contains(&operator)
+                    || self.rest.get(name.len()..).is_some_and(|it| it.starts_with(" =")) =>
+            {
+                return Err(format!(
+                    "select by {name} with Start and Partition, or did you mean value.{name}?"
+                ));
+            }
             // With spaces around it, the operator was not meant as text.
             _ if self.rest.get(name.len()..).is_some_and(|it| it.starts_with(' '))
                 && operator != ":" =>
@@ -233,7 +281,14 @@ impl Parser<'_> {
     }
 
     fn literal(&mut self) -> Result<Literal, String> {
-        let Some(quoted) = self.rest.strip_prefix('"') else {
+        // An apostrophe without a partner is text.
+        let quoted = QUOTES.into_iter().find_map(|(open, close)| {
+            Some((
+                self.rest.strip_prefix(open).filter(|it| close == '"' || it.contains(close))?,
+                close,
+            ))
+        });
+        let Some((quoted, close)) = quoted else {
             let end = self.rest.find(|c: char| c.is_whitespace() || (c == ')' && 0 < self.depth));
             let (text, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
             self.rest = rest.trim_start();
@@ -244,9 +299,9 @@ impl Parser<'_> {
         };
         let (mut text, mut chars) = (String::new(), quoted.chars());
         loop {
-            match chars.next().ok_or("a \" has no closing \"")? {
-                '"' => break,
-                '\\' if chars.as_str().starts_with(['"', '\\']) => text.extend(chars.next()),
+            match chars.next().ok_or_else(|| format!("a quote has no closing {close}"))? {
+                next if next == close => break,
+                '\\' if chars.as_str().starts_with([close, '\\']) => text.extend(chars.next()),
                 other => text.push(other),
             }
         }
@@ -357,6 +412,10 @@ mod tests {
                 );
             }
         }
+        for filter in ["key = 'user:42' && zoë", "nothing || value.user.name = “Zoë”", "not 'tis"]
+        {
+            assert_eq!(matches(filter, Some(VALUE)), Ok(true), "{filter}");
+        }
         assert_eq!(matches("value = null", None), Ok(true));
         assert_eq!(matches("value = \"null\" or value.a = null", None), Ok(false));
     }
@@ -366,6 +425,9 @@ mod tests {
         for (filter, expected) in [
             ("(a or b", "a ( has no )"),
             ("\"a", "has no closing"),
+            ("value.total > 1,000", "1,000 is not a number"),
+            ("key ~ /a+/", "without slashes"),
+            ("offset>5", "select by offset with Start"),
             ("key =", "a value is missing"),
             ("total > 5", "did you mean value.total?"),
             ("value..a = 1", "the path ..a must consist"),

@@ -132,12 +132,27 @@ impl<T> Merge<T> {
         self.reposition(at, reached, range.bound);
     }
 
+    /// Removes the offsets outside `start..end` from a range, because the log no longer has them.
+    pub(super) fn restrict(&mut self, at: usize, start: u64, end: u64) {
+        let range = &mut self.ranges[at];
+        range.start = start.clamp(range.start, range.end);
+        range.end = end.clamp(range.start, range.end);
+        if range.len() == 0 {
+            self.queue.remove(&(range.bound, at));
+        }
+    }
+
     /// Returns the records that no unread record can precede, and the ranges that remain.
     pub(super) fn finish(mut self) -> (Vec<T>, Vec<Range>) {
         let lowest = self.queue.first().map_or(i64::MAX, |(bound, _)| *bound);
         while self.page.last_key_value().is_some_and(|((key, _), _)| lowest < *key) {
             self.put_back_last();
         }
+        self.finish_unordered()
+    }
+
+    /// Like [`Self::finish`], but also returns the records that an unread record may precede.
+    pub(super) fn finish_unordered(mut self) -> (Vec<T>, Vec<Range>) {
         self.ranges.retain(|range| 0 < range.len());
         (self.page.into_values().map(|(_, found)| found.item).collect(), self.ranges)
     }

@@ -48,7 +48,10 @@ impl ProtobufSchema {
             Vec::new(),
             SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false),
         );
-        let mut serializer = serde_json::Serializer::new(BoundedJson(&mut json));
+        let mut serializer = serde_json::Serializer::with_formatter(
+            BoundedJson(&mut json),
+            BoundedDepth::new(bytes.len()),
+        );
         message
             .serialize_with_options(&mut serializer, &options)
             .map_err(|error| format!("invalid Protobuf data: {error}"))?;
@@ -87,6 +90,31 @@ impl std::io::Write for BoundedJson<'_> {
     }
 }
 
+/// The levels of objects that may still be opened. The decoder limits nesting too, but starts over in each `Any`.
+struct BoundedDepth(usize);
+
+impl BoundedDepth {
+    /// Each level of `Any` copies its content, so large records get fewer levels.
+    fn new(record_bytes: usize) -> Self {
+        Self((JSON_BYTES_MAX / record_bytes.max(1)).clamp(8, 100))
+    }
+}
+
+impl serde_json::ser::Formatter for BoundedDepth {
+    fn begin_object<W: ?Sized + std::io::Write>(&mut self, writer: &mut W) -> std::io::Result<()> {
+        self.0 = self
+            .0
+            .checked_sub(1)
+            .ok_or_else(|| std::io::Error::other("it is nested too deeply"))?;
+        writer.write_all(b"{")
+    }
+
+    fn end_object<W: ?Sized + std::io::Write>(&mut self, writer: &mut W) -> std::io::Result<()> {
+        self.0 += 1;
+        writer.write_all(b"}")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,6 +138,30 @@ mod tests {
         {
             assert!(schema().to_json(invalid).is_err(), "{invalid:?}");
         }
+    }
+
+    #[test]
+    fn deeply_nested_any_is_an_error() {
+        let source = r#"syntax = "proto3"; import "google/protobuf/any.proto"; message M { google.protobuf.Any a = 1; }"#;
+        let schema = ProtobufSchema::parse(source, Vec::new()).unwrap();
+        let decode = move |levels: usize| {
+            let mut reversed = Vec::new();
+            let any = &b"\x0a\x15x/google.protobuf.Any\x12"[..];
+            for level in 0..levels {
+                let mut prefix = if level == 0 { &b"\x0a\x03x/M\x12"[..] } else { any }.to_vec();
+                prost_reflect::prost::encoding::encode_varint(reversed.len() as u64, &mut prefix);
+                reversed.extend(prefix.into_iter().rev());
+            }
+            let mut bytes = b"\x00\x0a".to_vec();
+            prost_reflect::prost::encoding::encode_varint(reversed.len() as u64, &mut bytes);
+            bytes.extend(reversed.into_iter().rev());
+            schema.to_json(&bytes)
+        };
+        let worker = crate::worker::Worker::start().unwrap();
+        let [shallow, deep] =
+            worker.spawn(async move || [5, 50_000].map(decode)).blocking_recv().unwrap();
+        assert_eq!(shallow.unwrap().matches("@type").count(), 5);
+        assert!(deep.unwrap_err().contains("nested too deeply"));
     }
 
     #[test]

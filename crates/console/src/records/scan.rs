@@ -1,14 +1,17 @@
 //! One step of a scan: fetches what [`Merge`] asks for, until the page is complete or the time is up.
 
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ottla_cli::Failure;
 use ottla_client::{
-    Admin, Client, ClientError, ConsumedRecord, ConsumerOptions, FetchedBatches, OffsetSpec,
+    Admin, Client, ClientError, ConsumedRecord, ConsumerOptions, FetchedBatch, FetchedBatches,
+    OffsetSpec,
 };
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde_json::Value;
+use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
 use super::merge::{Chunk, Match, Merge};
@@ -16,9 +19,13 @@ use super::{Decoder, Direction, Filter, Output, Range, ScanLimiter};
 
 /// No read starts after this time.
 const STEP_TIME: Duration = Duration::from_millis(500);
-/// A read ends early after this time, or after decoding this many bytes.
-const READ_TIME: Duration = Duration::from_secs(3);
+/// A read ends early after this time in total, or after decoding for this time or this many bytes.
+const READ_TIME: Duration = Duration::from_secs(10);
+const DECODE_TIME: Duration = Duration::from_secs(3);
 const READ_BYTES: usize = 32 << 20;
+/// After a record that took this long, other requests get a turn.
+const SLOW_RECORD: Duration = Duration::from_millis(1);
+const DECOMPRESSED_BATCH_MAX: usize = 64 << 20;
 const PAGE_BYTES: usize = 4 << 20;
 const FETCH_BYTES_MIN: u64 = 16 << 10;
 const FETCH_BYTES_MAX: u64 = 1 << 20;
@@ -41,6 +48,8 @@ pub(crate) struct Scan<'a> {
     pub(crate) output: Output,
     /// The most records on the page.
     pub(crate) limit: usize,
+    /// A live tail does not wait for a slow or failed partition.
+    pub(crate) is_tail: bool,
 }
 
 #[derive(Default)]
@@ -50,6 +59,8 @@ pub(crate) struct Page {
     pub(crate) ranges: Vec<Range>,
     pub(crate) fetched_bytes: usize,
     pub(crate) warnings: Vec<String>,
+    /// Why the step ended early. The next step tries the same offsets again.
+    pub(crate) waiting: Option<String>,
 }
 
 impl Page {
@@ -70,6 +81,7 @@ struct Read {
     matches: VecDeque<Match<Value>>,
     matched_bytes: usize,
     decoded_bytes: usize,
+    decode_time: Duration,
     /// The timestamps of the first and the last record.
     timestamps: Option<(i64, i64)>,
     started_at: Instant,
@@ -85,14 +97,25 @@ impl Read {
             matches,
             matched_bytes: 0,
             decoded_bytes: 0,
+            decode_time: Duration::ZERO,
             timestamps: None,
             started_at,
         }
     }
 
     fn is_over_budget(&self) -> bool {
-        READ_BYTES < self.decoded_bytes || READ_TIME < self.started_at.elapsed()
+        READ_BYTES < self.decoded_bytes
+            || DECODE_TIME < self.decode_time
+            || READ_TIME < self.started_at.elapsed()
     }
+}
+
+/// Why a read made no progress.
+enum Interruption {
+    /// The response had no records, and was not throttled.
+    Empty,
+    Throttled,
+    Failed(ClientError),
 }
 
 impl Scan<'_> {
@@ -103,71 +126,88 @@ impl Scan<'_> {
     ) -> Result<Page, Failure> {
         let mut merge = Merge::new(direction, ranges, (self.limit, PAGE_BYTES));
         let (mut page, deadline) = (Page::default(), Instant::now() + STEP_TIME);
-        while let Some((at, range)) = merge.next_read().filter(|_| Instant::now() < deadline) {
-            let index = PartitionIndex(range.partition);
-            match self.read_retained(direction, range, &mut page).await {
-                Ok(Some(chunk)) => merge.add(at, chunk),
-                Ok(None) => merge.abandon(at),
-                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+        while let Some((at, range)) =
+            merge.next_read().filter(|_| Instant::now() < deadline && page.waiting.is_none())
+        {
+            let result = match direction {
+                Direction::Forward => self.read_forward(range, &mut page).await,
+                Direction::Backward => self.read_backward(range, &mut page).await,
+            };
+            let interruption = match result {
+                Ok(chunk) => {
+                    merge.add(at, chunk);
+                    continue;
+                }
+                Err(interruption) => interruption,
+            };
+            if let Some((start, end)) = self.shortened_log(range, &interruption).await {
+                let cause = if range.start < start {
+                    "oldest records were deleted"
+                } else {
+                    "log was truncated"
+                };
+                page.warn(format!("partition {}: the {cause} during the scan", range.partition));
+                merge.restrict(at, start, end);
+                continue;
+            }
+            let Range { partition, start, end, .. } = range;
+            let reason = match interruption {
+                Interruption::Empty => "its leader returns no records".to_owned(),
+                Interruption::Throttled => "a client quota throttles this scan".to_owned(),
+                Interruption::Failed(error)
+                    if error.code() == Some(ErrorCode::TopicAuthorizationFailed) =>
+                {
                     return Err(error.into());
                 }
-                Err(error) => {
-                    let (start, last) = (range.start, range.end - 1);
+                Interruption::Failed(error) if is_transient(&error) && !self.is_tail => {
+                    error.to_string()
+                }
+                Interruption::Failed(error) => {
                     page.warn(format!(
-                        "skipped offsets {start} to {last} of partition {index}: {error}"
+                        "skipped offsets {start} to {} of partition {partition}: {error}",
+                        end - 1
                     ));
                     merge.abandon(at);
+                    continue;
                 }
-            }
+            };
+            page.waiting = Some(format!("waiting for partition {partition}: {reason}"));
         }
         self.decoder
             .first_error()
             .into_iter()
             .for_each(|error| page.warn(format!("some records were not decoded: {error}")));
-        (page.records, page.ranges) = merge.finish();
+        (page.records, page.ranges) =
+            if self.is_tail { merge.finish_unordered() } else { merge.finish() };
         Ok(page)
     }
 
-    /// Reads a chunk; `None` if the rest of the range has been deleted, as by retention.
-    async fn read_retained(
-        &mut self,
-        direction: Direction,
-        mut range: Range,
-        page: &mut Page,
-    ) -> Result<Option<Chunk<Value>>, ClientError> {
-        let index = PartitionIndex(range.partition);
-        loop {
-            let result = match direction {
-                Direction::Forward => self.read_forward(range, page).await,
-                Direction::Backward => self.read_backward(range, page).await,
-            };
-            let error = match result {
-                Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => error,
-                other => return other.map(Some),
-            };
-            let starts = Admin::new(self.client.clone())
-                .list_offsets(self.topic, &[index], OffsetSpec::Earliest)
-                .await?;
-            let log_start = starts.into_values().next().transpose()?.and_then(|it| it.offset);
-            range.start = log_start.map(|it| it.0).filter(|it| range.start < *it).ok_or(error)?;
-            page.warn(format!(
-                "the oldest records of partition {index} were deleted during the scan"
-            ));
-            if range.len() == 0 {
-                return Ok(None);
-            }
+    /// The log's start and end offsets, if a read failed because the log no longer has all of `range`.
+    async fn shortened_log(&self, range: Range, interruption: &Interruption) -> Option<(u64, u64)> {
+        match interruption {
+            Interruption::Empty => {}
+            Interruption::Failed(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {}
+            _ => return None,
         }
+        let (admin, index) = (Admin::new(self.client.clone()), PartitionIndex(range.partition));
+        let look_up = async |spec| {
+            let offsets = admin.list_offsets(self.topic, &[index], spec).await.ok()?;
+            Some(offsets.into_values().next()?.ok()?.offset?.0)
+        };
+        let (start, end) =
+            (look_up(OffsetSpec::Earliest).await?, look_up(OffsetSpec::Latest).await?);
+        (range.start < start || end < range.end).then_some((start, end))
     }
 
     async fn read_forward(
         &mut self,
         range: Range,
         page: &mut Page,
-    ) -> Result<Chunk<Value>, ClientError> {
+    ) -> Result<Chunk<Value>, Interruption> {
         let (mut read, window) =
             (Read::new(range.start, range.end), range.window.max(FIRST_WINDOW));
         let batches = self.fetch(range.partition, read.next, fetch_bytes(window), page).await?;
-        self.scan_batches(batches, &mut read, None).await?;
+        self.scan_batches(batches, &mut read, None, page).await?;
         let is_full = self.limit <= read.matches.len();
         Ok(Chunk {
             reached: read.next,
@@ -182,41 +222,43 @@ impl Scan<'_> {
         &mut self,
         range: Range,
         page: &mut Page,
-    ) -> Result<Chunk<Value>, ClientError> {
+    ) -> Result<Chunk<Value>, Interruption> {
         let window = if range.window == 0 { FIRST_WINDOW } else { range.window }.min(range.len());
         let mut read = Read::new(range.end - window, range.end);
-        let extension =
-            if self.filter.is_some() { WINDOW_EXTENSION_MAX } else { self.limit as u64 };
+        let extension = match self.filter {
+            _ if window == 1 => 0,
+            Some(_) => window.saturating_mul(16).min(WINDOW_EXTENSION_MAX),
+            None => self.limit as u64,
+        };
         let (mut floor, mut max_bytes) =
             (read.start.saturating_sub(extension).max(range.start), fetch_bytes(window));
+        let smaller = Chunk {
+            reached: range.end,
+            matches: Vec::new(),
+            last_timestamp: None,
+            window: window.div_ceil(8),
+        };
+        let first = read.next;
         while read.next < read.end {
-            if read.is_over_budget() {
-                if window == 1 {
-                    let what = format!("fetching offset {}", read.next);
-                    return Err(ClientError::TimedOut { what, last: None });
-                }
-                return Ok(Chunk {
-                    reached: range.end,
-                    matches: Vec::new(),
-                    last_timestamp: None,
-                    window: window.div_ceil(8),
-                });
+            if read.is_over_budget() && 1 < window {
+                return Ok(smaller);
             }
-            let batches = self.fetch(range.partition, read.next, max_bytes, page).await?;
-            // Waiting for a quota is not the window's fault.
-            read.started_at += batches.throttle_time().min(read.started_at.elapsed());
-            let has_batches = 0 < batches.size();
-            self.scan_batches(
-                batches,
-                &mut read,
-                Some(if window == 1 { floor.max(range.end - 1) } else { floor }),
-            )
-            .await?;
-            if has_batches {
-                (floor, max_bytes) = (read.next, (max_bytes * 4).min(FETCH_BYTES_MAX));
+            let (before, fetched) =
+                (read.next, self.fetch(range.partition, read.next, max_bytes, page).await);
+            // A window that needs several fetches may never fit in a quota.
+            if matches!(fetched, Err(Interruption::Throttled)) && first < before {
+                return Ok(smaller);
             }
+            self.scan_batches(fetched?, &mut read, Some(floor), page).await?;
+            if read.next == before && (window == 1 || !read.is_over_budget()) {
+                return Err(Interruption::Empty);
+            }
+            (floor, max_bytes) = (read.next, (max_bytes * 4).min(FETCH_BYTES_MAX));
         }
-        let is_small = read.decoded_bytes < PAGE_BYTES / 4 && read.matches.len() < self.limit;
+        // The next window, with its extension, must fit in the budget.
+        let is_fast = read.decode_time * if window == 1 { 64 } else { 8 } < DECODE_TIME;
+        let is_small =
+            is_fast && read.decoded_bytes < PAGE_BYTES / 4 && read.matches.len() < self.limit;
         Ok(Chunk {
             reached: read.start,
             last_timestamp: read.timestamps.map(|(first, _)| first),
@@ -231,18 +273,20 @@ impl Scan<'_> {
         offset: u64,
         max_bytes: u64,
         page: &mut Page,
-    ) -> Result<FetchedBatches, ClientError> {
+    ) -> Result<FetchedBatches, Interruption> {
         let options = fetch_options(max_bytes, self.read_committed);
         let batches = self
             .client
             .fetch_batches((self.topic, PartitionIndex(partition)), Offset(offset), &options)
-            .await?;
+            .await
+            .map_err(Interruption::Failed)?;
         page.fetched_bytes += batches.size();
-        if !batches.throttle_time().is_zero() {
-            page.warn("a client quota throttles this scan".to_owned());
-        }
         self.limiter.pace(batches.size()).await;
-        Ok(batches)
+        match (batches.size(), batches.throttle_time().is_zero()) {
+            (0, true) => Err(Interruption::Empty),
+            (0, false) => Err(Interruption::Throttled),
+            _ => Ok(batches),
+        }
     }
 
     /// Filters the fetched records. A forward read stops at a full page. A backward read has a `floor`, down to which it
@@ -252,48 +296,82 @@ impl Scan<'_> {
         batches: FetchedBatches,
         read: &mut Read,
         floor: Option<u64>,
-    ) -> Result<(), ClientError> {
+        page: &mut Page,
+    ) -> Result<(), Interruption> {
         for (at, batch) in batches.enumerate() {
-            let batch = batch?;
+            let batch = batch.map_err(Interruption::Failed)?;
             if let Some(floor) = floor.filter(|floor| at == 0 && *floor < read.next) {
                 read.start = batch.base_offset().0.clamp(floor, read.start);
                 read.next = read.start;
             }
-            for record in batch.records()? {
-                let record = record?;
-                if read.end <= record.offset.0 {
-                    break;
-                }
-                if read.next <= record.offset.0 {
-                    self.scan_record(&record, read).await;
-                    let is_full = floor.is_none()
-                        && (self.limit <= read.matches.len() || PAGE_BYTES < read.matched_bytes);
-                    floor.into_iter().for_each(|_| self.drop_oldest_matches(read));
-                    if is_full || read.is_over_budget() {
-                        return Ok(());
-                    }
-                }
+            let batch_end = batch.next_offset().0.clamp(read.next, read.end);
+            match self.scan_batch(&batch, read, floor.is_some(), page).await {
+                Ok(ControlFlow::Break(())) => break,
+                Ok(ControlFlow::Continue(())) => {}
+                Err(error) => page
+                    .warn(format!("skipped the batch at offset {}: {error}", batch.base_offset())),
             }
-            read.next = batch.next_offset().0.clamp(read.next, read.end);
+            read.next = read.next.max(batch_end);
             if read.next == read.end || read.is_over_budget() {
                 break;
             }
-            tokio::task::coop::consume_budget().await;
+            consume_budget().await;
         }
         Ok(())
     }
 
-    async fn scan_record(&mut self, record: &ConsumedRecord, read: &mut Read) {
-        let (offset, timestamp) = (record.offset.0, record.timestamp.0);
+    /// Breaks if the read must end before the batch does.
+    async fn scan_batch(
+        &mut self,
+        batch: &FetchedBatch,
+        read: &mut Read,
+        is_backward: bool,
+        page: &mut Page,
+    ) -> Result<ControlFlow<()>, ClientError> {
+        for record in batch.records()? {
+            let record = record?;
+            consume_budget().await;
+            if read.end <= record.offset.0 {
+                break;
+            }
+            if read.next <= record.offset.0 {
+                self.scan_record(&record, read, page).await;
+                if is_backward {
+                    self.drop_oldest_matches(read);
+                }
+                let is_full = self.limit <= read.matches.len() || PAGE_BYTES < read.matched_bytes;
+                if (is_full && !is_backward) || read.is_over_budget() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    async fn scan_record(&mut self, record: &ConsumedRecord, read: &mut Read, page: &mut Page) {
+        let (offset, timestamp, started_at) = (record.offset.0, record.timestamp.0, Instant::now());
         read.next = offset + 1;
         read.timestamps = Some((read.timestamps.map_or(timestamp, |(first, _)| first), timestamp));
-        read.decoded_bytes +=
-            [&record.key, &record.value].into_iter().flatten().map(|it| it.len()).sum::<usize>();
         let decoded = self.decoder.decode(record).await;
+        let headers = record.headers.iter().flat_map(|(name, value)| value.iter().chain([name]));
+        let parts =
+            [&decoded.key.content, &decoded.value.content].into_iter().flatten().chain(headers);
+        read.decoded_bytes +=
+            parts.map(|it| it.len()).sum::<usize>() + size_of_val(&*record.headers);
+        if self.filter.as_ref().is_some_and(|filter| filter.truncates(&decoded)) {
+            page.warn(
+                "the regular expression searched only the first 1 MiB of larger records".to_owned(),
+            );
+        }
         if self.filter.as_ref().is_none_or(|filter| filter.matches(record, &decoded)) {
             let (item, size) = self.output.render(record, &decoded);
             read.matched_bytes += size;
             read.matches.push_back(Match { offset, timestamp, size, item });
+        }
+        let elapsed = started_at.elapsed();
+        read.decode_time += elapsed;
+        if SLOW_RECORD < elapsed {
+            tokio::task::yield_now().await;
         }
     }
 
@@ -309,6 +387,10 @@ impl Scan<'_> {
     }
 }
 
+fn is_transient(error: &ClientError) -> bool {
+    error.is_retriable() || matches!(error, ClientError::TimedOut { .. })
+}
+
 fn fetch_bytes(window: u64) -> u64 {
     window.saturating_mul(TYPICAL_RECORD_BYTES).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX)
 }
@@ -317,6 +399,8 @@ fn fetch_options(max_bytes: u64, read_committed: bool) -> ConsumerOptions {
     let mut options = ConsumerOptions::default();
     options.partition_max_bytes = u32::try_from(max_bytes).unwrap_or(u32::MAX);
     (options.max_wait, options.read_committed) = (FETCH_WAIT, read_committed);
+    (options.decompress.output_max, options.decompress.ratio_free) =
+        (DECOMPRESSED_BATCH_MAX, DECOMPRESSED_BATCH_MAX);
     options
 }
 

@@ -161,9 +161,12 @@ browserTest("open pages report a broker that dies, and recover", async (page) =>
   await control("kill/3");
   await see(page, "1 broker registered but fenced");
   await inspect(page, "broker-down");
-  await until("the tail to show a record from every partition", async () => {
-    const partitions = await tail.locator("tbody tr:nth-child(-n+50) td:nth-child(2)").allInnerTexts();
-    return new Set(partitions).size === 6;
+  const shown = (): Promise<string[]> =>
+    tail.getByRole("link", { name: /^Offset/ }).evaluateAll((all) => all.map((it) => it.ariaLabel ?? ""));
+  const [earlier, advanced] = [new Set(await shown()), new Set<string | undefined>()];
+  await until("the tail to advance in every partition", async () => {
+    for (const label of await shown()) if (!earlier.has(label)) advanced.add(label.split(" ").at(-1));
+    return advanced.size === 6;
   });
   await control("start/3");
   await see(page, "healthy");

@@ -133,6 +133,60 @@ browserTest("10 MB records are listed, searched, shown and downloaded", async (p
   assert.ok((await downloaded(page, () => click(page, "Download the value"))).toString() === value(1));
 });
 
+browserTest("a batch that cannot be read is skipped alone, with a warning", async (page) => {
+  await node.run("topic create headers");
+  for (const count of [0, 10_001, 0]) {
+    await node.run(
+      "produce headers --input json",
+      JSON.stringify({ value: "v", headers: Array(count).fill(["", null]) }),
+    );
+  }
+  for (const from of ["newest", "oldest"]) {
+    await page.goto(`${node.console}topic?name=headers&from=${from}`);
+    await see(page, `2 records, ${from} first`);
+    await see(page, "Skipped the batch at offset 1");
+  }
+});
+
+browserTest("a scan reports deleted records and a recreated topic", async (page) => {
+  const create = async (): Promise<void> => {
+    await node.run("topic create changing");
+    await node.run("produce changing", "a\n".repeat(200));
+  };
+  await create();
+  await page.goto(`${node.console}topic?name=changing&from=oldest`);
+  await see(page, "50 records, oldest first");
+  await node.run("topic trim changing --before 100 --yes");
+  await click(page, "Load more");
+  await see(page, "the oldest records were deleted during the scan");
+  await see(page, "100 records, oldest first");
+  await node.run("topic delete changing --yes");
+  await create();
+  await click(page, "Load more");
+  await see(page, "The topic was deleted and created again");
+});
+
+browserTest("an exact export is oldest first, also under a quota", async (page) => {
+  const values = Array.from({ length: 3000 }, (_, id) => String(id).padEnd(1000));
+  await node.run("topic create throttled");
+  await node.run("produce throttled", values.join("\n"));
+  await node.run("quota alter --client ottla-console --set consumer_byte_rate=250000");
+  await page.goto(`${node.console}topic?name=throttled`);
+  await click(page, "Export");
+  const file = await downloaded(page, () =>
+    submit(page, { Format: "NDJSON, exact bytes", "At most": "10,000 records" }),
+  );
+  assert.deepEqual(
+    file
+      .toString()
+      .trimEnd()
+      .split("\n")
+      .map((it) => JSON.parse(it).value),
+    values,
+  );
+  await node.run("quota alter --client ottla-console --delete consumer_byte_rate");
+});
+
 browserTest("offsets above 2^53 stay exact", async (page) => {
   const base = 2n ** 53n + 1n;
   await node.run("topic create far");

@@ -121,6 +121,12 @@ test("a rebalance loop is told from a group that starts or stops", () => {
   const loop = events(joined, slow, joined, slow, joined, left, joined, slow);
   assert.match(rebalanceLoop(loop, 90_000)[0]?.advice ?? "", /max\.poll\.interval\.ms/);
   assert.deepEqual(rebalanceLoop(loop, 3_600_000), [], "the loop is over");
+  const closed: [string, string] = ["left", "the consumer is being closed"];
+  const restarts = events(closed, joined, closed, joined, closed, joined);
+  assert.deepEqual(
+    [3, 1].map((members) => rebalanceLoop(restarts, 90_000, members).length),
+    [0, 1],
+  );
 });
 
 test("only evidence about the group becomes a finding", () => {
@@ -139,7 +145,6 @@ test("only evidence about the group becomes a finding", () => {
     diagnose({
       nowMs: 70_000,
       group,
-      history: [],
       transactions: [],
       events: [],
       usages: [],
@@ -165,23 +170,14 @@ test("only evidence about the group becomes a finding", () => {
   const connection = (principal: string): Connection[] => [{ clientId: "c", principal } as Connection];
   assert.deepEqual(titles({ usages, connections: connection("User:bob") }), []);
   assert.deepEqual(titles({ usages, connections: connection("User:alice") }), ["A quota throttles user alice"]);
-  assert.deepEqual(
-    titles({
-      history: [
-        [0, 4, 10],
-        [70_000, 4, 12],
-      ],
-    }),
-    [],
-    "the group is slow, but moves",
-  );
-  assert.match(
-    titles({
-      history: [
-        [0, 4, 10],
-        [70_000, 4, 80],
-      ],
-    })[0] ?? "",
-    /has not committed past a record/,
-  );
+  const passed = { ...transaction, from_offset: 4, open_for_seconds: 40 };
+  assert.deepEqual(titles({ transactions: [passed] }), [], "the group reads uncommitted records");
+  assert.deepEqual(titles({ transactions: [{ ...transaction, transactional_id: null, hangs: true }] }), []);
+  const stalled = (seconds: number): Partial<Evidence> => ({
+    group: { ...group, offsets: offsets.map((it) => ({ ...it, stalled_seconds: seconds })) },
+  });
+  assert.deepEqual(titles(stalled(5)), [], "the group is slow, but moves");
+  assert.match(titles(stalled(70)).join(), /^The group has not committed past a record/);
+  assert.equal(titles({ ...stalled(70), transactions: [{ ...transaction, hangs: true }] }).length, 1);
+  assert.match(titles({ events: events(["joined"]).slice(0, -1) }).join(), /^A rebalance has been running/);
 });

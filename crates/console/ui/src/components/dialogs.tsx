@@ -92,7 +92,7 @@ export function Dialog({ title, submit, isDestructive, isReady = true, onSubmit,
   };
   return (
     <dialog ref={element} aria-labelledby="dialog-title" onClose={() => show(null)}>
-      <form onSubmit={handleSubmit}>
+      <form onSubmit={handleSubmit} onInput={() => state.error && setState({})}>
         <h2 id="dialog-title">
           <Name text={title} />
         </h2>

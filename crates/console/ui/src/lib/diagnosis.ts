@@ -2,7 +2,7 @@
 
 import { count, duration, plural, quotaValue, ranges } from "./format";
 import { href } from "./router";
-import type { Connection, Group, GroupEvent, LagSample, OpenTransaction, Quota, QuotaUsage } from "./types";
+import type { Connection, Group, GroupEvent, OpenTransaction, Quota, QuotaUsage } from "./types";
 
 export interface Finding {
   severity: "failed" | "warning" | "note";
@@ -17,7 +17,6 @@ export interface Finding {
 export interface Evidence {
   nowMs: number;
   group: Group;
-  history: LagSample[];
   transactions: OpenTransaction[];
   events: GroupEvent[];
   usages: QuotaUsage[];
@@ -30,19 +29,38 @@ const LOOP_WINDOW_MS = 15 * 60_000;
 const LOOP_ACTIVE_MS = 6 * 60_000;
 const LOOP_REBALANCES = 3;
 const LONG_TRANSACTION_SECONDS = 10;
-const STALL_MS = 60_000;
+const STALL_SECONDS = 60;
+const LONG_REBALANCE_MS = 60_000;
+const POLL_ADVICE = "If processing is slow, raise `max.poll.interval.ms` or lower `max.poll.records`.";
 const POISON_DELIVERIES = 3;
 
 export function diagnose(evidence: Evidence): Finding[] {
-  const { group, nowMs } = evidence;
-  const consumed = new Set(group.offsets.map((it) => `${it.topic}-${it.partition}`));
-  const causes = [
-    ...transactionFindings(evidence.transactions.filter((it) => consumed.has(`${it.topic}-${it.partition}`))),
-    ...rebalanceLoop(evidence.events, nowMs),
+  const { group, events, nowMs } = evidence;
+  const key = (it: { topic: string; partition: number }): string => `${it.topic}-${it.partition}`;
+  const committed = new Map(group.offsets.map((it) => [key(it), BigInt(it.committed ?? 0)]));
+  // A group that has committed past the start of an open transaction does not read with read_committed.
+  const ahead = evidence.transactions.filter((it) => {
+    const offset = committed.get(key(it));
+    return offset !== undefined && offset <= BigInt(it.from_offset);
+  });
+  const blocked = new Set(ahead.filter((it) => isHanging(it) || isLong(it)).map(key));
+  return [
+    ...transactionFindings(ahead),
+    ...rebalanceLoop(events, nowMs, group.members.length),
+    ...longRebalance(events, nowMs),
     ...quotaFindings(evidence),
     ...stateFindings(group),
+    ...stall(group.members.length === 0 ? [] : group.offsets.filter((it) => !blocked.has(key(it)))),
   ];
-  return causes.some((it) => it.severity !== "note") ? causes : [...stall(evidence), ...causes];
+}
+
+/** A running transaction whose id the user may not describe is reported as hanging too, but it is not idle. */
+export function isHanging(it: OpenTransaction): boolean {
+  return it.hangs && (it.transactional_id !== null || it.silent_for_seconds >= LONG_TRANSACTION_SECONDS);
+}
+
+function isLong(it: OpenTransaction): boolean {
+  return !it.hangs && (it.open_for_seconds ?? 0) >= LONG_TRANSACTION_SECONDS;
 }
 
 function list(names: string[]): string {
@@ -52,15 +70,16 @@ function list(names: string[]): string {
 export function transactionFindings(transactions: OpenTransaction[]): Finding[] {
   const where = (all: OpenTransaction[]): string =>
     list(all.map((it) => `${it.topic}-${it.partition} from offset ${it.from_offset}`));
-  const hanging = transactions.filter((it) => it.hangs);
-  const long = transactions.filter((it) => !it.hangs && (it.open_for_seconds ?? 0) >= LONG_TRANSACTION_SECONDS);
+  const hanging = transactions.filter(isHanging);
+  const long = transactions.filter(isLong);
   const findings: Finding[] = [];
   if (hanging.length > 0) {
     findings.push({
       severity: "failed",
       title: "A hanging transaction blocks read_committed consumers",
       detail: where(hanging),
-      advice: "No coordinator tracks it, so it never times out. Abort it.",
+      advice:
+        "No coordinator tracks it, so it never times out. Abort it. If you may not describe all transactional ids, it may be a running transaction.",
       link: ["Show transactions", href("transactions")],
     });
   }
@@ -86,20 +105,28 @@ function disruption({ change, why }: GroupEvent): [cause: string, advice: string
     return ["members do not poll in time", "Raise `max.poll.interval.ms`, or lower `max.poll.records`."];
   }
   if (why === "no heartbeat") {
-    return ["members stop sending heartbeats", "Look for crashes, long GC pauses or network problems on their hosts."];
+    return [
+      "members stop sending heartbeats",
+      `Look for crashes, long GC pauses or network problems on their hosts. ${POLL_ADVICE}`,
+    ];
   }
-  if (change === "left") {
+  if (change.startsWith("left")) {
     const advice = "Check whether the consumers restart. With `group.instance.id`, a restart causes no rebalance.";
-    return [`members leave the group${why ? ` (${why})` : ""}`, advice];
+    // Only the classic protocol has a reason, and not every client sends it.
+    return why ? [`members leave the group (${why})`, advice] : ["members leave the group", `${POLL_ADVICE} ${advice}`];
   }
-  if (change === "asked for a rebalance") {
+  // Cooperative assignors finish every rebalance with a second one.
+  if (change === "asked for a rebalance" && !why?.includes("need to revoke partitions")) {
     return [`members request rebalances${why ? ` (${why})` : ""}`, "Check whether their subscriptions keep changing."];
   }
   return undefined;
 }
 
-/** A loop is several recent rebalances that members caused by leaving or asking. Joining alone is a group starting. */
-export function rebalanceLoop(events: GroupEvent[], nowMs: number): Finding[] {
+/**
+ * A loop is several recent rebalances that members caused by leaving or asking. Joining alone is a group starting.
+ * `members` is the group's size, if known.
+ */
+export function rebalanceLoop(events: GroupEvent[], nowMs: number, members = Number.POSITIVE_INFINITY): Finding[] {
   const recent = events.filter((it) => nowMs - it.atMs <= LOOP_WINDOW_MS);
   const disrupted = rebalances(recent).filter((it) => it.events.some(disruption));
   const last = disrupted.at(-1);
@@ -107,6 +134,10 @@ export function rebalanceLoop(events: GroupEvent[], nowMs: number): Finding[] {
     disrupted[0] && recent.some((it) => it.change === "joined" && it.atMs > (disrupted[0]?.endMs ?? nowMs));
   const onlyLeft = recent.every((it) => !disruption(it) || it.change !== "asked for a rebalance") && !hasRejoins;
   if (!last || disrupted.length < LOOP_REBALANCES || nowMs - last.startMs > LOOP_ACTIVE_MS || onlyLeft) return [];
+  // In a rolling restart, each member leaves once, on purpose.
+  const disruptions = recent.filter(disruption);
+  const isRestart = disruptions.every((it) => it.change === "left" && /closed|unsubscribed/.test(it.why ?? ""));
+  if (isRestart && disruptions.length <= members) return [];
   const tally = new Map<string, [times: number, advice: string]>();
   for (const [cause, advice] of recent.map(disruption).filter((it) => it !== undefined)) {
     tally.set(cause, [(tally.get(cause)?.[0] ?? 0) + 1, advice]);
@@ -122,6 +153,15 @@ export function rebalanceLoop(events: GroupEvent[], nowMs: number): Finding[] {
       link: ["Show the timeline", href("group", { id, tab: "rebalances" })],
     },
   ];
+}
+
+function longRebalance(events: GroupEvent[], nowMs: number): Finding[] {
+  const last = rebalances(events).at(-1);
+  if (!last?.hasBegun || last.endMs !== undefined || nowMs - last.startMs < LONG_REBALANCE_MS) return [];
+  const title = `A rebalance has been running for ${duration((nowMs - last.startMs) / 1000)}`;
+  const advice =
+    "It waits for a member that does not poll, for up to `max.poll.interval.ms`. Look for a blocked consumer.";
+  return [{ severity: "warning", title, advice }];
 }
 
 export interface Rebalance {
@@ -140,7 +180,9 @@ export function rebalances(events: GroupEvent[]): Rebalance[] {
   const all: Rebalance[] = [];
   for (const event of events) {
     let current = all.at(-1);
-    if (!current || current.endMs !== undefined) {
+    // Share groups have no rebalances, so their membership changes are separate entries.
+    const isSeparate = current && !current.hasBegun && event.atMs - current.startMs > 1000;
+    if (!current || current.endMs !== undefined || isSeparate) {
       current = { startMs: event.atMs, endMs: undefined, outcome: null, events: [], hasBegun: false };
       all.push(current);
     }
@@ -228,18 +270,19 @@ function stateFindings(group: Group): Finding[] {
   return findings;
 }
 
-/** Lag in seconds that grows as fast as the clock means that the committed offset does not move. */
-function stall({ group, history, nowMs }: Evidence): Finding[] {
-  const [latest, earlier] = [history.at(-1), history.findLast(([atMs]) => nowMs - atMs >= STALL_MS)];
-  if (latest?.[2] == null || !earlier?.[2] || latest[2] - earlier[2] < (latest[0] - earlier[0]) / 1000 - 2) return [];
-  const oldest = group.offsets.reduce((one, other) =>
-    (one.lag_seconds ?? 0) < (other.lag_seconds ?? 0) ? other : one,
+/** A lag of 1 without a record is a transaction marker, which many consumers never commit past. */
+function stall(offsets: Group["offsets"]): Finding[] {
+  const stalled = offsets.filter(
+    (it) => (it.stalled_seconds ?? 0) >= STALL_SECONDS && (it.lag_seconds !== undefined || BigInt(it.lag ?? 0) > 1n),
   );
+  const [oldest] = stalled.toSorted((one, other) => (other.lag_seconds ?? 0) - (one.lag_seconds ?? 0));
+  if (!oldest) return [];
+  const others = stalled.length > 1 ? `; also ${plural(stalled.length - 1, "other partition")}` : "";
   return [
     {
       severity: "warning",
       title: "The group has not committed past a record for over a minute",
-      detail: `${oldest.topic}-${oldest.partition}, offset ${oldest.committed}; ${count(oldest.lag)} behind`,
+      detail: `${oldest.topic}-${oldest.partition}, offset ${oldest.committed}; ${count(oldest.lag)} behind${others}`,
       advice: "The consumer may be blocked, paused, or failing on this record. Check its log.",
       link: ["Show the record", recordLink(oldest.topic, oldest.partition, String(oldest.committed))],
     },

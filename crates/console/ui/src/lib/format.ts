@@ -54,8 +54,9 @@ export function time(millis: Int): string {
   return local.toISOString().replace("T", " ").slice(0, -1);
 }
 
+/** A text that starts with a name, such as a config key, is left as it is. */
 export function capitalize(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
+  return /^[a-z]+[._]\w/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1);
 }
 
 /** Replaces control characters, and those that reorder or hide text, with visible escapes. */

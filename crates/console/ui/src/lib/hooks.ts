@@ -55,7 +55,7 @@ export function useLoad<T>(key: string | null, load: (signal: AbortSignal) => Pr
         if (!signal.aborted) setState((old) => ({ key, data: old?.key === key ? old.data : undefined, error }));
         // Each denied request is a line in the audit log.
         if (error.exit === "Denied") pauseMs &&= 60_000;
-        if (error.exit === "Connection") pauseMs ??= 3000;
+        if (["Connection", "Failed", "Conflict"].includes(error.exit)) pauseMs ??= 3000;
       }
       pauseMs &&= Math.max(pauseMs, Math.min(PAUSE_FACTOR * (performance.now() - start), PAUSE_MAX_MS));
       const delay = repeatMs ?? pauseMs;

@@ -28,6 +28,9 @@ export interface ScanState {
   skipped: number;
   /** Why the scan stopped before it had a full page. */
   pause: string | null;
+  waiting: string | null;
+  /** Where a paused live tail continues. */
+  since: string | null;
   warnings: string[];
   error: Failure | null;
 }
@@ -49,6 +52,8 @@ const INITIAL: ScanState = {
   bytes: 0,
   skipped: 0,
   pause: null,
+  waiting: null,
+  since: null,
   warnings: [],
   error: null,
 };
@@ -65,12 +70,18 @@ export function fetchPage<T>(
   return call("records", { ...query, from, limit, output }, signal);
 }
 
+/** Waits before a scan tries the same offsets again. */
+export function backOff(): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, 500));
+}
+
 function progress(state: ScanState, page: ScanPage<unknown>): Partial<ScanState> {
   const warnings = [...new Set([...state.warnings, ...page.warnings])].slice(0, 20);
   return {
     scanned: state.scanned + Number(page.scannedOffsets),
     bytes: state.bytes + page.fetchedBytes,
     warnings,
+    waiting: page.waiting,
     error: null,
   };
 }
@@ -88,13 +99,14 @@ async function scanOnePage(query: Query, start: Start, update: Update, signal: A
     found += page.records.length;
     if (page.cursor === null || found >= PAGE_RECORDS) return null;
     [from, bytes] = [{ cursor: page.cursor }, bytes + page.fetchedBytes];
+    if (page.waiting) await backOff();
   }
   return "The scan used its budget of 512 MiB or one minute.";
 }
 
 /** Each round reads backward from the end to the previous round's end, and counts what it had no time or room for. */
-async function tail(query: Query, update: Update, signal: AbortSignal): Promise<string | null> {
-  let since: string | null = null;
+async function tail(query: Query, start: string | null, update: Update, signal: AbortSignal): Promise<string | null> {
+  let since = start;
   for (const deadline = performance.now() + TAIL_DURATION_MS; performance.now() < deadline && !signal.aborted; ) {
     const roundEnd = performance.now() + TAIL_INTERVAL_MS;
     try {
@@ -109,7 +121,11 @@ async function tail(query: Query, update: Update, signal: AbortSignal): Promise<
       const pages = [first];
       for (
         let page = first, found = first.records.length;
-        !isFirst && page.cursor !== null && found < PAGE_RECORDS && performance.now() < roundEnd + TAIL_INTERVAL_MS;
+        !isFirst &&
+        page.cursor !== null &&
+        !page.waiting &&
+        found < PAGE_RECORDS &&
+        performance.now() < roundEnd + TAIL_INTERVAL_MS;
       ) {
         page = await fetchPage(query, { cursor: page.cursor }, PAGE_RECORDS - found, "preview", signal);
         found += page.records.length;
@@ -118,6 +134,7 @@ async function tail(query: Query, update: Update, signal: AbortSignal): Promise<
       since = first.ends;
       for (const page of pages) update((state) => progress(state, page));
       update((state) => ({
+        since: first.ends,
         records: [...pages.flatMap((it) => it.records), ...(isFirst ? [] : state.records)].slice(0, TAIL_RECORDS),
         skipped: state.skipped + (isFirst ? 0 : Number(pages.at(-1)?.remainingOffsets)),
       }));
@@ -133,7 +150,7 @@ async function tail(query: Query, update: Update, signal: AbortSignal): Promise<
 
 export interface Scan extends ScanState {
   stop: () => void;
-  /** Loads the next page, or restarts the tail. */
+  /** Loads the next page, or continues the tail. */
   resume: () => void;
   restart: () => void;
 }
@@ -150,7 +167,7 @@ export function useScan(query: Query | null, isLive: boolean): Scan {
     update((old) => ({ ...(cursor === null ? INITIAL : old), isRunning: query !== null, pause: null, error: null }));
     if (query === null) return;
     (isLive
-      ? tail(query, update, signal)
+      ? tail(query, cursor, update, signal)
       : scanOnePage(query, cursor === null ? query.from : { cursor }, update, signal)
     ).then(
       (pause) => update(() => ({ isRunning: false, pause })),
@@ -171,5 +188,5 @@ export function useScan(query: Query | null, isLive: boolean): Scan {
     running.current.abort();
     setState((old) => ({ ...old, isRunning: false, pause: "Stopped." }));
   };
-  return { ...state, stop, resume: () => start(state.cursor), restart };
+  return { ...state, stop, resume: () => start(isLive ? state.since : state.cursor), restart };
 }

@@ -160,6 +160,8 @@ export interface ScanPage<T> {
   remainingOffsets: Int;
   fetchedBytes: number;
   warnings: string[];
+  /** Why the scan cannot continue at the moment. */
+  waiting: string | null;
 }
 
 export interface Member {
@@ -181,6 +183,8 @@ export interface GroupPartition {
   end: Int | null;
   lag: Int | null;
   lag_seconds?: number;
+  /** For how long the console has seen this committed offset with lag. */
+  stalled_seconds?: number;
   client_id: string | null;
 }
 

@@ -4,10 +4,12 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Field, Options } from "../components/basics";
 import { Dialog } from "../components/dialogs";
+import { toFailure } from "../lib/api";
 import { download } from "../lib/download";
 import { bytes, count, plural } from "../lib/format";
 import { useForm } from "../lib/hooks";
-import { fetchPage, type Query, type Start } from "../lib/scan";
+import { backOff, fetchPage, type Query, type Start } from "../lib/scan";
+import type { ScanPage } from "../lib/types";
 
 const FORMATS: [string, string][] = [
   ["decoded", "NDJSON, decoded"],
@@ -16,48 +18,91 @@ const FORMATS: [string, string][] = [
 ];
 const HINTS: Record<string, string> = {
   decoded: "Keys and values as shown here, with JSON nested.",
-  ndjson: "ottla produce --input json can produce these records again.",
+  ndjson: "Oldest first, so that ottla produce --input json can produce these records again.",
   csv: "A field that a spreadsheet would read as a formula starts with an apostrophe.",
 };
+const SUFFIXES: Record<string, string> = { decoded: "-decoded.ndjson", ndjson: ".ndjson", csv: ".csv" };
 /** The byte order mark makes Excel read the file as UTF-8. */
 const CSV_HEADER = "\ufeffpartition,offset,timestamp,key_format,key,value_format,value,headers\r\n";
 const SIZE_MAX = 256 * 2 ** 20;
 const DURATION_MAX_MS = 10 * 60_000;
+const RETRIES_MAX = 5;
+
+interface Exported {
+  /** One part for each page. */
+  parts: Blob[];
+  records: number;
+  /** Why the export ended before the last record. */
+  stop: string | null;
+  warnings: Set<string>;
+}
+
+/** Reads pages until a limit or a lasting error. With `isReversed`, each page is in reverse order. */
+async function read(
+  query: Query,
+  format: string,
+  limit: number,
+  isReversed: boolean,
+  report: (status: string) => void,
+  signal: AbortSignal,
+): Promise<Exported> {
+  const result: Exported = { parts: [], records: 0, stop: null, warnings: new Set() };
+  const deadline = performance.now() + DURATION_MAX_MS;
+  for (
+    let [from, size, fetched, failures]: [Start, number, number, number] = [query.from, 0, 0, 0];
+    !signal.aborted;
+  ) {
+    if (result.records >= limit) return { ...result, stop: `the limit is ${plural(limit, "record")}` };
+    if (size >= SIZE_MAX || performance.now() >= deadline)
+      return { ...result, stop: "the limit is 256 MiB or 10 minutes" };
+    try {
+      const page: ScanPage<string> = await fetchPage(query, from, limit - result.records, format, signal);
+      const part = new Blob(isReversed ? page.records.toReversed() : page.records);
+      result.parts.push(part);
+      result.records += page.records.length;
+      for (const warning of page.warnings) result.warnings.add(warning);
+      if (page.cursor === null) break;
+      [from, size, fetched, failures] = [{ cursor: page.cursor }, size + part.size, fetched + page.fetchedBytes, 0];
+      report(
+        `${plural(result.records, "record")} so far, ${bytes(fetched)} read${page.waiting ? `; ${page.waiting}` : ""}`,
+      );
+      if (page.waiting) await backOff();
+    } catch (thrown) {
+      const { exit, message } = toFailure(thrown);
+      if (exit === "Connection" && ++failures <= RETRIES_MAX) await backOff();
+      else if (result.records === 0) throw thrown;
+      else return { ...result, stop: message };
+    }
+  }
+  return result;
+}
 
 export function Export({ query }: { query: Query }): JSX.Element {
   const [form, bind] = useForm({ format: "decoded", limit: "1000" });
   const [status, setStatus] = useState("");
   const save = async (closed: AbortSignal): Promise<string[]> => {
-    const parts = [new Blob(form.format === "csv" ? [CSV_HEADER] : [])];
-    const [warnings, deadline] = [new Set<string>(), performance.now() + DURATION_MAX_MS];
-    let [from, records, size, read]: [Start | null, number, number, number] = [query.from, 0, 0, 0];
-    while (from !== null && records < Number(form.limit) && size < SIZE_MAX && performance.now() < deadline) {
-      const page: Awaited<ReturnType<typeof fetchPage<string>>> | null = await fetchPage<string>(
-        query,
-        from,
-        Number(form.limit) - records,
-        form.format,
-        closed,
-      ).catch((error) => {
-        if (closed.aborted) return null;
-        throw error;
-      });
-      if (page === null) return ["The export was cancelled"];
-      const part = new Blob(page.records);
-      parts.push(part);
-      for (const warning of page.warnings) warnings.add(warning);
-      [records, size, read] = [records + page.records.length, size + part.size, read + page.fetchedBytes];
-      from = page.cursor === null ? null : { cursor: page.cursor };
-      setStatus(`${plural(records, "record")} so far, ${bytes(read)} read`);
-    }
-    download(`${query.topic}.${form.format === "csv" ? "csv" : "ndjson"}`, parts);
-    const limit = records < Number(form.limit) ? "256 MiB or 10 minutes" : plural(records, "record");
-    const rest = from === null ? "" : `; stopped at the limit of ${limit} before the end of the topic`;
+    // Records that are produced again must keep their order.
+    const isReversed = form.format === "ndjson" && query.from === "newest";
+    const { parts, records, stop, warnings } = await read(
+      query,
+      form.format,
+      Number(form.limit),
+      isReversed,
+      setStatus,
+      closed,
+    );
+    if (closed.aborted) return ["The export was cancelled"];
+    const header = new Blob(form.format === "csv" ? [CSV_HEADER] : []);
+    download(query.topic + SUFFIXES[form.format], [header, ...(isReversed ? parts.toReversed() : parts)]);
+    const rest = stop === null ? "" : `, but not all: ${stop}`;
     return [`Exported ${plural(records, "record")}${rest}`, ...[...warnings].slice(0, 5)];
   };
   return (
     <Dialog title={`Export records from ${query.topic}`} submit="Export" onSubmit={save}>
-      <p class="muted">The export uses the current start, partition and filter.</p>
+      <p class="muted">
+        The export uses the current start, partition and filter. It {query.committed ? "omits" : "includes"} the records
+        of aborted and open transactions.
+      </p>
       <Field label="Format" hint={HINTS[form.format]}>
         <select {...bind("format")}>
           <Options of={FORMATS} />

@@ -92,7 +92,7 @@ export function GroupPage(): JSX.Element {
 }
 
 function Diagnosis({
-  view: { group, history, atMs },
+  view: { group, atMs },
   events,
 }: {
   view: GroupView;
@@ -118,7 +118,6 @@ function Diagnosis({
   const findings = diagnose({
     nowMs: atMs,
     group,
-    history: history ?? [],
     transactions: transactions.data?.result ?? [],
     events: events.data?.rows ?? [],
     usages: usages.data?.rows ?? [],

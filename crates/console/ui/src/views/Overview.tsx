@@ -84,7 +84,13 @@ export function Overview(): JSX.Element {
   const isFailed = result?.findings.some((it) => it.severity === "failed");
   const badge = result && (
     <Badge tone={isFailed ? "failed" : result.healthy ? "good" : "warning"}>
-      {isFailed ? "partly unavailable" : result.healthy ? "healthy" : "degraded"}
+      {isFailed
+        ? "partly unavailable"
+        : !result.healthy
+          ? "degraded"
+          : clientFindings.length > 0
+            ? "brokers healthy"
+            : "healthy"}
     </Badge>
   );
   return (

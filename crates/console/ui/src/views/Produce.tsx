@@ -16,12 +16,22 @@ function isInvalidJson(text: string): boolean {
   }
 }
 
+function isBase64(text: string): boolean {
+  try {
+    return btoa(atob(text)) === text.replace(/\s/g, "");
+  } catch {
+    return false;
+  }
+}
+
 export function Produce({ name, partitions }: { name: string; partitions: number }): JSX.Element {
   const [form, bind] = useForm({ key: "", value: "", headers: "", partition: "", encoding: "text" });
   const headers = lines(form.headers).map((line) => {
     const at = line.indexOf("=");
-    return at < 0 ? [line, null] : [line.slice(0, at), line.slice(at + 1)];
+    return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
   });
+  const isHeaderInvalid = lines(form.headers).some((line) => !line.includes("="));
+  const isValueInvalid = form.encoding === "base64" && !isBase64(form.value);
   const value =
     form.encoding === "base64"
       ? { value_base64: form.value.replace(/\s/g, "") }
@@ -42,7 +52,12 @@ export function Produce({ name, partitions }: { name: string; partitions: number
     return [`Produced to partition ${sent.partition} at offset ${sent.offset}`];
   };
   return (
-    <Dialog title={`Produce to ${name}`} submit="Produce" onSubmit={produce}>
+    <Dialog
+      title={`Produce to ${name}`}
+      submit="Produce"
+      isReady={!isHeaderInvalid && !isValueInvalid}
+      onSubmit={produce}
+    >
       <Field label="Key">
         <input class="mono" placeholder="null" spellcheck={false} {...bind("key")} />
       </Field>
@@ -54,6 +69,7 @@ export function Produce({ name, partitions }: { name: string; partitions: number
       {form.encoding === "text" && isInvalidJson(form.value) && (
         <small class="muted">This is not valid JSON. It is sent as it is.</small>
       )}
+      {isValueInvalid && <Notice tone="warning">The value is not padded base64.</Notice>}
       {form.encoding === "null" && (
         <Notice tone="warning">In a compacted topic, a tombstone deletes the earlier records with this key.</Notice>
       )}
@@ -76,6 +92,7 @@ export function Produce({ name, partitions }: { name: string; partitions: number
       <Field label="Headers" hint="One name=value per line.">
         <textarea class="mono" rows={2} spellcheck={false} {...bind("headers")} />
       </Field>
+      {isHeaderInvalid && <Notice tone="warning">Each header needs a = between its name and its value.</Notice>}
       <CommandLine text={`printf '%s\\n' ${quote(line)} | ${command}`} />
     </Dialog>
   );

@@ -17,7 +17,7 @@ import {
   Prose,
   TopicLink,
 } from "../components/basics";
-import { Change, Open } from "../components/dialogs";
+import { Change, Dialog, Open } from "../components/dialogs";
 import { Table } from "../components/Table";
 import { call, events, run, toFailure } from "../lib/api";
 import { commandLine, words } from "../lib/command";
@@ -130,6 +130,22 @@ export function Reassignments(): JSX.Element {
   );
 }
 
+function StopJob(): JSX.Element {
+  const stop = async (): Promise<string[]> => {
+    await call("job-dismiss");
+    events.dispatchEvent(new Event("changed"));
+    return ["Stopped the command"];
+  };
+  return (
+    <Dialog title="Stop the command" submit="Stop" isDestructive onSubmit={stop}>
+      <Notice tone="warning">
+        Moves that have started continue, and the others are not started. On Kafka, a replication throttle stays until
+        you run <code>ottla partition throttle none</code>.
+      </Notice>
+    </Dialog>
+  );
+}
+
 function JobStatus({ job }: { job: Job }): JSX.Element {
   const [error, setError] = useState<Failure>();
   const dismiss = (): void =>
@@ -146,9 +162,15 @@ function JobStatus({ job }: { job: Job }): JSX.Element {
         </Badge>
         <code>{commandLine(useConsole().brokers, job.words)}</code>
         <div class="actions">
-          <button type="button" class="small" onClick={dismiss}>
-            {job.running ? "Stop" : "Dismiss"}
-          </button>
+          {job.running ? (
+            <Open class="small" dialog={<StopJob />}>
+              Stop
+            </Open>
+          ) : (
+            <button type="button" class="small" onClick={dismiss}>
+              Dismiss
+            </button>
+          )}
         </div>
       </div>
       {job.running && (

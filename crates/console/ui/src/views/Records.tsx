@@ -73,6 +73,11 @@ export function Records({
     <>
       <Controls partitions={partitions} onRepeat={scan.restart} />
       {scan.error && <Problem error={scan.error} />}
+      {scan.waiting && (
+        <Notice tone="warning">
+          <Prose text={capitalize(scan.waiting)} />
+        </Notice>
+      )}
       {scan.warnings[0] && (
         <Notice tone="warning">
           {scan.warnings.map((it) => (
@@ -98,6 +103,7 @@ export function Records({
               }
             >
               {!isUnrestricted && !isLive && <p>Change the filter, the partition or the start.</p>}
+              {query.filter && !isLive && <FilterExamples />}
               {isUnrestricted && !isInternal && (
                 <Open class="primary" dialog={<Produce name={name} partitions={partitions} />}>
                   Produce a record
@@ -195,6 +201,7 @@ function Controls({ partitions, onRepeat }: { partitions: number; onRepeat: () =
               placeholder="text, key = a, value.total > 100"
               value={filter}
               onInput={(event) => setFilter(event.currentTarget.value)}
+              onKeyDown={({ key }) => key === "ArrowDown" && document.querySelector<HTMLElement>(".records a")?.focus()}
             />
           </Field>
           <button type="submit">Search</button>
@@ -207,18 +214,24 @@ function Controls({ partitions, onRepeat }: { partitions: number; onRepeat: () =
           {select("Value format", "values", FORMATS)}
           <Toggle name="committed" label="Hide aborted and open transactions" />
         </div>
-        <dl class="examples">
-          {FILTER_EXAMPLES.map(([example, meaning]) => (
-            <div key={example}>
-              <dt>
-                <code>{example}</code>
-              </dt>
-              <dd>{meaning}</dd>
-            </div>
-          ))}
-        </dl>
+        <FilterExamples />
       </details>
     </form>
+  );
+}
+
+function FilterExamples(): JSX.Element {
+  return (
+    <dl class="examples">
+      {FILTER_EXAMPLES.map(([example, meaning]) => (
+        <div key={example}>
+          <dt>
+            <code>{example}</code>
+          </dt>
+          <dd>{meaning}</dd>
+        </div>
+      ))}
+    </dl>
   );
 }
 
@@ -247,7 +260,7 @@ function Progress({ scan, query, isLive }: { scan: Scan; query: Query; isLive: b
             {isLive ? "Pause" : "Stop"}
           </button>
         )}
-        {scan.pause && (
+        {(scan.pause || (scan.error && !scan.isRunning && scan.cursor !== null)) && (
           <button type="button" class="small" onClick={scan.resume}>
             Continue
           </button>

@@ -94,10 +94,13 @@ function Preview({ moves }: { moves: Move[] }): JSX.Element {
     sum(moves.map((it) => distance(it.from, it.to))),
     sum(moves.map((it) => distance(it.to, it.from))),
   ];
+  const added = moves.filter((it) => it.from === null).length;
   return (
     <>
-      <Notice tone={skipped > 0n ? "failed" : "warning"}>
+      <Notice tone={skipped > 0n || added > 0 ? "failed" : "warning"}>
         The group will skip {plural(skipped, "record")} and read {plural(repeated, "record")} again.
+        {added > 0 &&
+          ` In ${plural(added, "partition")} without a committed offset, it will also skip all records before the new offset.`}
       </Notice>
       <Table
         label="Preview"

@@ -248,6 +248,7 @@ function DeleteRecords({ name, topic }: Props): JSX.Element {
     ] ?? "";
   const below = (it: Partition): Partition =>
     /^\d+$/.test(before) && BigInt(before) < BigInt(it.end ?? 0) ? { ...it, end: before } : it;
+  const beyond = /^\d+$/.test(before) && selected.find((it) => it.end !== null && BigInt(it.end) < BigInt(before));
   const amount = isComplete(topic) ? plural(recordsIn(selected.map(below)), "record") : "the records";
   const loss = {
     end: `all records (now ${amount})`,
@@ -259,7 +260,7 @@ function DeleteRecords({ name, topic }: Props): JSX.Element {
       title={`Delete records from ${name}`}
       submit="Delete records"
       isDestructive
-      isReady={before !== ""}
+      isReady={before !== "" && !beyond}
       done="Deleted the records"
       words={words("topic trim", [name], { before, partition: form.partition, yes: true })}
     >
@@ -289,7 +290,12 @@ function DeleteRecords({ name, topic }: Props): JSX.Element {
           <input type="number" min={0} max={topic.partitions.length - 1} placeholder="all" {...bind("partition")} />
         </Field>
       </div>
-      {before && (
+      {beyond && (
+        <Notice tone="warning">
+          Partition {beyond.partition} ends at offset {beyond.end}. Enter a lower offset, or select another partition.
+        </Notice>
+      )}
+      {before && !beyond && (
         <Notice tone="failed">
           This permanently deletes {loss} in {plural(selected.length, "partition")} of <Name text={name} />, whether or
           not they were consumed.

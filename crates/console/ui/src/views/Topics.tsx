@@ -8,6 +8,7 @@ import {
   Empty,
   Field,
   Incomplete,
+  Notice,
   Page,
   Search,
   searched,
@@ -103,6 +104,8 @@ export function CreateTopic(): JSX.Element {
     form.retention && `retention.ms=${form.retention}`,
     form.cleanup && `cleanup.policy=${form.cleanup}`,
   ].filter(Boolean);
+  const keyOf = (line: string): string => line.split("=")[0]?.trim() ?? "";
+  const repeated = config.map(keyOf).find((key) => lines(form.configs).map(keyOf).includes(key));
   const name = form.name.trim();
   const options = {
     partitions: form.partitions,
@@ -113,6 +116,7 @@ export function CreateTopic(): JSX.Element {
     <Change
       title="Create a topic"
       submit="Create"
+      isReady={!repeated}
       words={words("topic create", [name], options)}
       done={`Created ${name}`}
       next={href("topic", { name })}
@@ -130,7 +134,12 @@ export function CreateTopic(): JSX.Element {
       </div>
       <div class="row">
         <Field label="Retention" hint="Such as 12h or 7d; -1 is unlimited.">
-          <input placeholder="default" {...bind("retention")} />
+          <input
+            placeholder="default"
+            pattern="-1|.*[A-Za-z]\s*"
+            title="A time with its unit, such as 7d, or -1"
+            {...bind("retention")}
+          />
         </Field>
         <Field label="Cleanup policy">
           <select {...bind("cleanup")}>
@@ -144,6 +153,7 @@ export function CreateTopic(): JSX.Element {
       <Field label="Other configs" hint="One key=value per line.">
         <textarea class="mono" rows={2} {...bind("configs")} />
       </Field>
+      {repeated && <Notice tone="warning">{repeated} is set twice. Remove one.</Notice>}
     </Change>
   );
 }

@@ -19,7 +19,7 @@ import { Change, Open } from "../components/dialogs";
 import { Table } from "../components/Table";
 import { call, query, run } from "../lib/api";
 import { words } from "../lib/command";
-import { recordLink } from "../lib/diagnosis";
+import { isHanging, recordLink } from "../lib/diagnosis";
 import { distance, duration, NONE, plural } from "../lib/format";
 import { useLoad } from "../lib/hooks";
 import type { GroupOffsets, Int, OpenTransaction } from "../lib/types";
@@ -34,7 +34,7 @@ interface Listing {
 /** Younger transactions are normal, so the groups that they block are not looked up. */
 const BLOCKING_SECONDS = 10;
 
-const isBlocking = (it: OpenTransaction): boolean => it.hangs || (it.open_for_seconds ?? 0) >= BLOCKING_SECONDS;
+const isBlocking = (it: OpenTransaction): boolean => isHanging(it) || (it.open_for_seconds ?? 0) >= BLOCKING_SECONDS;
 
 export function Transactions(): JSX.Element {
   const open = useLoad("open", (signal) => run<OpenTransaction[]>(["txn", "open"], signal), 5);
@@ -54,7 +54,7 @@ export function Transactions(): JSX.Element {
               <Table
                 label="Open transactions"
                 rows={searched(result, (it) => `${it.topic} ${it.transactional_id}`).toSorted(
-                  (one, other) => Number(other.hangs) - Number(one.hangs),
+                  (one, other) => Number(isHanging(other)) - Number(isHanging(one)),
                 )}
                 rowKey={(it) => `${it.topic} ${it.partition} ${it.producer_id}`}
                 empty={
@@ -67,8 +67,8 @@ export function Transactions(): JSX.Element {
                     title: "State",
                     kind: "short",
                     cell: (it) => (
-                      <Badge tone={it.hangs ? "failed" : isBlocking(it) ? "warning" : "note"}>
-                        {it.hangs ? "hanging" : "open"}
+                      <Badge tone={isHanging(it) ? "failed" : isBlocking(it) ? "warning" : "note"}>
+                        {isHanging(it) ? "hanging" : "open"}
                       </Badge>
                     ),
                   },

@@ -81,9 +81,9 @@ function AddUser(): JSX.Element {
     <Change
       title="Add a SCRAM user"
       submit="Add user"
-      done={`Added ${user}`}
+      done={`Added ${user.trim()}`}
       password={password}
-      words={words("user add", [user], { mechanism })}
+      words={words("user add", [user.trim()], { mechanism })}
     >
       <Field label="User">
         <input required autocomplete="off" {...bind("user")} />

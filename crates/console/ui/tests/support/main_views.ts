@@ -67,7 +67,7 @@ export async function browseLikeAConsumer(page: Page, url: string, run: Cluster[
     const file = await downloaded(page, () =>
       submit(page, { Format: "NDJSON, exact bytes", "At most": "10,000 records" }),
     );
-    assert.deepEqual(parse(file.toString()), expected, query);
+    assert.deepEqual(parse(file.toString()), query.includes("from=") ? expected : expected.toReversed(), query);
   }
   await page.goto(`${url}topic?name=history&from=live&filter=fresh`);
   await see(page, "Waiting for records…");
