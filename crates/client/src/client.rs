@@ -277,6 +277,11 @@ impl Client {
         }
     }
 
+    /// The advertised addresses of the brokers that the client knows.
+    pub fn broker_addresses(&self) -> Vec<HostPort> {
+        self.state().addresses.values().cloned().collect()
+    }
+
     /// Frees the cached metadata of all topics. Connections stay open.
     pub fn forget_topics(&self) {
         drop(std::mem::take(&mut self.state().topics));

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_client::{Admin, Client, ClientOptions};
+use ottla_client::{Admin, Client, ClientOptions, HostPort};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -44,6 +44,8 @@ pub(crate) struct Session {
     pub(crate) lag_histories: Mutex<LagHistories>,
     pub(crate) job: Mutex<Option<Job>>,
     clients: Mutex<Option<Clients>>,
+    /// The brokers last seen, so that new clients work while the bootstrap broker is down.
+    brokers: Mutex<Vec<HostPort>>,
 }
 
 struct Clients {
@@ -62,14 +64,14 @@ impl Session {
         (options.api_timeout, options.start_patience) = (CALL_TIMEOUT, Duration::ZERO);
         options.connection.request_timeout = REQUEST_TIMEOUT;
         options.connection.outbound.connect_timeout = CONNECT_TIMEOUT;
-        let (lag_histories, job, clients) = Default::default();
+        let (lag_histories, job, clients, brokers) = Default::default();
         let requests = Semaphore::new(REQUESTS_PER_SESSION_MAX);
-        Self { user, options, requests, lag_histories, job, clients }
+        Self { user, options, requests, lag_histories, job, clients, brokers }
     }
 
     pub(crate) fn caller(&self) -> Caller<'_> {
         let idle = self.with_clients(|clients| clients.idle.pop());
-        let admin = idle.unwrap_or_else(|| Admin::new(Client::new(self.options.clone())));
+        let admin = idle.unwrap_or_else(|| Admin::new(self.new_client()));
         Caller { session: self, admin, started_at: Instant::now() }
     }
 
@@ -77,12 +79,17 @@ impl Session {
         self.with_clients(|clients| clients.reader.clone())
     }
 
+    fn new_client(&self) -> Client {
+        let (mut options, brokers) = (self.options.clone(), self.brokers.lock());
+        options
+            .bootstrap
+            .extend(brokers.iter().filter(|it| !self.options.bootstrap.contains(it)).cloned());
+        Client::new(options)
+    }
+
     fn with_clients<T>(&self, read: impl FnOnce(&mut Clients) -> T) -> T {
-        let new = || Clients {
-            idle: Vec::new(),
-            reader: Client::new(self.options.clone()),
-            created_at: Instant::now(),
-        };
+        let new =
+            || Clients { idle: Vec::new(), reader: self.new_client(), created_at: Instant::now() };
         read(self.clients.lock().get_or_insert_with(new))
     }
 }
@@ -111,6 +118,11 @@ impl std::ops::Deref for Caller<'_> {
 
 impl Drop for Caller<'_> {
     fn drop(&mut self) {
+        let brokers = self.admin.client().broker_addresses();
+        // A client that has only looked up a coordinator knows just that broker.
+        if 1 < brokers.len() {
+            *self.session.brokers.lock() = brokers;
+        }
         let mut clients = self.session.clients.lock();
         // If the session's connections were replaced during the call, these are too old to keep.
         let Some(clients) = clients.as_mut().filter(|it| it.created_at <= self.started_at) else {

@@ -2,6 +2,7 @@
 //! tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use ottla_cli_support::{leader_requests, pluralize};
 use ottla_client::{Admin, GroupDescription, OffsetSpec, StreamsMember};
@@ -144,20 +145,24 @@ pub(super) async fn run(
     Ok(report_failures(terminal, ids.len(), failures))
 }
 
-/// Each retry can wait for a timeout, so only a few topics get one.
-const RETRIED_TOPICS_MAX: usize = 8;
-
 /// The end offsets that are available. A partition may be offline, or its topic deleted while the group has offsets.
 async fn end_offsets(
     admin: &Admin,
     keys: &BTreeSet<&(String, PartitionIndex)>,
-) -> Result<BTreeMap<(String, PartitionIndex), Offset>, Failure> {
+) -> BTreeMap<(String, PartitionIndex), Offset> {
     let names = Vec::from_iter(BTreeSet::from_iter(keys.iter().map(|(topic, _)| topic.as_str())));
-    let mut topics = admin.client().metadata(Some(&names), false).await?.topics;
+    let (mut ends, mut retries) = (BTreeMap::new(), BTreeMap::<String, Vec<_>>::new());
+    let mut topics = admin.client().metadata(Some(&names), false).await.map_or_else(
+        |_| {
+            keys.iter()
+                .for_each(|(topic, index)| retries.entry(topic.clone()).or_default().push(*index));
+            Vec::new()
+        },
+        |metadata| metadata.topics,
+    );
     for topic in &mut topics {
         topic.partitions.retain(|it| keys.contains(&(topic.name.clone(), it.index)));
     }
-    let (mut ends, mut retries) = (BTreeMap::new(), BTreeMap::<String, Vec<_>>::new());
     for (topic, partitions) in
         leader_requests::list_offsets(admin.client(), &topics, OffsetSpec::Latest, false).await
     {
@@ -174,14 +179,16 @@ async fn end_offsets(
             }
         }
     }
-    for (topic, indexes) in retries.into_iter().take(RETRIED_TOPICS_MAX) {
+    // Each retry can wait for a timeout, so none starts after the first timeout.
+    let deadline = Instant::now() + admin.client().options().api_timeout;
+    for (topic, indexes) in retries.into_iter().take_while(|_| Instant::now() < deadline) {
         for (index, end) in
             admin.list_offsets(&topic, &indexes, OffsetSpec::Latest).await.unwrap_or_default()
         {
             ends.extend(end.ok().and_then(|it| it.offset).map(|end| ((topic.clone(), index), end)));
         }
     }
-    Ok(ends)
+    ends
 }
 
 async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure> {
@@ -200,7 +207,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
     }
     let owners = owners(&group);
     let keys: BTreeSet<&(String, PartitionIndex)> = committed.keys().chain(owners.keys()).collect();
-    let (ends, mut in_flight) = (Box::pin(end_offsets(admin, &keys)).await?, Vec::new());
+    let (ends, mut in_flight) = (Box::pin(end_offsets(admin, &keys)).await, Vec::new());
     for (topic, indexes) in partitions_by_topic(committed.keys().filter(|_| is_share)) {
         in_flight.extend(group_records::fetch_in_flight(admin, &group, topic, &indexes).await);
     }

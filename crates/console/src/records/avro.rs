@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 /// A few bytes can declare a huge array, so one record's allocations are limited.
 const ALLOCATION_MAX: usize = 32 << 20;
-/// A union counts as a level, so the library's default rejects ordinary records.
+/// A union and a reference each count as a level, so the library's default rejects ordinary records.
 const DEPTH_MAX: usize = 128;
 /// Printing a decimal takes quadratic time.
 const DECIMAL_BITS_MAX: u64 = 1024;
@@ -135,7 +135,7 @@ mod tests {
         let worker = crate::worker::Worker::start().unwrap();
         let nested = move |levels| list.to_json(&[vec![2; levels], vec![0]].concat()).is_ok();
         assert_eq!(
-            worker.spawn(async move || [50, 1 << 20].map(nested)).blocking_recv(),
+            worker.spawn(async move || [40, 1 << 20].map(nested)).blocking_recv(),
             Ok([true, false])
         );
     }

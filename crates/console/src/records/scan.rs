@@ -249,7 +249,11 @@ impl Scan<'_> {
             if matches!(fetched, Err(Interruption::Throttled)) && first < before {
                 return Ok(smaller);
             }
-            self.scan_batches(fetched?, &mut read, Some(floor), page).await?;
+            // An entry that cannot be parsed must not take the valid records after it along.
+            match self.scan_batches(fetched?, &mut read, Some(floor), page).await {
+                Err(_) if 1 < window => return Ok(smaller),
+                other => other?,
+            }
             if read.next == before && (window == 1 || !read.is_over_budget()) {
                 return Err(Interruption::Empty);
             }
@@ -299,7 +303,11 @@ impl Scan<'_> {
         page: &mut Page,
     ) -> Result<(), Interruption> {
         for (at, batch) in batches.enumerate() {
-            let batch = batch.map_err(Interruption::Failed)?;
+            let batch = match batch {
+                // The records so far are kept, and the next fetch starts at the invalid entry.
+                Err(_) if 0 < at => break,
+                other => other.map_err(Interruption::Failed)?,
+            };
             if let Some(floor) = floor.filter(|floor| at == 0 && *floor < read.next) {
                 read.start = batch.base_offset().0.clamp(floor, read.start);
                 read.next = read.start;
@@ -388,7 +396,11 @@ impl Scan<'_> {
 }
 
 fn is_transient(error: &ClientError) -> bool {
-    error.is_retriable() || matches!(error, ClientError::TimedOut { .. })
+    // An offset stays out of range only until the lookup of the log's offsets succeeds.
+    error.code() != Some(ErrorCode::CorruptMessage)
+        && (error.is_retriable()
+            || error.code() == Some(ErrorCode::OffsetOutOfRange)
+            || matches!(error, ClientError::TimedOut { .. }))
 }
 
 fn fetch_bytes(window: u64) -> u64 {

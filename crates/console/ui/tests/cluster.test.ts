@@ -5,7 +5,7 @@ import { after, before } from "node:test";
 import { browserTest, click, closeAll, fill, inspect, see, submit } from "./support/browser";
 import { startHangingTransaction } from "./support/hanging";
 import { alterAndDeleteTopic, browseLikeAConsumer, resetOffsets } from "./support/main_views";
-import { type Cluster, start, startDev, startLoad, stop, until } from "./support/processes";
+import { api, type Cluster, start, startConsole, startDev, startLoad, stop, until } from "./support/processes";
 
 let cluster: Cluster;
 
@@ -170,8 +170,15 @@ browserTest("open pages report a broker that dies, and recover", async (page) =>
   });
   await control("start/3");
   await see(page, "healthy");
-  // This is the node that serves the page.
+  const standalone = await startConsole(["-b", cluster.bootstrap.split(",")[0] ?? ""]);
+  const listTopics = async (): Promise<boolean> =>
+    (await api(standalone.url, "topics", { statistics: false })).status === 200;
+  assert.ok(await listTopics());
+  // This is the node that serves the page, and the standalone console's bootstrap broker.
   await control("kill/1");
+  await until("new connections to use the other brokers", async () =>
+    (await Promise.all([1, 2, 3, 4].map(listTopics))).every(Boolean),
+  );
   await see(page, "the console's server does not respond");
   await see(page, "What you see below is from before this error");
   await control("start/1");

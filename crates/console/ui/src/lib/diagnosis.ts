@@ -32,6 +32,8 @@ const LONG_TRANSACTION_SECONDS = 10;
 const STALL_SECONDS = 60;
 const LONG_REBALANCE_MS = 60_000;
 const POLL_ADVICE = "If processing is slow, raise `max.poll.interval.ms` or lower `max.poll.records`.";
+/** Transaction markers may lie between a committed offset and the next record. */
+const MARKERS_MAX = 10n;
 const POISON_DELIVERIES = 3;
 
 export function diagnose(evidence: Evidence): Finding[] {
@@ -43,7 +45,9 @@ export function diagnose(evidence: Evidence): Finding[] {
     const offset = committed.get(key(it));
     return offset !== undefined && offset <= BigInt(it.from_offset);
   });
-  const blocked = new Set(ahead.filter((it) => isHanging(it) || isLong(it)).map(key));
+  const isReached = (it: OpenTransaction): boolean =>
+    BigInt(it.from_offset) - (committed.get(key(it)) ?? 0n) <= MARKERS_MAX;
+  const blocked = new Set(ahead.filter((it) => isReached(it) && (isHanging(it) || isLong(it))).map(key));
   return [
     ...transactionFindings(ahead),
     ...rebalanceLoop(events, nowMs, group.members.length),
