@@ -29,7 +29,8 @@ function findChromium(): LaunchOptions {
   const fonts = join(directory, "fonts.conf");
   writeFileSync(
     fonts,
-    `<fontconfig><dir>${root}/usr/share/fonts</dir><dir>/usr/share/fonts</dir><cachedir>${directory}/fonts</cachedir></fontconfig>`,
+    `<fontconfig><dir>${root}/usr/share/fonts</dir><dir>/usr/share/fonts</dir><cachedir>${directory}/fonts</cachedir>
+    <include ignore_missing="yes">/etc/fonts/conf.d</include></fontconfig>`,
   );
   const env = {
     ...process.env,
