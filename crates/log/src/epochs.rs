@@ -77,6 +77,23 @@ impl LeaderEpochs {
         );
     }
 
+    pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {
+        &self.entries
+    }
+
+    /// Adds the entries of `earlier` that precede the first one. If they end with the first epoch, it starts earlier.
+    pub(crate) fn prepend(&mut self, earlier: &[(LeaderEpoch, Offset)]) {
+        let first = self.entries.first().copied();
+        let precedes = |it: &&(_, _)| first.is_none_or(|first| it.0 <= first.0 && it.1 < first.1);
+        let mut merged = Self::default();
+        for (epoch, start) in earlier.iter().filter(precedes).chain(&self.entries) {
+            merged.assign(*epoch, *start);
+        }
+        if merged.entries != self.entries {
+            *self = Self { changed: CheckpointState::Stale, ..merged };
+        }
+    }
+
     pub(crate) fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.0)
     }

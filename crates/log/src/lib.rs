@@ -36,6 +36,7 @@ mod read_window;
 mod recovery;
 mod reserve;
 mod segment;
+mod segment_summary;
 mod txn_index;
 mod verify;
 mod verify_transactions;
@@ -57,11 +58,15 @@ pub use partition::{
     PartitionLog, PendingSegmentDeletion, RelocateError, Relocation, ScrubJob, SyncPlan,
     TimestampedOffset, future_dir_name,
 };
+pub use partition::{
+    ClosedSegment, ExportJob, ExportedSegment, LocalRetention, RestartState, SegmentIndexes,
+};
 pub use prepare::{AppendOrigin, PreparedAppend};
 pub use producer::{Admission, ProducerView, TransactionGuard, TransactionalWrite};
 pub use read_window::{ReadBuffer, ReadBuffers};
 pub use recovery::{OpenInfo, RecoveryReport, SegmentCheck, UnrecoveredLog};
 pub use reserve::{Priority, Reserve};
+pub use segment_summary::SegmentSummary;
 pub use storage::{FsStorage, IndexFile, Shortage, Storage, StorageFile, delay_syncs};
 pub use txn_index::AbortedTransaction;
 pub use verify::{

@@ -15,6 +15,7 @@ mod check;
 mod epochs;
 mod errors;
 mod files;
+mod info;
 mod plan;
 mod producers;
 mod swap;
@@ -24,11 +25,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_record::BatchError;
-use ottla_types::{Offset, TopicId, TopicPartition, WallTime};
+use ottla_types::{Offset, TopicId};
 
 use crate::batch_scanner::find_batch_after;
 use crate::checkpoint::{is_partial_metadata, parse_topic_id};
-use crate::config::LogConfig;
 use crate::epochs::LeaderEpochs;
 use crate::error::{CorruptDetail, LogError, OpenError, ReadError};
 use crate::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, file_name};
@@ -43,52 +43,11 @@ pub(crate) use errors::disk_error;
 use errors::read_error;
 pub(crate) use files::remove_segment;
 use files::{DirContents, classify_files};
+pub use info::{OpenInfo, RecoveryReport};
 use plan::{RecoveryPlan, RecoveryStep};
 pub(crate) use plan::{quarantine, quarantine_path};
 use producers::remove_unusable_snapshots;
 pub(crate) use producers::{ProducerRebuildArgs, rebuild_producers};
-
-/// The inputs for opening a log that are stored outside its directory.
-#[derive(Clone, Debug)]
-pub struct OpenInfo {
-    /// The partition.
-    pub partition: TopicPartition,
-    /// The expected topic id; `None` accepts the one in the directory.
-    pub topic_id: Option<TopicId>,
-    /// Whether the log directory was shut down cleanly.
-    pub clean: bool,
-    /// Offset up to which the records are known to be on disk.
-    pub recovery_point: Offset,
-    /// The checkpointed log start offset.
-    pub log_start: Offset,
-    /// Settings.
-    pub config: Arc<LogConfig>,
-    /// Whether the operator accepts that corrupt records, and all records after them, are truncated; their bytes are
-    /// saved in `.quarantine` files.
-    pub accept_damage: bool,
-    /// The current time.
-    pub now: WallTime,
-}
-
-/// Results of a recovery.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RecoveryReport {
-    /// Bytes of batches that were checked.
-    pub checked_bytes: u64,
-    /// Bytes that were truncated.
-    pub truncated_bytes: u64,
-    /// Files with the truncated bytes.
-    pub quarantined: Vec<PathBuf>,
-    /// Number of segments whose indexes were rebuilt.
-    pub rebuilt_segments: usize,
-    /// Number of leftover files that were removed.
-    pub removed_files: usize,
-    /// Set to the recovery point if, after an unclean shutdown, the log ends below it on a batch boundary. Flushed
-    /// records are then missing, which a power failure cannot cause. If the log ends below the recovery point in the
-    /// middle of a batch, recovery reports corruption instead.
-    pub ends_before: Option<Offset>,
-}
 
 /// A log whose end has not been checked since the last shutdown; it must be recovered before use.
 #[derive(Debug)]
@@ -99,6 +58,7 @@ pub struct UnrecoveredLog<S: Storage> {
     after_power_loss: bool,
     discards_torn_tail: bool,
     is_journal_replayed: bool,
+    is_tiered: bool,
 }
 
 impl<S: Storage> UnrecoveredLog<S> {
@@ -123,6 +83,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 after_power_loss: false,
                 discards_torn_tail: false,
                 is_journal_replayed: false,
+                is_tiered: false,
             }),
         }
     }
@@ -147,6 +108,14 @@ impl<S: Storage> UnrecoveredLog<S> {
     #[must_use]
     pub fn after_journal_replay(self) -> Self {
         Self { is_journal_replayed: true, ..self }
+    }
+
+    /// Sets whether the log [is tiered](PartitionLog::is_tiered). Its log start offset is then
+    /// [`OpenInfo::log_start`], even if the first local segment starts later. It keeps all local segments until
+    /// [`PartitionLog::set_tiering`] sets a limit.
+    #[must_use]
+    pub fn tiered(self, is_tiered: bool) -> Self {
+        Self { is_tiered, ..self }
     }
 
     /// Id of the topic that the directory belongs to.
@@ -197,7 +166,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         let mut log = PartitionLog::from_parts(parts);
         // The log reports everything below its start offset as durable, but a killed process may not have synced the
         // segment deletions, or the first segment's records below that offset. Flush them now.
-        if !clean && recovery_point < log.log_start_offset() {
+        if !clean && recovery_point < log.local_log_start_offset() {
             log.flush().map_err(|error| match error {
                 LogError::Disk(source) => disk_error(log.dir(), source),
                 other => disk_error(log.dir(), io::Error::other(other)),
@@ -216,7 +185,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         planner.may_have_gaps &= !after_power_loss;
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
         planner.check_segments(run)?;
-        planner.finish(topic_id)
+        planner.finish(topic_id, self.is_tiered)
     }
 }
 
@@ -484,7 +453,11 @@ impl<S: Storage> RecoveryPlanner<S> {
         }
     }
 
-    fn finish(mut self, topic_id: Option<TopicId>) -> Result<RecoveryPlan<S>, OpenError> {
+    fn finish(
+        mut self,
+        topic_id: Option<TopicId>,
+        is_tiered: bool,
+    ) -> Result<RecoveryPlan<S>, OpenError> {
         let dir = self.location.dir.clone();
         let to_open_error = |error| read_error(&dir, error);
         let first = self.segments.first().map(Segment::base);
@@ -511,8 +484,17 @@ impl<S: Storage> RecoveryPlanner<S> {
         if !self.epochs_known {
             self.epochs = read_epochs(&self.location, &mut self.segments).map_err(to_open_error)?;
         }
+        // A copy needs the epochs of all local records, even of those that are back because the log start offset was not
+        // checkpointed.
+        let known_from = self.epochs.entries().first().map_or(end, |(_, start)| *start);
+        if is_tiered && log_start < known_from {
+            let count = self.segments.partition_point(|segment| segment.base() < known_from);
+            let earlier =
+                read_epochs(&self.location, &mut self.segments[..count]).map_err(to_open_error)?;
+            self.epochs.prepend(earlier.entries());
+        }
         self.epochs.truncate_from_end(end);
-        self.epochs.truncate_from_start(log_start);
+        self.epochs.truncate_from_start(if is_tiered { self.info.log_start } else { log_start });
         self.stored_epochs.iter().for_each(|stored| self.epochs.mark_current_if_equal(stored));
         let Self { location, info, mut segments, mut snapshots, epochs, mut steps, report, .. } =
             self;
@@ -545,6 +527,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             segments,
             log_start,
             requested_start: info.log_start,
+            is_tiered,
             end,
             flushed,
             epochs,

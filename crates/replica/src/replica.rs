@@ -62,7 +62,7 @@ pub enum PositionCheck {
 
 /// One replica of a partition. See the module documentation.
 ///
-/// Invariant: the high watermark is between the log start offset and the log end offset.
+/// Invariant: the high watermark is between the local log start offset and the log end offset.
 #[derive(Debug)]
 pub struct Replica<S: Storage> {
     log: PartitionLog<S>,
@@ -90,7 +90,7 @@ impl<S: Storage> Replica<S> {
             log.start_epoch(leader.epoch());
         }
         let checkpointed = checkpoint.unwrap_or_default();
-        let high_watermark = checkpointed.clamp(log.log_start_offset(), log.end_offset());
+        let high_watermark = checkpointed.clamp(log.local_log_start_offset(), log.end_offset());
         let mut replica = Self {
             log,
             role,
@@ -336,7 +336,7 @@ impl<S: Storage> Replica<S> {
     /// [`PartitionLog::prepare_recovery`]. The new log is shorter if a truncation was interrupted.
     pub fn replace_log(&mut self, recovered: PartitionLog<S>) -> Changes {
         self.log.replace_with(recovered);
-        let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
+        let (start, end) = (self.log.local_log_start_offset(), self.log.end_offset());
         self.high_watermark = self.high_watermark.clamp(start, end);
         if let Role::Leader(leader) = &mut self.role {
             leader.limit_epoch_start(end);
@@ -390,7 +390,7 @@ impl<S: Storage> Replica<S> {
     }
 
     fn assert_invariants(&self) {
-        let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
+        let (start, end) = (self.log.local_log_start_offset(), self.log.end_offset());
         let high_watermark = self.high_watermark;
         assert!(
             start <= high_watermark && high_watermark <= end,

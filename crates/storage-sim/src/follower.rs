@@ -111,8 +111,9 @@ impl Fetch<'_> {
             changed |= match response {
                 Ok(read) => self.apply(&partition, &sent, &read),
                 Err(ErrorCode::OffsetOutOfRange) => {
-                    self.truncation_for_out_of_range(&partition, &sent)
-                        .inspect(|truncation| _ = self.truncate(&partition, &sent, *truncation));
+                    self.truncation_for_out_of_range(&partition, &sent).inspect(|truncation| {
+                        _ = self.truncate(&partition, &sent, truncation.clone())
+                    });
                     false
                 }
                 Err(_) => false,
@@ -212,7 +213,7 @@ impl Fetch<'_> {
         truncation: Truncation,
     ) -> bool {
         tracing::info!(partition = %partition.topic_partition(), from = %sent.offset, cut = ?truncation, "truncating");
-        invariants::record_truncation(self.world, self.broker, partition, truncation);
+        invariants::record_truncation(self.world, self.broker, partition, &truncation);
         self.world.count_event("truncations", 1);
         self.broker
             .replicas

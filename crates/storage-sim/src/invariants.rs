@@ -233,7 +233,7 @@ pub(crate) fn record_truncation(
     world: &World,
     broker: &Broker,
     partition: &Partition<Disk>,
-    truncation: Truncation,
+    truncation: &Truncation,
 ) {
     world.with_state(|state| {
         let Some((_, durable)) =
@@ -241,12 +241,14 @@ pub(crate) fn record_truncation(
         else {
             return;
         };
-        match truncation {
+        match *truncation {
             // Truncation removes whole batches, so the log may end up to one batch before `to`.
             Truncation::To(to) => {
                 *durable = Offset(to.0.saturating_sub(MAX_BATCH_RECORDS - 1)).min(*durable)
             }
-            Truncation::FullyAndStartAt(_) => *durable = Offset::ZERO,
+            Truncation::FullyAndStartAt(_) | Truncation::RestartAfterRemote { .. } => {
+                *durable = Offset::ZERO
+            }
             Truncation::RebuildEpochs => {}
         }
     });

@@ -180,7 +180,7 @@ impl<S: Storage> PartitionLog<S> {
                 last_offset: header.last_offset(),
                 max_timestamp: header.max_timestamp,
                 log_append_time: prepared.log_append_time,
-                log_start_offset: self.log_start,
+                log_start_offset: self.log_start_offset(),
                 bytes: prepared.size(),
                 duplicate: false,
             }
@@ -320,7 +320,7 @@ impl<S: Storage> PartitionLog<S> {
             last_offset: original.last_offset,
             max_timestamp: original.timestamp,
             log_append_time: Some(original.timestamp),
-            log_start_offset: self.log_start,
+            log_start_offset: self.log_start_offset(),
             bytes: 0,
             duplicate: true,
         }

@@ -70,6 +70,7 @@ impl<S: Storage> PartitionLog<S> {
             segments: vec![segment],
             log_start: start,
             requested_start: Offset::ZERO,
+            is_tiered: false,
             end: start,
             flushed: start,
             epochs: LeaderEpochs::default(),

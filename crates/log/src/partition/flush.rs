@@ -55,6 +55,10 @@ pub(super) struct FlushWork {
 }
 
 impl FlushWork {
+    pub(super) fn writes_epochs(&self) -> bool {
+        self.epochs
+    }
+
     pub(super) fn syncs_dir_entries(&self) -> bool {
         self.dir_entries || self.is_new_dir
     }

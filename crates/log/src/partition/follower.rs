@@ -81,7 +81,7 @@ impl<S: Storage> PartitionLog<S> {
             last_offset: last.header.last_offset(),
             max_timestamp: max_timestamp(replicated.iter().map(|replicated| &replicated.header)),
             log_append_time: None,
-            log_start_offset: self.log_start,
+            log_start_offset: self.log_start_offset(),
             bytes: replicated.iter().map(|replicated| replicated.batch.bytes().len()).sum(),
             duplicate: false,
         };

@@ -8,14 +8,17 @@ mod append;
 mod close;
 mod compact;
 mod create;
+mod export;
 mod flush;
 mod follower;
 mod group_commit;
 mod health;
 mod read;
 mod relocate;
+mod restart;
 mod retention;
 mod scrub;
+mod tiering;
 mod timestamp_lookup;
 mod truncate;
 
@@ -40,6 +43,7 @@ use crate::storage::{Storage, sync_dir_entries};
 pub use append::AppendInfo;
 pub(crate) use append::read_marker;
 pub(crate) use create::shows_prior_use;
+pub use export::{ExportJob, ExportedSegment, SegmentIndexes};
 use flush::FlushWork;
 pub(crate) use flush::sync_if_exists;
 pub use flush::{BulkFlush, FlushJob};
@@ -49,8 +53,11 @@ use health::LogHealth;
 pub use read::FetchSlice;
 use read::ReadCursors;
 pub use relocate::{CopyJob, RelocateError, Relocation, future_dir_name};
+pub use restart::RestartState;
 pub use retention::{DeletedFiles, Expired, ExpiryReason, PendingSegmentDeletion};
 pub use scrub::ScrubJob;
+use tiering::Tiering;
+pub use tiering::{ClosedSegment, LocalRetention};
 use timestamp_lookup::TimestampBounds;
 pub use timestamp_lookup::TimestampedOffset;
 
@@ -65,9 +72,11 @@ pub struct PartitionLog<S: Storage> {
     topic_id: Option<TopicId>,
     config: Arc<LogConfig>,
     segments: Vec<Segment<S::File>>,
+    /// The local log start offset. Unless the log is tiered, it is also the log start offset.
     log_start: Offset,
-    /// See [`PartitionLog::requested_log_start_offset`].
+    /// See [`PartitionLog::requested_log_start_offset`]. For a tiered log, this is the log start offset.
     requested_start: Offset,
+    tiering: Option<Box<Tiering>>,
     end: Offset,
     flushed: Offset,
     /// The segments before the one that holds this offset have no unsynced records, so a flush need not visit them.
@@ -115,6 +124,7 @@ pub(crate) struct LogParts<S: Storage> {
     pub(crate) segments: Vec<Segment<S::File>>,
     pub(crate) log_start: Offset,
     pub(crate) requested_start: Offset,
+    pub(crate) is_tiered: bool,
     pub(crate) end: Offset,
     pub(crate) flushed: Offset,
     pub(crate) epochs: LeaderEpochs,
@@ -139,6 +149,7 @@ impl<S: Storage> PartitionLog<S> {
             segments: parts.segments,
             log_start: parts.log_start,
             requested_start: parts.requested_start,
+            tiering: parts.is_tiered.then(|| Tiering::new(LocalRetention::default())),
             end: parts.end,
             flushed: parts.flushed,
             unsynced_from: Offset::ZERO,
@@ -207,9 +218,10 @@ impl<S: Storage> PartitionLog<S> {
         self.config = config;
     }
 
-    /// The log start offset: the first readable offset.
+    /// The log start offset: the first readable offset. If the log [is tiered](Self::is_tiered), the records before
+    /// [`Self::local_log_start_offset`] must be read from remote storage.
     pub fn log_start_offset(&self) -> Offset {
-        self.log_start
+        if self.is_tiered() { self.requested_start } else { self.log_start }
     }
 
     /// The value for [`Checkpoint::LogStarts`](crate::Checkpoint): the offset before which records were deleted by
@@ -258,7 +270,7 @@ impl<S: Storage> PartitionLog<S> {
         self.segments.len()
     }
 
-    /// Base offset of the segment that would hold an offset; `None` before the log start offset.
+    /// Base offset of the segment that would hold an offset; `None` before the local log start offset.
     pub fn segment_base_of(&self, offset: Offset) -> Option<Offset> {
         (self.log_start <= offset).then(|| self.segments[self.segment_index_of(offset)].base())
     }
@@ -359,7 +371,8 @@ impl<S: Storage> PartitionLog<S> {
             accept_damage: false,
             now,
         };
-        UnrecoveredLog::open(Arc::clone(&self.location.storage), self.location.dir.clone(), info)
+        let (storage, dir) = (Arc::clone(&self.location.storage), self.location.dir.clone());
+        Ok(UnrecoveredLog::open(storage, dir, info)?.tiered(self.is_tiered()))
     }
 
     /// Replaces this log with the recovered log of the same directory. A move in progress treats this as a truncation.
@@ -374,6 +387,7 @@ impl<S: Storage> PartitionLog<S> {
         recovered.truncations = self.truncations + 1;
         recovered.last_full_truncation = self.last_full_truncation;
         recovered.config = Arc::clone(&self.config);
+        recovered.set_tiering(self.local_retention());
         *self = recovered;
     }
 

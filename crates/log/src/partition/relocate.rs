@@ -44,6 +44,8 @@ pub struct Relocation<S: Storage> {
     /// records are read without the lock, so a concurrent truncation can look like corruption. The error is therefore
     /// reported only if the count is unchanged.
     deferred_error: Option<Box<(u64, BatchError)>>,
+    /// Whether the future log's first snapshot came from the current log. Closing an empty log writes one too.
+    has_inherited: bool,
 }
 
 /// Records to copy, selected under the log's lock and read without it.
@@ -108,7 +110,8 @@ impl<S: Storage> Relocation<S> {
         let config = Arc::clone(&source.config);
         let future = PartitionLog::create_in(storage, dir, partition, id, start, config, now);
         let future = future.map_err(|error| RelocateError::Target(error.into_io().into()))?;
-        Ok(Self { future: Box::new(future), truncations: source.truncations, deferred_error: None })
+        let (future, truncations) = (Box::new(future), source.truncations);
+        Ok(Self { future, truncations, deferred_error: None, has_inherited: false })
     }
 
     /// Resumes a move after a restart. The future log is truncated to the point where it diverges from the current log
@@ -124,7 +127,12 @@ impl<S: Storage> Relocation<S> {
         // Use a truncation count that differs from the current log's, so that the first `prepare_copy` checks for
         // truncations.
         let truncations = source.truncations.wrapping_sub(1);
-        let mut relocation = Self { future: Box::new(future), truncations, deferred_error: None };
+        let mut relocation = Self {
+            future: Box::new(future),
+            truncations,
+            deferred_error: None,
+            has_inherited: false,
+        };
         relocation.truncate_to_divergence(source)?;
         Ok(relocation)
     }
@@ -174,6 +182,27 @@ impl<S: Storage> Relocation<S> {
         Ok(())
     }
 
+    /// Gives an empty future log the state of the remote records. Without it, the future log would not index the abort
+    /// of a transaction that began in remote storage.
+    fn inherit_remote_state(
+        &mut self,
+        source: &mut PartitionLog<S>,
+        now: WallTime,
+    ) -> Result<(), RelocateError> {
+        let future = &mut *self.future;
+        future.set_tiering(source.local_retention());
+        let has_state = self.has_inherited && future.snapshots.first() == Some(&future.end);
+        if future.size() == 0
+            && !(has_state && future.end == source.log_start)
+            && let Some(state) = source.state_at_local_start().map_err(RelocateError::Source)?
+        {
+            let restarted = future.restart_after_remote(source.requested_start, state, now);
+            restarted.map_err(RelocateError::Target)?;
+            self.has_inherited = true;
+        }
+        Ok(())
+    }
+
     /// The future log.
     pub fn future(&self) -> &PartitionLog<S> {
         &self.future
@@ -210,6 +239,7 @@ impl<S: Storage> Relocation<S> {
                 self.future.truncate_fully(start, now).map_err(RelocateError::Target)?;
             }
         }
+        self.inherit_remote_state(source, now)?;
         let (from, mut window) = (self.future.end.max(source.log_start), ReadWindow::default());
         let range = source.find_range(from, max_bytes, source.end, true, &mut window);
         let range = range.map_err(source_read_error)?;
@@ -219,7 +249,7 @@ impl<S: Storage> Relocation<S> {
             None => source.ensure_no_batch_remains(from).map_err(RelocateError::Source)?,
         };
         let reaches_end = range.as_ref().is_none_or(|range| source.end <= range.next_offset);
-        let (truncations, start) = (source.truncations, source.log_start);
+        let (truncations, start) = (source.truncations, source.log_start_offset());
         Ok(CopyJob { range, limit, truncations, start, reaches_end })
     }
 
@@ -343,7 +373,8 @@ impl<S: Storage> Relocation<S> {
                 "each copy must make progress"
             );
         }
-        self.advance_log_start(source.log_start)?;
+        self.inherit_remote_state(source, now)?;
+        self.advance_log_start(source.log_start_offset())?;
         assert!(self.future.end == source.end, "the future log must have caught up");
         // Copy what cannot be derived from the batches: expired producers, and epochs without records.
         self.future.producers = source.producers.clone();

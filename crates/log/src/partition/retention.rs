@@ -79,7 +79,8 @@ impl<S: Storage> DeletedFiles<S> {
 }
 
 impl<S: Storage> PartitionLog<S> {
-    /// The expired segments, oldest first. Changes nothing.
+    /// The expired segments, oldest first. Changes nothing. A tiered log has none: see
+    /// [`PartitionLog::delete_local_segment`].
     ///
     /// # Errors
     /// A time index could not be read.
@@ -98,6 +99,9 @@ impl<S: Storage> PartitionLog<S> {
         limit: usize,
     ) -> Result<Vec<Expired>, LogError> {
         let mut expired = Vec::new();
+        if self.is_tiered() {
+            return Ok(expired);
+        }
         let config = Arc::clone(&self.config);
         let oldest = config.retention.filter(|_| config.delete);
         let oldest = oldest.map(|retention| now.minus(retention).as_millis());
@@ -223,6 +227,15 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Vec<Expired>, LogError> {
         self.reject_if_failed()?;
         let mut expired = self.oldest_expired_segments(now, high_watermark, limit)?;
+        if self.is_tiered() {
+            while expired.len() < limit
+                && let Some(mut deleted) = self.delete_local_segment(now, high_watermark)?
+            {
+                expired.append(&mut deleted.segments);
+                deleted.remove()?;
+            }
+            return Ok(expired);
+        }
         // Also purge the active segment if DeleteRecords has deleted all its records. Normally it stays until it rolls,
         // as in Kafka, but on a full disk it never rolls.
         let (base_offset, bytes) = (self.active_segment_base(), self.active_segment().size());
@@ -292,6 +305,15 @@ impl<S: Storage> PartitionLog<S> {
         })
     }
 
+    /// Like [`Self::mark_deleted`], but the `.log` file is gone for good before its other files are renamed. Without a
+    /// checkpoint that hides the segment, a power loss could otherwise bring it back without its transaction index.
+    pub(super) fn mark_deleted_durably(&mut self, base: Offset) -> io::Result<Vec<PathBuf>> {
+        let mut renamed = Vec::from_iter(self.mark_file_deleted(base, LOG_SUFFIX)?);
+        sync_dir_entries(&*self.location.storage, &self.location.dir)?;
+        renamed.extend(self.mark_deleted(base, true)?);
+        Ok(renamed)
+    }
+
     /// Adds the `.deleted` suffix to a segment's files, and optionally to the snapshot at its base offset; returns the
     /// new paths.
     pub(super) fn mark_deleted(
@@ -308,17 +330,24 @@ impl<S: Storage> PartitionLog<S> {
         // transaction index would expose aborted records.
         let files = [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX];
         for suffix in files.into_iter().chain(snapshot.map(|_| SNAPSHOT_SUFFIX)) {
-            let name = file_name(base, suffix);
-            let target = self.location.dir.join(format!("{name}{DELETED_SUFFIX}"));
-            let (storage, path) = (&self.location.storage, self.location.dir.join(name));
-            match if_exists(storage.rename(&path, &target)) {
-                // On a full disk there may be no space for the longer name, so delete the file now. Reads in progress
-                // are unaffected, because they have it open.
-                Err(error) if Shortage::of(&error).is_some() => storage.remove_file(&path)?,
-                moved => renamed.extend(moved?.map(|()| target)),
-            }
+            renamed.extend(self.mark_file_deleted(base, suffix)?);
         }
         Ok(renamed)
+    }
+
+    /// Returns the file's new path, if it exists.
+    fn mark_file_deleted(&self, base: Offset, suffix: &str) -> io::Result<Option<PathBuf>> {
+        let name = file_name(base, suffix);
+        let target = self.location.dir.join(format!("{name}{DELETED_SUFFIX}"));
+        let (storage, path) = (&self.location.storage, self.location.dir.join(name));
+        match if_exists(storage.rename(&path, &target)) {
+            // On a full disk there may be no space for the longer name, so delete the file now. Reads in progress are
+            // unaffected, because they have it open.
+            Err(error) if Shortage::of(&error).is_some() => {
+                if_exists(storage.remove_file(&path)).map(|_| None)
+            }
+            moved => Ok(moved?.map(|()| target)),
+        }
     }
 
     /// Advances the log start offset, for DeleteRecords, and returns it. The next [`PartitionLog::expire`] deletes the
@@ -333,20 +362,20 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Offset, LogError> {
         self.reject_if_failed()?;
         if before > high_watermark.min(self.end) {
-            let (start, limit) = (self.log_start, high_watermark);
+            let (start, limit) = (self.log_start_offset(), high_watermark);
             return Err(LogError::OutOfRange { offset: before, start, limit });
         }
-        if before > self.log_start {
+        if before > self.log_start_offset() {
             self.set_log_start(before);
         }
         self.check_invariants();
-        Ok(self.log_start)
+        Ok(self.log_start_offset())
     }
 
     pub(super) fn set_log_start(&mut self, start: Offset) {
-        assert!(self.log_start <= start, "the log start offset must not decrease");
-        if start > self.log_start {
-            (self.log_start, self.requested_start) = (start, start);
+        assert!(self.log_start_offset() <= start, "the log start offset must not decrease");
+        if start > self.log_start_offset() {
+            (self.log_start, self.requested_start) = (self.log_start.max(start), start);
             self.epochs.truncate_from_start(start);
         }
     }

@@ -113,8 +113,13 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed, or a header is corrupt.
     pub fn rebuild_leader_epochs(&mut self) -> Result<(), LogError> {
         self.reject_if_failed()?;
-        self.epochs = read_epochs(&self.location, &mut self.segments)?;
-        self.epochs.truncate_from_start(self.log_start);
+        let rebuilt = read_epochs(&self.location, &mut self.segments)?;
+        let mut remote = std::mem::replace(&mut self.epochs, rebuilt);
+        if self.log_start_offset() < self.log_start {
+            remote.truncate_from_end(self.log_start);
+            self.epochs.prepend(remote.entries());
+        }
+        self.epochs.truncate_from_start(self.log_start_offset());
         self.epochs.set_checkpoint_stale(true);
         Ok(())
     }

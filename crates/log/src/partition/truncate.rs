@@ -26,6 +26,9 @@ impl<S: Storage> PartitionLog<S> {
     /// and the log continues at `offset`. In a compacted log, the new end is that of the last remaining batch. The
     /// removed records cannot reappear after a power failure.
     ///
+    /// A tiered log has no producer state for an offset below its local log start offset. It is emptied instead, and
+    /// continues at its log start offset if that is lower.
+    ///
     /// If the caller has checkpointed a recovery point above the new end, it must lower that first: otherwise a torn
     /// write in a later power failure would be reported as corruption.
     ///
@@ -36,7 +39,8 @@ impl<S: Storage> PartitionLog<S> {
         self.reject_if_failed()?;
         if offset < self.log_start {
             let modified = self.active_segment().modified();
-            return self.truncate_fully(offset, modified).map(|()| self.end);
+            let start = offset.min(self.log_start_offset());
+            return self.truncate_fully(start, modified).map(|()| self.end);
         }
         if offset >= self.end {
             // KAFKA-10706: an epoch in which this replica was leader but wrote no record may start at the log end
@@ -61,7 +65,8 @@ impl<S: Storage> PartitionLog<S> {
         self.reject_if_failed()?;
         if offset <= self.log_start {
             let kept = self.quarantine_paths(0)?;
-            return self.truncate_fully_and_start_at(self.log_start, now, &kept).map(|()| self.end);
+            let start = self.log_start_offset();
+            return self.truncate_fully_and_start_at(start, now, &kept).map(|()| self.end);
         }
         if offset >= self.end {
             return self.truncate_to(offset);
@@ -147,6 +152,7 @@ impl<S: Storage> PartitionLog<S> {
         self.log_start = self.log_start.min(end);
         self.requested_start = self.requested_start.min(end);
         self.epochs.truncate_from_end(end);
+        self.forget_copies_from(end);
         self.producers = rebuild_producers(
             &self.location,
             &mut self.segments,
@@ -221,6 +227,11 @@ impl<S: Storage> PartitionLog<S> {
         self.last_full_truncation = self.truncations;
         self.cursors.clear();
         self.dir_unsynced = true;
+        let mut kept = kept;
+        let none = QuarantinePaths::new();
+        if self.is_tiered() && start != self.end {
+            self.remove_segments_durably(std::mem::replace(&mut kept, &none))?;
+        }
         // Remove the leader epoch checkpoint, or old epochs could apply to records after a gap.
         if_exists(self.location.storage.remove_file(&self.epochs_path()))?;
         if start == self.end {
@@ -240,11 +251,28 @@ impl<S: Storage> PartitionLog<S> {
         }
         self.journal_state.reset(start);
         (self.log_start, self.end, self.flushed) = (start, start, start);
-        (self.requested_start, self.epochs_valid_to) = (Offset::ZERO, None);
+        self.requested_start = if self.is_tiered() { start } else { Offset::ZERO };
+        self.epochs_valid_to = None;
+        self.forget_copies_from(Offset::ZERO);
         self.end_unverified = false;
         self.closed_at = None;
         self.epochs.clear();
         self.producers = ProducerStateManager::default();
+        Ok(())
+    }
+
+    /// Removes the files of all segments, newest first. Whatever a crash leaves of a tiered log must still have the
+    /// leader epochs and the producer snapshot that describe its remote records.
+    fn remove_segments_durably(&mut self, kept: &QuarantinePaths) -> io::Result<()> {
+        let (storage, dir) = (&*self.location.storage, &self.location.dir);
+        for segment in self.segments.iter().rev() {
+            let path = dir.join(file_name(segment.base(), LOG_SUFFIX));
+            match kept.get(&segment.base()) {
+                Some(target) => storage.rename(&path, target)?,
+                None => _ = if_exists(storage.remove_file(&path))?,
+            }
+            sync_dir_entries(storage, dir)?;
+        }
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Follower state transitions: appending the leader's records, and truncating where the logs diverge.
 
 use bytes::Bytes;
-use ottla_log::{AppendError, LogError, PartitionLog, Storage};
+use ottla_log::{AppendError, LogError, PartitionLog, RestartState, Storage};
 use ottla_types::{NodeId, Offset, WallTime};
 
 use super::{Changes, Replica};
@@ -166,6 +166,22 @@ impl<S: Storage> Replica<S> {
         self.truncate_if_current(sent, true, |log| log.truncate_fully(start, now))
     }
 
+    /// Restarts a follower's tiered log after a remote segment; see [`PartitionLog::restart_after_remote`].
+    /// `log_start` is the leader's log start offset.
+    ///
+    /// # Errors
+    /// See [`TruncateError`]. It is `Moved` if the log is no longer tiered.
+    pub fn restart_after_remote(
+        &mut self,
+        sent: &Position,
+        log_start: Offset,
+        state: RestartState,
+        now: WallTime,
+    ) -> Result<TruncationOutcome, TruncateError> {
+        self.truncation_pending &= self.log.is_tiered();
+        self.truncate_if_current(sent, true, |log| log.restart_after_remote(log_start, state, now))
+    }
+
     /// Deprecated alias of [`Self::truncate_fully_and_start_at`].
     #[deprecated(since = "0.1.2", note = "renamed to `truncate_fully_and_start_at`")]
     pub fn start_over(
@@ -226,7 +242,7 @@ impl<S: Storage> Replica<S> {
         truncate(&mut self.log)?;
         let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
         let lost = self.high_watermark.0.saturating_sub(end.0);
-        self.high_watermark = self.high_watermark.clamp(start, end);
+        self.high_watermark = self.high_watermark.clamp(self.log.local_log_start_offset(), end);
         self.assert_invariants();
         Ok(TruncationOutcome {
             start,

@@ -1,0 +1,245 @@
+//! Hands out a closed segment with everything that a copy in remote storage needs. It is read without the log's lock.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_record::{BatchError, Compression};
+use ottla_types::{LeaderEpoch, Offset, Timestamp, WallTime};
+use twox_hash::XxHash3_64;
+
+use super::PartitionLog;
+use crate::batch_scanner::{VerifyingScanner, read_range};
+use crate::epochs::LeaderEpochs;
+use crate::error::{LogError, ReadError};
+use crate::format::{SNAPSHOT_SUFFIX, file_name};
+use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
+use crate::producer::{decode, encode};
+use crate::recovery::{ProducerRebuildArgs, rebuild_producers};
+use crate::storage::Storage;
+use crate::txn_index::AbortedTransaction;
+use crate::verify_transactions::TransactionTracker;
+
+/// The files that accompany a segment in remote storage, in Kafka's formats.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SegmentIndexes {
+    /// The offset index.
+    pub offsets: Bytes,
+    /// The time index.
+    pub timestamps: Bytes,
+    /// The producer snapshot at the end of the segment.
+    pub producers: Bytes,
+    /// The leader epoch checkpoint, from the log start offset to the end of the segment.
+    pub leader_epochs: Bytes,
+    /// The transaction index; empty if no transaction was aborted in the segment.
+    pub transactions: Bytes,
+}
+
+/// A closed segment that has not been verified yet. Keeps the segment file open, even if the log deletes it.
+#[derive(Debug)]
+pub struct ExportJob<S: Storage> {
+    file: Arc<S::File>,
+    offsets: Range<Offset>,
+    bytes: u64,
+    modified: WallTime,
+    index_interval: u32,
+    epochs: LeaderEpochs,
+    aborted: Vec<AbortedTransaction>,
+    indexes: SegmentIndexes,
+}
+
+/// A segment whose batches are intact, with indexes that were rebuilt from them.
+#[non_exhaustive]
+pub struct ExportedSegment<S: Storage> {
+    /// From the segment's base offset to that of the next segment.
+    pub offsets: Range<Offset>,
+    /// The size of the segment file.
+    pub bytes: u64,
+    /// The largest timestamp, or the time of the last write if no record has one.
+    pub max_timestamp: Timestamp,
+    /// The leader epochs of `offsets`, each with its first offset in the segment.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Whether the first batch is compressed.
+    pub is_compressed: bool,
+    /// The indexes.
+    pub indexes: SegmentIndexes,
+    file: Arc<S::File>,
+    position: u64,
+    verified_hash: u64,
+    hasher: XxHash3_64,
+}
+
+impl<S: Storage> std::fmt::Debug for ExportedSegment<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ExportedSegment").field("offsets", &self.offsets).finish_non_exhaustive()
+    }
+}
+
+impl<S: Storage> ExportJob<S> {
+    /// Reads the segment and verifies the checksum, offsets and leader epoch of every batch, and the transaction
+    /// index.
+    ///
+    /// # Errors
+    /// The disk failed, the segment is corrupt, or the log has been truncated.
+    pub fn verify(self) -> Result<ExportedSegment<S>, ReadError> {
+        use std::hash::Hasher as _;
+        let Self {
+            file,
+            offsets,
+            bytes,
+            modified,
+            index_interval,
+            mut epochs,
+            aborted,
+            mut indexes,
+        } = self;
+        let (mut transactions, mut entries) =
+            (TransactionTracker::default(), aborted.iter().peekable());
+        let mut is_index_intact = true;
+        let mut scanner = VerifyingScanner::new(&*file, offsets.start, bytes);
+        let (mut offset_index, mut time_index) = (Vec::new(), Vec::<TimeEntry>::new());
+        let (mut newest, mut indexed_at, mut is_compressed) = (None, 0, false);
+        let mut hasher = XxHash3_64::new();
+        loop {
+            let position = scanner.position();
+            let corrupt = |source| ReadError::Corrupt { segment: offsets.start, position, source };
+            let Some(header) = scanner.next()?.transpose().map_err(corrupt)? else { break };
+            // The batch checksum covers neither the base offset nor the leader epoch.
+            let expected_epoch = epochs.epoch_at(header.base_offset);
+            if offsets.end < header.next_offset()
+                || header.leader_epoch.zip(expected_epoch).is_some_and(|(is, should)| is != should)
+            {
+                return Err(corrupt(BatchError::BaseOffset(header.base_offset.to_wire())));
+            }
+            if let Some(abort) = transactions.observe(&header, scanner.batch()) {
+                let entry = entries.next_if(|it| it.last_offset == header.last_offset());
+                is_index_intact &=
+                    entry.map_or_else(|| !abort.has_records(), |it| abort.matches(it));
+            }
+            hasher.write(scanner.batch());
+            is_compressed |=
+                position == 0 && header.attributes.compression() != Some(Compression::None);
+            TimeEntry::update_max(&mut newest, &scanner.with_corrected_max_timestamp(header));
+            if u64::from(index_interval) < position - indexed_at
+                && let Ok(at) = u32::try_from(position)
+            {
+                offset_index.push(OffsetEntry { offset: header.last_offset(), position: at });
+                time_index.extend(newest.filter(|newest| time_index.last() != Some(newest)));
+                indexed_at = position;
+            }
+        }
+        if !is_index_intact || entries.next().is_some() {
+            let text = format!("the transaction index of segment {} is corrupt", offsets.start);
+            return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into());
+        }
+        indexes.transactions = encode_index(offsets.start, &aborted);
+        time_index.extend(newest.filter(|newest| time_index.last() != Some(newest)));
+        time_index.retain(|entry| 0 <= entry.timestamp.0);
+        indexes.offsets = encode_index(offsets.start, &offset_index);
+        indexes.timestamps = encode_index(offsets.start, &time_index);
+        epochs.truncate_from_start(offsets.start);
+        Ok(ExportedSegment {
+            max_timestamp: time_index
+                .last()
+                .map_or_else(|| modified.timestamp(), |last| last.timestamp),
+            epochs: epochs.entries().to_vec(),
+            verified_hash: hasher.finish(),
+            hasher: XxHash3_64::new(),
+            position: 0,
+            offsets,
+            bytes,
+            is_compressed,
+            indexes,
+            file,
+        })
+    }
+}
+
+impl<S: Storage> ExportedSegment<S> {
+    /// Reads the next `len` bytes of the segment file, or the rest if that is less; `None` at the end. The bytes may
+    /// be used only once this has returned `None`, which confirms that they are the verified ones.
+    ///
+    /// # Errors
+    /// The disk failed, or the file has changed since it was verified.
+    pub fn read_next(&mut self, len: usize) -> Result<Option<Bytes>, ReadError> {
+        use std::hash::Hasher as _;
+        let len = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX).min(len);
+        let bytes = read_range(&*self.file, self.position, len)?;
+        if bytes.len() < len || len == 0 && self.hasher.finish() != self.verified_hash {
+            let text = "the segment changed while it was being copied";
+            return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into());
+        }
+        self.hasher.write(&bytes);
+        self.position += len as u64;
+        Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
+    }
+}
+
+fn encode_index<E: IndexEntry>(base: Offset, entries: &[E]) -> Bytes {
+    let mut bytes = Vec::with_capacity(entries.len() * E::LEN);
+    entries.iter().for_each(|entry| entry.encode(base, &mut bytes));
+    bytes.into()
+}
+
+impl<S: Storage> PartitionLog<S> {
+    /// Prepares the export of the closed segment with this base offset; `None` if there is no such segment.
+    ///
+    /// # Errors
+    /// The disk failed, now or earlier.
+    pub fn prepare_export(&mut self, base: Offset) -> Result<Option<ExportJob<S>>, LogError> {
+        self.reject_if_failed()?;
+        let found = self.segments.binary_search_by_key(&base, |segment| segment.base()).ok();
+        let Some(index) = found.filter(|index| index + 1 < self.segments.len()) else {
+            return Ok(None);
+        };
+        let end = self.segments[index + 1].base();
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_from_end(end);
+        let producers = self.snapshot_at_segment(index + 1)?;
+        let (segment, location) = (&mut self.segments[index], &self.location);
+        let indexes = SegmentIndexes {
+            producers,
+            leader_epochs: epochs.render().into(),
+            ..SegmentIndexes::default()
+        };
+        Ok(Some(ExportJob {
+            aborted: segment.aborted_transactions(location)?.to_vec(),
+            file: segment.file(location)?,
+            offsets: base..end,
+            bytes: segment.size(),
+            modified: segment.modified(),
+            index_interval: self.config.index_interval_bytes,
+            epochs,
+            indexes,
+        }))
+    }
+
+    /// The producer snapshot at the base offset of a segment. If its file is missing or corrupt, it is rebuilt from
+    /// the earlier segments.
+    pub(super) fn snapshot_at_segment(&mut self, index: usize) -> Result<Bytes, LogError> {
+        let end = self.segments[index].base();
+        if let Some(snapshot) = self.read_valid_snapshot(end)? {
+            return Ok(snapshot);
+        }
+        let mut snapshots: Vec<_> = self.snapshots.iter().copied().filter(|at| *at < end).collect();
+        let limits = &self.config.decompress_limits;
+        let rebuild = ProducerRebuildArgs {
+            rebuild_txn_index_from: None,
+            without_producers: &[],
+            end,
+            limits,
+        };
+        let earlier = &mut self.segments[..index];
+        Ok(encode(&rebuild_producers(&self.location, earlier, &mut snapshots, rebuild)?))
+    }
+
+    pub(super) fn read_valid_snapshot(&self, at: Offset) -> std::io::Result<Option<Bytes>> {
+        if self.snapshots.binary_search(&at).is_err() {
+            return Ok(None);
+        }
+        let path = self.location.dir.join(file_name(at, SNAPSHOT_SUFFIX));
+        let content = self.location.storage.read_small(&path)?.map(Bytes::from);
+        Ok(content.filter(|content| decode(content.clone()).is_ok()))
+    }
+}

@@ -1,0 +1,112 @@
+//! Restarts a tiered log after a remote segment, so that a follower need not fetch the records before it.
+
+use std::io;
+
+use bytes::Bytes;
+use ottla_types::{Offset, WallTime};
+
+use super::PartitionLog;
+use crate::epochs::LeaderEpochs;
+use crate::error::LogError;
+use crate::format::{LOG_SUFFIX, SNAPSHOT_SUFFIX, file_name};
+use crate::producer::{ProducerStateManager, decode};
+use crate::recovery::remove_segment;
+use crate::segment::Segment;
+use crate::storage::{Storage, sync_dir_entries};
+
+/// What a log derives from all records before an offset: leader epochs and producer state.
+#[derive(Clone, Debug)]
+pub struct RestartState {
+    offset: Offset,
+    epochs: LeaderEpochs,
+    producers: ProducerStateManager,
+    snapshot: Bytes,
+}
+
+impl RestartState {
+    /// Parses the leader epoch checkpoint and the producer snapshot of a segment that ends before `offset`.
+    ///
+    /// # Errors
+    /// Returns the reason why one of them is corrupt.
+    pub fn parse(offset: Offset, leader_epochs: &[u8], snapshot: Bytes) -> Result<Self, String> {
+        let mut epochs = LeaderEpochs::parse(&String::from_utf8_lossy(leader_epochs))
+            .map_err(|reason| format!("corrupt leader epoch checkpoint: {reason}"))?;
+        epochs.truncate_from_end(offset);
+        let producers = decode(snapshot.clone())
+            .map_err(|error| format!("corrupt producer snapshot: {error}"))?;
+        Ok(Self { offset, epochs, producers, snapshot })
+    }
+
+    /// The offset at which the log restarts.
+    pub fn offset(&self) -> Offset {
+        self.offset
+    }
+
+    /// The first offset of the oldest transaction that is open at [`Self::offset`].
+    pub fn first_open_transaction(&self) -> Option<Offset> {
+        self.producers.first_open_transaction_offset()
+    }
+}
+
+impl<S: Storage> PartitionLog<S> {
+    /// Deletes all local records, and durably restarts the log with `state`. The offsets from `log_start` up to there
+    /// are in remote storage. The caller must first set any checkpointed recovery point to 0.
+    ///
+    /// After a crash during the call, the log is a part of the old one, is empty at `log_start`, or is complete. It
+    /// never starts at the new offset without its leader epochs and producer state.
+    ///
+    /// # Errors
+    /// As for [`PartitionLog::truncate_fully`].
+    ///
+    /// # Panics
+    /// If the log is not tiered, or `log_start` is not below the offset of `state`.
+    pub fn restart_after_remote(
+        &mut self,
+        log_start: Offset,
+        state: RestartState,
+        now: WallTime,
+    ) -> Result<(), LogError> {
+        assert!(self.is_tiered(), "only a tiered log has remote records");
+        assert!(log_start < state.offset, "no record would be in remote storage");
+        self.truncate_fully(log_start, now)?;
+        self.health.begin_truncation();
+        let installed = self.install(state, now);
+        self.health.end_truncation(installed.is_ok());
+        installed?;
+        self.check_invariants();
+        self.flush().map(drop).inspect_err(|_| self.health.fail())
+    }
+
+    /// Moves an empty log to the offset of `state`. Recovery discards a snapshot and epochs beyond the log end offset,
+    /// so nothing takes effect until the segment is renamed.
+    fn install(&mut self, state: RestartState, now: WallTime) -> io::Result<()> {
+        let RestartState { offset, mut epochs, producers, snapshot } = state;
+        let (storage, dir) = (&*self.location.storage, &self.location.dir);
+        epochs.truncate_from_start(self.requested_start);
+        storage.replace_small(&dir.join(file_name(offset, SNAPSHOT_SUFFIX)), &snapshot)?;
+        storage.replace_small(&self.epochs_path(), epochs.render().as_bytes())?;
+        let empty = self.active_segment_base();
+        let path = |base| dir.join(file_name(base, LOG_SUFFIX));
+        storage.rename(&path(empty), &path(offset))?;
+        sync_dir_entries(storage, dir)?;
+        remove_segment(&self.location, empty)?;
+        self.segments = vec![Segment::create(&self.location, offset, now)?];
+        epochs.set_checkpoint_stale(false);
+        self.checkpointed_epoch = epochs.latest();
+        (self.epochs, self.producers, self.snapshots) = (epochs, producers, vec![offset]);
+        (self.log_start, self.end, self.flushed) = (offset, offset, offset);
+        self.journal_state.reset(offset);
+        self.dir_unsynced = true;
+        Ok(())
+    }
+
+    /// The state at the local log start offset, if earlier records are in remote storage.
+    pub(super) fn state_at_local_start(&mut self) -> Result<Option<RestartState>, LogError> {
+        if self.log_start_offset() == self.log_start {
+            return Ok(None);
+        }
+        let snapshot = self.snapshot_at_segment(self.segment_index_of(self.log_start))?;
+        let state = RestartState::parse(self.log_start, self.epochs.render().as_bytes(), snapshot);
+        Ok(Some(state.map_err(io::Error::other)?))
+    }
+}
