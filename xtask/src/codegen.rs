@@ -26,6 +26,7 @@ const TARGETS: &[(&str, &[&str], Option<lists::ListGenerator>)] = &[
     ("group", &["group-coordinator.schema"], Some(lists::emit_coordinator_records)),
     ("txn", &["transaction-coordinator.schema"], None),
     ("share", &["share-coordinator.schema"], None),
+    ("tier", &["remote-log-metadata.schema"], None),
     ("record", &["control.schema"], None),
     ("log", &["storage.schema"], None),
 ];

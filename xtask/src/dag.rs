@@ -14,14 +14,15 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["log", "coordinator", "quota", "planner"],
             &["auth"],
             &["replica", "quorum", "metadata", "group", "txn", "share", "history"],
+            &["tier"],
         ],
     ),
-    ("network", &[&["tls"], &["net"], &["client"], &["node-context"]]),
+    ("network", &[&["tls"], &["net"], &["client"], &["node-context", "objects"]]),
     (
         NODE,
         &[
             &["partitions"],
-            &["coordinator-service", "metadata-service"],
+            &["coordinator-service", "metadata-service", "tiering"],
             &["telemetry"],
             &["broker"],
         ],
@@ -76,6 +77,8 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
         &[
             "net",
             "client",
+            "objects",
+            "tiering",
             "node-context",
             "partitions",
             "coordinator-service",
@@ -98,6 +101,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
         "ottla-protocol",
         &[
             "client",
+            "tiering",
             "node-context",
             "partitions",
             "coordinator-service",
@@ -128,6 +132,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
         &[
             "net",
             "partitions",
+            "tiering",
             "coordinator-service",
             "metadata-service",
             "telemetry",
@@ -138,6 +143,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
         "return the event to the caller, which logs it",
     ),
     ("rand", &[], "take random numbers as arguments; callers get them from `sys`"),
+    ("object_store", &["objects"], "use the traits of crate `tier`, which `objects` implements"),
     ("memmap2", &["sys"], "only `sys` maps files"),
     ("libc", &["sys"], "use rustix; libc is for `sys`, where rustix lacks a call"),
     ("openssl", &["tls"], "only `tls` handles certificates and keys"),

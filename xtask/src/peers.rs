@@ -185,6 +185,20 @@ const PEERS: &[Peer] = &[
         fetch: |workspace| jars::CLIENTS.fetch(workspace),
     },
     Peer {
+        name: "aiven",
+        description: "Aiven's tiered storage plugin 1.0.0 (Maven)",
+        required_programs: JAVA_PROGRAMS,
+        required_in_ci: false,
+        fetch: |workspace| jars::AIVEN.fetch(workspace),
+    },
+    Peer {
+        name: "minio",
+        description: "MinIO 2025-01-20, an S3 server (conda-forge)",
+        required_programs: &[],
+        required_in_ci: false,
+        fetch: clients::fetch_minio,
+    },
+    Peer {
         name: "containers",
         description: "skopeo, umoci, runc, and the libraries of our image (Debian 12)",
         required_programs: &[

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use ottla_config::{
     ConfigEntry, ConfigError, Layers, RawConfigs, Target, is_list, is_listener_config, table,
-    validate_client_metrics_configs, validate_group_configs, validate_topic_configs,
+    validate_client_metrics_configs, validate_group_configs, validate_tiering_change,
+    validate_topic_configs,
 };
 use ottla_metadata::controller::{
     ApiError, ConfigRules, ConfigSource, EffectiveConfig, Outcome, TopicLayers,
@@ -46,7 +47,8 @@ impl ConfigRules for NodeConfigRules {
     ) -> Outcome {
         let broker = self.layers.texts();
         let outcome = match resource.kind {
-            ConfigKind::Topic => validate_topic_configs(configs, broker),
+            ConfigKind::Topic => validate_topic_configs(configs, broker)
+                .and_then(|()| validate_tiering_change(old, configs)),
             ConfigKind::Group => validate_group_configs(configs, broker),
             ConfigKind::ClientMetrics => validate_client_metrics_configs(configs)
                 .and_then(|()| ottla_telemetry::check_patterns(configs)),

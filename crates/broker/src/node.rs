@@ -12,6 +12,7 @@ use ottla_net::{BindError, BoundListener, Server};
 use ottla_node_context::{BrokerPhase, Clock, ListenerSecurityError, NodeContext, NodeIdentity};
 use ottla_partitions::{HousekeepingTask, MoverThread, OpenedDirectory};
 use ottla_telemetry::{self as telemetry, BoundHttpPort, HttpError, HttpServer};
+use ottla_tiering::{OpenError as TieringError, RemoteStore};
 use ottla_types::IncarnationId;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -138,6 +139,9 @@ pub enum StartError {
     /// A security setting is invalid.
     #[error("{0}")]
     Security(String),
+    /// The store for tiered storage cannot be used.
+    #[error(transparent)]
+    Tiering(#[from] TieringError),
     /// The operating system failed to spawn a thread.
     #[error("failed to spawn a thread")]
     Thread(#[from] std::io::Error),
@@ -201,6 +205,7 @@ impl Node {
         let FoundDirectories { mut usable, failed } = storage::find_directories(&config)?;
         let NodeSecurity { outgoing, authentication, authorization, certificates } =
             NodeSecurity::load(&config, &settings.texts())?;
+        let remote_store = RemoteStore::open(&config, &settings.texts(), &*options.lookup)?;
         let control_plane = ControlPlane::start()?;
         // Ports are bound before anything is written, so that a second node with the same configuration fails early.
         let listeners = listeners::bind(&config, &certificates, &control_plane)?;
@@ -244,6 +249,7 @@ impl Node {
             authentication,
             authorization,
             certificates,
+            remote_store,
         })?;
         // Capture the static listeners now, because the publisher applies dynamic configs once it starts.
         let static_listeners = StaticListeners::capture(&parts);
@@ -428,6 +434,9 @@ impl Node {
         let report = self.server.shutdown(timeout / 2).await;
         if report.cut > 0 {
             tracing::warn!(connections = report.cut, "forcibly closed connections at shutdown");
+        }
+        if let Some(tiering) = &self.parts.tiering {
+            tiering.stop().await;
         }
         replicas.fetchers.stop().await;
         self.housekeeping.stop().await;

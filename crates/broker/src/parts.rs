@@ -19,6 +19,7 @@ use ottla_net::{LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{PageCacheLoader, ReplicaManager};
 use ottla_telemetry::Telemetry;
+use ottla_tiering::TieredStorage;
 use ottla_types::NodeId;
 use parking_lot::Mutex;
 
@@ -82,6 +83,8 @@ pub(crate) struct NodeComponents {
     pub(crate) topic_creation: Arc<AutoTopicCreator>,
     /// Log directories and partitions.
     pub(crate) replicas: Arc<ReplicaManager>,
+    /// Set on a broker that has tiered storage enabled.
+    pub(crate) tiering: Option<TieredStorage>,
     /// The group, transaction and share coordinators.
     pub(crate) coordinators: Arc<Coordinators>,
     /// Buffers for small fetch reads.

@@ -14,8 +14,8 @@ use crate::commands::{
     generate::GenerateCommand, group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs,
     load::LoadCommand, log::LogCommand, metadata::MetadataCommand, metrics::MetricsCommand,
     partition::PartitionCommand, produce::ProduceArgs, profile::ProfileCommand,
-    quorum::QuorumCommand, quota::QuotaCommand, security::SecurityCommand, top::TopArgs,
-    topic::TopicCommand, txn::TxnCommand, user::UserCommand,
+    quorum::QuorumCommand, quota::QuotaCommand, security::SecurityCommand, tier::TierCommand,
+    top::TopArgs, topic::TopicCommand, txn::TxnCommand, user::UserCommand,
 };
 use crate::exit::EXIT_CODES;
 use crate::units::parse_seconds;
@@ -202,6 +202,9 @@ pub(crate) enum Command {
     /// Manage transactions: list, describe, find open transactions, abort, fence
     #[command(subcommand)]
     Txn(TxnCommand),
+    /// Inspect tiered storage: status, check
+    #[command(subcommand)]
+    Tier(TierCommand),
     /// Manage topic, broker and group configs, and look up config keys
     #[command(subcommand)]
     Config(ConfigCommand),

@@ -130,6 +130,7 @@ impl Command {
             | Self::Load(_)
             | Self::Group(_)
             | Self::Txn(_)
+            | Self::Tier(_)
             | Self::Broker(_)
             | Self::Cluster(_)
             | Self::Quorum(_)
@@ -256,6 +257,7 @@ async fn dispatch(
         Some(Command::Consume(args)) => commands::consume::run(args, connection, terminal).await,
         Some(Command::Group(command)) => commands::group::run(command, connection, terminal).await,
         Some(Command::Load(command)) => commands::load::run(command, connection, terminal).await,
+        Some(Command::Tier(command)) => commands::tier::run(command, connection, terminal).await,
         Some(Command::Txn(command)) => commands::txn::run(command, connection, terminal).await,
         Some(Command::Config(command)) => {
             commands::config::run(command, connection, terminal, check_startup).await

@@ -261,7 +261,7 @@ The file may be encoded as UTF-8, UTF-16 or ISO 8859-1. Its values may contain `
 `${file:/path:key}` references, and `${directory:/path:name}` if that config provider is declared.
 
 Unknown keys and keys that have no effect in Ottla are accepted and, unless set to their default, logged at startup. A
-node refuses to start if a key requires tiered storage, a policy plug-in or an unsupported security feature. An unknown
+node refuses to start if a key requires a Java plug-in or an unsupported security feature. An unknown
 `ottla.ssl.*` or `ssl.crl.*` key is also fatal. So is a slight misspelling, in the file, of a critical key such as
 `node.id`, `listeners`, `log.dirs` or `authorizer.class.name`, unless the correct key or its synonym is set too.
 

@@ -43,6 +43,7 @@ mod settings;
 mod suggest;
 pub mod table;
 mod threads;
+mod tiering;
 mod topic;
 mod value;
 
@@ -80,6 +81,10 @@ pub use security_checks::is_security_config;
 pub use settings::{Origin, RawConfigs, Setting, Settings, is_sensitive};
 pub use suggest::nearest;
 pub use threads::ThreadConfig;
+pub use tiering::{
+    BucketConfig, RemoteMetadataTopic, RemoteQuota, S3Config, S3Keys, TieringConfig,
+    TopicTieringConfig, validate_tiering_change,
+};
 pub use topic::{
     validate_client_metrics_configs, validate_group_configs, validate_topic_config,
     validate_topic_configs,

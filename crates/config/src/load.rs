@@ -164,6 +164,7 @@ pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
     loader.check_inline_comments();
     loader.default_to_loopback_listeners();
     let texts = loader.settings.texts();
+    loader.check_tiering(&texts);
     let config = BrokerConfig::read(&texts);
     if config.as_ref().is_ok_and(|config| !config.security.listeners.is_empty()) {
         loader.problems.append(&mut loader.problems_if_secured);
@@ -368,6 +369,25 @@ impl Loader {
                 Ok(None) => {}
                 Err(error) => self.add_problem(error),
             }
+        }
+    }
+
+    fn check_tiering(&mut self, texts: &crate::RawConfigs) {
+        // A dedicated controller needs only the switch, to accept tiered topics.
+        if texts.get("process.roles").is_some_and(|roles| !roles.contains("broker")) {
+            return;
+        }
+        let ignored = match crate::TieringConfig::read(texts) {
+            Ok(Some(config)) => config.ignored,
+            Ok(None) => vec![(
+                "ottla.tier.url".to_owned(),
+                "remote.log.storage.system.enable is false".to_owned(),
+            )],
+            Err(errors) => return errors.into_iter().for_each(|error| self.add_problem(error)),
+        };
+        for (name, reason) in ignored {
+            let origin = self.settings.get(&name).map(|setting| setting.origin.clone());
+            self.notices.extend(origin.map(|origin| Notice::Inert { name, origin, reason }));
         }
     }
 

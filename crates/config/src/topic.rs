@@ -41,14 +41,7 @@ pub fn validate_topic_configs(
              max.compaction.lag.ms ({max})"
         )));
     }
-    let remote = texts.get("remote.storage.enable");
-    if remote.is_some_and(|text| text.trim().eq_ignore_ascii_case("true")) {
-        return Err(ConfigError::rule_violation(
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured \
-             with remote log storage.",
-        ));
-    }
-    Ok(())
+    crate::tiering::validate_tiered_topic(&texts, broker)
 }
 
 /// Validates a group's configs together with the values it inherits from the broker.

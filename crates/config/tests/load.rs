@@ -415,7 +415,6 @@ fn unsupported_security_feature_prevents_startup() {
         ("listener.name.plaintext.principal.builder.class=com.acme.Builder", "Java classes"),
         ("create.topic.policy.class.name=com.acme.Policy", "policy plug-ins"),
         ("authorizer.class.name=com.acme.Authorizer", "Java class"),
-        ("remote.log.storage.system.enable=true", "tiered storage"),
     ] {
         let output = load_and_summarize(&format!("{COMBINED}{line}\n"));
         assert!(output.contains("! f:5:") && output.contains(expected), "{line}: {output}");

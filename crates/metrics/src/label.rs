@@ -104,6 +104,8 @@ labels! {
     pub struct RequestVersion { request: "request", version: "version" }
     /// A state, such as that of a group or a coordinator partition.
     pub struct State { state: "state" }
+    /// A kind of request to an object store, and its result.
+    pub struct StoreRequest { operation: "operation", result: "result" }
     /// A topic.
     pub struct Topic { topic: "topic" }
 }

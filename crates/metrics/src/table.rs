@@ -62,6 +62,54 @@ areas! {
         INVALID_SEQUENCE = meter("kafka.server", "BrokerTopicMetrics", "InvalidOffsetOrSequenceRecordsPerSec").tags(label::Topic::NAMES),
             "Number of batches rejected because of an out-of-order sequence number. Not reported per topic.";
     }
+    "Tiered storage" {
+        REMOTE_COPY_BYTES = meter("kafka.server", "BrokerTopicMetrics", "RemoteCopyBytesPerSec").tags(label::Topic::NAMES),
+            "Bytes of segments copied to remote storage, before compression.";
+        REMOTE_COPY_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "RemoteCopyRequestsPerSec").tags(label::Topic::NAMES),
+            "Number of attempts to copy a segment.";
+        REMOTE_COPY_ERRORS = meter("kafka.server", "BrokerTopicMetrics", "RemoteCopyErrorsPerSec").tags(label::Topic::NAMES),
+            "Number of failed attempts to copy a segment.";
+        REMOTE_FETCH_BYTES = meter("kafka.server", "BrokerTopicMetrics", "RemoteFetchBytesPerSec").tags(label::Topic::NAMES),
+            "Bytes of record batches read from remote segments, whether cached or not.";
+        REMOTE_FETCH_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "RemoteFetchRequestsPerSec").tags(label::Topic::NAMES),
+            "Number of reads from remote segments that returned records or an error.";
+        REMOTE_FETCH_ERRORS = meter("kafka.server", "BrokerTopicMetrics", "RemoteFetchErrorsPerSec").tags(label::Topic::NAMES),
+            "Number of failed reads and timestamp lookups in remote segments.";
+        REMOTE_DELETE_REQUESTS = meter("kafka.server", "BrokerTopicMetrics", "RemoteDeleteRequestsPerSec").tags(label::Topic::NAMES),
+            "Number of attempts to delete a remote segment.";
+        REMOTE_DELETE_ERRORS = meter("kafka.server", "BrokerTopicMetrics", "RemoteDeleteErrorsPerSec").tags(label::Topic::NAMES),
+            "Number of failed attempts to delete a remote segment.";
+        REMOTE_RESTARTS = meter("kafka.server", "BrokerTopicMetrics", "BuildRemoteLogAuxStateRequestsPerSec").tags(label::Topic::NAMES),
+            "Number of attempts of a follower to restart its log after a remote segment.";
+        REMOTE_RESTART_ERRORS = meter("kafka.server", "BrokerTopicMetrics", "BuildRemoteLogAuxStateErrorsPerSec").tags(label::Topic::NAMES),
+            "Number of failed attempts of a follower to restart its log after a remote segment.";
+        REMOTE_COPY_LAG_BYTES = gauge("kafka.server", "BrokerTopicMetrics", "RemoteCopyLagBytes").tags(label::Topic::NAMES),
+            "Bytes of closed segments without a remote copy, in the partitions that this broker leads.";
+        REMOTE_COPY_LAG_SEGMENTS = gauge("kafka.server", "BrokerTopicMetrics", "RemoteCopyLagSegments").tags(label::Topic::NAMES),
+            "Number of closed segments without a remote copy, in the partitions that this broker leads.";
+        REMOTE_DELETE_LAG_BYTES = gauge("kafka.server", "BrokerTopicMetrics", "RemoteDeleteLagBytes").tags(label::Topic::NAMES),
+            "Bytes of remote segments that are waiting for their deletion.";
+        REMOTE_DELETE_LAG_SEGMENTS = gauge("kafka.server", "BrokerTopicMetrics", "RemoteDeleteLagSegments").tags(label::Topic::NAMES),
+            "Number of remote segments that are waiting for their deletion.";
+        REMOTE_LOG_BYTES = gauge("kafka.server", "BrokerTopicMetrics", "RemoteLogSizeBytes").tags(label::Topic::NAMES),
+            "Bytes of remote segments before compression, in the partitions that this broker leads.";
+        REMOTE_LOG_SEGMENTS = gauge("kafka.server", "BrokerTopicMetrics", "RemoteLogMetadataCount").tags(label::Topic::NAMES),
+            "Number of remote segments in any state, in the partitions that this broker leads.";
+        TIER_COPY_LAG = Definition::new("ottla_tier_copy_lag_seconds", MetricType::Gauge),
+            "Time since the last write to the oldest closed segment that is due for a copy but has none.";
+        TIER_MISSING_OFFSETS = Definition::new("ottla_tier_missing_offsets", MetricType::Gauge),
+            "Number of offsets that are in a log but neither on the local disk nor in a known remote segment.";
+        TIER_STALE_PARTITIONS = Definition::new("ottla_tier_stale_partitions", MetricType::Gauge),
+            "Number of tiered partitions that wait for this broker to catch up with __remote_log_metadata.";
+        TIER_INVALID_RECORDS = Definition::new("ottla_tier_invalid_metadata_records_total", MetricType::Counter),
+            "Number of records and batches in __remote_log_metadata that could not be decoded and were skipped.";
+        TIER_STORE_REQUESTS = Definition::new("ottla_tier_store_requests_total", MetricType::Counter).tags(label::StoreRequest::NAMES),
+            "Number of downloads, uploads and deletions in the object store, by result.";
+        TIER_DOWNLOADED_BYTES = Definition::new("ottla_tier_downloaded_bytes_total", MetricType::Counter),
+            "Bytes downloaded from the object store.";
+        TIER_CACHE_BYTES = Definition::new("ottla_tier_cache_bytes", MetricType::Gauge),
+            "Memory used by the cache of remote segments, including running downloads.";
+    }
     "Requests" {
         REQUESTS_TOTAL = meter("kafka.network", "RequestMetrics", "RequestsPerSec").tags(label::RequestVersion::NAMES),
             "Number of completed requests, by request type and API version.";

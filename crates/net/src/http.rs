@@ -451,6 +451,11 @@ impl StreamingResponse {
         self.0.headers().get(name)?.to_str().ok()
     }
 
+    /// The names and values of all headers.
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.0.headers().iter().map(|(name, value)| (name.as_str(), value.as_bytes()))
+    }
+
     /// Reads the body.
     ///
     /// # Errors

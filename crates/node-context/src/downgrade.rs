@@ -97,6 +97,7 @@ impl Downgrade for AllocateProducerIdsRequest {}
 impl Downgrade for AssignReplicasToDirsRequest {}
 impl Downgrade for ControllerRegistrationRequest {}
 impl Downgrade for CreateTopicsRequest {}
+impl Downgrade for ottla_protocol::DescribeQuorumRequest {}
 impl Downgrade for EnvelopeRequest {}
 impl Downgrade for FetchSnapshotRequest {}
 impl Downgrade for RemoveRaftVoterRequest {}

@@ -8,16 +8,18 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use ottla_config::{
-    Compression, Durability as ConfiguredDurability, ProduceValidation, TimestampType, TopicConfig,
+    Compression, Durability as ConfiguredDurability, ProduceValidation, TieringConfig,
+    TimestampType, TopicConfig, TopicTieringConfig,
 };
-use ottla_log::{LogConfig, Validation};
+use ottla_log::{LocalRetention, LogConfig, Validation};
 use ottla_metadata::{ClusterImage, ConfigResource, LeaderRecovery, PartitionState};
 use ottla_node_context::NodeContext;
 use ottla_record::{CompressionSettings, TimestampType as RecordTimestamps};
 use ottla_replica::{Assignment, Replication};
+use ottla_tier::{Mode, Policy};
 use ottla_types::{NodeId, TopicName};
 
-use crate::partition::{Durability, PartitionConfig};
+use crate::partition::{Durability, PartitionConfig, TieringSettings};
 
 /// Converts a partition's metadata into the replication state for its replica on `node`.
 pub(crate) fn to_replication(state: &PartitionState, node: NodeId) -> Replication {
@@ -36,11 +38,28 @@ pub fn is_internal(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
 }
 
-/// Whether a topic has `remote.storage.enable=true`. Ottla has no tiered storage, so only Kafka can have set it.
-pub(crate) fn is_tiered(image: &ClusterImage, topic: &str) -> bool {
-    let overrides = image.config(&ConfigResource::topic(topic));
-    let value = overrides.and_then(|overrides| overrides.get("remote.storage.enable"));
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+/// As in Kafka, the topics that brokers read themselves are never tiered.
+fn may_be_tiered(topic: &str) -> bool {
+    !is_internal(topic) && topic != ottla_tier::METADATA_TOPIC
+}
+
+/// Whether a topic has `remote.storage.enable=true`, but this broker has no tiered storage.
+pub(crate) fn lacks_tiered_storage(node: &NodeContext, image: &ClusterImage, topic: &str) -> bool {
+    image.config(&ConfigResource::topic(topic)).is_some_and(|it| TopicTieringConfig::is_enabled(it))
+        && may_be_tiered(topic)
+        && !TieringConfig::is_enabled(node.layers.load().texts())
+}
+
+fn tiering_settings(tiering: &TopicTieringConfig, topic: &TopicConfig) -> TieringSettings {
+    let (mut local, mut policy) = (LocalRetention::default(), Policy::default());
+    (local.age, local.bytes) = (tiering.local_retention, tiering.local_retention_bytes);
+    local.is_copy_disabled = tiering.is_copy_disabled;
+    policy.mode = if tiering.is_copy_disabled { Mode::CopyDisabled } else { Mode::Enabled };
+    (policy.copy_lag, policy.copy_lag_bytes) = (tiering.copy_lag, tiering.copy_lag_bytes);
+    if topic.cleanup.delete {
+        (policy.retention, policy.retention_bytes) = (topic.retention_age, topic.retention_bytes);
+    }
+    TieringSettings { local, policy }
 }
 
 /// The current value of `num.io.threads`. Clones share it.
@@ -95,7 +114,14 @@ fn partition_config(
     topic: &TopicName,
 ) -> PartitionConfig {
     let overrides = image.config(&ConfigResource::topic(topic.as_str())).cloned();
-    let (config, ignored) = node.layers.load().topic_config(&overrides.unwrap_or_default());
+    let (overrides, layers) = (overrides.unwrap_or_default(), node.layers.load());
+    let (mut config, ignored) = layers.topic_config(&overrides);
+    let tiering = TopicTieringConfig::resolve(layers.texts(), &overrides)
+        .filter(|_| may_be_tiered(topic) && TieringConfig::is_enabled(layers.texts()));
+    // The controller rejects this combination, but a change of the broker's default policy can still cause it.
+    if tiering.is_some() && std::mem::take(&mut config.cleanup.compact) {
+        tracing::warn!(%topic, "not compacting a topic with remote.storage.enable=true");
+    }
     for error in ignored {
         tracing::warn!(%topic, %error, "ignoring an invalid stored config");
     }
@@ -111,6 +137,7 @@ fn partition_config(
         flush_messages: config.flush_messages,
         flush_age: config.flush_age,
         lag_max: broker.replication.lag_max,
+        tiering: tiering.map(|tiering| tiering_settings(&tiering, &config)),
         leader_throttled: config.leader_throttled,
         follower_throttled: config.follower_throttled,
     }

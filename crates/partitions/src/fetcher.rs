@@ -31,6 +31,7 @@ mod manager;
 mod metrics;
 mod read_ahead;
 mod read_ahead_tag;
+mod restart;
 mod truncation;
 
 pub use manager::ReplicaFetcherManager;
@@ -62,6 +63,8 @@ struct FetcherTask<S: Storage> {
     partitions: HashMap<Key, Arc<Partition<S>>>,
     link: BrokerLink,
     failures: u32,
+    /// The number of responses in which a tiered partition was out of range.
+    out_of_range_rounds: usize,
 }
 
 /// Initial backoff when the leader is unreachable; doubles up to `replica.fetch.backoff.ms`.
@@ -96,6 +99,7 @@ impl<S: Storage> FetcherTask<S> {
             partitions: HashMap::new(),
             link: BrokerLink::new(leader, client_id),
             failures: 0,
+            out_of_range_rounds: 0,
         }
     }
 
@@ -389,7 +393,9 @@ impl<S: Storage> FetcherTask<S> {
     ) -> FetchOutcome {
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
-            Some(ErrorCode::OffsetOutOfRange) => return FetchOutcome::OutOfRange,
+            Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetMovedToTieredStorage) => {
+                return FetchOutcome::OutOfRange;
+            }
             other => {
                 let name = partition.topic_partition();
                 tracing::debug!(partition = %name, leader = %self.leader, ?other, "fetch failed for partition");
@@ -467,7 +473,7 @@ enum FetchOutcome {
     /// The log diverges from the leader's. Holds the last common epoch and its end offset on the leader, if there is
     /// one.
     Diverged(Option<EpochEnd>),
-    /// The fetch offset is outside the leader's log.
+    /// The fetch offset is outside the leader's local log.
     OutOfRange,
     /// The log must be fully truncated and restarted at this offset before these records are appended: their first
     /// batch begins before the local or the leader's log start offset, or all local records have been deleted.

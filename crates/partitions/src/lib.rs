@@ -52,8 +52,8 @@ pub use ottla_log::Shortage;
 pub use ottla_replica::Durability;
 pub use partition::{
     Acks, AppendResult, ClientBatch, CoordinatorBatch, FetchIsolation, FsLog, OffsetSpec,
-    Partition, PartitionConfig, PartitionStats, RangeRead, ReadOutcome, ReadSpec, ReaderKind,
-    TimestampAndOffset,
+    Partition, PartitionConfig, PartitionStats, REMOTE_NOT_READY, RangeRead, ReadOutcome, ReadSpec,
+    ReaderKind, RemoteStorage, TimestampAndOffset,
 };
 pub use partitions::{HostedTopic, PartitionId, Partitions};
 pub use pending_commits::PendingCommits;

@@ -36,6 +36,7 @@ mod read;
 mod replication;
 mod state_lock;
 mod sync;
+mod tiering;
 
 pub use append::{Acks, AppendResult, ClientBatch, CoordinatorBatch};
 pub(crate) use checkpoints::{CheckpointLimits, fill_end_offsets};
@@ -46,6 +47,8 @@ pub(crate) use ottla_replica::{Durability, FollowError, LeaderFetchResponse};
 pub use range_read::RangeRead;
 pub use read::{FetchIsolation, ReadOutcome, ReadSpec, ReaderKind};
 use state_lock::StateLock;
+pub(crate) use tiering::TieringSettings;
+pub use tiering::{REMOTE_NOT_READY, RemoteStorage};
 
 /// The configs that apply to a partition.
 #[derive(Clone, Debug)]
@@ -67,6 +70,8 @@ pub struct PartitionConfig {
     pub(crate) leader_throttled: ThrottledReplicas,
     /// Replicas subject to the follower replication quota.
     pub(crate) follower_throttled: ThrottledReplicas,
+    /// Set if both the topic and this broker have tiered storage enabled.
+    pub(crate) tiering: Option<TieringSettings>,
 }
 
 impl PartitionConfig {
@@ -126,6 +131,7 @@ struct PartitionInner<S: Storage> {
     /// expires.
     flush_age_start: MonoTime,
     files: FileState,
+    remote_storage: Option<Arc<dyn RemoteStorage>>,
 }
 
 impl<S: Storage> PartitionInner<S> {
@@ -156,13 +162,14 @@ impl<S: Storage> Partition<S> {
     /// Takes ownership of a recovered log. `checkpoint` is the high watermark checkpointed by an earlier run. If this
     /// is the only replica, everything on disk is committed.
     pub(crate) fn new(
-        log: PartitionLog<S>,
+        mut log: PartitionLog<S>,
         dir_handle: Arc<DirectoryHandle<S>>,
         config: Arc<PartitionConfig>,
         replication: &Replication,
         checkpoint: Option<Offset>,
         now: MonoTime,
     ) -> Self {
+        log.set_tiering(config.tiering.map(|it| it.local));
         let topic_partition = log.topic_partition().clone();
         let topic_id = log.topic_id().unwrap_or_default();
         let replica = Replica::new(log, replication, config.commit_settings(), checkpoint, now);
@@ -189,6 +196,7 @@ impl<S: Storage> Partition<S> {
                 has_wrong_end: false,
                 flush_age_start: MonoTime::ZERO,
                 files: FileState::Closed,
+                remote_storage: None,
             }),
         }
     }

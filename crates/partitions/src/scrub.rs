@@ -61,18 +61,28 @@ impl<S: Storage> LogScrubber<S> {
 
     /// Starts a pass, unless one is in progress or scrubbing is disabled.
     pub fn start_pass(self: &Arc<Self>) {
+        self.start(run_pass);
+    }
+
+    /// Verifies a partition that seems to be corrupt. Returns false if a pass is in progress or scrubbing is disabled.
+    pub fn start_partition(self: &Arc<Self>, partition: Arc<Partition<S>>) -> bool {
+        self.start(move |scrub| _ = scrub_partition(scrub, &partition, &mut 0))
+    }
+
+    fn start(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) -> bool {
         let config = self.node.config.load();
         let mut running = self.running.lock();
         let busy = running.as_ref().is_some_and(|thread| !thread.is_finished());
         if config.scrub.bytes_per_second == 0 || busy || self.stopped.load(Ordering::Acquire) {
-            return;
+            return false;
         }
         let scrubber = self.clone();
-        let thread = Thread::spawn("scrub".into(), move || run_pass(&scrubber));
+        let thread = Thread::spawn("scrub".into(), move || work(&scrubber));
         match thread {
             Ok(thread) => *running = Some(thread),
             Err(error) => tracing::error!(%error, "failed to spawn the scrub thread"),
         }
+        true
     }
 
     /// Aborts the current pass and stops scrubbing.
@@ -137,30 +147,42 @@ fn run_pass<S: Storage>(scrub: &LogScrubber<S>) {
     let partitions = scrub.partitions.all();
     scrub.prune_results(&partitions);
     for partition in partitions {
-        match verify(scrub, &partition) {
-            Ok(None) => {}
-            Ok(Some(verified)) => {
-                corrupt += u64::from(!verified.findings.is_empty());
-                scrub.corrupt.fetch_max(corrupt, Ordering::AcqRel);
-                log_findings(&partition, &verified);
-                partition.repair_indexes_and_epochs(&verified);
-                if let Some(from) = verified.lost_from() {
-                    scrub.directories.start_repair(&partition, from);
-                }
-                if verified.stopped {
-                    return;
-                }
-                let result = (scrub.node.clock.wall(), verified);
-                scrub.results.lock().insert(partition.topic_partition().clone(), result);
-            }
-            Err(error) => {
-                let name = partition.topic_partition();
-                tracing::error!(partition = %name, %error, "failed to read a log for verification");
-            }
+        if scrub_partition(scrub, &partition, &mut corrupt).is_break() {
+            return;
         }
     }
     scrub.corrupt.store(corrupt, Ordering::Release);
     scrub.passes.fetch_add(1, Ordering::AcqRel);
+}
+
+/// Verifies and repairs one log, and adds it to `corrupt` if it is. Breaks if scrubbing has been stopped.
+fn scrub_partition<S: Storage>(
+    scrub: &LogScrubber<S>,
+    partition: &Partition<S>,
+    corrupt: &mut u64,
+) -> ControlFlow<()> {
+    match verify(scrub, partition) {
+        Ok(None) => {}
+        Ok(Some(verified)) => {
+            *corrupt += u64::from(!verified.findings.is_empty());
+            scrub.corrupt.fetch_max(*corrupt, Ordering::AcqRel);
+            log_findings(partition, &verified);
+            partition.repair_indexes_and_epochs(&verified);
+            if let Some(from) = verified.lost_from() {
+                scrub.directories.start_repair(partition, from);
+            }
+            if verified.stopped {
+                return ControlFlow::Break(());
+            }
+            let result = (scrub.node.clock.wall(), verified);
+            scrub.results.lock().insert(partition.topic_partition().clone(), result);
+        }
+        Err(error) => {
+            let name = partition.topic_partition();
+            tracing::error!(partition = %name, %error, "failed to read a log for verification");
+        }
+    }
+    ControlFlow::Continue(())
 }
 
 /// Verifies one log; `None` if it has no closed segments.

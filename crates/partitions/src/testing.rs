@@ -39,6 +39,7 @@ pub(crate) fn partition_config(durability: Durability) -> PartitionConfig {
         flush_messages: None,
         flush_age: None,
         lag_max: Duration::from_secs(30),
+        tiering: None,
         leader_throttled: ThrottledReplicas::Of(Vec::new()),
         follower_throttled: ThrottledReplicas::Of(Vec::new()),
     }

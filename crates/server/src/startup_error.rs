@@ -68,6 +68,7 @@ fn startup_failure(error: &StartError, ports: PortSource) -> Failure {
             let hint = port_hint(source, port.unwrap_or_default(), change_port_hint);
             Failure::new(Exit::Conflict, text).with_hint(hint)
         }
+        StartError::Tiering(_) => Failure::new(Exit::Usage, text),
         StartError::Protection(_) | StartError::Security(_) => Failure::new(Exit::Usage, text)
             .with_hint("See docs/security.md for complete example configs, and docs/certificates.md for the supported \
                  stores and CRLs."),

@@ -156,8 +156,9 @@ impl GroupOffset {
             return 0.0;
         }
         // If the record has been deleted, use the oldest remaining one.
-        let at = replica
-            .with_log_unless_hung(|log| log.timestamp_at(offset.max(log.log_start_offset())).ok());
+        let at = replica.with_log_unless_hung(|log| {
+            log.timestamp_at(offset.max(log.local_log_start_offset())).ok()
+        });
         let timestamp = at.flatten().flatten().map(|time| time.0).filter(|time| *time >= 0);
         let now = self.read_at.as_millis();
         let millis = timestamp.map_or(0, |timestamp| now.saturating_sub(timestamp).max(0));

@@ -101,6 +101,31 @@ pub(super) fn fetch_chromium(workspace: &Workspace) -> Result<(), FetchError> {
         .prepare(workspace)
 }
 
+pub(super) fn fetch_minio(workspace: &Workspace) -> Result<(), FetchError> {
+    let fetch =
+        |sources: &Path, dir: &Path| install_conda_packages(&sources.join("packages.txt"), dir);
+    require_micromamba("MinIO")?;
+    PackageSet { name: "minio", lock: "crates/conformance/clients/minio/packages.txt", fetch }
+        .prepare(workspace)
+}
+
+fn require_micromamba(program: &str) -> Result<(), FetchError> {
+    let missing = || {
+        FetchError::Other(format!(
+            "not found in PATH: micromamba, which is needed to fetch {program}"
+        ))
+    };
+    process::is_on_path("micromamba").then_some(()).ok_or_else(missing)
+}
+
+fn install_conda_packages(list: &Path, dir: &Path) -> Result<()> {
+    let mut create = Command::new("micromamba");
+    create
+        .args(["create", "--yes", "--override-channels", "--channel=conda-forge", "--file"])
+        .arg(list);
+    run_fetch_command(create.arg("--prefix").arg(dir.join("conda")))
+}
+
 fn install_npm_packages(sources: &Path, dir: &Path) -> Result<()> {
     for file in ["package.json", "package-lock.json"] {
         std::fs::copy(sources.join(file), dir.join(file))?;
@@ -117,18 +142,8 @@ pub(super) fn build_go_clients(workspace: &Workspace) -> Result<(), FetchError> 
 
 /// Fetches Helm, and builds a program that parses manifests with Kubernetes' own types.
 pub(super) fn fetch_kubernetes_tools(workspace: &Workspace) -> Result<(), FetchError> {
-    if !process::is_on_path("micromamba") {
-        return Err(FetchError::Other(
-            "not found in PATH: micromamba, which is needed to fetch Helm".to_owned(),
-        ));
-    }
-    let fetch = |sources: &Path, dir: &Path| {
-        let mut create = Command::new("micromamba");
-        create
-            .args(["create", "--yes", "--override-channels", "--channel=conda-forge", "--file"])
-            .arg(sources.join("helm.txt"));
-        run_fetch_command(create.arg("--prefix").arg(dir.join("conda")))
-    };
+    let fetch = |sources: &Path, dir: &Path| install_conda_packages(&sources.join("helm.txt"), dir);
+    require_micromamba("Helm")?;
     PackageSet { name: "helm", lock: "crates/conformance/clients/kubernetes/helm.txt", fetch }
         .prepare(workspace)?;
     build_go_program(workspace, "kubernetes", "crates/conformance/clients/kubernetes/go.sum")

@@ -70,8 +70,17 @@ pub(super) const SPRING: JarSet = JarSet {
     versions: &[],
 };
 
+/// Aiven's tiered storage plugin, which runs in the broker of [`KAFKA`].
+pub(super) const AIVEN: JarSet = JarSet {
+    name: "aiven",
+    pom: "crates/conformance/clients/aiven/pom.xml",
+    lock: "crates/conformance/clients/aiven/jars.lock",
+    versions: &[],
+};
+
 /// Every jar set that has a lock file.
-pub(super) const ALL: [JarSet; 7] = [KAFKA, KAFKA_4_4, CLIENTS, DEBEZIUM, FLINK, SPARK, SPRING];
+pub(super) const ALL: [JarSet; 8] =
+    [KAFKA, KAFKA_4_4, CLIENTS, AIVEN, DEBEZIUM, FLINK, SPARK, SPRING];
 
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_codec::{FileRange, InlineVec, RecordData, Str};
+use ottla_codec::{FileRange, InlineVec, Str};
 use ottla_node_context::NodeContext;
 use ottla_partitions::{
     ChangedPartitions, FetchIsolation, Partition, PartitionKey, PendingCommits, QuotaSide,
@@ -286,7 +286,9 @@ impl ReadResult {
                 self.uncached.extend(found.uncached_range.clone());
                 self.throttled += if found.throttled { found.bytes() } else { 0 };
                 self.full |= found.full;
-                self.urgent |= found.diverging.is_some() || found.preferred_read_replica.is_some();
+                self.urgent |= found.diverging.is_some()
+                    || found.is_moved_to_tiered_storage
+                    || found.preferred_read_replica.is_some();
             }
             Err(_) => self.urgent = true,
         }
@@ -376,10 +378,17 @@ impl PendingFetch {
         let read_ahead = self.read_ahead_position(target);
         let (offset, last_fetched_epoch) =
             read_ahead.unwrap_or((target.params.fetch_offset, target.params.last_fetched_epoch));
+        let rack = self.rack.as_ref().filter(|_| self.replica.is_none());
+        let preferred = rack.and_then(|rack| self.preferred_read_replica(partition, offset, rack));
+        let omits_records = is_delayed || preferred.is_some();
         let spec = ReadSpec {
             offset,
-            max_bytes: if is_delayed { 0 } else { clamp_size(target.params.max_bytes, remaining) },
-            at_least_one: bytes_read == 0 && !is_delayed,
+            max_bytes: if omits_records {
+                0
+            } else {
+                clamp_size(target.params.max_bytes, remaining)
+            },
+            at_least_one: bytes_read == 0 && !omits_records,
             isolation: if self.replica.is_some() { FetchIsolation::LogEnd } else { self.isolation },
             current_leader_epoch: target.params.current_leader_epoch,
             last_fetched_epoch,
@@ -388,18 +397,13 @@ impl PendingFetch {
         };
         let mut read = self.read_records(partition, &spec, bytes_read)?;
         read.throttled = throttled;
-        read.full &= !is_delayed;
+        read.full &= !omits_records;
         read.caught_up &= read_ahead.is_none();
         read.is_reassignment = read.bytes() > 0
             && self.replica.is_some_and(|it| {
                 partition.is_adding_replica(&self.parts.node.image.load(), it.node)
             });
-        if let (Some(rack), None) = (&self.rack, self.replica) {
-            read.preferred_read_replica = self.preferred_read_replica(partition, spec.offset, rack);
-            if read.preferred_read_replica.is_some() {
-                read.records = RecordData::default();
-            }
-        }
+        read.preferred_read_replica = preferred;
         Ok(read)
     }
 

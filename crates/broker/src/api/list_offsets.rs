@@ -5,6 +5,8 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
 use ottla_codec::Str;
 use ottla_partitions::{
@@ -20,14 +22,22 @@ use ottla_protocol::list_offsets_response::{
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::error_code::downgrade_error;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
+/// The first and the longest interval at which lookups that wait for remote storage are repeated.
+const REMOTE_POLL_INTERVAL: (Duration, Duration) =
+    (Duration::from_millis(5), Duration::from_millis(500));
+
+/// A lookup that waits for remote storage: the positions of its topic and partition in the response, and the request.
+type PendingLookup = (usize, usize, ListOffsetsPartition);
+
 pub(crate) fn handle(
-    replicas: &Arc<ReplicaManager>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     mut request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
-    let mut denied = Vec::new();
+    let (replicas, mut denied) = (&parts.replicas, Vec::new());
     request.topics.retain_mut(|topic| {
         let authorized = ctx.check_topic(&topic.name);
         if let Err(code) = authorized {
@@ -47,13 +57,64 @@ pub(crate) fn handle(
         )
     });
     let Some(pending) = PendingCommits::for_unsynced(hosted.flatten()) else {
-        return Reply::Now(look_up_offsets(replicas, ctx, &request, denied));
+        return match look_up_offsets(replicas, ctx, &request, denied) {
+            (response, remote) if remote.is_empty() => Reply::Now(response),
+            found => Reply::later(wait_for_remote(parts.clone(), ctx.clone(), request, found)),
+        };
     };
-    let (replicas, ctx) = (replicas.clone(), ctx.clone());
+    let (parts, ctx) = (parts.clone(), ctx.clone());
     Reply::later(async move {
         pending.wait().await;
-        look_up_offsets(&replicas, &ctx, &request, denied)
+        let found = look_up_offsets(&parts.replicas, &ctx, &request, denied);
+        wait_for_remote(parts, ctx, request, found).await
     })
+}
+
+/// Repeats the pending lookups until they finish. Those that time out keep their error in the response.
+async fn wait_for_remote(
+    parts: Arc<NodeParts>,
+    ctx: RequestContext,
+    request: ListOffsetsRequest,
+    (mut response, mut pending): (ListOffsetsResponse, Vec<PendingLookup>),
+) -> ListOffsetsResponse {
+    let requested =
+        u64::try_from(request.timeout_ms).ok().filter(|ms| 0 < *ms).map(Duration::from_millis);
+    let timeout = requested.or_else(|| Some(parts.tiering.as_ref()?.config().list_offsets_timeout));
+    let repeat = async {
+        let (mut interval, longest) = REMOTE_POLL_INTERVAL;
+        while !pending.is_empty() {
+            tokio::time::sleep(interval).await;
+            interval = longest.min(interval * 5 / 4);
+            pending.retain(|(topic, index, requested)| {
+                let Some(topic) = response.topics.get_mut(*topic) else { return false };
+                let found =
+                    find_offset(&parts.replicas, &ctx, isolation(&request), &topic.name, requested);
+                let (Poll::Ready(found), Some(slot)) = (found, topic.partitions.get_mut(*index))
+                else {
+                    return true;
+                };
+                // The client chooses how long to wait, and may have lost its permissions meanwhile.
+                let found = ctx.check_topic(&topic.name).and(found);
+                *slot = partition_response(ctx.version, requested.partition_index, found);
+                false
+            });
+        }
+    };
+    tokio::select! {
+        biased;
+        () = repeat => {}
+        () = tokio::time::sleep(timeout.unwrap_or_default()) => {}
+        () = parts.wait_for_shutdown() => {}
+    }
+    response
+}
+
+fn isolation(request: &ListOffsetsRequest) -> FetchIsolation {
+    // -1 is a consumer; -2 is a debugging consumer, which also sees uncommitted records.
+    match request.replica_id {
+        -1 => FetchIsolation::for_consumer(request.isolation_level),
+        _ => FetchIsolation::LogEnd,
+    }
 }
 
 /// The response for a topic that the client may not describe.
@@ -73,14 +134,7 @@ fn look_up_offsets(
     ctx: &RequestContext,
     request: &ListOffsetsRequest,
     denied: Vec<ListOffsetsTopicResponse>,
-) -> ListOffsetsResponse {
-    // -1 is a consumer; -2 is a debugging consumer, which also sees uncommitted records.
-    let is_consumer = request.replica_id == -1;
-    let isolation = if is_consumer {
-        FetchIsolation::for_consumer(request.isolation_level)
-    } else {
-        FetchIsolation::LogEnd
-    };
+) -> (ListOffsetsResponse, Vec<PendingLookup>) {
     let mut seen = HashSet::new();
     let mut duplicates = HashSet::new();
     for topic in &request.topics {
@@ -93,30 +147,31 @@ fn look_up_offsets(
     }
     // A partition that is listed twice gets a single result, which is an error.
     let mut reported = HashSet::new();
-    let topics = request
-        .topics
-        .iter()
-        .filter(|topic| !topic.partitions.is_empty())
-        .map(|topic| {
-            let partitions = topic.partitions.iter().filter_map(|partition| {
-                let key = (topic.name.clone(), partition.partition_index);
-                let found = if !duplicates.contains(&key) {
-                    find_offset(replicas, ctx, isolation, &topic.name, partition)
-                } else if reported.insert(key) {
-                    Err(ErrorCode::InvalidRequest)
-                } else {
-                    return None;
-                };
-                Some(partition_response(ctx.version, partition.partition_index, found))
-            });
-            ListOffsetsTopicResponse {
-                name: topic.name.detached(),
-                partitions: partitions.collect(),
-            }
-        })
-        .chain(denied)
-        .collect();
-    ListOffsetsResponse { topics, ..Default::default() }
+    let (mut topics, mut pending) = (Vec::with_capacity(request.topics.len()), Vec::new());
+    for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition in &topic.partitions {
+            let key = (topic.name.clone(), partition.partition_index);
+            let found = if !duplicates.contains(&key) {
+                find_offset(replicas, ctx, isolation(request), &topic.name, partition)
+            } else if reported.insert(key) {
+                Poll::Ready(Err(ErrorCode::InvalidRequest))
+            } else {
+                continue;
+            };
+            let found = match found {
+                Poll::Ready(found) => found,
+                Poll::Pending => {
+                    pending.push((topics.len(), partitions.len(), partition.clone()));
+                    Err(ErrorCode::RequestTimedOut)
+                }
+            };
+            partitions.push(partition_response(ctx.version, partition.partition_index, found));
+        }
+        topics.push(ListOffsetsTopicResponse { name: topic.name.detached(), partitions });
+    }
+    topics.extend(denied);
+    (ListOffsetsResponse { topics, ..Default::default() }, pending)
 }
 
 fn find_offset(
@@ -125,13 +180,13 @@ fn find_offset(
     isolation: FetchIsolation,
     topic: &Str,
     partition: &ListOffsetsPartition,
-) -> Result<Option<TimestampAndOffset>, ErrorCode> {
+) -> Poll<Result<Option<TimestampAndOffset>, ErrorCode>> {
     let spec = offset_spec(partition.timestamp, ctx.version)?;
     let hosted = replicas.partitions.find(None, topic);
     let leader = replicas
         .partition_or_error(hosted.as_ref(), None, topic, partition.partition_index)
         .map_err(|rejection| rejection.code)?;
-    leader.list_offset(spec, isolation, partition.current_leader_epoch)
+    leader.poll_offset(spec, isolation, partition.current_leader_epoch)
 }
 
 /// Decodes a request's timestamp. Negative values select special offsets, some of which require a minimum version.
@@ -141,10 +196,9 @@ fn offset_spec(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
         -1 => (OffsetSpec::Latest, 0),
         -2 => (OffsetSpec::Earliest, 0),
         -3 => (OffsetSpec::MaxTimestamp, 7),
-        -4 => (OffsetSpec::Earliest, 8),
-        // Tiered storage is not supported, so these offsets never exist.
-        -5 => (OffsetSpec::TieredOnly, 9),
-        -6 => (OffsetSpec::TieredOnly, 11),
+        -4 => (OffsetSpec::EarliestLocal, 8),
+        -5 => (OffsetSpec::LatestTiered, 9),
+        -6 => (OffsetSpec::EarliestPendingUpload, 11),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
     if version < min_version { Err(ErrorCode::UnsupportedVersion) } else { Ok(offset_spec) }

@@ -16,6 +16,7 @@ use ottla_net::{BoundListener, LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{ConfiguredDirectory, HostInfo, ReplicaManager};
 use ottla_telemetry::{RequestStats, Telemetry};
+use ottla_tiering::{RemoteStore, TieredStorage};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -57,6 +58,7 @@ pub(super) struct AssemblyInputs<'a> {
     pub(super) authentication: Authentication,
     pub(super) authorization: Authorization,
     pub(super) certificates: Certificates,
+    pub(super) remote_store: Option<RemoteStore>,
 }
 
 /// Builds all components and starts the quorum.
@@ -75,6 +77,7 @@ pub(super) fn assemble(
         authentication,
         authorization,
         certificates,
+        remote_store,
     } = inputs;
     let config = node.config.load_full();
     let controllers = Arc::new(ControllerView::new(local_controller_address(&config, listeners)));
@@ -83,6 +86,8 @@ pub(super) fn assemble(
     let forwarder = Forwarder::new(node.clone(), controllers.clone());
     let coordinators =
         Arc::new(Coordinators::start(&replicas, &forwarder.with_own_connection("coordinators")));
+    let tiering =
+        remote_store.map(|store| TieredStorage::start(store, &replicas, &forwarder)).transpose()?;
     let quotas = Arc::new(Quotas::default());
     let connections = LimitsHandle::new(listeners, connection_limits(&config, &quotas));
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(usize::MAX);
@@ -115,6 +120,7 @@ pub(super) fn assemble(
         forwarder,
         disk_reads: replicas.directories.new_page_cache_loader(),
         replicas,
+        tiering,
         coordinators,
         read_buffers: WorkerShards::new(|| Arc::new(ReadBuffers::new(READ_BUFFERS))),
         sessions,

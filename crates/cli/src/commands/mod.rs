@@ -29,6 +29,7 @@ pub(crate) mod quota;
 mod reassignment;
 pub(crate) mod security;
 pub(crate) mod storage;
+pub(crate) mod tier;
 pub(crate) mod top;
 pub(crate) mod topic;
 pub(crate) mod txn;

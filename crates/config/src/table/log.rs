@@ -135,13 +135,13 @@ pub(super) const KEYS: &[Key] = &[
     int("max.decompressed.message.bytes").default_to("2147483639").between(1, 2_147_483_639).cluster_wide()
         .not_implemented("a size limit per decompressed record")
         .doc("The maximum size of one record after decompression."),
-    long("log.remote.copy.lag.bytes").default_to("-1").at_least(-1).cluster_wide().not_implemented("tiered storage")
+    long("log.remote.copy.lag.bytes").default_to("-1").at_least(-1).cluster_wide()
         .doc("How much newer data a closed segment waits for before it is uploaded."),
-    long("log.remote.copy.lag.ms").default_to("0").at_least(-1).cluster_wide().not_implemented("tiered storage")
+    long("log.remote.copy.lag.ms").default_to("0").at_least(-1).cluster_wide()
         .doc("How long a closed segment waits before it is uploaded."),
-    long("log.local.retention.ms").default_to("-2").at_least(-2).cluster_wide().not_implemented("tiered storage")
+    long("log.local.retention.ms").default_to("-2").at_least(-2).cluster_wide()
         .doc("How long the local copy of a tiered segment is retained; -2 uses the topic's retention time."),
-    long("log.local.retention.bytes").default_to("-2").at_least(-2).cluster_wide().not_implemented("tiered storage")
+    long("log.local.retention.bytes").default_to("-2").at_least(-2).cluster_wide()
         .doc("The local size of a tiered partition above which local segments are deleted; -2 uses retention.bytes."),
     int("producer.id.expiration.ms").default_to("86400000").at_least(1).low_importance().cluster_wide()
         .doc("How long after a producer's last record timestamp a partition forgets its id, unless it has an open \

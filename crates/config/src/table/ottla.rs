@@ -9,6 +9,18 @@ pub(super) const KEYS: &[Key] = &[
     string("ottla.durability").default_to("fsync").one_of(&["fsync", "os"]).high_importance().cluster_wide()
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
+    string("ottla.tier.url").default_null()
+        .doc("Enables tiered storage in this store: s3://BUCKET/PREFIX, or file:///DIRECTORY if all brokers share it."),
+    long("ottla.tier.cache.bytes").default_to("268435456").at_least(16_777_216)
+        .doc("The memory for caching remote segments and their indexes."),
+    long("ottla.tier.read.ahead.bytes").default_to("33554432").at_least(0)
+        .doc("How far ahead of a sequential consumer remote segments are downloaded, if the cache has space."),
+    string("ottla.tier.ca.location").default_null()
+        .doc("A PEM file with the CAs of the object store. By default, the system's trust store is used."),
+    long("ottla.tier.upload.timeout.ms").default_to("300000").at_least(0).internal()
+        .doc("The time after which an unfinished copy is assumed to write nothing more, so that it can be deleted."),
+    boolean("ottla.tier.loopback.only").default_to("false").internal()
+        .doc("For testing only. Whether connections to object stores and credential services on other machines fail."),
     boolean("ottla.balancer.enable").default_to("false").cluster_wide()
         .doc("Whether the active controller moves replicas when a broker joins, is draining or is dead, or when a disk \
              passes the threshold."),

@@ -34,6 +34,5 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Set to org.apache.kafka.common.replica.RackAwareReplicaSelector to let consumers fetch in their rack. \
              Other values are ignored."),
     boolean("follower.fetch.last.tiered.offset.enable").default_to("false").cluster_wide()
-        .not_implemented("tiered storage")
-        .doc("Whether a new follower starts replicating at the last tiered offset."),
+        .doc("Whether an empty follower starts at the last tiered offset instead of the leader's first local offset."),
 ];

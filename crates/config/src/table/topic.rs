@@ -49,10 +49,8 @@ pub(super) const KEYS: &[Key] = &[
              followers."),
     long("local.retention.bytes").default_to("-2").at_least(-2)
         .inherits_from(&[same_unit("log.local.retention.bytes")])
-        .not_implemented("tiered storage")
         .doc("The maximum local size of a tiered partition before local segments are deleted; -2 uses retention.bytes."),
     long("local.retention.ms").default_to("-2").at_least(-2).inherits_from(&[same_unit("log.local.retention.ms")])
-        .not_implemented("tiered storage")
         .doc("How long the local copy of a tiered segment is retained; -2 uses retention.ms."),
     long("max.compaction.lag.ms").default_to("9223372036854775807").at_least(1)
         .inherits_from(&[same_unit("log.cleaner.max.compaction.lag.ms")])
@@ -91,20 +89,15 @@ pub(super) const KEYS: &[Key] = &[
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but can \
              double the bytes written."),
     long("remote.copy.lag.bytes").default_to("-1").at_least(-1).inherits_from(&[same_unit("log.remote.copy.lag.bytes")])
-        .not_implemented("tiered storage")
-        .doc("How much newer data a closed segment waits for before it is uploaded."),
+        .doc("The newer bytes at which a segment is copied, even before remote.copy.lag.ms; -1 uses local.retention.bytes."),
     long("remote.copy.lag.ms").default_to("0").at_least(-1).inherits_from(&[same_unit("log.remote.copy.lag.ms")])
-        .not_implemented("tiered storage")
-        .doc("How long a closed segment waits before it is uploaded."),
+        .doc("The time after its last write at which a closed segment is copied; -1 uses local.retention.ms."),
     boolean("remote.log.copy.disable").default_to("false")
-        .not_implemented("tiered storage")
         .doc("Whether to stop copying segments to remote storage."),
     boolean("remote.log.delete.on.disable").default_to("false")
-        .not_implemented("tiered storage")
-        .doc("Whether remote data is deleted when tiered storage is disabled for the topic."),
+        .doc("Must be true to disable remote.storage.enable, which deletes the remote segments of the topic."),
     boolean("remote.storage.enable").default_to("false")
-        .not_implemented("tiered storage")
-        .doc("Whether old segments are kept in remote storage. Only false is accepted."),
+        .doc("Whether closed segments are copied to remote storage, so that they can leave the local disk."),
     long("retention.bytes").default_to("-1").inherits_from(&[same_unit("log.retention.bytes")])
         .doc("The partition size to retain: the delete policy removes old segments while at least this much remains; \
              -1 means no limit."),

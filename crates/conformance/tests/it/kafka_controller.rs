@@ -271,7 +271,8 @@ fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
 }
 
 #[test]
-fn a_broker_with_the_log_of_a_tiered_topic_refuses_to_start_and_changes_nothing() -> Result<()> {
+fn a_broker_without_a_store_for_a_tiered_topic_refuses_to_start_and_changes_nothing() -> Result<()>
+{
     ensure_java!();
     let mut cluster = MixedCluster::start(1)?;
     cluster.brokers[0].stop()?;

@@ -47,6 +47,7 @@ mod rust_client;
 mod security;
 mod share_groups;
 mod system_calls;
+mod tiered_storage;
 mod tls_and_sasl;
 mod tool_parity;
 mod tools;

@@ -146,7 +146,8 @@ impl<S: Storage> LogDirectories<S> {
         let from = if partition.is_or_was_compacted() { Offset::ZERO } else { from };
         // The last batch before the corrupt segment is removed too.
         let to = Offset(from.0.saturating_sub(1));
-        let limits = partition.prepare_truncation(to, Some(to) <= partition.log_start_offset());
+        let local_start = partition.with_log(|log| log.local_log_start_offset());
+        let limits = partition.prepare_truncation(to, Some(to) <= local_start);
         if self.prepare_truncation(partition, limits) {
             let repair = match partition.truncate_corrupt_tail(from, self.node.clock.wall()) {
                 Ok(()) => RepairStage::Refetching { epoch: state.leader_epoch, until: leader_end },

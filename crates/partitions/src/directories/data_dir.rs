@@ -106,6 +106,7 @@ pub(super) struct FoundLog {
     pub(super) future: bool,
     /// Whether the partition has replicas on other brokers.
     pub(super) is_replicated: bool,
+    pub(super) is_tiered: bool,
     /// Whether the log is known to have lost bytes, in which case gaps between its segments are not attributed to
     /// compaction.
     pub(super) has_shrunk: bool,
@@ -280,7 +281,7 @@ impl<S: Storage> DataDir<S> {
                 return Ok(None);
             }
             // A `FoundLog` has never been served by this process.
-            let log = log.after_journal_replay();
+            let log = log.after_journal_replay().tiered(found.is_tiered);
             let log =
                 if self.lost_power || found.has_shrunk { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };

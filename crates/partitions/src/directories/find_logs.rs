@@ -65,6 +65,7 @@ impl<S: Storage> LogDirectories<S> {
                 info,
                 future,
                 is_replicated,
+                is_tiered: request.config.tiering.is_some(),
                 has_shrunk: false,
                 has_changed: false,
             })
@@ -141,7 +142,9 @@ impl<S: Storage> LogDirectories<S> {
         let opened =
             UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
         let recover = |log: UnrecoveredLog<S>| {
-            log.topic_id().map(|_| log.after_power_loss().recover()).transpose()
+            log.topic_id()
+                .map(|_| log.tiered(config.tiering.is_some()).after_power_loss().recover())
+                .transpose()
         };
         let recovered = opened.and_then(recover).inspect_err(|error| dir.report_io_error(error));
         Ok(recovered.map_err(|error| error.to_string())?.ok_or("the future log has no topic id")?.0)

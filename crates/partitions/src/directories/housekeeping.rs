@@ -59,6 +59,7 @@ impl<S: Storage> LogDirectories<S> {
         if MANY_PRODUCERS <= all.iter().map(|it| it.expire_producers(now)).sum() {
             self.should_release_memory.store(true, Ordering::Release);
         }
+        all.iter().for_each(|partition| self.delete_local_segments(partition, now));
         let expired = all.into_iter().filter_map(|partition| {
             let expiry = partition.advance_start_past_expired(now)?;
             Some((partition.checkpoint_offset(Checkpoint::LogStarts), partition, expiry))
@@ -84,6 +85,24 @@ impl<S: Storage> LogDirectories<S> {
             }
             let due = self.node.clock.now().after(partition.file_delete_delay());
             self.schedule_file_removal(due, deleted);
+        }
+    }
+
+    /// Applies local retention, if the partition is tiered.
+    fn delete_local_segments(&self, partition: &Partition<S>, now: WallTime) {
+        let mut count = 0;
+        // Each segment requires syncs, so the partition is unlocked in between.
+        while let Some(deleted) = partition.delete_local_segment(now) {
+            count += deleted.segments.len();
+            self.schedule_file_removal(
+                self.node.clock.now().after(partition.file_delete_delay()),
+                deleted,
+            );
+        }
+        if 0 < count {
+            tracing::info!(partition = %partition.topic_partition(), count, "deleted local segments due to local retention");
+            // With `remote.log.copy.disable`, the log start offset may have advanced.
+            self.write_checkpoints_soon();
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) enum OfflineReason<S: Storage> {
     Shortage,
     /// The partition's path exists but is not a directory.
     Unreachable,
-    /// The topic uses tiered storage.
+    /// The topic uses tiered storage, which this broker has not enabled.
     Tiered,
     /// The log is corrupt. Once the replica is neither in sync nor eligible, and the leader has confirmed that it
     /// serves the partition, the corrupt part is quarantined and re-replicated.

@@ -18,7 +18,7 @@ use super::assignments::original_directory_id;
 use super::data_dir::{FoundLog, to_open_error};
 use super::find_logs::LogOnDisk;
 use super::offline::{OfflinePartition, OfflineReason};
-use crate::config::{PartitionConfigCache, is_internal, is_tiered, to_replication};
+use crate::config::{PartitionConfigCache, is_internal, lacks_tiered_storage, to_replication};
 use crate::partition::{Partition, PartitionConfig};
 use crate::partitions::PartitionId;
 use crate::progress::Progress;
@@ -68,7 +68,7 @@ impl<S: Storage> LogDirectories<S> {
                 accepts_loss: false,
             };
             match self.find_openable_log(&mut request) {
-                Some(found) if is_tiered(image, &request.name.topic) => {
+                Some(found) if lacks_tiered_storage(&self.node, image, &request.name.topic) => {
                     self.reject_tiered(&request, found)
                 }
                 Some(found) => {
@@ -202,8 +202,8 @@ impl<S: Storage> LogDirectories<S> {
 
     fn reject_tiered(&self, request: &OpenRequest<'_>, found: LogOnDisk<S>) {
         if !request.is_retry {
-            tracing::error!(partition = %request.name, "the partition is offline: its topic has remote.storage.enable=true, and Ottla has no tiered \
-                 storage; reassign it to Kafka brokers");
+            tracing::error!(partition = %request.name, "the partition is offline: its topic has remote.storage.enable=true, but this broker has no \
+                 tiered storage; set ottla.tier.url and restart the broker");
         }
         let found = match found {
             LogOnDisk::Unrecovered(found) => Some(found),
@@ -212,8 +212,8 @@ impl<S: Storage> LogDirectories<S> {
         self.set_offline(request, request.to_offline_partition(OfflineReason::Tiered, found));
     }
 
-    /// Returns an error message if this broker has a log of a tiered topic, in which case it must not start. It would
-    /// report the first local offset as the log start offset, and Kafka would delete all remote segments below that.
+    /// Returns an error message if this broker has a log of a tiered topic but no tiered storage. It would
+    /// report the first local offset as the log start offset, and the leader would delete all remote segments below that.
     pub(crate) fn tiered_log_error(
         &self,
         delta: &ImageDelta,
@@ -225,17 +225,20 @@ impl<S: Storage> LogDirectories<S> {
         let is_local = |changed: &&PartitionDelta| {
             changed.state.new.as_ref().is_some_and(|new| new.replicas.contains(&self.node.id()))
         };
-        let tiered =
-            delta.partitions.iter().filter(|it| is_tiered(image, &it.topic.name)).filter(is_local);
+        let tiered = delta
+            .partitions
+            .iter()
+            .filter(|it| lacks_tiered_storage(&self.node, image, &it.topic.name))
+            .filter(is_local);
         let mut names = tiered.map(|it| TopicPartition::new(it.topic.name.clone(), it.partition));
         let is_on_disk = |name: &_| {
             self.dirs.iter().any(|dir| dir.unclaimed.lock().partitions.contains_key(name))
         };
         let TopicPartition { topic, .. } = names.find(is_on_disk)?;
         Some(format!(
-            "topic {topic} has remote.storage.enable=true, and Ottla has no tiered storage. No partition was \
-             changed. Start Kafka on this node again, and reassign the topic to other brokers or disable its \
-             tiered storage"
+            "topic {topic} has remote.storage.enable=true, but tiered storage is not enabled on this broker. No \
+             partition was changed. Restore the broker's remote.log.storage.system.enable and rsm.config settings, \
+             or set ottla.tier.url"
         ))
     }
 

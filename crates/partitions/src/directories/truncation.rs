@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_log::Storage;
+use ottla_log::{Checkpoint, RestartState, Storage};
 use ottla_replica::Position;
 use ottla_types::Offset;
 
@@ -11,12 +11,19 @@ use super::LogDirectories;
 use crate::partition::{CheckpointLimits, FollowError, Partition};
 
 /// The kind of truncation to apply to a follower's log.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum Truncation {
     /// Truncates the log to this offset.
     To(Offset),
     /// Truncates the log fully and restarts it at this offset.
     FullyAndStartAt(Offset),
+    /// Truncates the log fully and restarts it after a remote segment.
+    RestartAfterRemote {
+        /// The leader's log start offset.
+        log_start: Offset,
+        /// The state at the end of the segment.
+        state: Box<RestartState>,
+    },
     /// Keeps the records and rebuilds the leader epoch cache. Used when the fetch offset is within the leader's log but
     /// the leader rejects the last record's epoch, which means that the local cache is wrong.
     RebuildEpochs,
@@ -28,10 +35,12 @@ pub type Truncations<S> = Vec<(Arc<Partition<S>>, Position, Truncation)>;
 impl Truncation {
     /// Upper bound on the new log end offset. Returns `None` if no records are removed, as when only an empty leader
     /// epoch is dropped; the checkpoints then need no lowering.
-    fn max_end_offset(self, fetch_position: &Position) -> Option<Offset> {
-        match self {
+    fn max_end_offset(&self, fetch_position: &Position) -> Option<Offset> {
+        match *self {
             Self::To(to) => (to < fetch_position.offset).then_some(to),
-            Self::FullyAndStartAt(start) => Some(start),
+            Self::FullyAndStartAt(start) | Self::RestartAfterRemote { log_start: start, .. } => {
+                Some(start)
+            }
             Self::RebuildEpochs => None,
         }
     }
@@ -46,12 +55,19 @@ impl<S: Storage> LogDirectories<S> {
             Position,
             Truncation,
         )| {
-            let empties = matches!(truncation, Truncation::FullyAndStartAt(start) if *start != fetch_position.offset);
+            let empties = match truncation {
+                Truncation::FullyAndStartAt(start) => *start != fetch_position.offset,
+                Truncation::RestartAfterRemote { .. } => true,
+                Truncation::To(_) | Truncation::RebuildEpochs => false,
+            };
             Some(partition.prepare_truncation(truncation.max_end_offset(fetch_position)?, empties))
         };
         let limits: Vec<_> = truncations.iter().map(announce).collect();
         let now = self.node.clock.wall();
         let mut failed = Vec::new();
+        let may_empty_tiered_log = truncations.iter().any(|(partition, _, truncation)| {
+            partition.is_tiered() && !matches!(truncation, Truncation::RebuildEpochs)
+        });
         for ((partition, fetch_position, truncation), limits) in truncations.into_iter().zip(limits)
         {
             let result = match truncation {
@@ -62,6 +78,11 @@ impl<S: Storage> LogDirectories<S> {
                 Truncation::FullyAndStartAt(start) => {
                     partition.truncate_fully_and_start_at(&fetch_position, start, now)
                 }
+                Truncation::RestartAfterRemote { log_start, state } => {
+                    partition.apply_truncation(|it| {
+                        it.restart_after_remote(&fetch_position, log_start, *state, now)
+                    })
+                }
                 Truncation::RebuildEpochs => {
                     partition.rebuild_epochs();
                     Ok(())
@@ -71,6 +92,11 @@ impl<S: Storage> LogDirectories<S> {
             if let Err(FollowError::Failed) = result {
                 failed.push(partition);
             }
+        }
+        // The first segment of a tiered log does not show where it starts. After a crash with an older checkpoint, it
+        // would adopt remote segments that may not precede the records that it is about to fetch.
+        if may_empty_tiered_log {
+            self.write_checkpoint(Checkpoint::LogStarts);
         }
         failed
     }

@@ -19,7 +19,12 @@ use crate::partition::{LeaderFetchResponse, Partition};
 
 /// Special ListOffsets timestamps.
 const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
+
+/// A tiered partition stays out of range for as long as the store is down, and each attempt takes four round trips. The
+/// fetcher's other partitions wait for at most this many attempts.
+const TIERED_ATTEMPTS_MAX: usize = 8;
 
 impl<S: Storage> FetcherTask<S> {
     /// Truncates logs to the point where they diverge from the leader's (KIP-101, KIP-279).
@@ -63,14 +68,24 @@ impl<S: Storage> FetcherTask<S> {
         &mut self,
         out_of_range: Vec<(Arc<Partition<S>>, Position)>,
     ) {
+        let (mut tiered, untiered): (Vec<_>, Vec<_>) =
+            out_of_range.into_iter().partition(|it| it.0.is_tiered());
+        // The others are fetched again at once, and take turns.
+        if let Some(first) =
+            self.out_of_range_rounds.wrapping_mul(TIERED_ATTEMPTS_MAX).checked_rem(tiered.len())
+        {
+            tiered.rotate_left(first);
+            self.out_of_range_rounds = self.out_of_range_rounds.wrapping_add(1);
+        }
+        tiered.truncate(TIERED_ATTEMPTS_MAX);
         let mut truncations = Vec::new();
-        for (partition, sent) in out_of_range {
+        for (partition, sent) in untiered.into_iter().chain(tiered) {
             // Back off first, so that two logs that never converge do not keep both brokers busy.
             let key = (partition.topic_id(), partition.topic_partition().partition);
             let max_backoff = self.node.config.load().replication.fetch_backoff;
             self.core.record_failure(key, self.node.clock.now(), max_backoff);
             match self.truncation_for_out_of_range(&partition, &sent).await {
-                Ok(truncation) => truncations.push((partition, sent, truncation)),
+                Ok(truncation) => truncations.extend(truncation.map(|it| (partition, sent, it))),
                 Err(error) => {
                     let partition = partition.topic_partition();
                     tracing::warn!(%partition, leader = %self.leader, %error, "failed to list the leader's offsets");
@@ -84,17 +99,21 @@ impl<S: Storage> FetcherTask<S> {
         &mut self,
         partition: &Partition<S>,
         sent: &Position,
-    ) -> Result<Truncation, ClientError> {
+    ) -> Result<Option<Truncation>, ClientError> {
         let end = self.fetch_leader_offset(partition, sent, LATEST).await?;
         if end < sent.offset {
-            return Ok(Truncation::To(end));
+            return Ok(Some(Truncation::To(end)));
         }
-        let start = self.fetch_leader_offset(partition, sent, EARLIEST_LOCAL).await?;
-        Ok(if sent.offset < start {
-            Truncation::FullyAndStartAt(start)
-        } else {
-            Truncation::RebuildEpochs
-        })
+        let local_start = self.fetch_leader_offset(partition, sent, EARLIEST_LOCAL).await?;
+        if local_start <= sent.offset {
+            return Ok(Some(Truncation::RebuildEpochs));
+        }
+        // The leader's word decides whether records are in remote storage, because this broker's metadata may lag.
+        let start = self.fetch_leader_offset(partition, sent, EARLIEST).await?;
+        if local_start <= start {
+            return Ok(Some(Truncation::FullyAndStartAt(start)));
+        }
+        self.restart_after_remote(partition, sent, start..local_start).await
     }
 
     async fn fetch_leader_offset(
@@ -119,16 +138,9 @@ impl<S: Storage> FetcherTask<S> {
         let connection = self.connect().await?;
         let response = connection.send(&request).await?;
         let found = response.topics.first().and_then(|topic| topic.partitions.first());
-        let code = found.and_then(|found| ErrorCode::from_code(found.error_code));
-        let offset = found.and_then(|found| Offset::from_wire(found.offset));
-        match (code, offset) {
-            (Some(ErrorCode::None), Some(offset)) => Ok(offset),
-            (code, _) => {
-                let code = code.unwrap_or(ErrorCode::UnknownServerError);
-                let what = partition.topic_partition().to_string();
-                Err(BrokerError { what, code, message: None }.into())
-            }
-        }
+        let offset =
+            found.filter(|it| it.error_code == 0).and_then(|it| Offset::from_wire(it.offset));
+        offset.ok_or_else(|| partition_error(partition, found.map(|it| it.error_code)))
     }
 
     async fn truncate_logs(&mut self, truncations: Truncations<S>) {
@@ -151,4 +163,13 @@ impl<S: Storage> FetcherTask<S> {
             Err(error) => tracing::error!(%error, "failed to truncate logs"),
         }
     }
+}
+
+/// The error for a response that lacks the partition or has this error code for it.
+pub(super) fn partition_error<S: Storage>(
+    partition: &Partition<S>,
+    code: Option<i16>,
+) -> ClientError {
+    let code = code.and_then(ErrorCode::from_code).unwrap_or(ErrorCode::UnknownServerError);
+    BrokerError { what: partition.topic_partition().to_string(), code, message: None }.into()
 }

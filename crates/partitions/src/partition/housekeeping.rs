@@ -59,6 +59,7 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         self.config.store(config.clone());
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else { return };
+        replica.log_mut().set_tiering(config.tiering.map(|it| it.local));
         let changes = replica.set_settings(config.commit_settings(), config.log.clone());
         self.notify_waiters(waiting, &changes);
         let due = replica.must_sync_immediately();

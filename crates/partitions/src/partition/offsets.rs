@@ -1,6 +1,9 @@
 //! Offset operations: lookup by timestamp, end offset of a leader epoch, and record deletion.
 
+use std::task::{Poll, ready};
+
 use ottla_log::{ProducerView, Storage};
+use ottla_tier::LogView;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
 
 use super::{ANY_EPOCH, FetchIsolation, Partition, leader_replica};
@@ -18,10 +21,14 @@ pub enum OffsetSpec {
     Latest,
     /// The log start offset.
     Earliest,
-    /// The record with the largest timestamp.
+    /// The local record with the largest timestamp.
     MaxTimestamp,
-    /// A lookup that applies only to tiered storage; it never finds an offset.
-    TieredOnly,
+    /// The local log start offset.
+    EarliestLocal,
+    /// The last offset that has been copied to remote storage.
+    LatestTiered,
+    /// The first offset of a tiered log that has not been copied (KIP-1023).
+    EarliestPendingUpload,
 }
 
 /// Result of an offset lookup.
@@ -36,13 +43,26 @@ pub struct TimestampAndOffset {
 }
 
 impl<S: Storage> Partition<S> {
-    /// Looks up an offset within the range visible to the reader.
+    /// Like [`Self::poll_offset`], but a pending lookup fails with the retriable `OffsetNotAvailable`.
     pub fn list_offset(
         &self,
         spec: OffsetSpec,
         isolation: FetchIsolation,
         current_leader_epoch: i32,
     ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
+        match self.poll_offset(spec, isolation, current_leader_epoch) {
+            Poll::Ready(found) => found,
+            Poll::Pending => Err(ErrorCode::OffsetNotAvailable),
+        }
+    }
+
+    /// Looks up an offset within the range visible to the reader. It is pending while remote data is being downloaded.
+    pub fn poll_offset(
+        &self,
+        spec: OffsetSpec,
+        isolation: FetchIsolation,
+        current_leader_epoch: i32,
+    ) -> Poll<Result<Option<TimestampAndOffset>, ErrorCode>> {
         let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, current_leader_epoch)?;
         let epoch = replica.role().epoch();
@@ -50,30 +70,42 @@ impl<S: Storage> Partition<S> {
             isolation != FetchIsolation::LogEnd && !replica.knows_high_watermark();
         let upper = isolation.visible_end_offset(replica);
         let log = replica.log_mut();
+        let (start, local_start) = (log.log_start_offset(), log.local_log_start_offset());
+        let at = |offset, epoch| Poll::Ready(Ok(Some(result_without_timestamp(offset, epoch))));
         let found = match spec {
-            OffsetSpec::TieredOnly => return Ok(Some(TimestampAndOffset::default())),
+            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload if !log.is_tiered() => {
+                return Poll::Ready(Ok(Some(TimestampAndOffset::default())));
+            }
+            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
+                let (storage, log) = state.remote()?;
+                drop(state);
+                return Poll::Ready(Ok(Some(tiered_offset(spec, &log, storage.copied_to(&log)?))));
+            }
             OffsetSpec::Latest if high_watermark_unknown => {
-                return Err(ErrorCode::OffsetNotAvailable);
+                return Poll::Ready(Err(ErrorCode::OffsetNotAvailable));
             }
-            OffsetSpec::Latest => return Ok(Some(result_without_timestamp(upper, Some(epoch)))),
-            OffsetSpec::Earliest => {
-                let start = log.log_start_offset();
-                return Ok(Some(result_without_timestamp(start, log.epoch_at(start))));
-            }
+            OffsetSpec::Latest => return at(upper, Some(epoch)),
+            OffsetSpec::Earliest => return at(start, log.epoch_at(start)),
+            OffsetSpec::EarliestLocal => return at(local_start, log.epoch_at(local_start)),
             OffsetSpec::MaxTimestamp => log.max_timestamp_offset(),
             OffsetSpec::Timestamp(time) => log.offset_for_timestamp(Timestamp(time)),
         };
-        let found = found.map_err(|error| self.handle_read_error(&error))?;
+        let mut found = found.map_err(|error| self.handle_read_error(&error))?;
+        if let (OffsetSpec::Timestamp(time), true) = (spec, start < local_start) {
+            let (storage, log) = state.remote()?;
+            drop(state);
+            found = ready!(storage.find_timestamp(&log, Timestamp(time)))?.or(found);
+        }
         if high_watermark_unknown && found.is_none_or(|found| upper <= found.offset) {
-            return Err(ErrorCode::OffsetNotAvailable);
+            return Poll::Ready(Err(ErrorCode::OffsetNotAvailable));
         }
         // Consumers must not learn of uncommitted records.
         let found = found.filter(|found| found.offset < upper);
-        Ok(found.map(|found| TimestampAndOffset {
+        Poll::Ready(Ok(found.map(|found| TimestampAndOffset {
             timestamp: found.timestamp,
             offset: Some(found.offset),
             epoch: found.leader_epoch,
-        }))
+        })))
     }
 
     /// The largest leader epoch at or below `requested`, and its end offset, if there is one.
@@ -139,6 +171,16 @@ impl<S: Storage> Partition<S> {
     pub fn producers(&self) -> Vec<ProducerView> {
         self.with_replica(|replica| replica.log().describe_producers()).unwrap_or_default()
     }
+}
+
+/// The result for one of the two offsets that depend on how far the log has been copied.
+fn tiered_offset(spec: OffsetSpec, log: &LogView, copied_to: Option<Offset>) -> TimestampAndOffset {
+    let offset = match spec {
+        OffsetSpec::LatestTiered => copied_to.map(|end| Offset(end.0 - 1)),
+        _ => copied_to.or(Some(log.log_start)),
+    };
+    let epoch = offset.and_then(|offset| log.lineage.epoch_at(offset));
+    TimestampAndOffset { timestamp: Timestamp::NONE, offset, epoch }
 }
 
 fn result_without_timestamp(offset: Offset, epoch: Option<LeaderEpoch>) -> TimestampAndOffset {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_codec::{FileRange, InlineVec, Part, RecordData};
-use ottla_log::{PartitionLog, ReadBuffers, ReadError, Storage};
-use ottla_record::Batches;
+use ottla_log::{AbortedTransaction, PartitionLog, ReadBuffers, ReadError, Storage};
+use ottla_record::{BatchHeader, Batches};
+use ottla_tier::RemoteRecords;
 use ottla_types::{ErrorCode, Offset};
 
-use super::{ANY_EPOCH, FetchIsolation, Partition, leader_replica};
+use super::{ANY_EPOCH, FetchIsolation, Partition, REMOTE_NOT_READY, leader_replica};
 
 /// Complete batches that cover an offset range, or a prefix of it.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +35,8 @@ impl<S: Storage> Partition<S> {
         (!ottla_sys::is_resident(&range.file, range.position, range.len)).then_some(range)
     }
 
-    /// Reads committed batches from this offset into memory, up to `max_bytes` but at least one batch.
+    /// Reads committed batches from this offset into memory, up to `max_bytes` but at least one batch. Fails with
+    /// a retriable error while they are being downloaded.
     pub fn read_committed_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
         let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
@@ -42,6 +44,16 @@ impl<S: Storage> Partition<S> {
             (FetchIsolation::HighWatermark.visible_end_offset(replica), replica.log_mut());
         if !(log.log_start_offset()..upper).contains(&from) {
             return Ok(Bytes::new());
+        }
+        if from < log.local_log_start_offset() {
+            let read = self.prepare_remote_read(
+                &mut state,
+                from..upper,
+                (max_bytes, true),
+                FetchIsolation::HighWatermark,
+            )?;
+            drop(state);
+            return Ok(read.run()?.ok_or(REMOTE_NOT_READY)?.records);
         }
         log.read_bytes(from, max_bytes, upper).map_err(|error| self.handle_read_error(&error))
     }
@@ -63,7 +75,13 @@ impl<S: Storage> Partition<S> {
             end: offsets.start,
             ..RangeRead::default()
         };
-        if (result.log_start..upper).contains(&offsets.start) {
+        if (result.log_start..upper.min(log.local_log_start_offset())).contains(&offsets.start) {
+            let offsets = offsets.start..offsets.end.min(upper);
+            let read =
+                self.prepare_remote_read(&mut state, offsets, (max_bytes, true), isolation)?;
+            drop(state);
+            read.run()?.into_iter().for_each(|found| add_remote_records(found, &mut result));
+        } else if (result.log_start..upper).contains(&offsets.start) {
             let limits = (max_bytes, upper, isolation);
             read_range_from_log(log, offsets, limits, buffers, &mut result)
                 .map_err(|error| self.handle_read_error(&error))?;
@@ -108,15 +126,30 @@ fn read_range_from_log<S: Storage>(
     }
     // Share consumers are unaware of transactions, so the batch headers must be inspected here.
     let bytes = log.read_bytes(from, slice.len, bound)?;
-    for batch in Batches::new(bytes.clone()).flatten() {
-        let header = batch.header();
-        let mut producer_txns =
-            aborted.iter().filter(|it| Some(it.producer_id) == header.producer_id);
-        if producer_txns.any(|it| (it.first_offset..=it.last_offset).contains(&header.base_offset))
-        {
-            result.absent.push(header.base_offset..header.next_offset());
-        }
-    }
+    result.absent.extend(aborted_batches(&bytes, &aborted));
     result.records = RecordData::Bytes(bytes);
     Ok(())
+}
+
+/// The offsets of the batches that belong to aborted transactions.
+fn aborted_batches(
+    records: &Bytes,
+    aborted: &[AbortedTransaction],
+) -> impl Iterator<Item = Range<Offset>> {
+    let headers = Batches::new(records.clone()).flatten().map(|batch| *batch.header());
+    let is_aborted = |header: &BatchHeader| {
+        let mut producer_txns =
+            aborted.iter().filter(|it| Some(it.producer_id) == header.producer_id);
+        producer_txns.any(|it| (it.first_offset..=it.last_offset).contains(&header.base_offset))
+    };
+    headers.filter(is_aborted).map(|header| header.base_offset..header.next_offset())
+}
+
+fn add_remote_records(found: RemoteRecords, result: &mut RangeRead) {
+    let first = Batches::new(found.records.clone()).flatten().next();
+    let (from, first) =
+        (result.end, first.map_or(found.next_offset, |batch| batch.header().base_offset));
+    result.absent.extend((from < first).then_some(from..first));
+    result.absent.extend(aborted_batches(&found.records, &found.aborted));
+    (result.end, result.records) = (found.next_offset, RecordData::Bytes(found.records));
 }

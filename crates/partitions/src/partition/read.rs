@@ -9,6 +9,7 @@ use ottla_replica::{FollowerFetch, PositionCheck, Replica};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicName};
 
 use super::offsets::DivergingEpoch;
+use super::tiering::RemoteRead;
 use super::{Partition, PartitionInner, check_epoch, leader_replica, usable_replica};
 
 /// The upper bound of the offsets that are visible to a reader.
@@ -84,6 +85,8 @@ pub struct ReadOutcome {
     pub log_start: Offset,
     /// Set if the reader's log diverges: the epoch and end offset to truncate to.
     pub diverging: Option<DivergingEpoch>,
+    /// Whether a follower has asked for records that are only in remote storage, which is an error.
+    pub is_moved_to_tiered_storage: bool,
     /// The batches.
     pub records: RecordData,
     /// Set instead of `records`: the file range that must first be loaded from disk.
@@ -140,8 +143,13 @@ impl<S: Storage> Partition<S> {
             }
             PositionCheck::Within => None,
         };
+        let is_remote = diverging.is_none()
+            && offset.is_some_and(|it| it < replica.log().local_log_start_offset());
+        let is_moved = is_remote && matches!(spec.reader, ReaderKind::Replica(..));
         let needs_isr_change = match spec.reader {
-            ReaderKind::Replica(node, Some((mut fetched, now))) if diverging.is_none() => {
+            ReaderKind::Replica(node, Some((mut fetched, now)))
+                if diverging.is_none() && !is_moved =>
+            {
                 fetched.eligible &= !ineligible_followers.contains(&node);
                 let has_epoch = spec.current_leader_epoch >= 0;
                 let read_offset = offset.unwrap_or(fetched.offset);
@@ -158,6 +166,7 @@ impl<S: Storage> Partition<S> {
             last_stable: replica.last_stable_offset(),
             log_start: replica.log().log_start_offset(),
             diverging,
+            is_moved_to_tiered_storage: is_moved,
             records: RecordData::default(),
             uncached_range: None,
             full: false,
@@ -168,13 +177,20 @@ impl<S: Storage> Partition<S> {
             preferred_read_replica: None,
             caught_up: false,
         };
-        if diverging.is_some() {
+        if diverging.is_some() || is_moved {
             return Ok(outcome);
         }
         let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;
         let upper = spec.isolation.visible_end_offset(replica);
         if let (ReaderKind::Replica(node, _), Some(leader)) = (spec.reader, replica.leader()) {
             outcome.caught_up = offset == upper && leader.is_stable_isr_member(node);
+        }
+        if offset < upper && is_remote {
+            let limits = (spec.max_bytes, spec.at_least_one);
+            let read =
+                self.prepare_remote_read(&mut state, offset..upper, limits, spec.isolation)?;
+            drop(state);
+            return self.read_remote(&read, spec, buffers, outcome);
         }
         if offset < upper {
             let read =
@@ -183,6 +199,29 @@ impl<S: Storage> Partition<S> {
             // once, and returning the error would lose it.
             read.or_else(|code| if needs_isr_change { Ok(()) } else { Err(code) })?;
         }
+        Ok(outcome)
+    }
+
+    /// A pending read finds no records, so the fetch waits for the partition as if it were at its end.
+    fn read_remote(
+        &self,
+        read: &RemoteRead,
+        spec: &ReadSpec,
+        buffers: &Arc<ReadBuffers>,
+        mut outcome: ReadOutcome,
+    ) -> Result<ReadOutcome, ErrorCode> {
+        let has_space = 0 < spec.max_bytes || spec.at_least_one;
+        let Some(found) = has_space.then(|| read.run()).transpose()?.flatten() else {
+            return Ok(outcome);
+        };
+        if found.records.is_empty() && spec.offset < found.next_offset.to_wire() {
+            // The topic was once compacted, and the remaining remote offsets have no records.
+            let offset = found.next_offset.to_wire();
+            return self.read(&ReadSpec { offset, last_fetched_epoch: -1, ..*spec }, buffers);
+        }
+        outcome.full = true;
+        outcome.records = RecordData::Bytes(found.records);
+        outcome.aborted = outcome.aborted.map(|_| found.aborted);
         Ok(outcome)
     }
 

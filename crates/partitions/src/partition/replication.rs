@@ -275,7 +275,7 @@ impl<S: Storage> Partition<S> {
         })
     }
 
-    fn apply_truncation(
+    pub(crate) fn apply_truncation(
         &self,
         truncate: impl FnOnce(&mut Replica<S>) -> Result<TruncationOutcome, TruncateError>,
     ) -> Result<(), FollowError> {

@@ -6,4 +6,5 @@ mod failover;
 mod groups;
 mod raft_kafka_differences;
 mod seeds;
+mod tiering;
 mod transactions;

@@ -122,6 +122,10 @@ impl PendingFetch {
                 }
                 data.preferred_read_replica = NodeId::option_to_wire(found.preferred_read_replica);
                 data.records = Some(found.records);
+                // Unlike other errors, this one comes with the log start offset, which Kafka 3 followers use.
+                if found.is_moved_to_tiered_storage {
+                    data.error_code = ErrorCode::OffsetMovedToTieredStorage.code();
+                }
             }
             Err(code) => {
                 self.parts.replicas.stats.record_failed_fetch(code);

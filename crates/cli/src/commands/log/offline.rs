@@ -83,7 +83,9 @@ impl OfflinePartition {
             now: now(),
         };
         let storage = Arc::clone(self.directory.storage());
-        let recovered = UnrecoveredLog::open(storage, self.dir.clone(), info)?.recover()?;
+        // The topic may be tiered, so keep the leader epochs from before the first local segment.
+        let recovered =
+            UnrecoveredLog::open(storage, self.dir.clone(), info)?.tiered(true).recover()?;
         self.directory.retain_sizes(|other| *other != self.partition)?;
         Ok(recovered)
     }

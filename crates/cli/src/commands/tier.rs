@@ -1,0 +1,97 @@
+//! `ottla tier`: status, check.
+
+mod catalog;
+mod check;
+mod status;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use ottla_cli_support::leader_requests::{PartitionResults, list_offsets};
+use ottla_client::{Admin, OffsetSpec, TopicMetadata};
+use ottla_tier::Catalog;
+use ottla_types::{Offset, Timestamp};
+
+use crate::args::ConnectionArgs;
+use crate::connect::create_admin;
+use crate::exit::{Exit, Failure};
+use crate::terminal::Terminal;
+
+/// The ListOffsets timestamps of KIP-405 and KIP-1005.
+const EARLIEST_LOCAL: OffsetSpec = OffsetSpec::At(Timestamp(-4));
+const LATEST_TIERED: OffsetSpec = OffsetSpec::At(Timestamp(-5));
+
+/// Commands of `ottla tier`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TierCommand {
+    /// Show which offsets of each partition are local and which are in remote storage
+    Status {
+        /// Topic names; by default, all topics that have had remote segments
+        topics: Vec<String>,
+    },
+    /// Compare the bucket with the metadata of the remote segments
+    ///
+    /// Reports missing objects, objects that belong to no segment, and offsets that are in no segment. Deletes nothing.
+    /// Exits with code 10 if it finds a problem.
+    Check {
+        /// A broker's server.properties, for the bucket and its credentials
+        file: PathBuf,
+        /// Also download every segment and verify its checksums
+        #[arg(long)]
+        checksums: bool,
+        /// Also write, read and delete a small object, to test the permissions
+        #[arg(long)]
+        write: bool,
+    },
+}
+
+pub(crate) async fn run(
+    command: TierCommand,
+    connection: &ConnectionArgs,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let admin = create_admin(connection)?;
+    match command {
+        TierCommand::Status { topics } => status::run(&admin, &topics, terminal).await,
+        TierCommand::Check { file, checksums, write } => {
+            let store = check::Store::open(&file)?;
+            if write {
+                store.probe().await?;
+            }
+            check::run(&admin, &store, checksums, terminal).await
+        }
+    }
+}
+
+/// The existing topics that have had remote segments, ordered by name.
+async fn tiered_topics(admin: &Admin, catalog: &Catalog) -> Result<Vec<TopicMetadata>, Failure> {
+    let ids: std::collections::BTreeSet<_> =
+        catalog.partitions().map(|(partition, _)| partition.topic_id.0).collect();
+    let mut topics = admin.client().metadata(None, false).await?.topics;
+    topics.retain(|topic| ids.contains(&topic.id));
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(topics)
+}
+
+/// One offset of each partition.
+struct Offsets(PartitionResults<Option<Offset>>);
+
+impl Offsets {
+    async fn look_up(admin: &Admin, topics: &[TopicMetadata], spec: OffsetSpec) -> Self {
+        Self(list_offsets(admin.client(), topics, spec, false).await)
+    }
+
+    fn get(
+        &self,
+        topic: &str,
+        partition: ottla_types::PartitionIndex,
+    ) -> Result<Option<Offset>, String> {
+        match self.0.get(topic).and_then(|partitions| partitions.get(&partition)) {
+            Some(Ok(offset)) => Ok(*offset),
+            Some(Err(error)) => {
+                Err(format!("failed to look up the offsets of {topic}-{partition}: {error}"))
+            }
+            None => Err(format!("the leader did not report the offsets of {topic}-{partition}")),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Reads `__remote_log_metadata` as a client.
+
+use std::time::{Duration, Instant};
+
+use ottla_client::{Admin, Consumer, ConsumerOptions, OffsetSpec};
+use ottla_tier::{Catalog, Event, METADATA_TOPIC};
+use ottla_types::ErrorCode;
+
+use crate::exit::{Exit, Failure};
+use crate::terminal::Terminal;
+
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
+
+pub(super) struct CatalogReader {
+    /// `None` until the topic exists.
+    consumer: Option<Consumer>,
+    pub(super) catalog: Catalog,
+}
+
+impl CatalogReader {
+    pub(super) async fn read(admin: &Admin, terminal: Terminal) -> Result<Self, Failure> {
+        let mut reader = Self { consumer: None, catalog: Catalog::default() };
+        reader.catch_up(admin, terminal).await?;
+        Ok(reader)
+    }
+
+    /// Applies all records that are committed now.
+    pub(super) async fn catch_up(
+        &mut self,
+        admin: &Admin,
+        terminal: Terminal,
+    ) -> Result<(), Failure> {
+        if self.consumer.is_none() {
+            self.consumer = create_consumer(admin).await?;
+        }
+        let Some(consumer) = &mut self.consumer else { return Ok(()) };
+        let (ends, mut progressed) = (consumer.fetch_end_offsets().await?, Instant::now());
+        while !consumer.has_read_up_to(&ends) {
+            if admin.client().options().api_timeout < progressed.elapsed() {
+                return Err(Failure::new(
+                    Exit::Connection,
+                    format!("timed out reading {METADATA_TOPIC}"),
+                ));
+            }
+            for record in consumer.poll(POLL_TIMEOUT).await? {
+                progressed = Instant::now();
+                match Event::decode(record.value.unwrap_or_default()) {
+                    Ok(Some((partition, event))) => _ = self.catalog.apply(&partition, event),
+                    Ok(None) => {}
+                    Err(error) => terminal.warn(format!(
+                        "skipping offset {} of {METADATA_TOPIC}-{}: {error}",
+                        record.offset, record.partition
+                    )),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn create_consumer(admin: &Admin) -> Result<Option<Consumer>, Failure> {
+    let topic = match admin.client().refreshed_topic(METADATA_TOPIC, false).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
+        found => found?,
+    };
+    let mut options = ConsumerOptions::default();
+    (options.reset, options.max_wait) = (Some(OffsetSpec::Earliest), POLL_TIMEOUT);
+    let mut consumer = Consumer::new(admin.client().clone(), options);
+    for partition in &topic.partitions {
+        consumer.assign_at(METADATA_TOPIC, partition.index, OffsetSpec::Earliest).await?;
+    }
+    Ok(Some(consumer))
+}

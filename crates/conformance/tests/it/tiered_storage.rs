@@ -1,0 +1,114 @@
+//! Tiered storage as Kafka's clients see it: on a directory, on MinIO, and beside Kafka with Aiven's plugin.
+
+mod corruption;
+mod kafka;
+mod minio;
+mod single_node;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use ottla_conformance::Driver;
+use ottla_testkit::{NodeOptions, run_ottla_at, wait_until};
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Makes copies, local retention and deletions prompt.
+fn prompt_options() -> NodeOptions {
+    let settings = [
+        ("log.initial.task.delay.ms", "0"),
+        ("log.retention.check.interval.ms", "200"),
+        ("log.segment.delete.delay.ms", "200"),
+        ("remote.log.manager.task.interval.ms", "200"),
+        ("remote.log.manager.task.retry.backoff.max.ms", "1000"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "5"),
+        ("transaction.state.log.num.partitions", "1"),
+        ("ottla.tier.upload.timeout.ms", "3000"),
+        ("ottla.tier.loopback.only", "true"),
+    ];
+    settings
+        .iter()
+        .fold(NodeOptions::default(), |options, (key, value)| options.with_property(key, value))
+}
+
+/// Runs `ottla` with arguments that are separated by spaces.
+fn ottla(bootstrap: &str, line: &str) -> Result<String> {
+    run_ottla_at(bootstrap, &line.split(' ').collect::<Vec<_>>(), "")
+}
+
+/// The paths of all files below a directory.
+fn files_below(dir: &Path) -> BTreeSet<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries
+        .flat_map(|path| if path.is_dir() { files_below(&path) } else { [path].into() })
+        .collect()
+}
+
+/// A tiered topic with one partition and tiny segments, and what a `read_committed` consumer must get from it.
+struct TieredTopic {
+    name: &'static str,
+    committed: Vec<String>,
+    rounds: usize,
+}
+
+impl TieredTopic {
+    fn create(driver: &mut Driver, name: &'static str, replicas: &[u32]) -> Result<Self> {
+        let configs = json!({"remote.storage.enable": "true", "local.retention.bytes": "1", "internal.segment.bytes": "2048"});
+        driver.call(&json!({"do": "createTopics", "topic": name, "assignment": {"0": replicas}, "configs": configs}))?;
+        Ok(Self { name, committed: Vec::new(), rounds: 0 })
+    }
+
+    /// Writes committed and aborted transactions that span segments.
+    fn write(&mut self, driver: &mut Driver) -> Result<()> {
+        self.rounds += 1;
+        let transaction = |(at, end): (usize, &str)| {
+            let values = (0..6).map(|index| {
+                format!("round {} transaction {at} record {index} {:x<200}", self.rounds, "")
+            });
+            std::iter::once(end.to_owned()).chain(values).collect()
+        };
+        let transactions: Vec<Vec<String>> = ["commit", "abort", "commit", "abort", "commit"]
+            .into_iter()
+            .enumerate()
+            .map(transaction)
+            .collect();
+        let config = json!({"transactional.id": self.name});
+        driver.call(&json!({"do": "transact", "topic": self.name, "transactions": transactions, "config": config}))?;
+        self.committed.extend(
+            transactions.iter().filter(|it| it[0] == "commit").flat_map(|it| it[1..].to_vec()),
+        );
+        Ok(())
+    }
+
+    fn offset(&self, driver: &mut Driver, spec: impl Into<Value>) -> Result<i64> {
+        let found = driver.call(
+            &json!({"do": "listOffsets", "topic": self.name, "partition": 0, "spec": spec.into()}),
+        )?;
+        Ok(found["offset"].as_i64().unwrap_or(i64::MIN))
+    }
+
+    /// Waits until the leader has all but its last records only in remote storage.
+    fn wait_until_tiered(&self, driver: &mut Driver) -> Result<()> {
+        wait_until("local retention", TIMEOUT, || {
+            let end = self.offset(driver, "latest");
+            self.offset(driver, "earliest_local")
+                .is_ok_and(|start| end.is_ok_and(|end| end - 10 <= start))
+        })
+    }
+
+    /// Reads all committed records; fails instead of resetting the consumer's offset.
+    fn check(&self, driver: &mut Driver) -> Result<Vec<Value>> {
+        let config = json!({"isolation.level": "read_committed", "auto.offset.reset": "none"});
+        let count = self.committed.len();
+        let request = json!({"do": "consume", "topic": self.name, "from": 0, "count": count, "config": config, "timeout_ms": 60_000});
+        let records = driver.call(&request)?.as_array().cloned().unwrap_or_default();
+        let values: Vec<_> = records.iter().filter_map(|record| record["value"].as_str()).collect();
+        let starts: Vec<_> = values.iter().map(|value| value.trim_end_matches('x')).collect();
+        ensure!(values == self.committed, "expected {count} committed records, got {starts:?}");
+        ensure!(self.offset(driver, "earliest")? == 0, "the log start offset has moved");
+        Ok(records)
+    }
+}

@@ -1,0 +1,135 @@
+//! A bucket, whatever kind of store it is in.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use object_store::local::LocalFileSystem;
+use object_store::{Attribute, Attributes, GetOptions};
+use ottla_config::BucketConfig;
+use ottla_tier::{ObjectStore, StoreError};
+
+use crate::directory::Directory;
+use crate::errors::{parse_key, to_store_error};
+use crate::{BucketUpload, Environment, s3};
+
+const DIRECTORY_PART_BYTES: usize = 4 << 20;
+
+/// A bucket or a directory. Clones share their connections. Must be used inside a tokio runtime.
+#[derive(Clone)]
+pub struct Bucket {
+    pub(crate) store: Arc<dyn object_store::ObjectStore>,
+    pub(crate) part_bytes: usize,
+    pub(crate) attributes: Attributes,
+    /// Set if the store is a directory.
+    pub(crate) directory: Option<Directory>,
+}
+
+/// Omits the store's settings, which include credentials.
+impl std::fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.store)
+    }
+}
+
+impl Bucket {
+    /// Checks the settings and finds the source of the credentials. Sends no request.
+    ///
+    /// # Errors
+    /// The settings cannot work: for example, the directory does not exist.
+    pub fn open(config: &BucketConfig, environment: Environment<'_>) -> Result<Self, StoreError> {
+        let mut attributes = Attributes::new();
+        match config {
+            BucketConfig::Directory(root) => {
+                // It is not created, because a missing directory may be a file system that is not mounted.
+                let store = LocalFileSystem::new_with_prefix(root).ok().zip(Directory::open(root));
+                let missing = || {
+                    StoreError::Failed(format!(
+                        "{root} is not an accessible directory; create or mount it"
+                    ))
+                };
+                let (store, directory) = store.ok_or_else(missing)?;
+                let store = store.with_fsync(true).with_automatic_cleanup(true);
+                Ok(Self {
+                    store: Arc::new(store),
+                    part_bytes: DIRECTORY_PART_BYTES,
+                    attributes,
+                    directory: Some(directory),
+                })
+            }
+            BucketConfig::S3(config) => {
+                if let Some(class) = config.storage_class.clone() {
+                    attributes.insert(Attribute::StorageClass, class.into());
+                }
+                let store = Arc::new(s3::open(config, environment)?);
+                Ok(Self {
+                    store,
+                    part_bytes: config.part_bytes as usize,
+                    attributes,
+                    directory: None,
+                })
+            }
+            _ => Err(StoreError::Failed("this kind of store is not supported".to_owned())),
+        }
+    }
+
+    /// Calls `found` with the key of every object that starts with `prefix`.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn list(
+        &self,
+        prefix: &str,
+        mut found: impl FnMut(String),
+    ) -> Result<(), StoreError> {
+        // The library lists only whole directories.
+        let directory = prefix.rsplit_once('/').map(|(path, _)| parse_key(path)).transpose()?;
+        let mut objects = self.store.list(directory.as_ref());
+        while let Some(object) = objects.next().await {
+            let key =
+                String::from(object.map_err(|error| to_store_error(prefix, &error))?.location);
+            if key.starts_with(prefix) {
+                found(key);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn check_directory(&self) -> Result<(), StoreError> {
+        match &self.directory {
+            Some(directory) => directory.check().await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl ObjectStore for Bucket {
+    type Upload = BucketUpload;
+
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let (path, options) = (parse_key(key)?, GetOptions::new().with_range(range));
+        let read = async { self.store.get_opts(&path, options).await?.bytes().await };
+        read.await.map_err(|error| to_store_error(key, &error))
+    }
+
+    fn start_upload(&self, key: &str) -> BucketUpload {
+        BucketUpload::new(self.clone(), key)
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
+        let paths = keys.iter().map(|key| parse_key(key).map(Ok)).collect::<Result<Vec<_>, _>>()?;
+        if let Some(directory) = &self.directory {
+            directory.remove_unfinished(keys).await?;
+        }
+        let mut results = self.store.delete_stream(stream::iter(paths).boxed());
+        // A bulk delete can fail for single keys.
+        while let Some(result) = results.next().await {
+            match result.map_err(|error| to_store_error("", &error)) {
+                Ok(_) | Err(StoreError::NotFound(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,139 @@
+//! Configures the client for S3 and compatible stores.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::RetryConfig;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use ottla_config::S3Config;
+use ottla_tier::StoreError;
+use ottla_tls::{ClientTls, StoreType, TlsSettings};
+use ottla_types::format_with_causes;
+
+use crate::Environment;
+use crate::connector::Connector;
+use crate::credentials::{CredentialsFile, ReloadedCredentials};
+use crate::errors::to_store_error;
+
+/// The library retries only briefly. Longer outages are left to the caller, which reports them.
+const RETRIES: usize = 2;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The variables for temporary credentials: web identity, then container, then instance.
+const TEMPORARY_CREDENTIALS: [(&str, Key); 8] = [
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", Key::WebIdentityTokenFile),
+    ("AWS_ROLE_ARN", Key::RoleArn),
+    ("AWS_ROLE_SESSION_NAME", Key::RoleSessionName),
+    ("AWS_ENDPOINT_URL_STS", Key::StsEndpoint),
+    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", Key::ContainerCredentialsRelativeUri),
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", Key::ContainerCredentialsFullUri),
+    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", Key::ContainerAuthorizationTokenFile),
+    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", Key::MetadataEndpoint),
+];
+
+pub(crate) fn open(
+    config: &S3Config,
+    environment: Environment<'_>,
+) -> Result<AmazonS3, StoreError> {
+    let environment = &|name: &str| environment(name).filter(|value| !value.is_empty());
+    let first = |names: [&str; 2]| names.into_iter().find_map(environment);
+    let mut settings = TlsSettings::default();
+    let ca_file = config.ca_file.clone().or_else(|| environment("AWS_CA_BUNDLE"));
+    (settings.trust_store, settings.trust_store_type) =
+        (ca_file.as_ref().map(Into::into), StoreType::Pem);
+    let tls = ClientTls::client(settings).map(Arc::new).map_err(|error| format_with_causes(&error));
+    if let (Some(_), Err(text)) = (ca_file, &tls) {
+        return Err(StoreError::Failed(text.clone()));
+    }
+    let retry_timeout = config.retry_timeout.unwrap_or(RETRY_TIMEOUT);
+    let mut builder = AmazonS3Builder::new()
+        .with_bucket_name(&config.bucket)
+        .with_http_connector(Connector::new(tls, config.request_timeout, config.is_loopback_only))
+        .with_retry(RetryConfig { max_retries: RETRIES, retry_timeout, ..RetryConfig::default() })
+        .with_allow_http(true);
+    if let Some(region) =
+        config.region.clone().or_else(|| first(["AWS_REGION", "AWS_DEFAULT_REGION"]))
+    {
+        builder = builder.with_region(region);
+    }
+    let endpoint =
+        config.endpoint.clone().or_else(|| first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+    // Amazon's certificate does not match a host name with a bucket that contains a dot.
+    let path_style =
+        config.path_style.unwrap_or_else(|| endpoint.is_some() || config.bucket.contains('.'));
+    builder = builder.with_virtual_hosted_style_request(!path_style);
+    if let Some(endpoint) = endpoint.as_deref().map(|url| url.trim_end_matches('/')) {
+        let with_bucket = || endpoint.replacen("://", &format!("://{}.", config.bucket), 1);
+        builder =
+            builder.with_endpoint(if path_style { endpoint.to_owned() } else { with_bucket() });
+    }
+    if config.sends_checksums {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    let builder = with_credentials(builder, config, environment).map_err(StoreError::Failed)?;
+    builder.build().map_err(|error| to_store_error("", &error))
+}
+
+/// Uses the first source that is set: the broker's config, keys in the environment, a web identity, the profile, the
+/// container, the instance.
+fn with_credentials(
+    mut builder: AmazonS3Builder,
+    config: &S3Config,
+    environment: Environment<'_>,
+) -> Result<AmazonS3Builder, String> {
+    let with_file = |builder: AmazonS3Builder, file| {
+        Ok(builder.with_credentials(Arc::new(ReloadedCredentials::open(file)?)))
+    };
+    if let Some(path) = config.credentials_file.clone().filter(|_| config.keys.is_none()) {
+        return with_file(builder, CredentialsFile::Properties(path));
+    }
+    let keys = match &config.keys {
+        Some(keys) => [Some(&keys.id), Some(&keys.secret), keys.token.as_ref()]
+            .map(|it| Some(it?.expose().to_owned())),
+        None => {
+            ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"].map(environment)
+        }
+    };
+    match keys {
+        [Some(id), Some(secret), token] => {
+            let builder = builder.with_access_key_id(id).with_secret_access_key(secret);
+            return Ok(token.into_iter().fold(builder, AmazonS3Builder::with_token));
+        }
+        [None, None, _] => {}
+        _ => {
+            return Err(
+                "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set together".to_owned()
+            );
+        }
+    }
+    let is_set = |name: &str| environment(name).is_some();
+    let has_web_identity = is_set("AWS_WEB_IDENTITY_TOKEN_FILE") && is_set("AWS_ROLE_ARN");
+    let default_path = || Some(format!("{}/.aws/credentials", environment("HOME")?));
+    if let Some(path) = environment("AWS_SHARED_CREDENTIALS_FILE")
+        .or_else(default_path)
+        .filter(|_| !has_web_identity)
+    {
+        let name = environment("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
+        let file = CredentialsFile::Profile { path, name };
+        if is_set("AWS_PROFILE") || is_set("AWS_SHARED_CREDENTIALS_FILE") || file.read().is_ok() {
+            return with_file(builder, file);
+        }
+    }
+    let has_container = is_set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
+        || is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI")
+            && is_set("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+    // The library ignores this variable.
+    let is_instance_disabled =
+        environment("AWS_EC2_METADATA_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    if !has_web_identity && !has_container && is_instance_disabled {
+        return Err(
+            "found no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".to_owned()
+        );
+    }
+    for (name, key) in TEMPORARY_CREDENTIALS {
+        if let Some(value) = environment(name) {
+            builder = builder.with_config(key, value.trim_end_matches('/'));
+        }
+    }
+    Ok(builder)
+}

@@ -1,0 +1,121 @@
+//! Writes an object with one request or, if it is large, in parts of equal size.
+
+use bytes::{Bytes, BytesMut};
+use object_store::{MultipartUpload, ObjectStoreExt as _, PutMultipartOptions, PutOptions};
+use ottla_tier::{StoreError, Upload};
+use tokio::task::JoinSet;
+
+use crate::Bucket;
+use crate::errors::{parse_key, to_store_error};
+
+/// The number of parts of one object that are sent at once. One more is being filled.
+const CONCURRENT_PARTS: usize = 3;
+
+/// An object that is being written. Dropping it aborts the upload.
+#[derive(Debug)]
+pub struct BucketUpload {
+    bucket: Bucket,
+    key: String,
+    part: BytesMut,
+    written: u64,
+    multipart: Option<Box<dyn MultipartUpload>>,
+    sending: JoinSet<object_store::Result<()>>,
+}
+
+impl BucketUpload {
+    pub(crate) fn new(bucket: Bucket, key: &str) -> Self {
+        Self {
+            bucket,
+            key: key.to_owned(),
+            part: BytesMut::new(),
+            written: 0,
+            multipart: None,
+            sending: JoinSet::new(),
+        }
+    }
+
+    async fn send_part(&mut self) -> Result<(), StoreError> {
+        self.wait_until_sending_at_most(CONCURRENT_PARTS - 1).await?;
+        let multipart = match &mut self.multipart {
+            Some(multipart) => multipart,
+            none => {
+                self.bucket.check_directory().await?;
+                let (path, options) = (
+                    parse_key(&self.key)?,
+                    PutMultipartOptions::from(self.bucket.attributes.clone()),
+                );
+                let started = self.bucket.store.put_multipart_opts(&path, options).await;
+                none.insert(started.map_err(|error| to_store_error(&self.key, &error))?)
+            }
+        };
+        self.sending.spawn(multipart.put_part(std::mem::take(&mut self.part).freeze().into()));
+        Ok(())
+    }
+
+    async fn wait_until_sending_at_most(&mut self, parts: usize) -> Result<(), StoreError> {
+        while parts < self.sending.len()
+            && let Some(sent) = self.sending.join_next().await
+        {
+            let sent = sent.map_err(|error| StoreError::Failed(error.to_string()))?;
+            sent.map_err(|error| to_store_error(&self.key, &error))?;
+        }
+        Ok(())
+    }
+}
+
+impl Upload for BucketUpload {
+    async fn write(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
+        while !bytes.is_empty() {
+            if self.part.len() == self.bucket.part_bytes {
+                self.send_part().await?;
+                self.part.reserve(self.bucket.part_bytes);
+            }
+            let fitting = bytes.split_to(bytes.len().min(self.bucket.part_bytes - self.part.len()));
+            self.part.extend_from_slice(&fitting);
+            self.written += fitting.len() as u64;
+        }
+        Ok(())
+    }
+
+    async fn finish(mut self) -> Result<(), StoreError> {
+        let path = parse_key(&self.key)?;
+        self.bucket.check_directory().await?;
+        if self.multipart.is_none() {
+            let (bytes, options) =
+                (std::mem::take(&mut self.part), PutOptions::from(self.bucket.attributes.clone()));
+            let put = self.bucket.store.put_opts(&path, bytes.freeze().into(), options).await;
+            return put.map(drop).map_err(|error| to_store_error(&self.key, &error));
+        }
+        self.send_part().await?;
+        self.wait_until_sending_at_most(0).await?;
+        let multipart = self.multipart.as_mut().expect("a part was sent");
+        if let Err(error) = multipart.complete().await {
+            // The response may have been lost. Also, `object_store` takes any response that contains `InternalError`
+            // for a failure, and the response contains the key. The key belongs to this upload alone.
+            // A file, however, is visible before it is durable.
+            let is_complete = self.bucket.directory.is_none()
+                && self
+                    .bucket
+                    .store
+                    .head(&path)
+                    .await
+                    .is_ok_and(|object| object.size == self.written);
+            if !is_complete {
+                return Err(to_store_error(&self.key, &error));
+            }
+        }
+        self.multipart = None;
+        Ok(())
+    }
+}
+
+impl Drop for BucketUpload {
+    fn drop(&mut self) {
+        if let Some((mut multipart, runtime)) =
+            self.multipart.take().zip(tokio::runtime::Handle::try_current().ok())
+        {
+            // Parts of an unfinished upload are billed. If this fails too, only a lifecycle rule removes them.
+            runtime.spawn(async move { multipart.abort().await });
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! A download that the cache needs: one block of a segment, or its manifest and indexes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_log::{RestartState, SegmentSummary};
+use ottla_types::{Offset, Uuid};
+
+use crate::layout::{Block, Blocks, ObjectKeys, decode_metadata_objects};
+use crate::reader::ReadError;
+use crate::segment::{RemoteSegment, TopicIdPartition};
+use crate::store::{ObjectStore, StoreError};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CacheKey {
+    Info(Uuid),
+    Block(Uuid, u64),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Cached {
+    Info(Arc<SegmentInfo>),
+    Block(Bytes),
+}
+
+impl Cached {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Info(info) => {
+                let state = info.leader_epochs.len() + info.producers.len();
+                size_of::<SegmentInfo>()
+                    + info.blocks.memory_bytes()
+                    + info.summary.memory_bytes()
+                    + state
+            }
+            Self::Block(bytes) => bytes.len(),
+        }
+    }
+}
+
+/// The contents of a segment's manifest and indexes.
+#[derive(Debug)]
+pub(crate) struct SegmentInfo {
+    pub(crate) blocks: Blocks,
+    pub(crate) summary: SegmentSummary,
+    /// The first offset of the oldest transaction that is open at the end of the segment.
+    pub(crate) first_open_transaction: Option<Offset>,
+    pub(crate) leader_epochs: Box<[u8]>,
+    pub(crate) producers: Bytes,
+}
+
+impl SegmentInfo {
+    pub(crate) fn decode(
+        segment: &RemoteSegment,
+        manifest: &[u8],
+        indexes: &Bytes,
+    ) -> Result<Self, String> {
+        let (blocks, indexes) = decode_metadata_objects(segment, manifest, indexes)?;
+        // Copy the parts that are kept, so that the large indexes are freed.
+        let producers = Bytes::copy_from_slice(&indexes.producers);
+        let state =
+            RestartState::parse(segment.offsets.end, &indexes.leader_epochs, producers.clone())?;
+        Ok(Self {
+            blocks,
+            summary: SegmentSummary::parse(segment.offsets.start, &indexes)?,
+            first_open_transaction: state.first_open_transaction(),
+            leader_epochs: Box::from(&*indexes.leader_epochs),
+            producers,
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Target {
+    Info(RemoteSegment),
+    Block(Block),
+}
+
+/// A download to [run](Self::run). It belongs to the cache, so it outlives the read that caused it.
+#[derive(Clone, Debug)]
+pub struct Download {
+    pub(crate) key: CacheKey,
+    pub(crate) partition: TopicIdPartition,
+    pub(crate) objects: ObjectKeys,
+    pub(crate) target: Target,
+}
+
+/// The result of a [`Download`], for [`RemoteReader::complete`](crate::RemoteReader::complete).
+#[derive(Clone, Debug)]
+pub struct Downloaded {
+    pub(crate) key: CacheKey,
+    pub(crate) result: Result<Cached, ReadError>,
+    bytes: usize,
+}
+
+impl Downloaded {
+    /// The number of bytes that were received, or the error.
+    pub fn outcome(&self) -> Result<usize, &ReadError> {
+        self.result.as_ref().map(|_| self.bytes)
+    }
+}
+
+impl Download {
+    /// The partition that the segment belongs to.
+    pub fn partition(&self) -> &TopicIdPartition {
+        &self.partition
+    }
+
+    /// The memory to reserve in the cache.
+    pub(crate) fn expected_bytes(&self) -> usize {
+        match &self.target {
+            // With the default `index.interval.bytes`, the indexes take up to 0.5% of the segment's size.
+            Target::Info(segment) => 1024 + segment.bytes as usize / 200,
+            Target::Block(block) => block.len,
+        }
+    }
+
+    /// Downloads, decodes and verifies the data.
+    pub async fn run(self, store: &impl ObjectStore) -> Downloaded {
+        let Self { key, objects, target, .. } = self;
+        let fetched: Result<_, StoreError> = match &target {
+            Target::Block(block) => {
+                let stored = store.get(&objects.log(), Some(block.stored.clone())).await;
+                stored.map(|stored| (stored.len(), block.decode(stored).map(Cached::Block)))
+            }
+            Target::Info(segment) => {
+                let keys = (objects.manifest(), objects.indexes());
+                let both = futures_util::future::try_join(
+                    store.get(&keys.0, None),
+                    store.get(&keys.1, None),
+                );
+                both.await.map(|(manifest, indexes)| {
+                    let info = SegmentInfo::decode(segment, &manifest, &indexes);
+                    (manifest.len() + indexes.len(), info.map(|info| Cached::Info(Arc::new(info))))
+                })
+            }
+        };
+        let (bytes, result) = match fetched {
+            Ok((bytes, decoded)) => {
+                (bytes, decoded.map_err(|reason| ReadError::Corrupt { key: objects.log(), reason }))
+            }
+            Err(error) => (0, Err(ReadError::Store(error))),
+        };
+        Downloaded { key, result, bytes }
+    }
+}

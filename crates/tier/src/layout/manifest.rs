@@ -1,0 +1,294 @@
+//! The manifest: JSON that locates a segment's chunks and indexes in its other two objects.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{Buf as _, BufMut as _, Bytes};
+use ottla_log::SegmentIndexes;
+use ottla_record::crc32c;
+use ottla_types::{NodeId, WallTime};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::blocks::{Blocks, PLAIN_BLOCK_BYTES};
+use super::checksums::Checksums;
+use super::encoder::compress;
+use crate::segment::{RemoteSegment, TopicIdPartition};
+
+const VERSION: &str = "1";
+
+/// Bounds the memory for one segment's list of chunks.
+const CHUNKS_MAX: u32 = 1 << 22;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Manifest {
+    version: String,
+    chunk_index: ChunkIndex,
+    segment_indexes: IndexPositions,
+    compression: bool,
+    #[serde(default, skip_serializing)]
+    encryption: Option<serde::de::IgnoredAny>,
+    #[serde(default)]
+    remote_log_segment_metadata: Value,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(super) enum ChunkIndex {
+    Fixed {
+        original_chunk_size: u32,
+        original_file_size: u32,
+        transformed_chunk_size: u32,
+        final_transformed_chunk_size: u32,
+    },
+    Variable {
+        original_chunk_size: u32,
+        original_file_size: u32,
+        transformed_chunks: String,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct IndexPositions {
+    offset: IndexPosition,
+    timestamp: IndexPosition,
+    producer_snapshot: IndexPosition,
+    leader_epoch: IndexPosition,
+    transaction: Option<IndexPosition>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct IndexPosition {
+    position: usize,
+    size: usize,
+}
+
+impl ChunkIndex {
+    pub(super) fn fixed(chunk_bytes: u32, segment_bytes: u32) -> Self {
+        Self::Fixed {
+            original_chunk_size: chunk_bytes,
+            original_file_size: segment_bytes,
+            transformed_chunk_size: chunk_bytes,
+            final_transformed_chunk_size: segment_bytes
+                .checked_sub(1)
+                .map_or(0, |last| last % chunk_bytes + 1),
+        }
+    }
+
+    pub(super) fn variable(chunk_bytes: u32, segment_bytes: u32, sizes: &[u32]) -> Self {
+        Self::Variable {
+            original_chunk_size: chunk_bytes,
+            original_file_size: segment_bytes,
+            transformed_chunks: STANDARD.encode(compress(&encode_sizes(sizes))),
+        }
+    }
+}
+
+/// The count; then, if there are several sizes, their minimum, a width, and all but the last as differences of that
+/// width; then the last size.
+fn encode_sizes(sizes: &[u32]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    bytes.put_u32(u32::try_from(sizes.len()).unwrap_or(u32::MAX));
+    let Some((last, others)) = sizes.split_last() else { return bytes };
+    if let Some((base, largest)) = others.iter().min().zip(others.iter().max()) {
+        let width = (1..4).find(|width| (largest - base) >> (8 * width) == 0).unwrap_or(4_u8);
+        bytes.put_u32(*base);
+        bytes.put_u8(width);
+        others.iter().for_each(|size| bytes.put_uint((size - base).into(), width.into()));
+    }
+    bytes.put_u32(*last);
+    bytes
+}
+
+/// Returns the end of each of the `count` chunks in the object.
+fn decode_ends(text: &str, count: u32) -> Option<Vec<u64>> {
+    let capacity = usize::try_from(count.min(CHUNKS_MAX)).ok()? * 4 + 16;
+    let bytes = zstd::bulk::decompress(&STANDARD.decode(text).ok()?, capacity).ok()?;
+    let (mut rest, mut ends, mut end) = (bytes.as_slice(), Vec::new(), 0);
+    rest.try_get_u32().ok().filter(|stated| *stated == count)?;
+    if 1 < count {
+        let base = u64::from(rest.try_get_u32().ok()?);
+        let width = rest.try_get_u8().ok().filter(|width| (1..=4).contains(width))?;
+        for _ in 1..count {
+            end += base + rest.try_get_uint(width.into()).ok()?;
+            ends.push(end);
+        }
+    }
+    if 0 < count {
+        ends.push(end + u64::from(rest.try_get_u32().ok()?));
+    }
+    Some(ends)
+}
+
+/// The manifest's copy of the segment's metadata, from which a lost catalog can be rebuilt.
+pub(super) fn describe_segment(
+    partition: &TopicIdPartition,
+    segment: &RemoteSegment,
+    (broker, now): (NodeId, WallTime),
+) -> Value {
+    let epochs = segment.epochs().iter().map(|(epoch, start)| (epoch.to_string(), json!(start.0)));
+    json!({
+        "remoteLogSegmentId": {
+            "topicIdPartition": {
+                "topicId": partition.topic_id.to_string(),
+                "topicPartition": { "topic": partition.name.topic.as_str(), "partition": partition.name.partition.0 },
+            },
+            "id": segment.id.to_string(),
+        },
+        "startOffset": segment.offsets.start.0,
+        "endOffset": segment.offsets.end.0 - 1,
+        "maxTimestampMs": segment.max_timestamp.0,
+        "brokerId": broker.0,
+        "eventTimestampMs": now.as_millis(),
+        "segmentLeaderEpochs": Value::Object(epochs.collect()),
+        "txnIdxEmpty": segment.has_no_aborts,
+    })
+}
+
+impl Manifest {
+    /// Returns the manifest and the concatenated indexes.
+    pub(super) fn encode(
+        chunk_index: ChunkIndex,
+        indexes: &SegmentIndexes,
+        description: Value,
+    ) -> (Vec<u8>, Vec<u8>) {
+        let mut object = Vec::new();
+        let mut append = |index: &Bytes| {
+            object.extend_from_slice(index);
+            IndexPosition { position: object.len() - index.len(), size: index.len() }
+        };
+        let manifest = Self {
+            version: VERSION.to_owned(),
+            compression: matches!(chunk_index, ChunkIndex::Variable { .. }),
+            chunk_index,
+            segment_indexes: IndexPositions {
+                offset: append(&indexes.offsets),
+                timestamp: append(&indexes.timestamps),
+                producer_snapshot: append(&indexes.producers),
+                leader_epoch: append(&indexes.leader_epochs),
+                transaction: (!indexes.transactions.is_empty())
+                    .then(|| append(&indexes.transactions)),
+            },
+            encryption: None,
+            remote_log_segment_metadata: description,
+        };
+        (serde_json::to_vec(&manifest).expect("all keys are strings"), object)
+    }
+
+    fn blocks(&self) -> Option<Blocks> {
+        let (chunk_bytes, segment_bytes, compressed_ends) =
+            match (&self.chunk_index, self.compression) {
+                (ChunkIndex::Fixed { original_file_size, .. }, false) => {
+                    (PLAIN_BLOCK_BYTES, *original_file_size, None)
+                }
+                (
+                    ChunkIndex::Variable {
+                        original_chunk_size: size @ 1..,
+                        original_file_size,
+                        transformed_chunks,
+                    },
+                    true,
+                ) => {
+                    let ends = decode_ends(transformed_chunks, original_file_size.div_ceil(*size))?;
+                    (*size, *original_file_size, Some(ends))
+                }
+                _ => return None,
+            };
+        Some(Blocks {
+            segment_bytes: segment_bytes.into(),
+            block_bytes: chunk_bytes.into(),
+            compressed_ends,
+            checksums: None,
+        })
+    }
+}
+
+impl IndexPositions {
+    /// The indexes must fill `object` exactly, so that a corrupt position or trailer is noticed.
+    fn split(&self, mut object: Bytes) -> Option<SegmentIndexes> {
+        let mut position = 0;
+        let mut next = |index: IndexPosition| {
+            let is_valid = index.position == position && index.size <= object.len();
+            position = position.saturating_add(index.size);
+            is_valid.then(|| object.split_to(index.size))
+        };
+        let mut indexes = SegmentIndexes::default();
+        indexes.offsets = next(self.offset)?;
+        indexes.timestamps = next(self.timestamp)?;
+        indexes.producers = next(self.producer_snapshot)?;
+        indexes.leader_epochs = next(self.leader_epoch)?;
+        indexes.transactions = self.transaction.map_or_else(|| Some(Bytes::new()), &mut next)?;
+        object.is_empty().then_some(indexes)
+    }
+}
+
+/// Decodes a segment's manifest and `.indexes` object; the error is the reason why they cannot be used.
+pub(crate) fn decode_metadata_objects(
+    segment: &RemoteSegment,
+    manifest: &[u8],
+    indexes: &Bytes,
+) -> Result<(Blocks, SegmentIndexes), String> {
+    let (indexes, checksums) = Checksums::split(indexes)?;
+    if checksums.as_ref().is_some_and(|it| it.manifest != crc32c(manifest)) {
+        return Err("the manifest has a wrong checksum".to_owned());
+    }
+    let manifest: Manifest = serde_json::from_slice(manifest)
+        .map_err(|error| format!("the manifest is corrupt: {error}"))?;
+    if manifest.version != VERSION {
+        return Err(format!(
+            "the manifest has version {:?}, and only {VERSION} is supported",
+            manifest.version
+        ));
+    }
+    if manifest.encryption.is_some() {
+        return Err("the segment is encrypted, which Ottla does not support".to_owned());
+    }
+    let mut blocks = manifest.blocks().ok_or("the manifest's chunk index is corrupt")?;
+    if blocks.segment_bytes != u64::from(segment.bytes) {
+        return Err(format!(
+            "the manifest says {} bytes, and the metadata {}",
+            blocks.segment_bytes, segment.bytes
+        ));
+    }
+    if let Some(Checksums { blocks: checksums, block_bytes, .. }) = checksums {
+        if u64::from(block_bytes) != blocks.block_bytes || checksums.len() as u64 != blocks.count()
+        {
+            return Err("the checksums do not match the manifest's chunks".to_owned());
+        }
+        blocks.checksums = Some(checksums);
+    }
+    let indexes =
+        manifest.segment_indexes.split(indexes).ok_or("the indexes do not match the manifest")?;
+    Ok((blocks, indexes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunk_sizes_round_trip_at_every_width() {
+        for spread in [0, 255, 256, 65_535, 65_536, 1 << 24, 1 << 30] {
+            for sizes in [&[][..], &[7], &[9, 7], &[100, 100 + spread, 3]] {
+                let text = STANDARD.encode(compress(&encode_sizes(sizes)));
+                let ends = sizes.iter().scan(0, |end, size| {
+                    *end += u64::from(*size);
+                    Some(*end)
+                });
+                let count = u32::try_from(sizes.len()).unwrap();
+                assert_eq!(decode_ends(&text, count), Some(ends.collect()), "{sizes:?}");
+                assert_eq!(decode_ends(&text, count + 1), None);
+            }
+        }
+    }
+
+    #[test]
+    fn chunk_sizes_use_the_plugins_encoding() {
+        assert_eq!(encode_sizes(&[5]), [0, 0, 0, 1, 0, 0, 0, 5]);
+        assert_eq!(
+            encode_sizes(&[10, 266, 3]),
+            [0, 0, 0, 3, 0, 0, 0, 10, 2, 0, 0, 1, 0, 0, 0, 0, 3]
+        );
+    }
+}

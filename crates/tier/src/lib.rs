@@ -1,0 +1,49 @@
+//! Tiered storage (KIP-405) without I/O.
+//!
+//! * A [`Catalog`] holds what the [`Event`]s in `__remote_log_metadata` say about remote segments. A segment counts for
+//!   a replica only as far as its leader epochs agree with the replica's [`Lineage`].
+//! * A [`Planner`] decides what to copy, what to delete and where the log starts.
+//! * [`copy_segment`] and [`delete_segments`] carry out these decisions, in the order that makes them safe, through the
+//!   traits [`ObjectStore`] and [`MetadataLog`]. They work with any executor.
+//! * A [`RemoteReader`] serves reads from its cache and returns the [`Download`]s that it needs. It never waits.
+//! * [`Layout`] is the format of the objects: that of Aiven's plugin for Kafka.
+#![doc = include_str!("../README.md")]
+
+#[allow(
+    unused_variables,
+    reason = "generated code has the same shape regardless of a message's fields"
+)]
+pub mod generated;
+
+mod cache;
+mod catalog;
+mod download;
+mod event;
+mod jobs;
+mod layout;
+mod lineage;
+mod planner;
+mod reader;
+mod segment;
+mod segments;
+mod store;
+mod verify;
+mod view;
+
+pub use cache::{CacheLimits, CacheStats};
+pub use catalog::Catalog;
+pub use download::{Download, Downloaded};
+pub use event::{Event, InvalidEvent, METADATA_TOPIC, metadata_partition};
+pub use jobs::{JobError, copy_segment, delete_segments};
+pub use layout::{Compression, CustomFields, Layout, ObjectKeys};
+pub use lineage::Lineage;
+pub use planner::{Mode, Plan, Planner, Policy, TierStats};
+pub use reader::{ReadError, ReadRequest, RemoteLog, RemoteReader, RemoteRecords};
+pub use segment::{PartitionId, RemoteSegment, SegmentState, TopicIdPartition};
+pub use segments::{Extent, PartitionSegments};
+pub use store::{MetadataLog, ObjectStore, StoreError, Upload};
+pub use verify::verify_segment;
+pub use view::{LogView, ReplicaView};
+
+/// The schema of the messages in [`generated`], for tools that show them as JSON.
+pub const SCHEMA: &str = include_str!("../schemas/remote-log-metadata.schema");

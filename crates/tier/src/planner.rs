@@ -1,0 +1,376 @@
+//! Decides what one replica copies and deletes, and where its log starts.
+//!
+//! Kafka's records carry no leader epoch of their writer, so nothing stops a deposed leader from writing them. Every
+//! deletion is therefore one that stays right under any later leader, and a stale catalog only causes a duplicate copy.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use ottla_log::{ClosedSegment, ExportJob, LogError, Storage};
+use ottla_replica::Replica;
+use ottla_types::{LeaderEpoch, MonoTime, Now, Offset, Uuid, WallTime};
+
+use crate::segment::{RemoteSegment, SegmentState};
+use crate::segments::{Extent, PartitionSegments};
+use crate::view::{LeaderView, LogView, ReplicaView};
+
+/// The maximum number of segments in one deletion. Their objects fit in one request of S3.
+const DELETIONS_MAX: usize = 300;
+
+type EpochStart = (LeaderEpoch, Offset);
+
+/// How a topic uses remote storage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mode {
+    /// `remote.storage.enable=true`.
+    Enabled,
+    /// `remote.log.copy.disable=true`: existing remote segments are read and expire.
+    CopyDisabled,
+    /// `remote.storage.enable=false`: any remaining remote segments are deleted.
+    #[default]
+    Disabled,
+}
+
+/// The settings that a [`Planner`] applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Policy {
+    /// How the topic uses remote storage.
+    pub mode: Mode,
+    /// `retention.ms`; `None` for no limit.
+    pub retention: Option<Duration>,
+    /// `retention.bytes`; `None` for no limit.
+    pub retention_bytes: Option<u64>,
+    /// A segment is copied once its last write is this old, or `copy_lag_bytes` follow it. With neither limit, it is
+    /// copied immediately.
+    pub copy_lag: Option<Duration>,
+    /// See `copy_lag`.
+    pub copy_lag_bytes: Option<u64>,
+    /// How long an unneeded segment is kept for reads that are in progress.
+    pub delete_delay: Duration,
+    /// How long an unneeded, unfinished copy is kept, because a request of its upload may still complete.
+    pub upload_timeout: Duration,
+}
+
+/// A replica's state, for metrics and tools.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TierStats {
+    /// The number of remote segments in any state.
+    pub segments: u64,
+    /// The size of the finished remote segments, including their overlaps.
+    pub bytes: u64,
+    /// The number of closed local segments without a copy.
+    pub copy_lag_segments: u64,
+    /// Their size.
+    pub copy_lag_bytes: u64,
+    /// The time of the last write to the oldest of them.
+    pub oldest_uncopied: Option<WallTime>,
+    /// The number of remote segments that are waiting for their deletion.
+    pub delete_lag_segments: u64,
+    /// Their size.
+    pub delete_lag_bytes: u64,
+    /// The number of offsets in the log that are neither local nor in a remote segment.
+    pub missing_offsets: u64,
+}
+
+/// What to do next. Each part is repeated in later plans until it is done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The new log start offset.
+    pub log_start: Option<Offset>,
+    /// The base offset of the local segment to [copy](crate::copy_segment).
+    pub copy: Option<Offset>,
+    /// The segments to [delete](crate::delete_segments).
+    pub delete: Vec<RemoteSegment>,
+    /// When the plan changes even if the replica and the catalog do not, apart from retention by time.
+    pub next_change: Option<MonoTime>,
+    /// The replica's state.
+    pub stats: TierStats,
+    leader_epoch: Option<LeaderEpoch>,
+    /// The local offsets that have a copy, and the leader epoch of the last one.
+    copied: (Range<Offset>, Option<LeaderEpoch>),
+    /// Leader epochs that the log has lost, and the first one that it had when they were derived.
+    lost_epochs: (Vec<EpochStart>, Option<EpochStart>),
+}
+
+impl Plan {
+    /// Applies the parts that change the replica, as far as they still hold, and returns whether the log start offset
+    /// has advanced.
+    ///
+    /// # Errors
+    /// The log has failed.
+    pub fn apply<S: Storage>(&self, replica: &mut Replica<S>) -> Result<bool, LogError> {
+        let log = replica.log_mut();
+        if !log.is_tiered() {
+            return Ok(false);
+        }
+        if log.leader_epochs().first() == self.lost_epochs.1.as_ref() {
+            log.prepend_leader_epochs(&self.lost_epochs.0);
+        }
+        log.set_copied(self.copied.0.clone(), self.copied.1);
+        let (before, epoch) = (log.log_start_offset(), replica.leader().map(|it| it.epoch()));
+        match self.log_start.filter(|_| epoch == self.leader_epoch) {
+            Some(start) => {
+                Ok(before < replica.delete_records(start.min(replica.high_watermark()))?)
+            }
+            None => Ok(false),
+        }
+    }
+
+    /// Prepares the planned copy; `None` if the replica has changed so that it is no longer allowed.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn prepare_copy<S: Storage>(
+        &self,
+        replica: &mut Replica<S>,
+    ) -> Result<Option<ExportJob<S>>, LogError> {
+        let (stable_to, epoch) =
+            (replica.last_stable_offset(), replica.leader().map(|it| it.epoch()));
+        let log = replica.log_mut();
+        let planned = log.closed_segments().find(|it| Some(it.offsets.start) == self.copy);
+        match planned.filter(|it| {
+            it.offsets.end <= stable_to && epoch == self.leader_epoch && log.is_tiered()
+        }) {
+            Some(segment) => log.prepare_export(segment.offsets.start),
+            None => Ok(None),
+        }
+    }
+}
+
+/// Plans for one partition. Use it only with a catalog that has caught up with the metadata topic.
+#[derive(Clone, Debug, Default)]
+pub struct Planner {
+    leader_epoch: Option<LeaderEpoch>,
+    /// When each segment was first found to be unneeded, in this leader epoch.
+    unneeded_since: BTreeMap<Uuid, MonoTime>,
+    /// Whether the last plan was made with [`Mode::Disabled`].
+    was_disabled: bool,
+    /// Until then, a deletion that started while tiering was disabled may still be committed, so no copy is relied on.
+    settled_at: MonoTime,
+}
+
+impl Planner {
+    /// Plans for a replica, whether it is the leader or not.
+    pub fn plan(
+        &mut self,
+        view: &ReplicaView,
+        segments: &PartitionSegments,
+        policy: &Policy,
+        now: Now,
+    ) -> Plan {
+        let (log, leader_epoch) = (&view.log, view.leader_epoch());
+        if std::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
+            self.unneeded_since.clear();
+        }
+        if std::mem::replace(&mut self.was_disabled, policy.mode == Mode::Disabled) {
+            self.settled_at = now.mono.after(policy.upload_timeout);
+        }
+        if policy.mode == Mode::Disabled {
+            let is_own =
+                |it: &RemoteSegment| leader_epoch.is_some() && it.last_epoch() <= leader_epoch;
+            return self.plan_deletions(segments, is_own, policy, now.mono);
+        }
+        let lost_epochs = lost_epochs(log, segments);
+        if !lost_epochs.is_empty() {
+            return Plan { lost_epochs: (lost_epochs, log.lineage.first()), ..Plan::default() };
+        }
+        let is_unneeded = |it: &RemoteSegment| {
+            view.leader.is_some_and(|leader| is_unneeded(it, log, &leader, segments))
+        };
+        let mut plan = self.plan_deletions(segments, is_unneeded, policy, now.mono);
+        let copied_to = segments.covered_to(log.local_start, &log.lineage, Offset(u64::MAX));
+        let last_epoch = copied_to.0.checked_sub(1).and_then(|it| log.lineage.epoch_at(Offset(it)));
+        if self.settled_at <= now.mono {
+            plan.copied = (log.local_start..copied_to, last_epoch);
+        }
+        let extents = segments.extents(log.log_start, &log.lineage);
+        let extents: Vec<_> = extents.take_while(|it| it.offsets.start < copied_to).collect();
+        let gaps = gaps(log, &extents);
+        plan.stats.missing_offsets = gaps.iter().map(|gap| gap.end.since(gap.start)).sum();
+        let Some(leader) = view.leader else { return plan };
+        let starts = [
+            start_after_gaps(log, &gaps, segments),
+            start_by_age(&extents, policy, now.wall),
+            start_by_size(view, &extents, copied_to, policy),
+        ];
+        plan.log_start = starts.into_iter().flatten().max().filter(|start| log.log_start < *start);
+        plan.leader_epoch = leader_epoch;
+        if policy.mode == Mode::Enabled {
+            plan_copy(&mut plan, (view, copied_to), &leader, policy, now);
+        }
+        plan
+    }
+
+    /// Plans the deletion of all segments of a deleted topic's partition.
+    pub fn plan_for_deleted_topic(
+        &mut self,
+        segments: &PartitionSegments,
+        policy: &Policy,
+        now: MonoTime,
+    ) -> Plan {
+        self.plan_deletions(segments, |_| true, policy, now)
+    }
+
+    fn plan_deletions(
+        &mut self,
+        segments: &PartitionSegments,
+        is_unneeded: impl Fn(&RemoteSegment) -> bool,
+        policy: &Policy,
+        now: MonoTime,
+    ) -> Plan {
+        let (mut plan, known) = (Plan::default(), std::mem::take(&mut self.unneeded_since));
+        for segment in segments.iter() {
+            plan.stats.segments += 1;
+            plan.stats.bytes += if segment.is_finished() { segment.bytes.into() } else { 0 };
+            if !is_unneeded(segment) {
+                continue;
+            }
+            plan.stats.delete_lag_segments += 1;
+            plan.stats.delete_lag_bytes += u64::from(segment.bytes);
+            let since = known.get(&segment.id).copied().unwrap_or(now);
+            self.unneeded_since.insert(segment.id, since);
+            let due = since.after(match segment.state {
+                SegmentState::CopyStarted => policy.delete_delay.max(policy.upload_timeout),
+                SegmentState::CopyFinished => policy.delete_delay,
+                SegmentState::DeleteStarted | SegmentState::DeleteFinished => Duration::ZERO,
+            });
+            if now < due {
+                plan.next_change = plan.next_change.into_iter().chain([due]).min();
+            } else if plan.delete.len() < DELETIONS_MAX {
+                plan.delete.push(segment.clone());
+            }
+        }
+        plan
+    }
+}
+
+/// The leader epochs that the log lacks, because its checkpoint file was lost or its first offsets have no records.
+fn lost_epochs(log: &LogView, segments: &PartitionSegments) -> Vec<(LeaderEpoch, Offset)> {
+    let found = segments.epochs_before(&log.lineage, log.log_start);
+    match log.lineage.first() {
+        Some((epoch, start)) if found.is_empty() && log.local_start < start => {
+            vec![(epoch, log.local_start)]
+        }
+        _ => found,
+    }
+}
+
+/// Whether no replica needs the segment, now or under any later leader.
+fn is_unneeded(
+    segment: &RemoteSegment,
+    log: &LogView,
+    leader: &LeaderView,
+    segments: &PartitionSegments,
+) -> bool {
+    if segment.state == SegmentState::DeleteStarted {
+        return true;
+    }
+    // Only a later leader can have copied such a segment, and this one does not know its log.
+    if Some(leader.epoch) < segment.last_epoch() {
+        return false;
+    }
+    if segment.offsets.end <= leader.isr_log_start {
+        return true;
+    }
+    let common = log.lineage.common_offsets(segment);
+    // In Kafka's catalog, a finished segment replaces the earlier ones with its start offset, even after its deletion.
+    if segment.is_finished() && !common.is_empty() {
+        return false;
+    }
+    // A replica outside the ISR may still have discarded records, and win another unclean election.
+    let is_discarded = || leader.is_fully_replicated && log.lineage.contradicts(segment);
+    let is_unused = common.end == segment.offsets.end && !common.is_empty() || is_discarded();
+    // An unfinished copy may still finish just before its deletion starts, and other replicas would rely on it at once.
+    // So other segments must hold everything that it shares with this log.
+    let from = segment.offsets.start.max(leader.isr_log_start);
+    let is_replaced = || common.end <= segments.covered_to(from, &log.lineage, common.end);
+    is_unused && (is_replaced() || common.is_empty() && log.lineage.start() <= from)
+}
+
+/// The offsets in the log that are neither local nor in a remote segment.
+fn gaps(log: &LogView, extents: &[Extent<'_>]) -> Vec<Range<Offset>> {
+    let ends = [log.log_start].into_iter().chain(extents.iter().map(|it| it.offsets.end));
+    let starts = extents.iter().map(|it| it.offsets.start).chain([log.local_start]);
+    ends.zip(starts)
+        .map(|(from, to)| from..to.min(log.local_start))
+        .filter(|gap| !gap.is_empty())
+        .collect()
+}
+
+/// Moves the log start offset past a gap only on evidence that its records were deleted on purpose. Otherwise the
+/// metadata may be missing, and the gap stays an error.
+fn start_after_gaps(
+    log: &LogView,
+    gaps: &[Range<Offset>],
+    segments: &PartitionSegments,
+) -> Option<Offset> {
+    // A log keeps its epochs back to its start, and the catalog has no earlier ones. So the start was raised, and its
+    // checkpoint is outdated: after a crash, or because tiering was enabled while the broker was down.
+    let known_from = log.lineage.start().min(log.local_start);
+    // An earlier leader has applied retention while this replica was out of sync.
+    let deleted = gaps.iter().map(|gap| gap.end).filter(|end| *end <= segments.deleted_to()).max();
+    deleted.max(Some(known_from))
+}
+
+fn start_by_age(extents: &[Extent<'_>], policy: &Policy, now: WallTime) -> Option<Offset> {
+    let oldest = now.minus(policy.retention?).timestamp();
+    let expired = extents.iter().take_while(|it| it.segment.max_timestamp < oldest);
+    expired.last().map(|it| it.offsets.end)
+}
+
+/// The last segment boundary after which at least `retention.bytes` remain. The size of a part of a segment is unknown
+/// and counts as zero, so that overlaps can only delay a deletion.
+fn start_by_size(
+    view: &ReplicaView,
+    extents: &[Extent<'_>],
+    copied_to: Offset,
+    policy: &Policy,
+) -> Option<Offset> {
+    let limit = policy.retention_bytes?;
+    let overlapping = view.closed.iter().filter(|it| it.offsets.start < copied_to);
+    let mut remaining = view.local_bytes - overlapping.map(|it| it.bytes).sum::<u64>();
+    // The active segment overlaps a copy if an earlier leader has rolled before this replica did.
+    if view.closed.last().map_or(view.log.local_start, |last| last.offsets.end) < copied_to {
+        remaining = 0;
+    }
+    for extent in extents.iter().rev() {
+        if limit <= remaining {
+            return Some(extent.offsets.end);
+        }
+        if extent.offsets == extent.segment.offsets {
+            remaining += u64::from(extent.segment.bytes);
+        }
+    }
+    None
+}
+
+fn plan_copy(
+    plan: &mut Plan,
+    (view, copied_to): (&ReplicaView, Offset),
+    leader: &LeaderView,
+    policy: &Policy,
+    now: Now,
+) {
+    let is_copied = |it: &ClosedSegment| it.offsets.end <= copied_to;
+    let (copied, uncopied) = view.closed.split_at(view.closed.partition_point(is_copied));
+    plan.stats.copy_lag_segments = uncopied.len() as u64;
+    plan.stats.copy_lag_bytes = uncopied.iter().map(|it| it.bytes).sum();
+    plan.stats.oldest_uncopied = uncopied.first().map(|it| it.modified);
+    let Some(next) = uncopied.first().filter(|it| it.offsets.end <= leader.stable_to) else {
+        return;
+    };
+    let newer_bytes = view.local_bytes - next.bytes - copied.iter().map(|it| it.bytes).sum::<u64>();
+    let is_due = match (policy.copy_lag, policy.copy_lag_bytes) {
+        (None, None) => true,
+        (age, bytes) => {
+            age.is_some_and(|age| age.is_zero() || next.modified.plus(age) <= now.wall)
+                || bytes.is_some_and(|bytes| bytes <= newer_bytes)
+        }
+    };
+    plan.copy = is_due.then_some(next.offsets.start);
+}

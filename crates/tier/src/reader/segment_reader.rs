@@ -1,0 +1,194 @@
+//! Reads the batches of one remote segment from cached blocks.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+
+use bytes::Bytes;
+use ottla_record::format::HEADER_LEN;
+use ottla_record::{BatchHeader, check_crc};
+use ottla_types::{MonoTime, Offset};
+
+use super::{ReadError, RemoteLog, RemoteReader};
+use crate::download::{CacheKey, Cached, SegmentInfo, Target};
+use crate::lineage::epoch_at;
+use crate::segment::RemoteSegment;
+
+pub(super) struct SegmentReader<'a> {
+    reader: &'a RemoteReader,
+    log: RemoteLog<'a>,
+    segment: &'a RemoteSegment,
+    pub(super) info: Arc<SegmentInfo>,
+    now: MonoTime,
+    /// Consecutive blocks with their indexes. Holding them makes the read independent of evictions.
+    blocks: Vec<(u64, Bytes)>,
+    /// The position of the next batch.
+    pub(super) position: u64,
+    /// The offset after the previous batch.
+    next_offset: Offset,
+}
+
+impl<'a> SegmentReader<'a> {
+    pub(super) fn open(
+        reader: &'a RemoteReader,
+        log: RemoteLog<'a>,
+        segment: &'a RemoteSegment,
+        now: MonoTime,
+    ) -> Poll<Result<Self, ReadError>> {
+        let info = ready!(reader.info(&log.view.partition, segment, now))?;
+        let next_offset = segment.offsets.start;
+        Poll::Ready(Ok(Self {
+            reader,
+            log,
+            segment,
+            info,
+            now,
+            blocks: Vec::new(),
+            position: 0,
+            next_offset,
+        }))
+    }
+
+    /// Moves to the batch that contains `offset`, or to the next one.
+    pub(super) fn seek(&mut self, offset: Offset) -> Poll<Result<(), ReadError>> {
+        self.position = self.info.summary.position_of_offset(offset);
+        let hint = self.position;
+        while let Some(header) = ready!(self.peek())? {
+            if 0 < hint && self.position == hint && offset < header.base_offset {
+                let reason = format!("the offset index skips offset {offset}");
+                return Poll::Ready(Err(self.reject(CacheKey::Info(self.segment.id), reason)));
+            }
+            if offset < header.next_offset() {
+                break;
+            }
+            self.skip(&header);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// The header of the next batch; `None` at the end of the segment.
+    pub(super) fn peek(&mut self) -> Poll<Result<Option<BatchHeader>, ReadError>> {
+        let (position, size) = (self.position, self.info.blocks.segment_bytes);
+        if position == size {
+            return Poll::Ready(Ok(None));
+        }
+        if size < position + HEADER_LEN as u64 {
+            let reason = format!("no batch can start at byte {position} of {size}");
+            return Poll::Ready(Err(self.reject(CacheKey::Info(self.segment.id), reason)));
+        }
+        let bytes = ready!(self.bytes(position..position + HEADER_LEN as u64))?;
+        let header =
+            BatchHeader::parse(&bytes).map_err(|error| self.reject_batch(HEADER_LEN, &error))?;
+        // No batch checksum covers these fields.
+        let epoch = epoch_at(self.segment.epochs(), header.base_offset).map(|(epoch, _)| epoch);
+        if size < position + header.total_len() as u64
+            || header.base_offset < self.next_offset
+            || self.segment.offsets.end < header.next_offset()
+            || header.leader_epoch.zip(epoch).is_some_and(|(is, should)| is != should)
+        {
+            return Poll::Ready(Err(
+                self.reject_batch(HEADER_LEN, &"wrong length, offset or leader epoch")
+            ));
+        }
+        Poll::Ready(Ok(Some(header)))
+    }
+
+    pub(super) fn skip(&mut self, header: &BatchHeader) {
+        self.position += header.total_len() as u64;
+        self.next_offset = header.next_offset();
+    }
+
+    /// Loads and verifies the next batch, and moves past it.
+    pub(super) fn load(&mut self, header: &BatchHeader) -> Poll<Result<(), ReadError>> {
+        let range = self.position..self.position + header.total_len() as u64;
+        ready!(self.hold(range.clone()))?;
+        if !self.info.blocks.has_checksums() {
+            let bytes = ready!(self.bytes(range))?;
+            check_crc(&bytes).map_err(|error| self.reject_batch(bytes.len(), &error))?;
+        }
+        self.skip(header);
+        Poll::Ready(Ok(()))
+    }
+
+    /// The bytes of a range within the segment. They are copied only if they span several blocks.
+    pub(super) fn bytes(&mut self, range: Range<u64>) -> Poll<Result<Bytes, ReadError>> {
+        let indexes = ready!(self.hold(range.clone()))?;
+        let block_bytes = self.info.blocks.block_bytes;
+        let first = self.blocks.partition_point(|(index, _)| *index < indexes.start);
+        let held = self.blocks.iter().skip(first).take_while(|(index, _)| *index < indexes.end);
+        let mut parts = held.map(|(index, block)| {
+            let within = |at: u64| {
+                usize::try_from(at.saturating_sub(index * block_bytes)).unwrap_or(usize::MAX)
+            };
+            block.slice(within(range.start)..within(range.end).min(block.len()))
+        });
+        Poll::Ready(Ok(match indexes.end - indexes.start {
+            1 => parts.next().unwrap_or_default(),
+            _ => parts.collect::<Vec<_>>().concat().into(),
+        }))
+    }
+
+    fn block_indexes(&self, range: &Range<u64>) -> Range<u64> {
+        range.start / self.info.blocks.block_bytes..range.end.div_ceil(self.info.blocks.block_bytes)
+    }
+
+    /// Takes the blocks of a range from the cache, and returns their indexes. Requests all missing ones at once.
+    fn hold(&mut self, range: Range<u64>) -> Poll<Result<Range<u64>, ReadError>> {
+        let (indexes, partition) = (self.block_indexes(&range), &self.log.view.partition);
+        let mut is_complete = true;
+        for index in indexes.clone() {
+            let Err(at) = self.blocks.binary_search_by_key(&index, |(index, _)| *index) else {
+                continue;
+            };
+            let (key, block) =
+                (CacheKey::Block(self.segment.id, index), self.info.blocks.get(index));
+            let block = block.expect("the range is within the segment");
+            let download =
+                || self.reader.download(partition, self.segment, key, Target::Block(block));
+            let cache = &mut self.reader.state.lock().cache;
+            let blocks = &self.info.blocks;
+            let needed =
+                ((indexes.end - indexes.start) * blocks.block_bytes).min(blocks.segment_bytes);
+            if (cache.read_ahead_budget() as u64) < needed {
+                return Poll::Ready(Err(ReadError::CacheTooSmall(needed)));
+            }
+            match cache.get((partition.id(), key), self.now, download)? {
+                Poll::Ready(Cached::Block(bytes)) => self.blocks.insert(at, (index, bytes)),
+                Poll::Ready(Cached::Info(_)) => {
+                    unreachable!("the key determines the kind of entry")
+                }
+                Poll::Pending => is_complete = false,
+            }
+        }
+        if is_complete { Poll::Ready(Ok(indexes)) } else { Poll::Pending }
+    }
+
+    /// Lets the cache evict the blocks before the next batch first.
+    pub(super) fn release_passed_blocks(&mut self) {
+        let blocks = &self.info.blocks;
+        let current = match self.position == blocks.segment_bytes {
+            true => blocks.count(),
+            false => self.position / blocks.block_bytes,
+        };
+        let cache = &mut self.reader.state.lock().cache;
+        for (index, _) in self.blocks.extract_if(.., |(index, _)| *index < current) {
+            cache.mark_passed(CacheKey::Block(self.segment.id, index));
+        }
+    }
+
+    /// Reports that the `len` bytes at the current position are corrupt.
+    pub(super) fn reject_batch(&self, len: usize, problem: &dyn std::fmt::Display) -> ReadError {
+        let reason = format!("the batch at byte {} is corrupt: {problem}", self.position);
+        let keys = self.block_indexes(&(self.position..self.position + len as u64));
+        let keys = keys.map(|index| CacheKey::Block(self.segment.id, index));
+        keys.for_each(|key| drop(self.reject(key, reason.clone())));
+        // Without checksums, the position may have come from a corrupt download of the index.
+        self.reject(CacheKey::Info(self.segment.id), reason)
+    }
+
+    fn reject(&self, key: CacheKey, reason: String) -> ReadError {
+        let error = self.reader.corruption(&self.log.view.partition, self.segment, reason);
+        self.reader.state.lock().cache.reject(key, error.clone(), self.now);
+        error
+    }
+}

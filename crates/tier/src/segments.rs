@@ -1,0 +1,199 @@
+//! The remote segments of one partition.
+//!
+//! Replicas roll their segments at different offsets, so segments that different leaders have copied overlap. After an
+//! unclean election, several segments may also hold different records at the same offset.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use ottla_types::{LeaderEpoch, Offset, Uuid};
+
+use crate::event::Event;
+use crate::lineage::{Lineage, epoch_at};
+use crate::segment::{RemoteSegment, SegmentState};
+
+/// The segments of one partition whose objects may exist.
+#[derive(Clone, Debug, Default)]
+pub struct PartitionSegments {
+    /// Ordered by start offset.
+    segments: VecDeque<RemoteSegment>,
+    /// The largest number of offsets that a segment has had. Bounds the search for overlapping segments.
+    offsets_max: u64,
+    deleted_to: Offset,
+    version: u64,
+}
+
+/// A range of a log's offsets, and a finished segment that holds their records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Extent<'a> {
+    /// The segment.
+    pub segment: &'a RemoteSegment,
+    /// The offsets.
+    pub offsets: Range<Offset>,
+}
+
+impl Extent<'_> {
+    /// Whether the log shares the segment's last record. Kafka uses only such segments.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.offsets.end == self.segment.offsets.end
+    }
+}
+
+impl PartitionSegments {
+    /// Applies an event, and returns whether it changed anything. As in Kafka, a repeated or outdated event is dropped.
+    pub fn apply(&mut self, event: Event) -> bool {
+        match event {
+            Event::CopyStarted(segment) => {
+                let start = segment.offsets.start;
+                let at = self.segments.partition_point(|it| it.offsets.start <= start);
+                let mut same_start =
+                    self.segments.range(..at).rev().take_while(|it| it.offsets.start == start);
+                if same_start.any(|it| it.id == segment.id) {
+                    return false;
+                }
+                self.offsets_max = self.offsets_max.max(segment.offsets.end.since(start));
+                if self.segments.len() == self.segments.capacity() {
+                    // Doubling would waste up to half of the memory.
+                    self.segments.reserve_exact(1 + self.segments.len() / 4);
+                }
+                self.segments.insert(at, segment);
+            }
+            Event::Update { id, state, custom_metadata } => {
+                let Some(at) = self.position(id) else { return false };
+                let is_first = || !self.segments.range(..at).any(RemoteSegment::is_finished);
+                let is_expiring = SegmentState::CopyFinished < state && is_first();
+                let found = self.segments.get_mut(at).filter(|it| it.state.may_become(state));
+                let Some(segment) = found else { return false };
+                if segment.is_finished() && is_expiring {
+                    self.deleted_to = self.deleted_to.max(segment.offsets.end);
+                }
+                segment.state = state;
+                segment.custom_metadata =
+                    custom_metadata.or_else(|| segment.custom_metadata.take());
+                if state == SegmentState::DeleteFinished {
+                    self.segments.remove(at);
+                }
+            }
+        }
+        self.version += 1;
+        true
+    }
+
+    /// Searches from both ends, because copies finish at the end and deletions happen at the start.
+    fn position(&self, id: Uuid) -> Option<usize> {
+        let len = self.segments.len();
+        let from_both_ends = (0..len.div_ceil(2)).flat_map(|at| [len - 1 - at, at]);
+        from_both_ends.into_iter().find(|at| self.segments.get(*at).is_some_and(|it| it.id == id))
+    }
+
+    /// The segment with this id.
+    pub fn get(&self, id: Uuid) -> Option<&RemoteSegment> {
+        self.segments.get(self.position(id)?)
+    }
+
+    /// All segments, ordered by start offset.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &RemoteSegment> {
+        self.segments.iter()
+    }
+
+    /// Whether there is no segment.
+    pub fn is_empty(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    /// The number of events that have changed anything.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The largest end offset of a segment that was deleted while it was the first finished one, as retention does it.
+    pub(crate) fn deleted_to(&self) -> Offset {
+        self.deleted_to
+    }
+
+    /// The finished segments that have this offset, in any lineage.
+    fn containing(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
+        let after = self.segments.partition_point(|it| it.offsets.start <= offset);
+        let earlier = self.segments.range(..after).rev();
+        earlier
+            .take_while(move |it| offset.since(it.offsets.start) < self.offsets_max)
+            .filter(move |it| it.is_finished() && offset < it.offsets.end)
+    }
+
+    /// The segment from which to read `offset`, with the offsets that it holds from there on. Prefers a segment that
+    /// belongs to the log entirely, and then the one that reaches furthest.
+    pub fn locate(&self, offset: Offset, lineage: &Lineage) -> Option<Extent<'_>> {
+        let extents = self.containing(offset).filter_map(|segment| {
+            let common = lineage.common_offsets(segment);
+            common.contains(&offset).then_some(Extent { segment, offsets: offset..common.end })
+        });
+        extents.max_by_key(|extent| (extent.is_complete(), extent.offsets.end))
+    }
+
+    /// Covers the offsets from `from` on, as far as there are segments. Skips offsets that have no copy.
+    pub(crate) fn extents<'a>(
+        &'a self,
+        from: Offset,
+        lineage: &'a Lineage,
+    ) -> impl Iterator<Item = Extent<'a>> {
+        let next = move |offset: Offset| {
+            self.locate(offset, lineage).or_else(|| {
+                let after = self
+                    .segments
+                    .partition_point(|it| it.offsets.start.plus(self.offsets_max) <= offset);
+                let common = self
+                    .segments
+                    .range(after..)
+                    .filter(|it| it.is_finished())
+                    .map(|it| lineage.common_offsets(it));
+                let start =
+                    common.into_iter().find(|it| offset < it.start && !it.is_empty())?.start;
+                self.locate(start, lineage)
+            })
+        };
+        std::iter::successors(next(from), move |previous| next(previous.offsets.end))
+    }
+
+    /// The end of the offsets from `from` on that are covered, without a gap, by segments that belong to the log
+    /// entirely.
+    pub(crate) fn covered_to(&self, from: Offset, lineage: &Lineage, enough: Offset) -> Offset {
+        let mut end = from;
+        while end < enough
+            && let Some(extent) = self.locate(end, lineage).filter(Extent::is_complete)
+        {
+            end = extent.offsets.end;
+        }
+        end
+    }
+
+    /// Derives the leader epochs from `from` up to the first one that the lineage has. Where segments disagree, the
+    /// highest epoch wins, because the others have lost an unclean election.
+    pub(crate) fn epochs_before(
+        &self,
+        lineage: &Lineage,
+        from: Offset,
+    ) -> Vec<(LeaderEpoch, Offset)> {
+        let (mut epochs, mut start) = (Vec::new(), lineage.start());
+        let mut next_epoch = lineage.first().map(|(epoch, _)| epoch);
+        while from < start {
+            let last = Offset(start.0 - 1);
+            let candidates = self.containing(last).filter_map(|segment| {
+                let (epoch, _) = epoch_at(segment.epochs(), last)?;
+                let overlapping =
+                    epoch_at(segment.epochs(), start).filter(|_| start < segment.offsets.end);
+                let agrees = overlapping.is_some_and(|(other, _)| Some(other) == next_epoch);
+                next_epoch.is_none_or(|next| epoch <= next).then_some((agrees, epoch, segment))
+            });
+            let Some((.., segment)) = candidates.max_by_key(|it| (it.0, it.1)) else { break };
+            for &(epoch, first) in segment.epochs().iter().rev().filter(|(_, first)| *first <= last)
+            {
+                epochs.pop_if(|later: &mut (LeaderEpoch, Offset)| later.0 == epoch);
+                epochs.push((epoch, first));
+                (next_epoch, start) = (Some(epoch), first);
+            }
+        }
+        epochs.reverse();
+        epochs
+    }
+}

@@ -1,0 +1,148 @@
+//! What all parts of tiered storage share.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ottla_config::{Layers, TieringConfig};
+use ottla_metrics::Definition;
+use ottla_node_context::{Forwarder, NodeContext};
+use ottla_objects::Bucket;
+use ottla_partitions::{Partitions, ReplicaManager};
+use ottla_tier::{CacheLimits, Compression, Layout, RemoteReader, TopicIdPartition};
+use ottla_types::{MonoTime, format_with_causes};
+use parking_lot::{Mutex, RwLock};
+use tokio::runtime::Handle;
+
+use crate::metadata::MetadataTopic;
+use crate::store::{MeteredStore, Throttle};
+
+/// A dead store fails the same way for every partition, so each kind of problem is logged at most this often.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(crate) struct Context {
+    pub(crate) node: Arc<NodeContext>,
+    /// Weak, because the partitions refer to this context.
+    pub(crate) partitions: Weak<Partitions>,
+    pub(crate) controller: Forwarder,
+    pub(crate) runtime: Handle,
+    pub(crate) layout: Layout,
+    pub(crate) store: MeteredStore,
+    pub(crate) metadata: MetadataTopic,
+    pub(crate) reader: RemoteReader,
+    pub(crate) fetch_throttle: Throttle,
+    /// Each copy's thread holds a read lock. A copy would panic if the runtime's timers stopped before it did.
+    pub(crate) copy_threads: RwLock<()>,
+    /// The settings, and the configs that they were parsed from.
+    config: Mutex<(Arc<TieringConfig>, Weak<Layers>)>,
+    /// For each kind of warning: when it may be logged again, and how many were suppressed.
+    warnings: Mutex<BTreeMap<&'static str, (MonoTime, u64)>>,
+}
+
+impl std::fmt::Debug for Context {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Context").finish_non_exhaustive()
+    }
+}
+
+impl Context {
+    pub(crate) fn new(
+        config: TieringConfig,
+        bucket: Bucket,
+        replicas: &ReplicaManager,
+        controller: Forwarder,
+        runtime: Handle,
+    ) -> Arc<Self> {
+        let (node, layout, mut limits) =
+            (replicas.node.clone(), layout(&config), CacheLimits::default());
+        let to_usize = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+        (limits.bytes, limits.read_ahead_bytes) =
+            (to_usize(config.cache_bytes), to_usize(config.read_ahead_bytes));
+        Arc::new(Self {
+            partitions: Arc::downgrade(&replicas.partitions),
+            store: MeteredStore::new(bucket, node.clone()),
+            metadata: MetadataTopic::new(node.clone()),
+            reader: RemoteReader::new(layout.clone(), limits),
+            fetch_throttle: Throttle::new(node.clock),
+            config: Mutex::new((Arc::new(config), Weak::new())),
+            warnings: Mutex::default(),
+            copy_threads: RwLock::default(),
+            node,
+            controller,
+            runtime,
+            layout,
+        })
+    }
+
+    pub(crate) fn config(&self) -> Arc<TieringConfig> {
+        self.config.lock().0.clone()
+    }
+
+    /// Applies the dynamic configs, if they have changed.
+    pub(crate) fn reload_config(&self) {
+        let layers = self.node.layers.load_full();
+        if self.config.lock().1.as_ptr() == Arc::as_ptr(&layers) {
+            return;
+        }
+        let config = match TieringConfig::read(layers.texts()) {
+            Ok(Some(config)) => Arc::new(config),
+            other => {
+                tracing::warn!(errors = ?other.err(), "ignoring invalid dynamic configs of tiered storage");
+                self.config()
+            }
+        };
+        self.store.copy_throttle.set_quota(config.copy_quota);
+        self.fetch_throttle.set_quota(config.fetch_quota);
+        *self.config.lock() = (config, Arc::downgrade(&layers));
+    }
+
+    /// Counts events in one of Kafka's per-topic meters, and in the broker's total.
+    pub(crate) fn mark(
+        &self,
+        meter: &'static Definition,
+        partition: &TopicIdPartition,
+        count: u64,
+    ) {
+        self.node.metrics.meter(meter, &[]).mark(count);
+        // A deleted topic's metrics were removed, and must not come back.
+        if self.node.image.load().topic_by_id(partition.topic_id).is_some() {
+            self.node.metrics.meter(meter, &[("topic", partition.name.topic.as_str())]).mark(count);
+        }
+    }
+
+    /// Logs a problem, unless one of the same kind was logged recently.
+    pub(crate) fn warn(
+        &self,
+        problem: &'static str,
+        subject: &dyn std::fmt::Display,
+        error: &(dyn std::error::Error + 'static),
+    ) {
+        let (now, mut warnings) = (self.node.clock.now(), self.warnings.lock());
+        let (next, count) = warnings.entry(problem).or_default();
+        if now < *next {
+            *count += 1;
+            return;
+        }
+        *next = now.after(WARNING_INTERVAL);
+        let suppressed = Some(std::mem::take(count)).filter(|count| 0 < *count);
+        drop(warnings);
+        let (mut error, prefix) = (format_with_causes(error), &self.layout.key_prefix);
+        if self.config().masks_key_prefix && !prefix.is_empty() {
+            error = error.replace(prefix, "<prefix>/");
+        }
+        tracing::warn!(partition = %subject, %error, suppressed, "{problem}");
+    }
+}
+
+fn layout(config: &TieringConfig) -> Layout {
+    let mut layout = Layout::default();
+    (layout.key_prefix, layout.chunk_bytes) = (config.key_prefix.clone(), config.chunk_bytes);
+    layout.compression = match (config.compresses, config.skips_compressed) {
+        (false, _) => Compression::Never,
+        (true, true) => Compression::IfUncompressed,
+        (true, false) => Compression::Always,
+    };
+    let fields = &mut layout.custom_fields;
+    [fields.remote_size, fields.object_prefix, fields.object_key] = config.custom_fields;
+    layout
+}

@@ -1,0 +1,358 @@
+//! The thread that plans for every partition with remote segments, and starts its copies and deletions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use ottla_node_context::BrokerPhase;
+use ottla_partitions::{Partition, ReplicaManager};
+use ottla_tier::{Mode, PartitionId, Plan, Planner, Policy, TopicIdPartition};
+use ottla_types::{LeaderEpoch, MonoTime, WallTime};
+
+use crate::context::Context;
+use crate::deleted_topics::find_deleted_partitions;
+use crate::gauges::{Gauges, PartitionReport};
+use crate::jobs::{JobKind, JobRunner, JobSlot, Outcome};
+use crate::outage::Outage;
+use crate::reads::RemoteReads;
+
+/// How often all partitions are checked for changes. This bounds the delay until a copy starts.
+const TICK: Duration = Duration::from_millis(500);
+
+/// A partition whose segment cannot be copied is verified at most this often.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The factor by which other brokers wait longer than the responsible one before they delete a deleted topic's segments.
+const FALLBACK_DELAY_FACTOR: u32 = 10;
+
+pub(crate) enum Message {
+    JobEnded { partition: PartitionId, kind: JobKind, outcome: Outcome },
+    Stop,
+}
+
+/// A local replica that is tiered or has remote segments, or a deleted topic's partition.
+struct Tracked {
+    name: TopicIdPartition,
+    /// `None` for a deleted topic.
+    replica: Option<Arc<Partition>>,
+    is_attached: bool,
+    /// Whether the partition was found at the last tick. If not, it is kept only until its jobs have ended.
+    is_found: bool,
+    planner: Planner,
+    plan: Plan,
+    /// What the plan was made from: the replica's fingerprint, the catalog's version and the policy. `None` while the
+    /// catalog or the replica is unavailable.
+    inputs: Option<(u64, u64, Policy)>,
+    replan_at: MonoTime,
+    leader_epoch: Option<LeaderEpoch>,
+    is_disabled: bool,
+    scrub_at: MonoTime,
+    copy: JobSlot,
+    deletion: JobSlot,
+}
+
+impl Tracked {
+    fn new(name: TopicIdPartition) -> Self {
+        Self {
+            name,
+            replica: None,
+            is_attached: false,
+            is_found: true,
+            planner: Planner::default(),
+            plan: Plan::default(),
+            inputs: None,
+            replan_at: MonoTime::ZERO,
+            leader_epoch: None,
+            is_disabled: false,
+            scrub_at: MonoTime::ZERO,
+            copy: JobSlot::default(),
+            deletion: JobSlot::default(),
+        }
+    }
+
+    fn cancel_jobs(&mut self) {
+        self.copy.cancel();
+        self.deletion.cancel();
+    }
+
+    /// Cancels the jobs if the leader epoch has changed, or tiering was enabled or disabled.
+    fn follow_role(&mut self, leader_epoch: Option<LeaderEpoch>, policy: &Policy) {
+        let role = (leader_epoch, policy.mode == Mode::Disabled);
+        if role != (self.leader_epoch, self.is_disabled) {
+            self.cancel_jobs();
+        }
+        (self.leader_epoch, self.is_disabled) = role;
+    }
+
+    /// Drops the plan. The replica then keeps all its local segments.
+    fn suspend(&mut self) {
+        self.plan = Plan::default();
+        if let Some(replica) =
+            self.replica.clone().filter(|_| self.copy.is_running() || self.deletion.is_running())
+        {
+            self.follow_role(
+                replica.tier_view().and_then(|view| view.leader_epoch()),
+                &replica.tier_policy(),
+            );
+        }
+        if let Some(replica) = self.replica.as_ref().filter(|_| self.inputs.take().is_some()) {
+            replica.apply_tier_plan(&self.plan);
+        }
+        self.inputs = None;
+    }
+
+    /// Makes a new plan if anything has changed, and returns whether the log start offset has advanced.
+    fn replan(&mut self, context: &Context) -> bool {
+        let (id, now, config) =
+            (self.name.id(), context.node.clock.mono_and_wall(), context.config());
+        let fingerprint =
+            self.replica.as_ref().map_or(Some(0), |replica| replica.tier_fingerprint());
+        let Some(fingerprint) =
+            fingerprint.filter(|_| self.is_found && context.metadata.is_current(id))
+        else {
+            self.suspend();
+            return false;
+        };
+        let mut policy =
+            self.replica.as_ref().map(|replica| replica.tier_policy()).unwrap_or_default();
+        if self.replica.is_none() {
+            let factor = if context.metadata.is_owner_of(id) { 1 } else { FALLBACK_DELAY_FACTOR };
+            let delay = context.node.config.load().topic_defaults.file_delete_delay;
+            policy.delete_delay = delay.saturating_mul(factor);
+        }
+        policy.upload_timeout = config.upload_timeout;
+        let segments = context.metadata.segments(id);
+        let inputs = Some((fingerprint, segments.version(), policy));
+        if inputs == self.inputs && now.mono < self.replan_at {
+            return false;
+        }
+        self.plan = match self.replica.as_ref().map(|replica| replica.tier_view()) {
+            None => self.planner.plan_for_deleted_topic(&segments, &policy, now.mono),
+            Some(None) => Plan::default(),
+            Some(Some(view)) => {
+                self.follow_role(view.leader_epoch(), &policy);
+                self.planner.plan(&view, &segments, &policy, now)
+            }
+        };
+        let interval_end = now.mono.after(config.task_interval);
+        (self.inputs, self.replan_at) =
+            (inputs, self.plan.next_change.map_or(interval_end, |at| at.min(interval_end)));
+        self.replica.as_ref().is_some_and(|replica| replica.apply_tier_plan(&self.plan))
+    }
+
+    /// The job's place in its queue, if it is ready to start. The oldest records are copied first.
+    fn priority(&self, kind: JobKind, now: MonoTime) -> Option<WallTime> {
+        match kind {
+            JobKind::Copy => self
+                .plan
+                .copy
+                .and(self.plan.stats.oldest_uncopied)
+                .filter(|_| self.copy.may_start(now)),
+            JobKind::Deletion => (!self.plan.delete.is_empty() && self.deletion.may_start(now))
+                .then(WallTime::default),
+        }
+    }
+
+    fn report(&self, context: &Context) -> PartitionReport<'_> {
+        let is_responsible = match self.replica {
+            Some(_) => self.leader_epoch.is_some(),
+            None => context.metadata.is_owner_of(self.name.id()),
+        };
+        PartitionReport {
+            topic: &self.name.name.topic,
+            stats: (is_responsible && self.inputs.is_some()).then_some(&self.plan.stats),
+            is_copy_due: self.plan.copy.is_some(),
+            is_stale: self.is_found && self.inputs.is_none(),
+        }
+    }
+}
+
+/// The jobs of one kind.
+#[derive(Default)]
+struct JobQueue {
+    ready: std::collections::BTreeSet<(WallTime, PartitionId)>,
+    running: u32,
+}
+
+pub(crate) struct Driver {
+    context: Arc<Context>,
+    replicas: Arc<ReplicaManager>,
+    runner: JobRunner,
+    reads: Arc<RemoteReads>,
+    tracked: BTreeMap<PartitionId, Tracked>,
+    copies: JobQueue,
+    deletions: JobQueue,
+    outage: Outage,
+    gauges: Gauges,
+}
+
+impl Driver {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        replicas: Arc<ReplicaManager>,
+        sender: Sender<Message>,
+    ) -> Self {
+        Self {
+            runner: JobRunner { context: context.clone(), driver: sender },
+            reads: Arc::new(RemoteReads::new(context.clone())),
+            tracked: BTreeMap::new(),
+            copies: JobQueue::default(),
+            deletions: JobQueue::default(),
+            outage: Outage::default(),
+            gauges: Gauges::default(),
+            context,
+            replicas,
+        }
+    }
+
+    pub(crate) fn run(mut self, messages: &Receiver<Message>) {
+        let (clock, mut next_tick) = (self.context.node.clock, MonoTime::ZERO);
+        loop {
+            if next_tick <= clock.now() {
+                self.tick();
+                next_tick = clock.now().after(TICK);
+            }
+            self.start_jobs(JobKind::Copy);
+            self.start_jobs(JobKind::Deletion);
+            match messages.recv_timeout(clock.time_until(next_tick)) {
+                Ok(Message::JobEnded { partition, kind, outcome }) => {
+                    self.on_job_ended(partition, kind, outcome)
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Ok(Message::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+
+    fn tick(&mut self) {
+        self.context.reload_config();
+        self.context.reader.expire(self.context.node.clock.now());
+        self.find_partitions();
+        self.copies.ready.clear();
+        self.deletions.ready.clear();
+        let ids: Vec<_> = self.tracked.keys().copied().collect();
+        ids.into_iter().for_each(|id| self.replan(id));
+        self.gauges.update(&self.context, self.tracked.values().map(|it| it.report(&self.context)));
+    }
+
+    fn find_partitions(&mut self) {
+        self.tracked.values_mut().for_each(|tracked| tracked.is_found = false);
+        let has_work = |it: &Arc<Partition>| {
+            it.tier_policy().mode != Mode::Disabled
+                || !self.context.metadata.segments(it.id()).is_empty()
+        };
+        let local = self.replicas.partitions.all().into_iter().filter(has_work);
+        let local = local.map(|it| {
+            (TopicIdPartition::new(it.topic_id(), it.topic_partition().clone()), Some(it))
+        });
+        let deleted = find_deleted_partitions(&self.context).into_iter().map(|name| (name, None));
+        for (name, replica) in local.chain(deleted) {
+            let tracked = self.tracked.entry(name.id()).or_insert_with(|| Tracked::new(name));
+            if tracked.replica.as_ref().map(Arc::as_ptr) != replica.as_ref().map(Arc::as_ptr) {
+                tracked.cancel_jobs();
+                (tracked.replica, tracked.is_attached, tracked.inputs) = (replica, false, None);
+                tracked.planner = Planner::default();
+            }
+            if let Some(replica) = tracked.replica.as_ref().filter(|_| !tracked.is_attached) {
+                tracked.is_attached = replica.attach_remote_storage(self.reads.clone());
+            }
+            tracked.is_found = true;
+        }
+        // Other leaders abandon a fenced broker's copies after the upload timeout, so its uploads must end before that.
+        let is_fenced = !self.may_run_jobs();
+        self.tracked
+            .values_mut()
+            .filter(|it| is_fenced || !it.is_found)
+            .for_each(Tracked::cancel_jobs);
+        self.tracked
+            .retain(|_, it| it.is_found || it.copy.is_running() || it.deletion.is_running());
+    }
+
+    fn may_run_jobs(&self) -> bool {
+        self.context.node.phase() == Some(BrokerPhase::Running)
+            && !self.context.node.may_be_fenced()
+    }
+
+    fn replan(&mut self, id: PartitionId) {
+        let Some(tracked) = self.tracked.get_mut(&id) else { return };
+        if tracked.replan(&self.context) {
+            self.replicas.directories.write_checkpoints_soon();
+        }
+        let now = self.context.node.clock.now();
+        self.copies.ready.extend(tracked.priority(JobKind::Copy, now).map(|it| (it, id)));
+        self.deletions.ready.extend(tracked.priority(JobKind::Deletion, now).map(|it| (it, id)));
+    }
+
+    fn on_job_ended(&mut self, id: PartitionId, kind: JobKind, outcome: Outcome) {
+        let tracked = self.tracked.get_mut(&id).expect("a partition is tracked while it has a job");
+        let (slot, queue) = match kind {
+            JobKind::Copy => (&mut tracked.copy, &mut self.copies),
+            JobKind::Deletion => (&mut tracked.deletion, &mut self.deletions),
+        };
+        slot.finish(outcome == Outcome::Succeeded, &self.context);
+        queue.running -= 1;
+        let now = self.context.node.clock.now();
+        if kind == JobKind::Copy {
+            self.outage.record(outcome, now, self.context.config().retry_backoff.1);
+        }
+        // No later segment is copied until the scrubber has repaired this one.
+        if let Some(replica) = tracked.replica.clone().filter(|_| outcome == Outcome::Unreadable)
+            && tracked.scrub_at <= now
+            && self.replicas.scrub.start_partition(replica)
+        {
+            tracked.scrub_at = now.after(SCRUB_INTERVAL);
+        }
+        self.replan(id);
+    }
+
+    fn start_jobs(&mut self, kind: JobKind) {
+        let (config, now, may_run) =
+            (self.context.config(), self.context.node.clock.now(), self.may_run_jobs());
+        let (queue, limit) = match kind {
+            JobKind::Copy => (&mut self.copies, self.outage.copies_max(config.copies_max, now)),
+            JobKind::Deletion => (&mut self.deletions, config.deletions_max),
+        };
+        while may_run
+            && queue.running < limit
+            && let Some((_, id)) = queue.ready.pop_first()
+        {
+            let Some(tracked) = self.tracked.get_mut(&id) else { continue };
+            // The plan may be a tick old, and tiered storage may have been enabled again since.
+            if tracked.replan(&self.context) {
+                self.replicas.directories.write_checkpoints_soon();
+            }
+            if tracked.priority(kind, now).is_some() {
+                queue.running += u32::from(start_job(&self.runner, tracked, kind));
+            }
+        }
+    }
+}
+
+/// Returns whether a job was started.
+fn start_job(runner: &JobRunner, tracked: &mut Tracked, kind: JobKind) -> bool {
+    let name = tracked.name.clone();
+    if kind == JobKind::Deletion {
+        runner.start_deletion(
+            &mut tracked.deletion,
+            name,
+            tracked.plan.delete.clone(),
+            tracked.replica.is_none(),
+        );
+        return true;
+    }
+    match tracked
+        .replica
+        .as_ref()
+        .map_or(Ok(None), |replica| replica.prepare_tier_copy(&tracked.plan))
+    {
+        Ok(Some(job)) => runner.start_copy(&mut tracked.copy, name, job),
+        Ok(None) => {}
+        Err(error) => {
+            runner.context.mark(&ottla_metrics::table::REMOTE_COPY_ERRORS, &name, 1);
+            runner.context.warn("failed to open a segment for its copy; will retry", &name, &error);
+            tracked.copy.finish(false, &runner.context);
+        }
+    }
+    tracked.copy.is_running()
+}

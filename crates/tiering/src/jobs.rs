@@ -1,0 +1,196 @@
+//! Runs copies and deletions in the background, and retries them with a backoff.
+
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use ottla_log::{ExportJob, FsStorage};
+use ottla_metrics::table;
+use ottla_tier::{JobError, RemoteSegment, TopicIdPartition, copy_segment, delete_segments};
+use ottla_types::{MonoTime, Uuid};
+use tokio::sync::oneshot;
+
+use crate::context::Context;
+use crate::driver::Message;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JobKind {
+    Copy,
+    Deletion,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Succeeded,
+    /// The local segment of a copy cannot be read, or is corrupt.
+    Unreadable,
+    StoreFailed,
+    /// Failed for another reason, or was cancelled.
+    Failed,
+}
+
+impl Outcome {
+    fn of<T>(result: &Result<T, JobError>) -> Self {
+        match result {
+            Ok(_) => Self::Succeeded,
+            Err(JobError::Local(_)) => Self::Unreadable,
+            Err(JobError::Store(_)) => Self::StoreFailed,
+            Err(_) => Self::Failed,
+        }
+    }
+}
+
+/// One kind of job of one partition. At most one runs at a time.
+#[derive(Debug, Default)]
+pub(crate) struct JobSlot {
+    /// Set while a job runs, until it is cancelled. Dropping it cancels the job.
+    cancel: Option<oneshot::Sender<()>>,
+    is_running: bool,
+    failures: u32,
+    retry_at: MonoTime,
+}
+
+impl JobSlot {
+    pub(crate) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    pub(crate) fn may_start(&self, now: MonoTime) -> bool {
+        !self.is_running && self.retry_at <= now
+    }
+
+    pub(crate) fn cancel(&mut self) {
+        self.cancel = None;
+    }
+
+    /// Records the end of a job, or a failure to prepare one.
+    pub(crate) fn finish(&mut self, has_succeeded: bool, context: &Context) {
+        let was_cancelled = std::mem::take(&mut self.is_running) && self.cancel.take().is_none();
+        if has_succeeded || was_cancelled {
+            self.failures = 0;
+            return;
+        }
+        let (first, longest) = context.config().retry_backoff;
+        let backoff: Duration = first.saturating_mul(1 << self.failures.min(20)).min(longest);
+        let [random] = ottla_sys::random_bytes();
+        self.retry_at =
+            context.node.clock.now().after(backoff.mul_f64(1.0 - f64::from(random) / 512.0));
+        self.failures += 1;
+    }
+
+    /// Returns a future that runs `job` until it is cancelled, and then reports its outcome to the driver.
+    fn start<F: Future<Output = Outcome>>(
+        &mut self,
+        mut report: JobReport,
+        job: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let (cancel, cancelled) = oneshot::channel();
+        (self.cancel, self.is_running) = (Some(cancel), true);
+        async move {
+            tokio::select! {
+                biased;
+                _ = cancelled => {}
+                outcome = job => report.outcome = outcome,
+            }
+            drop(report);
+        }
+    }
+}
+
+/// Tells the driver that a job has ended, even if it panicked.
+struct JobReport {
+    driver: mpsc::Sender<Message>,
+    partition: ottla_tier::PartitionId,
+    kind: JobKind,
+    outcome: Outcome,
+}
+
+impl Drop for JobReport {
+    fn drop(&mut self) {
+        let Self { partition, kind, outcome, .. } = *self;
+        // Sending fails only after the driver has stopped.
+        drop(self.driver.send(Message::JobEnded { partition, kind, outcome }));
+    }
+}
+
+pub(crate) struct JobRunner {
+    pub(crate) context: Arc<Context>,
+    pub(crate) driver: mpsc::Sender<Message>,
+}
+
+impl JobRunner {
+    fn report(&self, partition: &TopicIdPartition, kind: JobKind) -> JobReport {
+        JobReport {
+            driver: self.driver.clone(),
+            partition: partition.id(),
+            kind,
+            outcome: Outcome::Failed,
+        }
+    }
+
+    pub(crate) fn start_copy(
+        &self,
+        slot: &mut JobSlot,
+        partition: TopicIdPartition,
+        job: ExportJob<FsStorage>,
+    ) {
+        let (context, report) = (self.context.clone(), self.report(&partition, JobKind::Copy));
+        let copy = slot.start(report, async move {
+            context.mark(&table::REMOTE_COPY_REQUESTS, &partition, 1);
+            let id = std::iter::repeat_with(ottla_sys::random_bytes).find_map(Uuid::from_random).unwrap_or_default();
+            let copied = copy_segment(job, (&partition, id), &context.layout, &context.store, &context.metadata).await;
+            match &copied {
+                Ok(RemoteSegment { offsets, bytes, .. }) => {
+                    context.mark(&table::REMOTE_COPY_BYTES, &partition, (*bytes).into());
+                    tracing::info!(%partition, base_offset = %offsets.start, bytes, %id, "copied a segment to remote storage");
+                }
+                Err(error) => {
+                    context.mark(&table::REMOTE_COPY_ERRORS, &partition, 1);
+                    context.warn("failed to copy a segment to remote storage; will retry", &partition, error);
+                }
+            }
+            Outcome::of(&copied)
+        });
+        // A copy reads the disk and compresses without yielding, so it gets a thread of its own.
+        let context = self.context.clone();
+        self.context.runtime.spawn_blocking(move || {
+            let _running = context.copy_threads.read();
+            context.runtime.block_on(copy);
+        });
+    }
+
+    /// With `is_topic_deleted`, nothing is deleted until the controller confirms that.
+    pub(crate) fn start_deletion(
+        &self,
+        slot: &mut JobSlot,
+        partition: TopicIdPartition,
+        segments: Vec<RemoteSegment>,
+        is_topic_deleted: bool,
+    ) {
+        let (context, report) = (self.context.clone(), self.report(&partition, JobKind::Deletion));
+        self.context.runtime.spawn(slot.start(report, async move {
+            if is_topic_deleted
+                && !crate::deleted_topics::confirm_deletion(&context, &partition).await
+            {
+                return Outcome::Failed;
+            }
+            let count = segments.len() as u64;
+            context.mark(&table::REMOTE_DELETE_REQUESTS, &partition, count);
+            let deleted = delete_segments(
+                &segments,
+                &partition,
+                &context.layout,
+                &context.store,
+                &context.metadata,
+            )
+            .await;
+            match &deleted {
+                Ok(()) => tracing::info!(%partition, count, "deleted remote segments"),
+                Err(error) => {
+                    context.mark(&table::REMOTE_DELETE_ERRORS, &partition, count);
+                    context.warn("failed to delete remote segments; will retry", &partition, error);
+                }
+            }
+            Outcome::of(&deleted)
+        }));
+    }
+}

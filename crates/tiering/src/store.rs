@@ -1,0 +1,115 @@
+//! The bucket, with metrics and the copy quota.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_config::RemoteQuota;
+use ottla_metrics::table;
+use ottla_node_context::{Clock, NodeContext};
+use ottla_objects::{Bucket, BucketUpload};
+use ottla_partitions::quota_window;
+use ottla_quota::{QuotaRules, ReplicationQuota};
+use ottla_tier::{ObjectStore, StoreError, Upload};
+use parking_lot::Mutex;
+
+/// A throttled copy checks its quota at least this often, because the quota is dynamic.
+const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A limit on the bytes per second of the whole broker.
+pub(crate) struct Throttle {
+    clock: Clock,
+    state: Mutex<(Option<QuotaRules>, ReplicationQuota)>,
+}
+
+impl Throttle {
+    pub(crate) fn new(clock: Clock) -> Self {
+        Self { clock, state: Mutex::default() }
+    }
+
+    pub(crate) fn set_quota(&self, quota: Option<RemoteQuota>) {
+        let rules = |it: RemoteQuota| QuotaRules {
+            bytes_per_second: it.bytes_per_second,
+            window: quota_window(&it.window),
+        };
+        self.state.lock().0 = quota.map(rules);
+    }
+
+    pub(crate) fn record(&self, bytes: usize) {
+        if let (Some(rules), usage) = &mut *self.state.lock() {
+            usage.record(bytes as u64, rules, self.clock.now());
+        }
+    }
+
+    /// How long the quota stays exceeded, if it is.
+    pub(crate) fn delay(&self) -> Option<Duration> {
+        let (rules, usage) = &mut *self.state.lock();
+        usage
+            .exceeded_until(rules.as_ref()?, self.clock.now())
+            .map(|until| self.clock.time_until(until))
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct MeteredStore {
+    bucket: Bucket,
+    node: Arc<NodeContext>,
+    pub(crate) copy_throttle: Arc<Throttle>,
+}
+
+impl MeteredStore {
+    pub(crate) fn new(bucket: Bucket, node: Arc<NodeContext>) -> Self {
+        Self { bucket, copy_throttle: Arc::new(Throttle::new(node.clock)), node }
+    }
+
+    fn count<T>(&self, operation: &str, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        let outcome = match &result {
+            Ok(_) => "ok",
+            Err(StoreError::NotFound(_)) => "not_found",
+            Err(_) => "error",
+        };
+        self.node
+            .metrics
+            .counter(&table::TIER_STORE_REQUESTS, &[("operation", operation), ("result", outcome)])
+            .add(1);
+        result
+    }
+}
+
+impl ObjectStore for MeteredStore {
+    type Upload = MeteredUpload;
+
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let bytes = self.count("download", self.bucket.get(key, range).await)?;
+        self.node.metrics.counter(&table::TIER_DOWNLOADED_BYTES, &[]).add(bytes.len() as u64);
+        Ok(bytes)
+    }
+
+    fn start_upload(&self, key: &str) -> MeteredUpload {
+        MeteredUpload { upload: self.bucket.start_upload(key), store: self.clone() }
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
+        self.count("delete", self.bucket.delete(keys).await)
+    }
+}
+
+pub(crate) struct MeteredUpload {
+    upload: BucketUpload,
+    store: MeteredStore,
+}
+
+impl Upload for MeteredUpload {
+    async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError> {
+        while let Some(delay) = self.store.copy_throttle.delay() {
+            tokio::time::sleep(delay.min(THROTTLE_CHECK_INTERVAL)).await;
+        }
+        self.store.copy_throttle.record(bytes.len());
+        self.upload.write(bytes).await.or_else(|error| self.store.count("upload", Err(error)))
+    }
+
+    async fn finish(self) -> Result<(), StoreError> {
+        self.store.count("upload", self.upload.finish().await)
+    }
+}
