@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::http_request;
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, free_port, ottla_binary, peers_dir, report_skip,
+    Node, NodeKind, NodeOptions, Process, TempDir, free_port, ottla_binary, peers_dir, report_skip,
     run_ottla_at, run_with_timeout, wait_until,
 };
 use serde_json::Value as Json;
@@ -36,6 +36,7 @@ struct Fixture {
     node: Node,
     prometheus: Process,
     address: String,
+    _bucket: TempDir,
 }
 
 impl Fixture {
@@ -48,6 +49,11 @@ impl Fixture {
         };
         let metrics = format!("127.0.0.1:{}", free_port()?);
         let options = NodeOptions::default().with_property("ottla.http.listener", &metrics);
+        let bucket = TempDir::new("bucket")?;
+        let options = options
+            .with_property("ottla.tier.url", &format!("file://{}", bucket.path().display()))
+            .with_property("log.initial.task.delay.ms", "0")
+            .with_property("log.retention.check.interval.ms", "500");
         let node = Node::start(NodeKind::Ottla, options)?;
         let dir = node.dir().join("prometheus");
         std::fs::create_dir(&dir)?;
@@ -66,7 +72,7 @@ impl Fixture {
         command.arg(format!("--storage.tsdb.path={}", dir.join("data").display()));
         command.arg(format!("--web.listen-address={address}"));
         let prometheus = Process::start(&mut command, &dir.join("log"))?;
-        let fixture = Self { node, prometheus, address };
+        let fixture = Self { node, prometheus, address, _bucket: bucket };
         let scraped = || fixture.has_data("up == 1").unwrap_or(false);
         wait_until("a first scrape", TIMEOUT, scraped)
             .with_context(|| fixture.prometheus.output_tail())?;
@@ -103,6 +109,8 @@ impl Fixture {
         run(&[&["quota", "alter"], &quota[..]].concat(), "")?;
         run(&["produce", "orders"], &"some record\n".repeat(20))?;
         run(&["consume", "orders", "--group", "readers", "--from-beginning", "--count", "10"], "")?;
+        run(&["produce", "tiered"], &"x".repeat(1_000))?;
+        run(&["consume", "tiered", "--from-beginning", "--count", "1"], "")?;
         for (topic, record) in [("narrow", "x".repeat(5_000)), ("compacted", "no key".to_owned())] {
             ensure!(run(&["produce", topic], &record).is_err(), "{topic} accepted {record}");
         }
@@ -156,6 +164,8 @@ fn every_panel_query_returns_data() -> Result<()> {
         let create = ["topic", "create", topic, "--config", config];
         run_ottla_at(fixture.node.bootstrap(), &create, "")?;
     }
+    let tiered = "topic create tiered -c remote.storage.enable=true -c local.retention.ms=1";
+    run_ottla_at(fixture.node.bootstrap(), &Vec::from_iter(tiered.split(' ')), "")?;
     // A share group reports lag only while it has a member.
     let links = fixture.node.dir();
     run_with_timeout(Command::new(ottla_binary()?).arg("link-tools").arg(links), "", TIMEOUT)?;

@@ -35,6 +35,7 @@ pub(super) static ALL: &[AlertGroup] = &[
     AlertGroup { name: "ottla-cluster", alerts: CLUSTER },
     AlertGroup { name: "ottla-partitions", alerts: PARTITIONS },
     AlertGroup { name: "ottla-disks", alerts: DISKS },
+    AlertGroup { name: "ottla-tiered-storage", alerts: TIERED_STORAGE },
     AlertGroup { name: "ottla-clients", alerts: CLIENTS },
 ];
 
@@ -241,6 +242,30 @@ static DISKS: &[Alert] = &[
         summary: "Log compaction has failed on {{ $labels.instance }}",
         description: "A log cleaner thread has crashed, or compaction of a partition has failed. The affected \
              compacted topics grow, usually until the node is restarted.",
+    },
+];
+
+static TIERED_STORAGE: &[Alert] = &[
+    Alert {
+        name: "OttlaTieringStalled",
+        severity: Severity::Warning,
+        pending_for: "15m",
+        expression: promql("% > 900 or % > 0", &[&TIER_COPY_LAG, &TIER_STALE_PARTITIONS]),
+        summary: "{{ $labels.instance }} does not copy segments to remote storage in time",
+        description: "A broker cannot copy segments as fast as they are written, or cannot read \
+             __remote_log_metadata. Its disks fill up, because it keeps every segment that has no copy.",
+    },
+    Alert {
+        name: "OttlaRemoteReadsFail",
+        severity: Severity::Critical,
+        pending_for: "5m",
+        expression: promql(
+            "% > 0 or rate(%{topic=''}[5m]) > 0",
+            &[&TIER_MISSING_OFFSETS, &REMOTE_FETCH_ERRORS],
+        ),
+        summary: "{{ $labels.instance }} cannot read records in remote storage",
+        description: "The object store is unavailable, or objects or their metadata are missing or corrupt. \
+             Consumers of these records retry and make no progress.",
     },
 ];
 

@@ -1,4 +1,4 @@
-//! Disks, compaction and corruption.
+//! Disks, compaction, corruption and tiered storage.
 
 use ottla_metrics::table::*;
 
@@ -7,13 +7,14 @@ use crate::commands::generate::dashboard::{Dashboard, HealthyRange, Panel, Row, 
 pub(super) static DASHBOARD: Dashboard = Dashboard {
     name: "log",
     title: "Ottla: logs and disks",
-    description: "Disk space and I/O, compaction, and record corruption.",
+    description: "Disk space and I/O, compaction, record corruption and tiered storage.",
     variable: None,
     rows: &[
         Row { title: "Space", panels: SPACE },
         Row { title: "Disk I/O", panels: DISK_IO },
         Row { title: "Compaction", panels: COMPACTION },
         Row { title: "Corruption", panels: CORRUPTION },
+        Row { title: "Tiered storage", panels: TIERED_STORAGE },
     ],
 };
 
@@ -142,4 +143,36 @@ static CORRUPTION: &[Panel] = &[
         &[query("{{instance}} {{logDirectory}}", "%", &[&LOG_DIRECTORY_OFFLINE])],
     )
     .with_healthy_range(HealthyRange::Below(1.0)),
+];
+
+static TIERED_STORAGE: &[Panel] = &[
+    Panel::time_series(
+        "Copy lag",
+        "s",
+        "Age of the oldest closed segment that is due for a copy to remote storage. Local retention cannot delete a \
+         segment before it is copied, so the disk fills up while this grows.",
+        &[query("{{instance}}", "%", &[&TIER_COPY_LAG])],
+    )
+    .with_healthy_range(HealthyRange::Below(900.0)),
+    Panel::time_series(
+        "Remote size",
+        "bytes",
+        "The ten topics with the most bytes in remote storage, before compression.",
+        &[query("{{topic}}", "topk(10, sum by (topic) (%{topic!=''}))", &[&REMOTE_LOG_BYTES])],
+    ),
+    Panel::time_series(
+        "Remote throughput",
+        "Bps",
+        "Bytes per second that each broker copies to and downloads from the object store.",
+        &[
+            query("{{instance}} copied", "rate(%{topic=''}[$__rate_interval])", &[&REMOTE_COPY_BYTES]),
+            query("{{instance}} downloaded", "rate(%[$__rate_interval])", &[&TIER_DOWNLOADED_BYTES]),
+        ],
+    ),
+    Panel::time_series(
+        "Object store requests",
+        "ops",
+        "Downloads, uploads and deletions per second, by result. The broker's log has the reason for a failure.",
+        &[query("{{operation}} {{result}}", "sum by (operation, result) (rate(%[$__rate_interval]))", &[&TIER_STORE_REQUESTS])],
+    ),
 ];
