@@ -436,7 +436,8 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
              check, or raise --timeout."
         }
         ErrorCode::KafkaStorageError => {
-            "The broker's disk is full or has failed, or it is out of file descriptors; `ottla doctor` shows which."
+            "The broker's disk is full or has failed, or it is out of file descriptors; `ottla doctor` shows which. For \
+             old records of a tiered topic, run `ottla tier check`."
         }
         ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend => {
             "There are fewer in-sync replicas than min.insync.replicas requires; `ottla topic describe` shows \

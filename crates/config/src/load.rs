@@ -164,7 +164,7 @@ pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
     loader.check_inline_comments();
     loader.default_to_loopback_listeners();
     let texts = loader.settings.texts();
-    loader.check_tiering(&texts);
+    loader.check_tiering(&texts, input.strict);
     let config = BrokerConfig::read(&texts);
     if config.as_ref().is_ok_and(|config| !config.security.listeners.is_empty()) {
         loader.problems.append(&mut loader.problems_if_secured);
@@ -372,7 +372,7 @@ impl Loader {
         }
     }
 
-    fn check_tiering(&mut self, texts: &crate::RawConfigs) {
+    fn check_tiering(&mut self, texts: &crate::RawConfigs, strict: bool) {
         // A dedicated controller needs only the switch, to accept tiered topics.
         if texts.get("process.roles").is_some_and(|roles| !roles.contains("broker")) {
             return;
@@ -387,6 +387,11 @@ impl Loader {
         };
         for (name, reason) in ignored {
             let origin = self.settings.get(&name).map(|setting| setting.origin.clone());
+            if strict && reason.starts_with("did you mean") {
+                let error = ConfigError::rule_violation(format!("unknown key {name}; {reason}"));
+                self.problems.push(Problem { origin, error });
+                continue;
+            }
             self.notices.extend(origin.map(|origin| Notice::Inert { name, origin, reason }));
         }
     }

@@ -691,3 +691,12 @@ fn console_is_off_on_an_exposed_listener_and_warns_about_unsafe_settings() {
         assert!(summary.contains(expected), "{summary}");
     }
 }
+
+#[test]
+fn misspelt_plugin_key_is_an_error_with_strict() {
+    let file = format!("{COMBINED}ottla.tier.url=s3://b\nrsm.config.storage.s3.regoin=x\n");
+    assert!(
+        load_and_summarize(&file).contains("note f:6: rsm.config.storage.s3.regoin has no effect")
+    );
+    assert!(load_and_summarize(&format!("{file}---\nstrict")).starts_with("! f:6: unknown key"));
+}

@@ -11,7 +11,7 @@ use ottla_config::BucketConfig;
 use ottla_tier::{ObjectStore, StoreError};
 
 use crate::directory::Directory;
-use crate::errors::{parse_key, to_store_error};
+use crate::errors::{parse_key, to_failure, to_store_error};
 use crate::{BucketUpload, Environment, s3};
 
 const DIRECTORY_PART_BYTES: usize = 4 << 20;
@@ -87,8 +87,7 @@ impl Bucket {
         let directory = prefix.rsplit_once('/').map(|(path, _)| parse_key(path)).transpose()?;
         let mut objects = self.store.list(directory.as_ref());
         while let Some(object) = objects.next().await {
-            let key =
-                String::from(object.map_err(|error| to_store_error(prefix, &error))?.location);
+            let key = String::from(object.map_err(|error| to_failure(&error))?.location);
             if key.starts_with(prefix) {
                 found(key);
             }

@@ -16,8 +16,13 @@ pub(crate) fn to_store_error(key: &str, error: &object_store::Error) -> StoreErr
         object_store::Error::NotFound { .. } if !text.contains("<Code>NoSuchBucket<") => {
             StoreError::NotFound(key.to_owned())
         }
-        _ => StoreError::Failed(redact(&text)),
+        _ => to_failure(error),
     }
+}
+
+/// For a request that names no existing object, so that a missing one means a wrong bucket or endpoint.
+pub(crate) fn to_failure(error: &object_store::Error) -> StoreError {
+    StoreError::Failed(redact(&error.to_string()))
 }
 
 /// Keeps only the code and the message of an XML response, because the rest may repeat the signed request with its
@@ -30,8 +35,13 @@ fn redact(text: &str) -> String {
         false => word,
     });
     let details: Vec<_> = ["Code", "Message"].into_iter().filter_map(element).collect();
-    let text = format!("{} {}", words.collect::<Vec<_>>().join(" "), details.join(": "));
-    text.trim_end().chars().filter(|char| !char.is_control()).take(600).collect()
+    let request = words.collect::<Vec<_>>().join(" ");
+    let text = if details.is_empty() {
+        request
+    } else {
+        format!("{} ({})", details.join(": "), request.trim_end_matches(':'))
+    };
+    text.chars().filter(|char| !char.is_control()).take(600).collect()
 }
 
 #[cfg(test)]
@@ -43,7 +53,7 @@ mod tests {
         let text = "Error performing PUT https://s3.test/b/k?WebIdentityToken=abc in 2ms - status 403: <?xml?>\n\
                     <Error><Code>SignatureDoesNotMatch</Code><Message>Check your key.</Message>\
                     <CanonicalRequest>x-amz-security-token:secret</CanonicalRequest></Error>";
-        let expected = "Error performing PUT https://s3.test/b/k in 2ms - status 403: SignatureDoesNotMatch: Check your key.";
+        let expected = "SignatureDoesNotMatch: Check your key. (Error performing PUT https://s3.test/b/k in 2ms - status 403)";
         assert_eq!(redact(text), expected);
     }
 

@@ -107,7 +107,7 @@ async fn missing_bucket_is_not_a_missing_object() {
     let (url, _requests) = start_mock(404, "<Error><Code>NoSuchBucket</Code></Error>");
     let error = open(&url, &KEYS, |_| ()).unwrap().get("k", None).await.unwrap_err();
     assert!(
-        matches!(&error, StoreError::Failed(text) if text.ends_with("NoSuchBucket")),
+        matches!(&error, StoreError::Failed(text) if text.starts_with("NoSuchBucket")),
         "{error}"
     );
 }

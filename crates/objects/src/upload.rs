@@ -6,7 +6,7 @@ use ottla_tier::{StoreError, Upload};
 use tokio::task::JoinSet;
 
 use crate::Bucket;
-use crate::errors::{parse_key, to_store_error};
+use crate::errors::{parse_key, to_failure};
 
 /// The number of parts of one object that are sent at once. One more is being filled.
 const CONCURRENT_PARTS: usize = 3;
@@ -45,7 +45,7 @@ impl BucketUpload {
                     PutMultipartOptions::from(self.bucket.attributes.clone()),
                 );
                 let started = self.bucket.store.put_multipart_opts(&path, options).await;
-                none.insert(started.map_err(|error| to_store_error(&self.key, &error))?)
+                none.insert(started.map_err(|error| to_failure(&error))?)
             }
         };
         self.sending.spawn(multipart.put_part(std::mem::take(&mut self.part).freeze().into()));
@@ -57,7 +57,7 @@ impl BucketUpload {
             && let Some(sent) = self.sending.join_next().await
         {
             let sent = sent.map_err(|error| StoreError::Failed(error.to_string()))?;
-            sent.map_err(|error| to_store_error(&self.key, &error))?;
+            sent.map_err(|error| to_failure(&error))?;
         }
         Ok(())
     }
@@ -84,7 +84,7 @@ impl Upload for BucketUpload {
             let (bytes, options) =
                 (std::mem::take(&mut self.part), PutOptions::from(self.bucket.attributes.clone()));
             let put = self.bucket.store.put_opts(&path, bytes.freeze().into(), options).await;
-            return put.map(drop).map_err(|error| to_store_error(&self.key, &error));
+            return put.map(drop).map_err(|error| to_failure(&error));
         }
         self.send_part().await?;
         self.wait_until_sending_at_most(0).await?;
@@ -101,7 +101,7 @@ impl Upload for BucketUpload {
                     .await
                     .is_ok_and(|object| object.size == self.written);
             if !is_complete {
-                return Err(to_store_error(&self.key, &error));
+                return Err(to_failure(&error));
             }
         }
         self.multipart = None;

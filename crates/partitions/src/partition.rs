@@ -131,7 +131,7 @@ struct PartitionInner<S: Storage> {
     /// expires.
     flush_age_start: MonoTime,
     files: FileState,
-    remote_storage: Option<Arc<dyn RemoteStorage>>,
+    remote_storage: Option<Box<tiering::AttachedStorage>>,
 }
 
 impl<S: Storage> PartitionInner<S> {

@@ -30,6 +30,7 @@ const LOGGERS: &[&str] = &[
     "ottla_partitions",
     "ottla_quorum",
     "ottla_telemetry",
+    "ottla_tiering",
     "raft",
 ];
 
@@ -44,6 +45,8 @@ pub(crate) fn init(format: LogFormat, default: &str, colour: bool) -> Arc<dyn Lo
         Targets::from_str(&text).map_err(|error| errors.push((name, error))).ok()
     });
     let initial = initial.or_else(|| Targets::from_str(default).ok()).unwrap_or_default();
+    // This library logs every retry, with a response that may repeat a session token. Ottla logs the final error.
+    let initial = initial.with_target("object_store", LevelFilter::OFF);
     let (filter, handle) = reload::Layer::new(initial.clone());
     let layer = tracing_subscriber::fmt::layer::<Registry>().with_writer(std::io::stderr);
     let layer = match format {

@@ -52,6 +52,9 @@ pub struct Policy {
     pub delete_delay: Duration,
     /// How long an unneeded, unfinished copy is kept, because a request of its upload may still complete.
     pub upload_timeout: Duration,
+    /// How long a segment is kept whose records an unclean election has discarded. The election may be undone, for
+    /// example if the only replica was started with an empty disk.
+    pub discard_delay: Duration,
 }
 
 /// A replica's state, for metrics and tools.
@@ -173,16 +176,27 @@ impl Planner {
         if policy.mode == Mode::Disabled {
             let is_own =
                 |it: &RemoteSegment| leader_epoch.is_some() && it.last_epoch() <= leader_epoch;
-            return self.plan_deletions(segments, is_own, policy, now.mono);
+            return self.plan_deletions(
+                segments,
+                |it| is_own(it).then_some(policy.delete_delay),
+                policy,
+                now.mono,
+            );
         }
         let lost_epochs = lost_epochs(log, segments);
         if !lost_epochs.is_empty() {
             return Plan { lost_epochs: (lost_epochs, log.lineage.first()), ..Plan::default() };
         }
-        let is_unneeded = |it: &RemoteSegment| {
-            view.leader.is_some_and(|leader| is_unneeded(it, log, &leader, segments))
+        let delay = |it: &RemoteSegment| {
+            let leader = view.leader.filter(|leader| is_unneeded(it, log, leader, segments))?;
+            let is_discarded = it.is_finished() && leader.isr_log_start < it.offsets.end;
+            Some(policy.delete_delay.max(if is_discarded {
+                policy.discard_delay
+            } else {
+                Duration::ZERO
+            }))
         };
-        let mut plan = self.plan_deletions(segments, is_unneeded, policy, now.mono);
+        let mut plan = self.plan_deletions(segments, delay, policy, now.mono);
         let copied_to = segments.covered_to(log.local_start, &log.lineage, Offset(u64::MAX));
         let last_epoch = copied_to.0.checked_sub(1).and_then(|it| log.lineage.epoch_at(Offset(it)));
         if self.settled_at <= now.mono {
@@ -213,13 +227,14 @@ impl Planner {
         policy: &Policy,
         now: MonoTime,
     ) -> Plan {
-        self.plan_deletions(segments, |_| true, policy, now)
+        self.plan_deletions(segments, |_| Some(policy.delete_delay), policy, now)
     }
 
+    /// `delay` returns how long an unneeded segment is kept, and `None` for one that is needed.
     fn plan_deletions(
         &mut self,
         segments: &PartitionSegments,
-        is_unneeded: impl Fn(&RemoteSegment) -> bool,
+        delay: impl Fn(&RemoteSegment) -> Option<Duration>,
         policy: &Policy,
         now: MonoTime,
     ) -> Plan {
@@ -227,16 +242,14 @@ impl Planner {
         for segment in segments.iter() {
             plan.stats.segments += 1;
             plan.stats.bytes += if segment.is_finished() { segment.bytes.into() } else { 0 };
-            if !is_unneeded(segment) {
-                continue;
-            }
+            let Some(delay) = delay(segment) else { continue };
             plan.stats.delete_lag_segments += 1;
             plan.stats.delete_lag_bytes += u64::from(segment.bytes);
             let since = known.get(&segment.id).copied().unwrap_or(now);
             self.unneeded_since.insert(segment.id, since);
             let due = since.after(match segment.state {
-                SegmentState::CopyStarted => policy.delete_delay.max(policy.upload_timeout),
-                SegmentState::CopyFinished => policy.delete_delay,
+                SegmentState::CopyStarted => delay.max(policy.upload_timeout),
+                SegmentState::CopyFinished => delay,
                 SegmentState::DeleteStarted | SegmentState::DeleteFinished => Duration::ZERO,
             });
             if now < due {

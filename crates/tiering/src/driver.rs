@@ -26,6 +26,9 @@ const SCRUB_INTERVAL: Duration = Duration::from_secs(600);
 /// The factor by which other brokers wait longer than the responsible one before they delete a deleted topic's segments.
 const FALLBACK_DELAY_FACTOR: u32 = 10;
 
+/// See [`Policy::discard_delay`]. It starts over with each leader epoch.
+const DISCARD_DELAY: Duration = Duration::from_secs(24 * 3600);
+
 pub(crate) enum Message {
     JobEnded { partition: PartitionId, kind: JobKind, outcome: Outcome },
     Stop,
@@ -121,7 +124,7 @@ impl Tracked {
             let delay = context.node.config.load().topic_defaults.file_delete_delay;
             policy.delete_delay = delay.saturating_mul(factor);
         }
-        policy.upload_timeout = config.upload_timeout;
+        (policy.upload_timeout, policy.discard_delay) = (config.upload_timeout, DISCARD_DELAY);
         let segments = context.metadata.segments(id);
         let inputs = Some((fingerprint, segments.version(), policy));
         if inputs == self.inputs && now.mono < self.replan_at {

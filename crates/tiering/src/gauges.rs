@@ -1,4 +1,4 @@
-//! The gauges of tiered storage, computed from the latest plans.
+//! The metrics of tiered storage. The gauges are computed from the latest plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,32 @@ static PER_TOPIC: [&Definition; 6] = [
     &table::REMOTE_LOG_BYTES,
     &table::REMOTE_LOG_SEGMENTS,
 ];
+
+/// Exports the broker's counters as zero, so that their first increase shows in a rate.
+pub(crate) fn register_counters(context: &Context) {
+    let metrics = &context.node.metrics;
+    let meters = [
+        &table::REMOTE_COPY_BYTES,
+        &table::REMOTE_COPY_REQUESTS,
+        &table::REMOTE_COPY_ERRORS,
+        &table::REMOTE_FETCH_BYTES,
+        &table::REMOTE_FETCH_REQUESTS,
+        &table::REMOTE_FETCH_ERRORS,
+        &table::REMOTE_DELETE_REQUESTS,
+        &table::REMOTE_DELETE_ERRORS,
+        &table::REMOTE_RESTARTS,
+        &table::REMOTE_RESTART_ERRORS,
+    ];
+    meters.into_iter().for_each(|meter| metrics.meter(meter, &[]).mark(0));
+    for counter in [&table::TIER_INVALID_RECORDS, &table::TIER_DOWNLOADED_BYTES] {
+        metrics.counter(counter, &[]).add(0);
+    }
+    for operation in ["download", "upload", "delete"] {
+        metrics
+            .counter(&table::TIER_STORE_REQUESTS, &[("operation", operation), ("result", "error")])
+            .add(0);
+    }
+}
 
 fn values(stats: &TierStats) -> [u64; 6] {
     let TierStats {

@@ -69,7 +69,15 @@ impl RemoteReads {
                 return REMOTE_NOT_READY;
             }
             self.context.mark(errors, partition, 1);
-            self.context.warn("failed to read from remote storage", partition, &error);
+            // Each text has its own rate limit, so that one cause does not hide another.
+            let problem = match error {
+                ReadError::Missing(_) => "failed to read from remote storage: metadata is missing",
+                ReadError::Corrupt { .. } => {
+                    "failed to read from remote storage: an object is corrupt"
+                }
+                _ => "failed to read from remote storage",
+            };
+            self.context.warn(problem, partition, &error);
             ErrorCode::KafkaStorageError
         })
     }

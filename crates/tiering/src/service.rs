@@ -71,6 +71,7 @@ impl TieredStorage {
         replicas: &Arc<ReplicaManager>,
         forwarder: &Forwarder,
     ) -> std::io::Result<Self> {
+        tracing::info!(store = ?store.bucket, "tiered storage is enabled");
         let threads = std::thread::available_parallelism()
             .map_or(2, |cores| cores.get().clamp(2, THREADS_MAX));
         let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -84,6 +85,7 @@ impl TieredStorage {
             controller,
             runtime.handle().clone(),
         );
+        crate::gauges::register_counters(&context);
         runtime.spawn(crate::metadata::consume(context.clone()));
         let (sender, receiver) = mpsc::channel();
         let driver = Driver::new(context.clone(), replicas.clone(), sender.clone());

@@ -454,7 +454,10 @@ fn check(
 ) -> Result<Exit, Failure> {
     let input = read_config_sources(Some(file), overrides, strict)?;
     let (problems, notices, startup) = match validate_config(&input) {
-        Ok(loaded) => (Vec::new(), loaded.notices, check_startup(&loaded.config)),
+        Ok(loaded) => {
+            let store = super::tier::Store::open(&loaded.settings.texts());
+            (Vec::new(), loaded.notices, store.and_then(|_| check_startup(&loaded.config)))
+        }
         Err(rejected) => (rejected.problems, rejected.notices, Ok(Vec::new())),
     };
     let mut report = CheckReport {

@@ -140,6 +140,9 @@ pub(crate) async fn run(
     let mut node = None;
     if let Some(file) = &args.config {
         node = node::check(file, &args.overrides, check_startup, &mut report)?;
+        if let Some(node) = &node {
+            node::check_store(node, &mut report).await;
+        }
         let address = node.as_ref().and_then(LocalNode::client_address);
         match address {
             Some(address) if !connection.brokers_given => connection.brokers = address.to_string(),

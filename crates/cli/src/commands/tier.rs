@@ -3,19 +3,22 @@
 mod catalog;
 mod check;
 mod status;
+mod store;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use ottla_cli_support::leader_requests::{PartitionResults, list_offsets};
 use ottla_client::{Admin, OffsetSpec, TopicMetadata};
-use ottla_tier::Catalog;
+use ottla_tier::{Catalog, METADATA_TOPIC};
 use ottla_types::{Offset, Timestamp};
 
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
+use crate::settings::read_settings;
 use crate::terminal::Terminal;
+pub(crate) use store::Store;
 
 /// The ListOffsets timestamps of KIP-405 and KIP-1005.
 const EARLIEST_LOCAL: OffsetSpec = OffsetSpec::At(Timestamp(-4));
@@ -26,7 +29,7 @@ const LATEST_TIERED: OffsetSpec = OffsetSpec::At(Timestamp(-5));
 pub(crate) enum TierCommand {
     /// Show which offsets of each partition are local and which are in remote storage
     Status {
-        /// Topic names; by default, all topics that have had remote segments
+        /// Topic names; by default, all topics that have remote segments
         topics: Vec<String>,
     },
     /// Compare the bucket with the metadata of the remote segments
@@ -54,19 +57,53 @@ pub(crate) async fn run(
     match command {
         TierCommand::Status { topics } => status::run(&admin, &topics, terminal).await,
         TierCommand::Check { file, checksums, write } => {
-            let store = check::Store::open(&file)?;
+            let loaded = read_settings(Some(&file), &[], false)?;
+            let store = Store::open(&loaded.settings.texts())?.ok_or_else(|| {
+                Failure::usage(format!(
+                    "{} is not the config of a broker with tiered storage",
+                    file.display()
+                ))
+                .with_hint("Set ottla.tier.url; `ottla config check` finds misspelt keys.")
+            })?;
             if write {
                 store.probe().await?;
+                terminal.info("wrote, read and deleted a test object");
             }
             check::run(&admin, &store, checksums, terminal).await
         }
     }
 }
 
-/// The existing topics that have had remote segments, ordered by name.
+/// Rejects a change that would make remote segments unreadable, if `topic` is their only index.
+pub(crate) async fn protect_metadata_topic(
+    admin: &Admin,
+    topic: &str,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    if topic != METADATA_TOPIC {
+        return Ok(());
+    }
+    let catalog = catalog::CatalogReader::read(admin, terminal).await?.catalog;
+    match catalog.partitions().find(|(_, segments)| !segments.is_empty()) {
+        None => Ok(()),
+        Some((partition, _)) => {
+            let text = format!(
+                "{METADATA_TOPIC} is the only index of the remote segments, such as those of {}",
+                partition.name
+            );
+            let hint = "First delete the tiered topics or disable their tiering, and wait until their objects are deleted.";
+            Err(Failure::new(Exit::Conflict, text).with_hint(hint))
+        }
+    }
+}
+
+/// The existing topics that have remote segments, ordered by name.
 async fn tiered_topics(admin: &Admin, catalog: &Catalog) -> Result<Vec<TopicMetadata>, Failure> {
-    let ids: std::collections::BTreeSet<_> =
-        catalog.partitions().map(|(partition, _)| partition.topic_id.0).collect();
+    let ids: std::collections::BTreeSet<_> = catalog
+        .partitions()
+        .filter(|(_, segments)| !segments.is_empty())
+        .map(|(partition, _)| partition.topic_id.0)
+        .collect();
     let mut topics = admin.client().metadata(None, false).await?.topics;
     topics.retain(|topic| ids.contains(&topic.id));
     topics.sort_by(|a, b| a.name.cmp(&b.name));

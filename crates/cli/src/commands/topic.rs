@@ -13,6 +13,7 @@ use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
 
 use super::report_failures;
+use super::tier::protect_metadata_topic;
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
@@ -447,6 +448,13 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
         ));
     }
     require_topic(admin, &args.topic).await?;
+    let removes_records = |it: &ConfigAlteration| {
+        (it.name.starts_with("retention.") || it.name == "cleanup.policy")
+            && !matches!(it.value.as_deref(), Some("-1" | "delete"))
+    };
+    if args.partitions.is_some() || changes.iter().any(removes_records) {
+        protect_metadata_topic(admin, &args.topic, terminal).await?;
+    }
     let would = if args.dry_run { "would be " } else { "" };
     if let Some(count) = args.partitions {
         admin.create_partitions(&args.topic, count, args.dry_run).await?;
@@ -472,6 +480,7 @@ async fn delete(admin: &Admin, args: &DeleteArgs, terminal: Terminal) -> Result<
     let mut present = Vec::new();
     let mut failures = Vec::new();
     for name in &args.topics {
+        protect_metadata_topic(admin, name, terminal).await?;
         match require_topic(admin, name).await {
             Ok(_) => present.push(name.as_str()),
             Err(failure) if args.if_exists && failure.exit == Exit::NotFound => {
@@ -530,6 +539,7 @@ async fn trim_targets(
 }
 
 async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    protect_metadata_topic(admin, &args.topic, terminal).await?;
     let (targets, scope) = trim_targets(admin, args, terminal).await?;
     let question = format!(
         "Delete {scope} in {} of topic {}?",

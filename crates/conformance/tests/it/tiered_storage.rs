@@ -7,11 +7,12 @@ mod single_node;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use ottla_conformance::Driver;
-use ottla_testkit::{NodeOptions, run_ottla_at, wait_until};
+use ottla_testkit::{NodeOptions, ottla_binary, run_ottla_at, run_with_timeout, wait_until};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -37,6 +38,17 @@ fn prompt_options() -> NodeOptions {
 /// Runs `ottla` with arguments that are separated by spaces.
 fn ottla(bootstrap: &str, line: &str) -> Result<String> {
     run_ottla_at(bootstrap, &line.split(' ').collect::<Vec<_>>(), "")
+}
+
+/// Runs `ottla` with `--json`, and returns its exit code and output even if it fails.
+fn ottla_json(bootstrap: &str, line: &str) -> Result<(Option<i32>, Value)> {
+    let mut command = Command::new(ottla_binary()?);
+    let output = run_with_timeout(
+        command.args(["--json", "-b", bootstrap]).args(line.split(' ')),
+        "",
+        TIMEOUT,
+    )?;
+    Ok((output.code, serde_json::from_str(&output.stdout).with_context(|| format!("{output:?}"))?))
 }
 
 /// The paths of all files below a directory.

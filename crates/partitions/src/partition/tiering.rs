@@ -50,6 +50,10 @@ pub trait RemoteStorage: Debug + Send + Sync {
     ) -> Poll<Result<RestartState, ErrorCode>>;
 }
 
+/// Boxed, so that it takes only one word in a partition that is not tiered.
+#[derive(Debug)]
+pub(super) struct AttachedStorage(Arc<dyn RemoteStorage>);
+
 /// The configs of a tiered partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TieringSettings {
@@ -77,7 +81,11 @@ impl RemoteRead {
 impl<S: Storage> PartitionInner<S> {
     /// The remote storage and a snapshot of the log, for use without the lock.
     pub(super) fn remote(&self) -> Result<(Arc<dyn RemoteStorage>, LogView), ErrorCode> {
-        self.remote_storage.clone().zip(self.log().map(LogView::of)).ok_or(REMOTE_NOT_READY)
+        self.remote_storage
+            .as_ref()
+            .map(|it| it.0.clone())
+            .zip(self.log().map(LogView::of))
+            .ok_or(REMOTE_NOT_READY)
     }
 }
 
@@ -118,7 +126,9 @@ impl<S: Storage> Partition<S> {
 
     /// Lets the partition read its remote segments. Returns false if it has to be retried because the lock is stuck.
     pub fn attach_remote_storage(&self, storage: Arc<dyn RemoteStorage>) -> bool {
-        self.lock_for_read().map(|mut state| state.remote_storage = Some(storage)).is_ok()
+        self.lock_for_read()
+            .map(|mut state| state.remote_storage = Some(Box::new(AttachedStorage(storage))))
+            .is_ok()
     }
 
     /// The remote storage and a snapshot of the log, if the log is tiered.

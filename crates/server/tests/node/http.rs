@@ -207,8 +207,11 @@ fn jmx_tools_read_over_jolokia() {
 #[test]
 fn every_metric_in_the_table_is_exported() {
     let address = format!("127.0.0.1:{}", free_port().unwrap());
-    let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &address))
-        .unwrap();
+    let bucket = TempDir::new("bucket").unwrap();
+    let options = NodeOptions::default()
+        .with_property("ottla.http.listener", &address)
+        .with_property("ottla.tier.url", &format!("file://{}", bucket.path().display()));
+    let node = running_node(options).unwrap();
     let bootstrap = node.bootstrap();
     // Quota metrics exist only for clients that have a quota.
     let mut quotas = vec!["-b", bootstrap, "quota", "alter", "--client-defaults"];

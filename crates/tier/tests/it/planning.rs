@@ -77,12 +77,23 @@ fn kafka_15241_segment_of_another_lineage_is_no_copy() {
     fixture.add_foreign(0..15, &[(0, 0)], 1);
     let plan = fixture.plan();
     fixture.apply_local_retention().unwrap();
-    assert_eq!(
-        (plan.copy, plan.delete, fixture.log().local_log_start_offset()),
-        (Some(Offset(0)), vec![discarded.clone()], Offset(0))
-    );
+    assert_eq!((plan.copy, fixture.log().local_log_start_offset()), (Some(Offset(0)), Offset(0)));
     fixture.copy_all();
     assert_eq!(fixture.plan().delete.iter().map(|it| it.id).collect::<Vec<_>>(), [discarded.id]);
+}
+
+#[test]
+fn leader_with_an_empty_disk_keeps_the_history_for_the_discard_delay() {
+    let mut fixture = Fixture::new();
+    fixture.restart(fixture.storage.kill());
+    fixture.append_segments(1, 10, 30);
+    fixture.add_foreign(0..5, &[(0, 0)], 1);
+    fixture.policy.discard_delay = 60 * MINUTE;
+    let deletions = [0, 59, 1].map(|minutes| {
+        fixture.advance(minutes * MINUTE);
+        fixture.plan().delete.len()
+    });
+    assert_eq!(deletions, [0, 0, 1]);
 }
 
 #[test]

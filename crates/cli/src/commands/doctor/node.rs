@@ -1,16 +1,18 @@
 //! Checks a local node from its configuration. The node need not be running.
 //!
-//! Only reads files and queries the OS. It takes no locks, so a running node is unaffected.
+//! Only reads files, queries the OS, and writes a test object to the store of tiered storage. It takes no locks, so a
+//! running node is unaffected.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use ottla_client::HostPort;
-use ottla_config::{BrokerConfig, Input, Loaded, properties};
+use ottla_config::{BrokerConfig, Input, Loaded, RawConfigs, properties};
 use ottla_types::WallTime;
 
 use super::{Finding, Report, Verdict, certificates, describe_port_owner};
 use crate::commands::storage::joining_node_hint;
+use crate::commands::tier::Store;
 use crate::exit::Failure;
 use crate::run::StartupCheck;
 use crate::settings::{config_hint, read_config_sources, validate_config};
@@ -18,6 +20,7 @@ use crate::settings::{config_hint, read_config_sources, validate_config};
 /// The local node described by a configuration file.
 pub(super) struct LocalNode {
     config: BrokerConfig,
+    texts: RawConfigs,
     /// Whether `ottla.http.listener` is set explicitly. If not, a conflict on its port is only a warning.
     is_http_port_explicit: bool,
     /// The file's path, as given on the command line.
@@ -42,7 +45,13 @@ pub(super) fn check(
     };
     let is_http_port_explicit = settings.contains("ottla.http.listener");
     let file = file.display().to_string();
-    let mut node = LocalNode { config, is_http_port_explicit, file, cluster_id: None };
+    let mut node = LocalNode {
+        config,
+        texts: settings.texts(),
+        is_http_port_explicit,
+        file,
+        cluster_id: None,
+    };
     let mut paths: Vec<&String> = node.config.dirs.log_dirs.iter().collect();
     if !paths.contains(&&node.config.dirs.metadata_log_dir) {
         paths.push(&node.config.dirs.metadata_log_dir);
@@ -80,14 +89,23 @@ pub(super) fn check(
         }
     }
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    certificates::check(
-        &node.config,
-        &settings.texts(),
-        WallTime::from_millis(0).plus(now),
-        report,
-    );
+    certificates::check(&node.config, &node.texts, WallTime::from_millis(0).plus(now), report);
     node.cluster_id = clusters.into_iter().next().map(|(_, cluster)| cluster);
     Ok(Some(node))
+}
+
+/// Tests the bucket and its permissions, if the node uses tiered storage.
+pub(super) async fn check_store(node: &LocalNode, report: &mut Report) {
+    let probed = match Store::open(&node.texts).transpose() {
+        Some(Ok(store)) => store.probe().await,
+        Some(Err(failure)) => Err(failure),
+        None => return,
+    };
+    let (verdict, detail, advice) = match probed {
+        Ok(()) => (Verdict::Ok, "wrote, read and deleted a test object".to_owned(), None),
+        Err(Failure { message, hint, .. }) => (Verdict::Failed, message, hint),
+    };
+    report.findings.push(Finding { check: "tiered storage", verdict, detail, advice });
 }
 
 fn check_configuration(input: &Input, report: &mut Report) -> Option<Loaded> {

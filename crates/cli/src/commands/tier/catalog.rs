@@ -1,10 +1,11 @@
 //! Reads `__remote_log_metadata` as a client.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ottla_client::{Admin, Consumer, ConsumerOptions, OffsetSpec};
-use ottla_tier::{Catalog, Event, METADATA_TOPIC};
-use ottla_types::ErrorCode;
+use ottla_tier::{Catalog, Event, METADATA_TOPIC, PartitionSegments, RemoteSegment, SegmentState};
+use ottla_types::{ErrorCode, Offset};
 
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
@@ -70,4 +71,19 @@ async fn create_consumer(admin: &Admin) -> Result<Option<Consumer>, Failure> {
         consumer.assign_at(METADATA_TOPIC, partition.index, OffsetSpec::Earliest).await?;
     }
     Ok(Some(consumer))
+}
+
+pub(super) fn is_finished(segment: &RemoteSegment) -> bool {
+    segment.state == SegmentState::CopyFinished
+}
+
+/// The offsets in `remote` that no finished segment has, in any lineage.
+pub(super) fn gaps(remote: Range<Offset>, segments: &PartitionSegments) -> Vec<Range<Offset>> {
+    let (mut covered_to, mut gaps) = (remote.start, Vec::new());
+    let ranges = segments.iter().filter(|it| is_finished(it)).map(|it| it.offsets.clone());
+    for range in ranges.chain(std::iter::once(remote.end..remote.end)) {
+        gaps.extend(Some(covered_to..range.start.min(remote.end)).filter(|gap| !gap.is_empty()));
+        covered_to = covered_to.max(range.end);
+    }
+    gaps
 }

@@ -4,81 +4,26 @@
 //! store was examined, and an object only if it still exists after the metadata was read again.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
-use std::path::Path;
 
-use bytes::Bytes;
-use ottla_cli_support::{SystemLookup, pluralize, random_uuid};
+use ottla_cli_support::pluralize;
 use ottla_client::{Admin, OffsetSpec};
-use ottla_config::{Lookup as _, TieringConfig};
-use ottla_objects::Bucket;
 use ottla_tier::{
-    Catalog, Layout, ObjectKeys, ObjectStore as _, PartitionSegments, ReadError, RemoteSegment,
-    SegmentState, StoreError, TopicIdPartition, Upload as _, verify_segment,
+    Catalog, ObjectKeys, ReadError, RemoteSegment, StoreError, TopicIdPartition, verify_segment,
 };
-use ottla_types::{Offset, TopicId};
+use ottla_types::TopicId;
 use serde::Serialize;
 
-use super::catalog::CatalogReader;
+use super::catalog::{CatalogReader, gaps, is_finished};
+use super::store::{Store, store_failure};
 use super::{EARLIEST_LOCAL, Offsets};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_bytes};
-use crate::settings::read_settings;
 use crate::table::Table;
 use crate::terminal::Terminal;
 
 const SUFFIXES: [&str; 3] = [".log", ".indexes", ".rsm-manifest"];
 
-pub(super) struct Store {
-    bucket: Bucket,
-    layout: Layout,
-}
-
-fn store_failure(error: &StoreError) -> Failure {
-    Failure::new(Exit::Failed, format!("a request to the object store failed: {error}"))
-}
-
 impl Store {
-    pub(super) fn open(file: &Path) -> Result<Self, Failure> {
-        let texts = read_settings(Some(file), &[], false)?.settings.texts();
-        // Invalid settings were rejected above.
-        let config = TieringConfig::read(&texts).ok().flatten().ok_or_else(|| {
-            Failure::usage(format!("{} does not enable tiered storage", file.display()))
-                .with_hint("Set ottla.tier.url.")
-        })?;
-        let bucket = Bucket::open(&config.bucket, &|name| SystemLookup.env(name));
-        let mut layout = Layout::default();
-        layout.key_prefix = config.key_prefix;
-        Ok(Self { bucket: bucket.map_err(|error| Failure::usage(error.to_string()))?, layout })
-    }
-
-    /// Writes, reads and deletes an object.
-    pub(super) async fn probe(&self) -> Result<(), Failure> {
-        let id = random_uuid().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
-        let key = format!("{}ottla-check-{id}", self.layout.key_prefix);
-        let probe = async {
-            let mut upload = self.bucket.start_upload(&key);
-            upload.write(Bytes::from_static(b"probe")).await?;
-            upload.finish().await?;
-            let read = self.bucket.get(&key, None).await;
-            self.bucket.delete(vec![key.clone()]).await.and(read)
-        };
-        probe.await.map(drop).map_err(|error| store_failure(&error))
-    }
-
-    async fn exists(&self, key: &str) -> Result<bool, Failure> {
-        let read = match self.bucket.get(key, Some(0..1)).await {
-            // An empty object has no first byte.
-            Err(StoreError::Failed(_)) => self.bucket.get(key, None).await,
-            read => read,
-        };
-        match read {
-            Ok(_) => Ok(true),
-            Err(StoreError::NotFound(_)) => Ok(false),
-            Err(error) => Err(store_failure(&error)),
-        }
-    }
-
     /// The first problem of a finished segment.
     async fn examine(
         &self,
@@ -154,10 +99,6 @@ impl Render for Report {
     }
 }
 
-fn is_finished(segment: &RemoteSegment) -> bool {
-    segment.state == SegmentState::CopyFinished
-}
-
 fn all_segments(catalog: &Catalog) -> impl Iterator<Item = (&TopicIdPartition, &RemoteSegment)> {
     catalog
         .partitions()
@@ -184,15 +125,20 @@ pub(super) async fn run(
     for (partition, segment) in finished() {
         let keys = store.layout.keys(partition, segment);
         let found = store.examine(segment, &keys, &listed, checksums).await?;
-        suspects.extend(found.map(|found| (partition, segment.id, found)));
+        suspects.extend(found.map(|found| (partition, segment, found)));
         progress.inc(segment.bytes.into());
     }
     progress.finish_and_clear();
 
     reader.catch_up(admin, terminal).await?;
     let (after, mut problems) = (&reader.catalog, Vec::new());
-    for (partition, id, (kind, detail)) in suspects {
-        if after.segments(partition.id()).get(id).is_some_and(is_finished) {
+    for (partition, segment, (kind, detail)) in suspects {
+        if after.segments(partition.id()).get(segment.id).is_some_and(is_finished) {
+            let detail = format!(
+                "offsets {} to {}: {detail}",
+                segment.offsets.start,
+                segment.offsets.end.0 - 1
+            );
             problems.push(Problem { kind, partition: Some(partition.name.to_string()), detail });
         }
     }
@@ -237,16 +183,8 @@ pub(super) async fn run(
         problems,
     };
     terminal.print(&report)?;
-    Ok(if report.problems.is_empty() { exit } else { Exit::Unhealthy })
-}
-
-/// The offsets in `remote` that no finished segment has, in any lineage.
-fn gaps(remote: Range<Offset>, segments: &PartitionSegments) -> Vec<Range<Offset>> {
-    let (mut covered_to, mut gaps) = (remote.start, Vec::new());
-    let ranges = segments.iter().filter(|it| is_finished(it)).map(|it| it.offsets.clone());
-    for range in ranges.chain(std::iter::once(remote.end..remote.end)) {
-        gaps.extend(Some(covered_to..range.start.min(remote.end)).filter(|gap| !gap.is_empty()));
-        covered_to = covered_to.max(range.end);
+    if !report.problems.is_empty() {
+        terminal.info("Before you delete anything, check that the file has the brokers' bucket and key prefix. If offsets are in no segment, their records may be in the objects of no segment.");
     }
-    gaps
+    Ok(if report.problems.is_empty() { exit } else { Exit::Unhealthy })
 }

@@ -2,10 +2,10 @@
 
 use ottla_client::{Admin, OffsetSpec};
 use ottla_tier::SegmentState;
-use ottla_types::TopicId;
+use ottla_types::{Offset, TopicId};
 use serde::Serialize;
 
-use super::catalog::CatalogReader;
+use super::catalog::{CatalogReader, gaps, is_finished};
 use super::{EARLIEST_LOCAL, LATEST_TIERED, Offsets, tiered_topics};
 use crate::commands::topic::require_topic;
 use crate::exit::{Exit, Failure};
@@ -21,6 +21,10 @@ struct PartitionStatus {
     last_copied_offset: Option<u64>,
     end_offset: Option<u64>,
     remote_segments: usize,
+    /// Copies that are running or have failed.
+    unfinished_copies: usize,
+    /// Offsets that are neither local nor in a remote segment.
+    missing_offsets: u64,
     /// Before compression, and including overlaps.
     remote_bytes: u64,
 }
@@ -35,13 +39,20 @@ impl TableRow for PartitionStatus {
         "end",
         "segments",
         "remote size",
+        "unfinished",
+        "missing",
     ];
 
     fn cells(&self) -> Vec<String> {
         let offsets =
             [self.start_offset, self.local_start_offset, self.last_copied_offset, self.end_offset];
         let name = [self.topic.clone(), self.partition.to_string()];
-        let remote = [self.remote_segments.to_string(), format_bytes(self.remote_bytes)];
+        let remote = [
+            self.remote_segments.to_string(),
+            format_bytes(self.remote_bytes),
+            self.unfinished_copies.to_string(),
+            self.missing_offsets.to_string(),
+        ];
         name.into_iter().chain(offsets.map(format_or_dash)).chain(remote).collect()
     }
 }
@@ -55,14 +66,17 @@ pub(super) async fn run(
     for name in names {
         topics.push(require_topic(admin, name).await?);
     }
-    let catalog = CatalogReader::read(admin, terminal).await?.catalog;
+    let mut reader = CatalogReader::read(admin, terminal).await?;
     if names.is_empty() {
-        topics = tiered_topics(admin, &catalog).await?;
+        topics = tiered_topics(admin, &reader.catalog).await?;
     }
     let look_up = |spec| Offsets::look_up(admin, &topics, spec);
+    // In this order, neither a concurrent copy nor a deletion looks like a gap.
+    let local_starts = look_up(EARLIEST_LOCAL).await;
+    reader.catch_up(admin, terminal).await?;
     let offsets = [
         look_up(OffsetSpec::Earliest).await,
-        look_up(EARLIEST_LOCAL).await,
+        local_starts,
         look_up(LATEST_TIERED).await,
         look_up(OffsetSpec::Latest).await,
     ];
@@ -77,8 +91,10 @@ pub(super) async fn run(
         }
         let [start_offset, local_start_offset, last_copied_offset, end_offset] =
             found.map(|it| Some(it.ok()??.0));
-        let segments = catalog.segments((TopicId(topic.id), index));
-        let finished = || segments.iter().filter(|it| it.state == SegmentState::CopyFinished);
+        let segments = reader.catalog.segments((TopicId(topic.id), index));
+        let finished = || segments.iter().filter(|it| is_finished(it));
+        let remote = Offset(start_offset.unwrap_or(u64::MAX))
+            ..Offset(local_start_offset.unwrap_or_default());
         rows.push(PartitionStatus {
             topic: topic.name.clone(),
             partition: index.0,
@@ -87,9 +103,18 @@ pub(super) async fn run(
             last_copied_offset,
             end_offset,
             remote_segments: finished().count(),
+            unfinished_copies: segments
+                .iter()
+                .filter(|it| it.state == SegmentState::CopyStarted)
+                .count(),
+            missing_offsets: gaps(remote, &segments)
+                .iter()
+                .map(|gap| gap.end.since(gap.start))
+                .sum(),
             remote_bytes: finished().map(|it| u64::from(it.bytes)).sum(),
         });
     }
-    terminal.print_rows(rows, "No topic has remote segments.")?;
+    terminal
+        .print_rows(rows, "No topic has remote segments yet. Only closed segments are copied.")?;
     Ok(exit)
 }

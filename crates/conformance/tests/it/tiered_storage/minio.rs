@@ -12,7 +12,7 @@ use ottla_testkit::{
 };
 use serde_json::json;
 
-use super::{TIMEOUT, TieredTopic, files_below, ottla, prompt_options};
+use super::{TIMEOUT, TieredTopic, files_below, ottla, ottla_json, prompt_options};
 
 const SECRET: &str = "minio-test-secret";
 
@@ -154,6 +154,12 @@ fn large_segment_is_uploaded_in_parts_once_the_secret_is_right() -> Result<()> {
     ensure!(
         !node.process()?.output().contains("a-wrong-secret")
             && topic.offset(driver, "earliest_local")? == 0
+    );
+    let doctor = format!("doctor --config {}", node.properties_file().display());
+    let (code, diagnosis) = ottla_json(node.bootstrap(), &doctor)?;
+    ensure!(
+        code == Some(10) && diagnosis.to_string().contains("SignatureDoesNotMatch"),
+        "{diagnosis}"
     );
     node.stop()?;
     node.set_property("rsm.config.storage.aws.secret.access.key", SECRET)?;

@@ -1,16 +1,15 @@
 //! The life of tiered topics on one broker, with a directory as the store.
 
 use std::os::unix::fs::FileExt as _;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
-use ottla_testkit::{
-    Node, NodeKind, TempDir, free_port, http_get, ottla_binary, run_with_timeout, wait_until,
-};
+use ottla_testkit::{Node, NodeKind, TempDir, free_port, http_get, wait_until};
 use serde_json::{Value, json};
 
-use super::{TIMEOUT, TieredTopic, files_below, ottla, prompt_options};
+use super::{TIMEOUT, TieredTopic, files_below, ottla, ottla_json, prompt_options};
+
+const METADATA_TOPIC: &str = "__remote_log_metadata";
 
 struct Fixture {
     node: Node,
@@ -108,7 +107,23 @@ fn missing_objects_and_metadata_are_retriable_errors() -> Result<()> {
     fixture.topic.check(&mut fixture.driver)?;
 
     let objects = fixture.object_count();
-    ottla(fixture.node.bootstrap(), "topic delete __remote_log_metadata --yes")?;
+    for change in [
+        "delete TOPIC --yes",
+        "trim TOPIC --before end --yes",
+        "alter TOPIC -p 9",
+        "alter TOPIC -c retention.ms=1",
+    ] {
+        let rejected = ottla(
+            fixture.node.bootstrap(),
+            &format!("topic {}", change.replace("TOPIC", METADATA_TOPIC)),
+        )
+        .err();
+        ensure!(
+            rejected.is_some_and(|it| format!("{it:#}").contains("is the only index")),
+            "{change} was accepted"
+        );
+    }
+    fixture.driver.call(&json!({"do": "deleteTopics", "topics": [METADATA_TOPIC]}))?;
     wait_until("the alert", TIMEOUT, || 0.0 < fixture.metric("ottla_tier_missing_offsets"))?;
     ensure!(fixture.driver.call(&consume)? == json!([]));
     ensure!(
@@ -121,8 +136,8 @@ fn missing_objects_and_metadata_are_retriable_errors() -> Result<()> {
 #[test]
 fn commands_report_the_state_and_each_kind_of_problem() -> Result<()> {
     ensure_java!();
-    let Fixture { node, dir, .. } = &Fixture::start()?;
-    let status: Value = serde_json::from_str(&ottla(node.bootstrap(), "tier status --json")?)?;
+    let Fixture { node, driver, dir, .. } = &mut Fixture::start()?;
+    let (_, status) = ottla_json(node.bootstrap(), "tier status")?;
     let number = |name: &str| status[0][name].as_u64().unwrap_or_default();
     ensure!(
         status[0]["topic"] == "orders"
@@ -136,15 +151,10 @@ fn commands_report_the_state_and_each_kind_of_problem() -> Result<()> {
     );
 
     let problems = |option: &str| -> Result<(Option<i32>, Vec<Value>)> {
-        let mut command = Command::new(ottla_binary()?);
-        command
-            .args(["tier", "check", "--json", option, "-b", node.bootstrap()])
-            .arg(node.properties_file());
-        let output = run_with_timeout(&mut command, "", TIMEOUT)?;
-        let report: Value =
-            serde_json::from_str(&output.stdout).with_context(|| format!("{output:?}"))?;
+        let line = format!("tier check {option} {}", node.properties_file().display());
+        let (code, report) = ottla_json(node.bootstrap(), &line)?;
         Ok((
-            output.code,
+            code,
             report["problems"]
                 .as_array()
                 .into_iter()
@@ -160,7 +170,9 @@ fn commands_report_the_state_and_each_kind_of_problem() -> Result<()> {
     std::fs::File::options().write(true).open(logs[1])?.write_all_at(b"?", 150)?;
     ensure!(problems("--write")? == (Some(10), vec![json!("missing"), json!("orphan")]));
     ensure!(problems("--checksums")?.1 == ["missing", "corrupt", "orphan"]);
-    ottla(node.bootstrap(), "topic delete __remote_log_metadata --yes")?;
+    driver.call(&json!({"do": "deleteTopics", "topics": [METADATA_TOPIC]}))?;
+    let (_, status) = ottla_json(node.bootstrap(), "tier status orders")?;
+    ensure!(status[0]["missing_offsets"] == status[0]["local_start_offset"], "{status}");
     ensure!(problems("--write")?.1.first() == Some(&json!("gap")));
     Ok(())
 }
