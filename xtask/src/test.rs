@@ -292,10 +292,13 @@ pub(crate) fn run_programs(
     test_filter: &str,
     is_selected: impl Fn(&TestProgram) -> bool,
 ) {
-    // Workers take programs from the end of the list, so that the slowest (with third-party clients and real nodes)
-    // start first.
-    let pending: Mutex<Vec<&TestProgram>> =
-        Mutex::new(artifacts.programs.iter().filter(|p| is_selected(p)).collect());
+    // Workers take programs from the end of the list. The slowest start first, so that no worker is idle at the end.
+    let mut pending: Vec<&TestProgram> =
+        artifacts.programs.iter().filter(|p| is_selected(p)).collect();
+    pending.sort_by_key(|it| {
+        ["sim", "server", "conformance"].iter().position(|name| *name == it.package)
+    });
+    let pending = Mutex::new(pending);
     let next = || pending.lock().unwrap_or_else(PoisonError::into_inner).pop();
     let shared_summary = Mutex::new(summary);
     let worker = || {
