@@ -8,6 +8,7 @@ mod cluster;
 mod groups;
 mod storage;
 mod table;
+mod tiering;
 mod transactions;
 
 use std::collections::BTreeSet;
@@ -41,7 +42,7 @@ impl Suite {
     }
 }
 
-const SUITES: [Suite; 8] = [
+const SUITES: [Suite; 9] = [
     Suite {
         title: "Segment log",
         mutants: &MUTANTS,
@@ -97,6 +98,13 @@ const SUITES: [Suite; 8] = [
         sources: "crates",
         package: "ottla-sim",
         filters: &["groups::"],
+    },
+    Suite {
+        title: "Tiered storage",
+        mutants: &tiering::MUTANTS,
+        sources: "crates",
+        package: "ottla-sim",
+        filters: &["tiering::"],
     },
 ];
 
