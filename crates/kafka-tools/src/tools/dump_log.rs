@@ -48,7 +48,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option_with_argument("max-message-size", "Integer: size", "The size of the largest batch."),
     flag("offsets-decoder", "Decode the records as __consumer_offsets records."),
     flag("print-data-log", "Print keys and values; implied by the decoders."),
-    flag("remote-log-metadata-decoder", "Not supported: Ottla has no tiered storage."),
+    flag("remote-log-metadata-decoder", "Not supported; see `ottla tier status`."),
     flag("share-group-state-decoder", "Decode the records as __share_group_state records."),
     flag("skip-record-metadata", "Print only the key and value of each record."),
     flag("transaction-log-decoder", "Decode the records as __transaction_state records."),
@@ -71,7 +71,7 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     options.require(&["files"]).map_err(EarlyExit::Usage)?;
     if let Some(name) = options.first_present(&["remote-log-metadata-decoder"]) {
         return Err(EarlyExit::fail_with_stderr(format!(
-            "--{name} is not supported: Ottla has no tiered storage"
+            "--{name} is not supported; see `ottla tier status`"
         )));
     }
     let files = options.value("files").map_err(|text| option_exception(&text))?;
