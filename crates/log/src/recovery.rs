@@ -47,7 +47,7 @@ pub use info::{OpenInfo, RecoveryReport};
 use plan::{RecoveryPlan, RecoveryStep};
 pub(crate) use plan::{quarantine, quarantine_path};
 use producers::remove_unusable_snapshots;
-pub(crate) use producers::{ProducerRebuildArgs, rebuild_producers};
+pub(crate) use producers::{ProducerRebuildArgs, rebuild_producers, replace_lost_start_snapshot};
 
 /// A log whose end has not been checked since the last shutdown; it must be recovered before use.
 #[derive(Debug)]
@@ -501,7 +501,11 @@ impl<S: Storage> RecoveryPlanner<S> {
         let listed = snapshots.clone();
         snapshots.retain(|&at| at <= end);
         let limits = &info.config.decompress_limits;
+        let start = if is_tiered { info.log_start } else { log_start };
+        let initial = replace_lost_start_snapshot(&location, &mut segments, start)
+            .map_err(|error| disk_error(&dir, error))?;
         let replay = ProducerRebuildArgs {
+            initial: initial.as_ref(),
             rebuild_txn_index_from: self.rebuild_txn_index_from,
             without_producers: &self.without_producers,
             end,
@@ -509,6 +513,10 @@ impl<S: Storage> RecoveryPlanner<S> {
         };
         let producers = rebuild_producers(&location, &mut segments, &mut snapshots, replay)
             .map_err(to_open_error)?;
+        let has_lost_both = initial.is_some() && self.unindexed.first() == first.as_ref();
+        if has_lost_both && producers.has_seen_marker() && !info.accept_damage {
+            return Err(errors::unknown_transaction_starts(&dir));
+        }
         steps.extend(remove_unusable_snapshots(&dir, &segments, &listed, &snapshots));
         if let Some(rebuild_txn_index_from) = self.rebuild_txn_index_from {
             let rebuilt =

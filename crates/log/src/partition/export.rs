@@ -14,8 +14,8 @@ use crate::epochs::LeaderEpochs;
 use crate::error::{LogError, ReadError};
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::producer::{decode, encode};
-use crate::recovery::{ProducerRebuildArgs, rebuild_producers};
+use crate::producer::{ProducerStateManager, decode, encode};
+use crate::recovery::{ProducerRebuildArgs, rebuild_producers, replace_lost_start_snapshot};
 use crate::storage::Storage;
 use crate::txn_index::AbortedTransaction;
 use crate::verify_transactions::TransactionTracker;
@@ -223,8 +223,10 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(snapshot);
         }
         let mut snapshots: Vec<_> = self.snapshots.iter().copied().filter(|at| *at < end).collect();
+        let initial = self.replace_lost_start_snapshot()?;
         let limits = &self.config.decompress_limits;
         let rebuild = ProducerRebuildArgs {
+            initial: initial.as_ref(),
             rebuild_txn_index_from: None,
             without_producers: &[],
             end,
@@ -232,6 +234,13 @@ impl<S: Storage> PartitionLog<S> {
         };
         let earlier = &mut self.segments[..index];
         Ok(encode(&rebuild_producers(&self.location, earlier, &mut snapshots, rebuild)?))
+    }
+
+    pub(super) fn replace_lost_start_snapshot(
+        &mut self,
+    ) -> std::io::Result<Option<ProducerStateManager>> {
+        let log_start = self.log_start_offset();
+        replace_lost_start_snapshot(&self.location, &mut self.segments, log_start)
     }
 
     pub(super) fn read_valid_snapshot(&self, at: Offset) -> std::io::Result<Option<Bytes>> {

@@ -3,13 +3,13 @@
 use std::io;
 
 use bytes::Bytes;
-use ottla_types::{Offset, WallTime};
+use ottla_types::{LeaderEpoch, Offset, ProducerId, WallTime};
 
 use super::PartitionLog;
 use crate::epochs::LeaderEpochs;
 use crate::error::LogError;
 use crate::format::{LOG_SUFFIX, SNAPSHOT_SUFFIX, file_name};
-use crate::producer::{ProducerStateManager, decode};
+use crate::producer::{ProducerStateManager, decode, encode};
 use crate::recovery::remove_segment;
 use crate::segment::Segment;
 use crate::storage::{Storage, sync_dir_entries};
@@ -35,6 +35,29 @@ impl RestartState {
         let producers = decode(snapshot.clone())
             .map_err(|error| format!("corrupt producer snapshot: {error}"))?;
         Ok(Self { offset, epochs, producers, snapshot })
+    }
+
+    /// The state of a log that has no records before `offset`.
+    pub fn empty(offset: Offset) -> Self {
+        let producers = ProducerStateManager::default();
+        Self { offset, epochs: LeaderEpochs::default(), snapshot: encode(&producers), producers }
+    }
+
+    /// Converts the state of another cluster's log. All its records get the leader epoch `epoch`. Its producer ids mean
+    /// nothing here, so only its open transactions remain, as [ownerless](PartitionLog::ownerless_transactions) ones.
+    #[must_use]
+    pub fn into_imported(self, epoch: LeaderEpoch) -> Self {
+        let producers = ProducerStateManager::with_ownerless_transactions(
+            self.producers.open_transactions().collect(),
+        );
+        let mut epochs = LeaderEpochs::default();
+        epochs.assign(epoch, Offset::ZERO);
+        Self { offset: self.offset, epochs, snapshot: encode(&producers), producers }
+    }
+
+    /// The leader epochs and their start offsets, in ascending order.
+    pub fn leader_epochs(&self) -> &[(LeaderEpoch, Offset)] {
+        self.epochs.entries()
     }
 
     /// The offset at which the log restarts.
@@ -70,7 +93,55 @@ impl<S: Storage> PartitionLog<S> {
         assert!(log_start < state.offset, "no record would be in remote storage");
         self.truncate_fully(log_start, now)?;
         self.health.begin_truncation();
-        let installed = self.install(state, now);
+        let installed = self.install(log_start, state, now);
+        self.end_installation(installed)
+    }
+
+    /// Moves the end of a log without local records forward to the offset of `state`. The offsets from `log_start` up to
+    /// there are in remote storage. After a crash during the call, the log has its old end or the new one.
+    ///
+    /// # Errors
+    /// As for [`PartitionLog::truncate_fully`].
+    ///
+    /// # Panics
+    /// Unless the log [can skip](Self::can_skip_to) to that offset, and `log_start` is between its start and there.
+    pub fn skip_remote_records(
+        &mut self,
+        log_start: Offset,
+        state: RestartState,
+        now: WallTime,
+    ) -> Result<(), LogError> {
+        assert!(self.can_skip_to(state.offset), "the log cannot skip to {}", state.offset);
+        assert!(
+            (self.requested_start..=state.offset).contains(&log_start),
+            "wrong log start offset {log_start}"
+        );
+        self.reject_if_failed()?;
+        self.begin_truncation()?;
+        // A move to another directory must start over.
+        self.truncations += 1;
+        self.last_full_truncation = self.truncations;
+        self.cursors.clear();
+        (self.closed_at, self.epochs_valid_to, self.end_unverified) = (None, None, false);
+        let installed = self.install(log_start, state, now);
+        self.end_installation(installed)
+    }
+
+    /// Whether the log is tiered, has no local records and ends before `offset`.
+    pub fn can_skip_to(&self, offset: Offset) -> bool {
+        self.is_tiered()
+            && self.segments.len() == 1
+            && self.active_segment_base() == self.end
+            && self.end < offset
+    }
+
+    /// The producers of open transactions that no coordinator will end. The leader must abort them, with producer epoch
+    /// 0, before it appends anything else.
+    pub fn ownerless_transactions(&self) -> impl Iterator<Item = ProducerId> {
+        self.producers.ownerless_transactions()
+    }
+
+    fn end_installation(&mut self, installed: io::Result<()>) -> Result<(), LogError> {
         self.health.end_truncation(installed.is_ok());
         installed?;
         self.check_invariants();
@@ -79,10 +150,10 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Moves an empty log to the offset of `state`. Recovery discards a snapshot and epochs beyond the log end offset,
     /// so nothing takes effect until the segment is renamed.
-    fn install(&mut self, state: RestartState, now: WallTime) -> io::Result<()> {
+    fn install(&mut self, log_start: Offset, state: RestartState, now: WallTime) -> io::Result<()> {
         let RestartState { offset, mut epochs, producers, snapshot } = state;
         let (storage, dir) = (&*self.location.storage, &self.location.dir);
-        epochs.truncate_from_start(self.requested_start);
+        epochs.truncate_from_start(log_start);
         storage.replace_small(&dir.join(file_name(offset, SNAPSHOT_SUFFIX)), &snapshot)?;
         storage.replace_small(&self.epochs_path(), epochs.render().as_bytes())?;
         let empty = self.active_segment_base();
@@ -91,10 +162,12 @@ impl<S: Storage> PartitionLog<S> {
         sync_dir_entries(storage, dir)?;
         remove_segment(&self.location, empty)?;
         self.segments = vec![Segment::create(&self.location, offset, now)?];
+        (self.log_start, self.end, self.flushed, self.requested_start) =
+            (offset, offset, offset, log_start);
+        self.remove_snapshots(|at| at != offset)?;
         epochs.set_checkpoint_stale(false);
         self.checkpointed_epoch = epochs.latest();
         (self.epochs, self.producers, self.snapshots) = (epochs, producers, vec![offset]);
-        (self.log_start, self.end, self.flushed) = (offset, offset, offset);
         self.journal_state.reset(offset);
         self.dir_unsynced = true;
         Ok(())

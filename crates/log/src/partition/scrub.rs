@@ -190,6 +190,7 @@ impl<S: Storage> PartitionLog<S> {
     fn rebuild_txn_index(&mut self, at: usize) -> Result<(), LogError> {
         // Abort any running compaction pass, because it has a copy of the wrong index entries.
         self.abort_compaction();
+        let initial = self.replace_lost_start_snapshot()?;
         let Self { segments, location, snapshots, config, .. } = self;
         let (old, end) = (&segments[at], segments[at + 1].base());
         let (base, mut index_bytes) = (old.base(), old.index_bytes());
@@ -200,6 +201,7 @@ impl<S: Storage> PartitionLog<S> {
             Segment::from_existing_files(base, size, index_bytes, modified),
         );
         let rebuild = ProducerRebuildArgs {
+            initial: initial.as_ref(),
             rebuild_txn_index_from: Some(base),
             without_producers: &[],
             end,

@@ -103,7 +103,7 @@ impl<S: Storage> PartitionLog<S> {
 
     // Stops everything that could write stale bytes or epochs after the truncation: compaction, flush jobs and journal
     // replay. An error here leaves all records unchanged.
-    fn begin_truncation(&mut self) -> io::Result<()> {
+    pub(super) fn begin_truncation(&mut self) -> io::Result<()> {
         self.abort_compaction();
         self.revoke_flushes()?;
         self.sync_and_remove_markers(self.end.next())?;
@@ -118,6 +118,7 @@ impl<S: Storage> PartitionLog<S> {
         offset: Offset,
         kept: &QuarantinePaths,
     ) -> Result<(), LogError> {
+        let initial = self.replace_lost_start_snapshot()?;
         let keep = self.segment_index_of(offset) + 1;
         let removed_segments = self.segments.split_off(keep);
         let Self { segments, location, .. } = self;
@@ -158,6 +159,7 @@ impl<S: Storage> PartitionLog<S> {
             &mut self.segments,
             &mut self.snapshots,
             ProducerRebuildArgs {
+                initial: initial.as_ref(),
                 rebuild_txn_index_from: None,
                 without_producers: &[],
                 end,

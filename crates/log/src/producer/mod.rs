@@ -3,6 +3,7 @@
 //! Batches are validated against the state before an append, and update it afterwards. The state is loaded from
 //! snapshots and rebuilt from batches. Transactions are tracked as far as the batches reveal them.
 
+mod ownerless;
 mod snapshot;
 #[cfg(test)]
 mod tests;

@@ -22,3 +22,10 @@ pub(super) fn read_error(dir: &Path, error: ReadError) -> OpenError {
         other => disk_error(dir, io::Error::other(other)),
     }
 }
+
+/// A tiered log has transactions, and has lost both sources of where they began.
+pub(super) fn unknown_transaction_starts(dir: &Path) -> OpenError {
+    let reason = "the first segment has lost its producer snapshot and its indexes, so aborted records in remote storage \
+                  could become visible; remove this directory if another replica is in sync, or else run `ottla log repair`";
+    OpenError::Malformed { path: dir.to_path_buf(), reason: reason.to_owned() }
+}

@@ -25,6 +25,33 @@ pub(crate) struct ProducerRebuildArgs<'a> {
     /// The log end offset.
     pub(crate) end: Offset,
     pub(crate) limits: &'a DecompressLimits,
+    /// The state to start from if no snapshot is usable; see [`replace_lost_start_snapshot`].
+    pub(crate) initial: Option<&'a ProducerStateManager>,
+}
+
+/// For a log whose earlier records are in remote storage: if the snapshot at its first segment is missing or corrupt,
+/// returns the transactions that are open there and were aborted later. Without them, a rebuilt transaction index would
+/// expose their remote records. No other transaction matters, because only completed ones are copied.
+pub(crate) fn replace_lost_start_snapshot<S: Storage>(
+    location: &LogLocation<S>,
+    segments: &mut [Segment<S::File>],
+    log_start: Offset,
+) -> std::io::Result<Option<ProducerStateManager>> {
+    let Some(first) = segments.first().map(Segment::base).filter(|first| log_start < *first) else {
+        return Ok(None);
+    };
+    let file =
+        location.storage.read_small(&location.dir.join(file_name(first, SNAPSHOT_SUFFIX)))?;
+    if file.is_some_and(|file| decode(file.into()).is_ok()) {
+        return Ok(None);
+    }
+    let mut open = Vec::new();
+    for segment in segments {
+        let earlier =
+            segment.aborted_transactions(location)?.iter().filter(|it| it.first_offset < first);
+        open.extend(earlier.map(|it| (it.producer_id, it.first_offset)));
+    }
+    Ok(Some(ProducerStateManager::with_ownerless_transactions(open)))
 }
 
 /// Rebuilds the producer state at the log end offset from the newest usable snapshot and the batches after it. An
@@ -40,7 +67,8 @@ pub(crate) fn rebuild_producers<S: Storage>(
     let first = segments.first().map_or(Offset::ZERO, Segment::base);
     snapshots.retain(|at| first <= *at);
     let (mut producers, from) =
-        load_newest_snapshot(location, snapshots, rebuild.rebuild_txn_index_from)?;
+        load_newest_snapshot(location, snapshots, rebuild.rebuild_txn_index_from)?
+            .unwrap_or_else(|| (rebuild.initial.cloned().unwrap_or_default(), Offset::ZERO));
     fix_missing_timestamps(location, segments, &mut producers)?;
     if rebuild.end <= from && rebuild.rebuild_txn_index_from.is_none() {
         return Ok(producers);
@@ -106,18 +134,18 @@ fn load_newest_snapshot<S: Storage>(
     location: &LogLocation<S>,
     snapshots: &mut Vec<Offset>,
     at_most: Option<Offset>,
-) -> Result<(ProducerStateManager, Offset), ReadError> {
+) -> Result<Option<(ProducerStateManager, Offset)>, ReadError> {
     let is_eligible = |at: &Offset| at_most.is_none_or(|limit| *at <= limit);
     while let Some(index) = snapshots.iter().rposition(is_eligible) {
         let at = snapshots[index];
         let file =
             location.storage.read_small(&location.dir.join(file_name(at, SNAPSHOT_SUFFIX)))?;
         if let Some(Ok(producers)) = file.map(|file| decode(file.into())) {
-            return Ok((producers, at));
+            return Ok(Some((producers, at)));
         }
         snapshots.remove(index);
     }
-    Ok((ProducerStateManager::default(), Offset::ZERO))
+    Ok(None)
 }
 
 fn replay_segment<S: Storage>(
