@@ -202,7 +202,7 @@ pub(crate) enum Command {
     /// Manage transactions: list, describe, find open transactions, abort, fence
     #[command(subcommand)]
     Txn(TxnCommand),
-    /// Inspect tiered storage: status, check
+    /// Inspect tiered storage, and restore from it: status, check, restore
     #[command(subcommand)]
     Tier(TierCommand),
     /// Manage topic, broker and group configs, and look up config keys

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::args::ConnectionArgs;
 use crate::commands::{
-    acl, broker, cluster, config, group, partition, quorum, quota, topic, txn, user,
+    acl, broker, cluster, config, group, partition, quorum, quota, tier, topic, txn, user,
 };
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
@@ -66,6 +66,7 @@ const ALLOWED: &[(&str, Effect, &str)] = {
             "user user_defaults client client_defaults ip ip_defaults set delete",
         ),
         ("quota list", Reads, ""),
+        ("tier status", Reads, "topics"),
         ("topic alter", Changes, "topic partitions"),
         ("topic create", Changes, "topics partitions replication_factor configs"),
         ("topic delete", Changes, "topics yes"),
@@ -101,6 +102,8 @@ enum ClientCommand {
     Quorum(quorum::QuorumCommand),
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    #[command(subcommand)]
+    Tier(tier::TierCommand),
     #[command(subcommand)]
     Topic(topic::TopicCommand),
     #[command(subcommand)]
@@ -202,6 +205,7 @@ impl EmbeddedCommand {
                 }
                 ClientCommand::Quorum(it) => Box::pin(quorum::run(it, connection, terminal)).await,
                 ClientCommand::Quota(it) => Box::pin(quota::run(it, connection, terminal)).await,
+                ClientCommand::Tier(it) => Box::pin(tier::run(it, connection, terminal)).await,
                 ClientCommand::Topic(it) => Box::pin(topic::run(it, connection, terminal)).await,
                 ClientCommand::Txn(it) => Box::pin(txn::run(it, connection, terminal)).await,
                 ClientCommand::User(it) => Box::pin(user::run(it, connection, terminal)).await,
@@ -268,6 +272,7 @@ mod tests {
             ("cluster roll --command true", "this command is only"),
             ("config check server.properties", "this command is only"),
             ("quorum add server.properties", "this command is only"),
+            ("tier restore server.properties", "this command is only"),
             ("quota top", "this command is only"),
             ("group history", "this command is only"),
             ("server", "this command is only"),

@@ -55,7 +55,7 @@ pub(crate) fn validate_config(input: &Input) -> Result<Loaded, Rejected> {
 
 /// The hint for an invalid configuration.
 pub(crate) fn config_hint(rejected: &Rejected) -> &'static str {
-    let missing = |problem: &Problem| matches!(problem.error, ConfigError::Missing { .. });
+    let missing = |problem: &Problem| matches!(&problem.error, ConfigError::Missing { name } if !name.starts_with("rsm."));
     if rejected.problems.iter().any(missing) {
         "A combined broker and controller needs process.roles=broker,controller, node.id, \
          controller.listener.names, listeners, controller.quorum.voters and log.dirs; without a file, `ottla \

@@ -43,6 +43,14 @@ impl Loader {
         }
     }
 
+    /// Sets Kafka's switch if `ottla.tier.url` implies it, because tools read that switch.
+    pub(crate) fn enable_tiering_for_url(&mut self) {
+        let switch = "remote.log.storage.system.enable";
+        if !self.settings.contains(switch) && !self.raw_value("ottla.tier.url").trim().is_empty() {
+            self.settings.set(switch, "true", Origin::BuiltIn);
+        }
+    }
+
     fn raw_value(&self, key: &str) -> &str {
         self.settings.get(key).map_or("", |setting| setting.text.as_str())
     }

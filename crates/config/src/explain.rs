@@ -66,6 +66,11 @@ fn explain_unlisted_key(name: &str, settings: Option<&Settings>) -> Option<Strin
             };
             format!("when authorizer.class.name is set, {effect}")
         }
+        None if name.starts_with("rsm.config.") || name.starts_with("rlmm.config.") => {
+            // The value may be a secret.
+            let status = "a key of tiered storage; docs/tiered-storage.md lists them, and `ottla config check` validates them";
+            return Some(format!("{name}\n  status      {status}\n"));
+        }
         None => return None,
     };
     Some(format!("{name}\n{}  status      {reason}\n", value_line(name, settings)))

@@ -82,8 +82,9 @@ pub use settings::{Origin, RawConfigs, Setting, Settings, is_sensitive};
 pub use suggest::nearest;
 pub use threads::ThreadConfig;
 pub use tiering::{
-    BucketConfig, RemoteMetadataTopic, RemoteQuota, S3Config, S3Keys, TieringConfig,
-    TopicTieringConfig, validate_tiering_change,
+    AzureConfig, BucketConfig, EncryptionConfig, GcsConfig, GcsCredentials, RemoteMetadataTopic,
+    RemoteQuota, S3Config, S3Keys, StoreConnection, TieringConfig, TopicTieringConfig,
+    validate_tiering_change,
 };
 pub use topic::{
     validate_client_metrics_configs, validate_group_configs, validate_topic_config,

@@ -163,6 +163,7 @@ pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
     loader.check_quoted_values();
     loader.check_inline_comments();
     loader.default_to_loopback_listeners();
+    loader.enable_tiering_for_url();
     let texts = loader.settings.texts();
     loader.check_tiering(&texts, input.strict);
     let config = BrokerConfig::read(&texts);

@@ -1,6 +1,9 @@
 //! Tiered storage settings: Kafka's `remote.*` keys, the keys of Aiven's plugin, and `ottla.tier.*`.
 
+mod azure;
 mod bucket;
+mod encryption;
+mod gcs;
 mod plugin_keys;
 mod topic;
 
@@ -10,7 +13,10 @@ use crate::broker::QuotaWindow;
 use crate::error::ConfigError;
 use crate::reader::Reader;
 use crate::settings::RawConfigs;
-pub use bucket::{BucketConfig, S3Config, S3Keys};
+pub use azure::AzureConfig;
+pub use bucket::{BucketConfig, S3Config, S3Keys, StoreConnection};
+pub use encryption::EncryptionConfig;
+pub use gcs::{GcsConfig, GcsCredentials};
 use plugin_keys::PluginKeys;
 pub(crate) use topic::validate_tiered_topic;
 pub use topic::{TopicTieringConfig, validate_tiering_change};
@@ -62,6 +68,10 @@ pub struct TieringConfig {
     pub compresses: bool,
     /// Whether a segment whose first batch is compressed is exempt.
     pub skips_compressed: bool,
+    /// The keys, if segments are encrypted.
+    pub encryption: Option<EncryptionConfig>,
+    /// How often offsets are saved for a restore; zero disables the backup.
+    pub backup_interval: Duration,
     /// Whether the custom metadata includes the stored size, the key prefix and the rest of the key.
     pub custom_fields: [bool; 3],
     /// The settings of the metadata topic.
@@ -124,6 +134,8 @@ impl TieringConfig {
             chunk_bytes: store.count("chunk.size", 1..=1 << 30).unwrap_or(4 << 20),
             compresses: store.flag("compression.enabled").unwrap_or(false),
             skips_compressed: store.flag("compression.heuristic.enabled").unwrap_or(false),
+            encryption: EncryptionConfig::read(&mut store),
+            backup_interval: r.millis("ottla.tier.backup.interval.ms"),
             custom_fields: read_custom_fields(&mut store),
             metadata_topic: RemoteMetadataTopic::read(&r, &mut metadata),
             cache_bytes: r.bytes("ottla.tier.cache.bytes"),
@@ -142,10 +154,12 @@ impl TieringConfig {
             followers_skip_copied: r.flag("follower.fetch.last.tiered.offset.enable"),
             ignored: Vec::new(),
         };
-        if config.compresses && config.cache_bytes < 4 * u64::from(config.chunk_bytes) {
+        if (config.compresses || config.encryption.is_some())
+            && config.cache_bytes < 4 * u64::from(config.chunk_bytes)
+        {
             store.reject(
                 "chunk.size",
-                "with compression, it must not exceed a quarter of ottla.tier.cache.bytes",
+                "with compression or encryption, it must not exceed a quarter of ottla.tier.cache.bytes",
             );
         }
         let (store, metadata) = (store.finish(), metadata.finish());
@@ -171,8 +185,8 @@ fn reject_unsupported(r: &Reader<'_>, store: &mut PluginKeys<'_>) {
             store.add_problem(ConfigError::invalid_value(key, &class, reason));
         }
     }
-    if store.flag("encryption.enabled") == Some(true) {
-        store.reject("encryption.enabled", "Ottla does not support the plugin's encryption");
+    if store.text("storage.proxy.host").is_some() {
+        store.reject("storage.proxy.host", "Ottla does not support SOCKS proxies");
     }
     if store.text("segment.format").is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
         store.reject("segment.format", "only the format kafka is supported");

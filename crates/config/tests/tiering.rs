@@ -41,14 +41,47 @@ fn url_and_plugin_settings_describe_the_same_bucket() {
 }
 
 #[test]
+fn url_and_plugin_settings_describe_the_same_gcs_bucket_and_azure_container() {
+    let plugin = |class, key| {
+        read(&format!("{PLUGIN}\nrsm.config.storage.backend.class=io.aiven.kafka.tieredstorage.storage.{class}\n{key}")).bucket
+    };
+    assert_eq!(
+        plugin("gcs.GcsStorage", "rsm.config.storage.gcs.bucket.name=b"),
+        read("ottla.tier.url=gs://b").bucket
+    );
+    let text = "rsm.config.storage.azure.container.name=c\nrsm.config.storage.azure.connection.string=AccountName=a;AccountKey=aw==;EndpointSuffix=test;";
+    let keys = ["account.name=a", "account.key=aw==", "endpoint.url=https://a.blob.test"]
+        .map(|it| format!("rsm.config.storage.azure.{it}"));
+    assert_eq!(
+        plugin("azure.AzureBlobStorage", text),
+        read(&format!("ottla.tier.url=az://c\n{}", keys.join("\n"))).bucket
+    );
+}
+
+#[test]
 fn settings_that_would_store_data_differently_are_rejected() {
     for (line, expected) in [
-        ("rsm.config.encryption.enabled=true", "does not support the plugin's encryption"),
-        ("rsm.config.segment.format=iceberg", "only the format kafka"),
+        ("rsm.config.encryption.enabled=true", "rsm.config.encryption.key.pair.id"),
         (
-            "rsm.config.storage.backend.class=io.aiven.kafka.tieredstorage.storage.gcs.GcsStorage",
-            "supports only",
+            "rsm.config.encryption.enabled=true\nrsm.config.encryption.key.pair.id=a\nrsm.config.encryption.key.pairs=b",
+            "it is not in",
         ),
+        ("rsm.config.encryption.enable=true", "encryption.enabled must be set"),
+        (
+            "rsm.config.encryption.enabled=true\nrsm.config.encryption.key.pairs=a\nrsm.config.encryption.key.pairs.a.private.key.file=-----hunter2",
+            "not its contents",
+        ),
+        ("rsm.config.storage.proxy.host=proxy", "SOCKS"),
+        (
+            "rsm.config.storage.backend.class=\nottla.tier.url=az://c\nrsm.config.storage.azure.connection.string=AccountKey=hunter2",
+            "account.name must be set",
+        ),
+        (
+            "rsm.config.storage.backend.class=\nottla.tier.url=gs://b\nrsm.config.storage.gcs.credentials.json=hunter2\nrsm.config.storage.gcs.credentials.path=f",
+            "set only one",
+        ),
+        ("rsm.config.segment.format=iceberg", "only the format kafka"),
+        ("rsm.config.storage.backend.class=com.acme.Storage", "supports only"),
         ("remote.log.storage.manager.class.name=com.acme.Store", "cannot load Java classes"),
         ("remote.log.metadata.manager.class.name=com.acme.Catalog", "cannot load Java classes"),
         ("rsm.config.storage.aws.certificate.check.enabled=false", "ottla.tier.ca.location"),

@@ -95,6 +95,24 @@ areas! {
             "Bytes of remote segments before compression, in the partitions that this broker leads.";
         REMOTE_LOG_SEGMENTS = gauge("kafka.server", "BrokerTopicMetrics", "RemoteLogMetadataCount").tags(label::Topic::NAMES),
             "Number of remote segments in any state, in the partitions that this broker leads.";
+        REMOTE_LOG_SIZE_TIME = gauge("kafka.server", "BrokerTopicMetrics", "RemoteLogSizeComputationTime").tags(label::Topic::NAMES),
+            "Time that the last retention check took, in milliseconds, summed over the partitions that this broker leads.";
+        REMOTE_READER_QUEUE = gauge("kafka.log.remote", "RemoteStorageThreadPool", "RemoteLogReaderTaskQueueSize"),
+            "Number of running downloads, including read-ahead.";
+        REMOTE_READER_TIME = histogram("kafka.log.remote", "RemoteLogManager", "RemoteLogReaderFetchRateAndTimeMs").scale(0.001),
+            "Time to download and decode a block or the indexes of a remote segment, in milliseconds.";
+        RETENTION_PERCENT = gauge("kafka.log.remote", "RemoteLogManager", "RetentionSizeInPercent").tags(label::Partition::NAMES),
+            "Size of a tiered log as a percentage of retention.bytes. Reported by the leader, if either size limit is set.";
+        LOCAL_RETENTION_PERCENT = gauge("kafka.log.remote", "RemoteLogManager", "LocalRetentionSizeInPercent").tags(label::Partition::NAMES),
+            "Local size of a tiered log as a percentage of local.retention.bytes; 0 without that limit.";
+        REMOTE_COPY_THROTTLE_AVG = gauge("kafka.server", "RemoteLogManager", "remote-copy-throttle-time-avg").attribute(),
+            "Average nonzero delay caused by the copy quota, in milliseconds.";
+        REMOTE_COPY_THROTTLE_MAX = gauge("kafka.server", "RemoteLogManager", "remote-copy-throttle-time-max").attribute(),
+            "Maximum delay caused by the copy quota, in milliseconds.";
+        REMOTE_FETCH_THROTTLE_AVG = gauge("kafka.server", "RemoteLogManager", "remote-fetch-throttle-time-avg").attribute(),
+            "Average nonzero delay caused by the remote fetch quota, in milliseconds.";
+        REMOTE_FETCH_THROTTLE_MAX = gauge("kafka.server", "RemoteLogManager", "remote-fetch-throttle-time-max").attribute(),
+            "Maximum delay caused by the remote fetch quota, in milliseconds.";
         TIER_COPY_LAG = Definition::new("ottla_tier_copy_lag_seconds", MetricType::Gauge),
             "Time since the last write to the oldest closed segment that is due for a copy but has none.";
         TIER_MISSING_OFFSETS = Definition::new("ottla_tier_missing_offsets", MetricType::Gauge),
@@ -103,8 +121,12 @@ areas! {
             "Number of tiered partitions that wait for this broker to catch up with __remote_log_metadata.";
         TIER_INVALID_RECORDS = Definition::new("ottla_tier_invalid_metadata_records_total", MetricType::Counter),
             "Number of records and batches in __remote_log_metadata that could not be decoded and were skipped.";
+        TIER_IMPORT_ERRORS = Definition::new("ottla_tier_import_errors_total", MetricType::Counter),
+            "Number of failed attempts of a read-only partition to import its source's segments.";
+        TIER_BACKUP_ERRORS = Definition::new("ottla_tier_backup_errors_total", MetricType::Counter),
+            "Number of attempts to save topics, ACLs and offsets in the object store that failed, wholly or in part.";
         TIER_STORE_REQUESTS = Definition::new("ottla_tier_store_requests_total", MetricType::Counter).tags(label::StoreRequest::NAMES),
-            "Number of downloads, uploads and deletions in the object store, by result.";
+            "Number of downloads, uploads, listings and deletions in the object store, by result.";
         TIER_DOWNLOADED_BYTES = Definition::new("ottla_tier_downloaded_bytes_total", MetricType::Counter),
             "Bytes downloaded from the object store.";
         TIER_CACHE_BYTES = Definition::new("ottla_tier_cache_bytes", MetricType::Gauge),

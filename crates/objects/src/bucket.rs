@@ -6,13 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use object_store::local::LocalFileSystem;
-use object_store::{Attribute, Attributes, GetOptions};
+use object_store::{Attribute, Attributes, GetOptions, PutOptions};
 use ottla_config::BucketConfig;
 use ottla_tier::{ObjectStore, StoreError};
 
 use crate::directory::Directory;
 use crate::errors::{parse_key, to_failure, to_store_error};
-use crate::{BucketUpload, Environment, s3};
+use crate::{BucketUpload, Environment, azure, gcs, s3};
 
 const DIRECTORY_PART_BYTES: usize = 4 << 20;
 
@@ -39,7 +39,14 @@ impl Bucket {
     /// # Errors
     /// The settings cannot work: for example, the directory does not exist.
     pub fn open(config: &BucketConfig, environment: Environment<'_>) -> Result<Self, StoreError> {
+        let environment = &|name: &str| environment(name).filter(|value| !value.is_empty());
         let mut attributes = Attributes::new();
+        let remote = |store, part_bytes: u32, attributes| Self {
+            store,
+            part_bytes: part_bytes as usize,
+            attributes,
+            directory: None,
+        };
         match config {
             BucketConfig::Directory(root) => {
                 // It is not created, because a missing directory may be a file system that is not mounted.
@@ -62,14 +69,16 @@ impl Bucket {
                 if let Some(class) = config.storage_class.clone() {
                     attributes.insert(Attribute::StorageClass, class.into());
                 }
-                let store = Arc::new(s3::open(config, environment)?);
-                Ok(Self {
-                    store,
-                    part_bytes: config.part_bytes as usize,
-                    attributes,
-                    directory: None,
-                })
+                Ok(remote(Arc::new(s3::open(config, environment)?), config.part_bytes, attributes))
             }
+            BucketConfig::Gcs(config) => {
+                Ok(remote(Arc::new(gcs::open(config, environment)?), config.part_bytes, attributes))
+            }
+            BucketConfig::Azure(config) => Ok(remote(
+                Arc::new(azure::open(config, environment)?),
+                config.part_bytes,
+                attributes,
+            )),
             _ => Err(StoreError::Failed("this kind of store is not supported".to_owned())),
         }
     }
@@ -83,6 +92,7 @@ impl Bucket {
         prefix: &str,
         mut found: impl FnMut(String),
     ) -> Result<(), StoreError> {
+        self.check_directory().await?;
         // The library lists only whole directories.
         let directory = prefix.rsplit_once('/').map(|(path, _)| parse_key(path)).transpose()?;
         let mut objects = self.store.list(directory.as_ref());
@@ -93,6 +103,16 @@ impl Bucket {
             }
         }
         Ok(())
+    }
+
+    /// Writes an object that is already in memory.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
+        self.check_directory().await?;
+        let put = self.store.put_opts(&parse_key(key)?, bytes.into(), PutOptions::default()).await;
+        put.map(drop).map_err(|error| to_failure(&error))
     }
 
     pub(crate) async fn check_directory(&self) -> Result<(), StoreError> {
@@ -117,6 +137,9 @@ impl ObjectStore for Bucket {
     }
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
         let paths = keys.iter().map(|key| parse_key(key).map(Ok)).collect::<Result<Vec<_>, _>>()?;
         if let Some(directory) = &self.directory {
             directory.remove_unfinished(keys).await?;

@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::header::HOST;
-use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use object_store::{ClientOptions, RetryConfig};
+use ottla_config::StoreConnection;
 use ottla_net::{Endpoint, HttpConnection};
-use ottla_tls::ClientTls;
+use ottla_tier::StoreError;
+use ottla_tls::{ClientTls, StoreType, TlsSettings};
 use ottla_types::format_with_causes;
 use parking_lot::Mutex;
 
@@ -30,6 +32,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Larger than any chunk that fits in a cache, and any segment's indexes.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
+
+/// The library retries only briefly. Longer outages are left to the caller, which reports them.
+pub(crate) fn retry_config(timeout: Option<Duration>) -> RetryConfig {
+    RetryConfig {
+        max_retries: 2,
+        retry_timeout: timeout.unwrap_or(Duration::from_secs(30)),
+        ..RetryConfig::default()
+    }
+}
 
 /// Idle connections by origin, each with the time of its last use. The most recent one is last.
 type Pool = HashMap<String, Vec<(HttpConnection, Instant)>>;
@@ -51,11 +62,22 @@ impl std::fmt::Debug for Connector {
 
 impl Connector {
     pub(crate) fn new(
-        tls: Result<Arc<ClientTls>, String>,
+        config: &StoreConnection,
         timeout: Option<Duration>,
-        is_loopback_only: bool,
-    ) -> Self {
-        Self { tls, timeout, is_loopback_only, idle: Arc::default() }
+    ) -> Result<Self, StoreError> {
+        let mut settings = TlsSettings::default();
+        (settings.trust_store, settings.trust_store_type) =
+            (config.ca_file.as_ref().map(Into::into), StoreType::Pem);
+        match ClientTls::client(settings).map(Arc::new).map_err(|error| format_with_causes(&error))
+        {
+            Err(text) if config.ca_file.is_some() => Err(StoreError::Failed(text)),
+            tls => Ok(Self {
+                tls,
+                timeout,
+                is_loopback_only: config.is_loopback_only,
+                idle: Arc::default(),
+            }),
+        }
     }
 
     async fn connection_to(&self, origin: &str, host: &str) -> Result<HttpConnection, HttpError> {

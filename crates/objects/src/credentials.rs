@@ -1,4 +1,4 @@
-//! S3 credentials in a file, which is read again while the broker runs so that they can be rotated.
+//! Credentials in a file, which is read again while the broker runs so that they can be rotated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,39 +56,43 @@ impl CredentialsFile {
     }
 }
 
-pub(crate) struct ReloadedCredentials {
-    file: CredentialsFile,
-    current: Mutex<(Arc<AwsCredential>, Instant)>,
+/// Reads the credentials. The error must not contain them.
+type Read<T> = dyn Fn() -> Result<T, String> + Send + Sync;
+
+pub(crate) struct ReloadedCredentials<T> {
+    read: Arc<Read<T>>,
+    current: Mutex<(Arc<T>, Instant)>,
 }
 
-impl std::fmt::Debug for ReloadedCredentials {
+impl<T> std::fmt::Debug for ReloadedCredentials<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.file.fmt(f)
+        f.debug_struct("ReloadedCredentials").finish_non_exhaustive()
     }
 }
 
-impl ReloadedCredentials {
-    pub(crate) fn open(file: CredentialsFile) -> Result<Self, String> {
-        Ok(Self { current: Mutex::new((Arc::new(file.read()?), Instant::now())), file })
+impl<T> ReloadedCredentials<T> {
+    pub(crate) fn open(
+        read: impl Fn() -> Result<T, String> + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        Ok(Self { current: Mutex::new((Arc::new(read()?), Instant::now())), read: Arc::new(read) })
     }
 }
 
 #[async_trait::async_trait]
-impl CredentialProvider for ReloadedCredentials {
-    type Credential = AwsCredential;
+impl<T: Send + Sync + 'static> CredentialProvider for ReloadedCredentials<T> {
+    type Credential = T;
 
-    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+    async fn get_credential(&self) -> object_store::Result<Arc<T>> {
         let (current, loaded) = self.current.lock().clone();
         if loaded.elapsed() < RELOAD_INTERVAL {
             return Ok(current);
         }
-        let file = self.file.clone();
-        let read = tokio::task::spawn_blocking(move || file.read()).await?;
-        let current =
-            Arc::new(read.map_err(|text| object_store::Error::Generic {
-                store: "S3",
-                source: text.into(),
-            })?);
+        let read = self.read.clone();
+        let read = tokio::task::spawn_blocking(move || read()).await?;
+        let current = Arc::new(read.map_err(|text| object_store::Error::Generic {
+            store: "credentials",
+            source: text.into(),
+        })?);
         *self.current.lock() = (current.clone(), Instant::now());
         Ok(current)
     }

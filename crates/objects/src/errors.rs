@@ -3,6 +3,10 @@
 use object_store::path::Path;
 use ottla_tier::StoreError;
 
+/// How S3 and GCS, Azure, its batch responses and a file system report a missing object.
+const MISSING_OBJECT: [&str; 4] =
+    ["NoSuchKey", "BlobNotFound", "blob does not exist", "(os error 2)"];
+
 /// Unlike `Path::from`, this does not escape any character, so that keys are the same as Kafka's.
 pub(crate) fn parse_key(key: &str) -> Result<Path, StoreError> {
     let path = Path::parse(key).ok().filter(|path| path.as_ref() == key);
@@ -12,8 +16,10 @@ pub(crate) fn parse_key(key: &str) -> Result<Path, StoreError> {
 pub(crate) fn to_store_error(key: &str, error: &object_store::Error) -> StoreError {
     let text = error.to_string();
     match error {
-        // S3 has the same status for a missing bucket, which must not pass for a completed deletion.
-        object_store::Error::NotFound { .. } if !text.contains("<Code>NoSuchBucket<") => {
+        // A missing bucket or a wrong endpoint has the same status, and must not pass for a completed deletion.
+        object_store::Error::NotFound { .. }
+            if MISSING_OBJECT.iter().any(|it| text.contains(it)) =>
+        {
             StoreError::NotFound(key.to_owned())
         }
         _ => to_failure(error),

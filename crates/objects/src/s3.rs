@@ -1,23 +1,15 @@
 //! Configures the client for S3 and compatible stores.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use object_store::RetryConfig;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use ottla_config::S3Config;
 use ottla_tier::StoreError;
-use ottla_tls::{ClientTls, StoreType, TlsSettings};
-use ottla_types::format_with_causes;
 
 use crate::Environment;
-use crate::connector::Connector;
+use crate::connector::{Connector, retry_config};
 use crate::credentials::{CredentialsFile, ReloadedCredentials};
 use crate::errors::to_store_error;
-
-/// The library retries only briefly. Longer outages are left to the caller, which reports them.
-const RETRIES: usize = 2;
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The variables for temporary credentials: web identity, then container, then instance.
 const TEMPORARY_CREDENTIALS: [(&str, Key); 8] = [
@@ -35,21 +27,13 @@ pub(crate) fn open(
     config: &S3Config,
     environment: Environment<'_>,
 ) -> Result<AmazonS3, StoreError> {
-    let environment = &|name: &str| environment(name).filter(|value| !value.is_empty());
     let first = |names: [&str; 2]| names.into_iter().find_map(environment);
-    let mut settings = TlsSettings::default();
-    let ca_file = config.ca_file.clone().or_else(|| environment("AWS_CA_BUNDLE"));
-    (settings.trust_store, settings.trust_store_type) =
-        (ca_file.as_ref().map(Into::into), StoreType::Pem);
-    let tls = ClientTls::client(settings).map(Arc::new).map_err(|error| format_with_causes(&error));
-    if let (Some(_), Err(text)) = (ca_file, &tls) {
-        return Err(StoreError::Failed(text.clone()));
-    }
-    let retry_timeout = config.retry_timeout.unwrap_or(RETRY_TIMEOUT);
+    let mut connection = config.connection.clone();
+    connection.ca_file = connection.ca_file.or_else(|| environment("AWS_CA_BUNDLE"));
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&config.bucket)
-        .with_http_connector(Connector::new(tls, config.request_timeout, config.is_loopback_only))
-        .with_retry(RetryConfig { max_retries: RETRIES, retry_timeout, ..RetryConfig::default() })
+        .with_http_connector(Connector::new(&connection, config.request_timeout)?)
+        .with_retry(retry_config(config.retry_timeout))
         .with_allow_http(true);
     if let Some(region) =
         config.region.clone().or_else(|| first(["AWS_REGION", "AWS_DEFAULT_REGION"]))
@@ -81,8 +65,8 @@ fn with_credentials(
     config: &S3Config,
     environment: Environment<'_>,
 ) -> Result<AmazonS3Builder, String> {
-    let with_file = |builder: AmazonS3Builder, file| {
-        Ok(builder.with_credentials(Arc::new(ReloadedCredentials::open(file)?)))
+    let with_file = |builder: AmazonS3Builder, file: CredentialsFile| {
+        Ok(builder.with_credentials(Arc::new(ReloadedCredentials::open(move || file.read())?)))
     };
     if let Some(path) = config.credentials_file.clone().filter(|_| config.keys.is_none()) {
         return with_file(builder, CredentialsFile::Properties(path));

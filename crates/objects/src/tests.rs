@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use ottla_config::{BucketConfig, S3Config};
+use ottla_config::{AzureConfig, BucketConfig, GcsConfig, GcsCredentials, S3Config};
 use ottla_testkit::TempDir;
 use ottla_tier::{ObjectStore as _, StoreError, Upload as _};
 
@@ -27,6 +27,9 @@ fn start_mock(status: u16, body: &'static str) -> (String, mpsc::Receiver<String
                     (200, "role")
                 }
                 "/latest/meta-data/iam/security-credentials/role" => (200, INSTANCE_CREDENTIALS),
+                path if path.starts_with("/identity") => {
+                    (200, r#"{"access_token": "managed", "expires_on": "32000000000"}"#)
+                }
                 _ => sender.send(head).map_or((500, ""), |()| (status, body)),
             };
             let headers =
@@ -48,7 +51,7 @@ fn open(
     change: impl FnOnce(&mut S3Config),
 ) -> Result<Bucket, StoreError> {
     let mut config = S3Config::default();
-    (config.bucket, config.endpoint, config.is_loopback_only) =
+    (config.bucket, config.endpoint, config.connection.is_loopback_only) =
         ("b".to_owned(), Some(url.to_owned()), true);
     change(&mut config);
     let environment = |name: &str| match name {
@@ -104,6 +107,11 @@ async fn missing_bucket_is_not_a_missing_object() {
         open(&url, &KEYS, |_| ()).unwrap().get("k", None).await,
         Err(StoreError::NotFound("k".to_owned()))
     );
+    let (url, _requests) = start_mock(404, "a proxy's page");
+    assert!(matches!(
+        open(&url, &KEYS, |_| ()).unwrap().get("k", None).await,
+        Err(StoreError::Failed(_))
+    ));
     let (url, _requests) = start_mock(404, "<Error><Code>NoSuchBucket</Code></Error>");
     let error = open(&url, &KEYS, |_| ()).unwrap().get("k", None).await.unwrap_err();
     assert!(
@@ -149,4 +157,47 @@ async fn replaced_directory_is_neither_written_nor_taken_for_empty() {
     std::fs::rename(&unmounted, &root).unwrap();
     bucket.delete(vec!["k".to_owned()]).await.unwrap();
     assert_eq!(std::fs::read_dir(&root).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn gcs_and_azure_send_their_credentials_and_never_show_them() {
+    let (dir, (url, requests)) = (TempDir::new("credentials").unwrap(), start_mock(200, "object"));
+    let gcs = |credentials| {
+        let mut config = GcsConfig::default();
+        (config.bucket, config.endpoint, config.credentials) =
+            ("b".to_owned(), Some(url.clone()), credentials);
+        config.connection.is_loopback_only = true;
+        Bucket::open(&BucketConfig::Gcs(Box::new(config)), &|_| None)
+    };
+    let azure = |key: Option<&str>, token: Option<&str>| {
+        let mut config = AzureConfig::default();
+        (config.container, config.account, config.endpoint) =
+            ("b".to_owned(), Some("a".to_owned()), Some(url.clone()));
+        (config.key, config.sas_token) =
+            (key.map(|it| it.to_owned().into()), token.map(|it| it.to_owned().into()));
+        config.connection.is_loopback_only = true;
+        let identity =
+            |name: &str| (name == "IDENTITY_ENDPOINT").then(|| format!("{url}/identity"));
+        Bucket::open(&BucketConfig::Azure(Box::new(config)), &identity)
+    };
+    let file = dir.path().join("token.json");
+    std::fs::write(&file, "\u{feff}{\"access_token\": \"from-file\"}\r\n").unwrap();
+    let key = serde_json::json!({"private_key": include_str!("../../tls/tests/stores/certificates/accept-rsa.pem"), "private_key_id": "1", "client_email": "a@b"});
+    for (bucket, expected) in [
+        (gcs(GcsCredentials::File(file.display().to_string())), "Bearer from-file"),
+        (gcs(GcsCredentials::Json(key.to_string().into())), "Bearer ey"),
+        (azure(Some("aHVudGVyMg=="), None), "SharedKey a:"),
+        (azure(None, Some("?sv=1&sig=hunter2")), "/b/k?sv=1&sig=hunter2 "),
+        (azure(None, None), "Bearer managed"),
+    ] {
+        let bucket = bucket.unwrap();
+        assert_eq!(bucket.get("k", None).await, Ok("object".into()));
+        let head = requests.recv().unwrap();
+        assert!(head.contains(expected) && !format!("{bucket:?}").contains("hunter2"), "{head}");
+    }
+    for rejected in
+        [gcs(GcsCredentials::Json("\"hunter2\"".to_owned().into())), azure(Some("hunter2!"), None)]
+    {
+        assert!(!rejected.unwrap_err().to_string().contains("hunter2"));
+    }
 }

@@ -84,7 +84,9 @@ impl Upload for BucketUpload {
             let (bytes, options) =
                 (std::mem::take(&mut self.part), PutOptions::from(self.bucket.attributes.clone()));
             let put = self.bucket.store.put_opts(&path, bytes.freeze().into(), options).await;
-            return put.map(drop).map_err(|error| to_failure(&error));
+            put.map_err(|error| to_failure(&error))?;
+            // The directory may have been unmounted since the last check.
+            return self.bucket.check_directory().await;
         }
         self.send_part().await?;
         self.wait_until_sending_at_most(0).await?;
@@ -105,7 +107,7 @@ impl Upload for BucketUpload {
             }
         }
         self.multipart = None;
-        Ok(())
+        self.bucket.check_directory().await
     }
 }
 

@@ -54,7 +54,11 @@ fn tiering_settings(tiering: &TopicTieringConfig, topic: &TopicConfig) -> Tierin
     let (mut local, mut policy) = (LocalRetention::default(), Policy::default());
     (local.age, local.bytes) = (tiering.local_retention, tiering.local_retention_bytes);
     local.is_copy_disabled = tiering.is_copy_disabled;
-    policy.mode = if tiering.is_copy_disabled { Mode::CopyDisabled } else { Mode::Enabled };
+    policy.mode = match (tiering.is_read_only, tiering.is_copy_disabled) {
+        (true, _) => Mode::ReadOnly,
+        (false, true) => Mode::CopyDisabled,
+        (false, false) => Mode::Enabled,
+    };
     (policy.copy_lag, policy.copy_lag_bytes) = (tiering.copy_lag, tiering.copy_lag_bytes);
     if topic.cleanup.delete {
         (policy.retention, policy.retention_bytes) = (topic.retention_age, topic.retention_bytes);

@@ -29,6 +29,7 @@ mod compaction;
 mod corruption;
 mod failures;
 mod housekeeping;
+mod import;
 mod moves;
 mod offsets;
 mod range_read;

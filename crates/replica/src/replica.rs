@@ -62,7 +62,8 @@ pub enum PositionCheck {
 
 /// One replica of a partition. See the module documentation.
 ///
-/// Invariant: the high watermark is between the local log start offset and the log end offset.
+/// Invariant: the high watermark is between the log start offset and the log end offset. It is below the local log start
+/// offset only if the earlier records were [imported](Self::skip_remote_records).
 #[derive(Debug)]
 pub struct Replica<S: Storage> {
     log: PartitionLog<S>,
@@ -90,7 +91,7 @@ impl<S: Storage> Replica<S> {
             log.start_epoch(leader.epoch());
         }
         let checkpointed = checkpoint.unwrap_or_default();
-        let high_watermark = checkpointed.clamp(log.local_log_start_offset(), log.end_offset());
+        let high_watermark = checkpointed.clamp(known_committed_to(&log), log.end_offset());
         let mut replica = Self {
             log,
             role,
@@ -336,7 +337,7 @@ impl<S: Storage> Replica<S> {
     /// [`PartitionLog::prepare_recovery`]. The new log is shorter if a truncation was interrupted.
     pub fn replace_log(&mut self, recovered: PartitionLog<S>) -> Changes {
         self.log.replace_with(recovered);
-        let (start, end) = (self.log.local_log_start_offset(), self.log.end_offset());
+        let (start, end) = (known_committed_to(&self.log), self.log.end_offset());
         self.high_watermark = self.high_watermark.clamp(start, end);
         if let Role::Leader(leader) = &mut self.role {
             leader.limit_epoch_start(end);
@@ -390,11 +391,19 @@ impl<S: Storage> Replica<S> {
     }
 
     fn assert_invariants(&self) {
-        let (start, end) = (self.log.local_log_start_offset(), self.log.end_offset());
+        let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
         let high_watermark = self.high_watermark;
         assert!(
             start <= high_watermark && high_watermark <= end,
             "high watermark {high_watermark} is outside the log range {start} to {end}"
         );
     }
+}
+
+/// The offset below which records must have been committed. A log deletes or copies only committed records, but imported
+/// ones, which have leader epoch 0, are never local.
+fn known_committed_to<S: Storage>(log: &PartitionLog<S>) -> Offset {
+    let last_epoch = log.end_offset().0.checked_sub(1).and_then(|last| log.epoch_at(Offset(last)));
+    let may_be_imported = log.can_skip_to(Offset(u64::MAX)) && last_epoch == Some(LeaderEpoch(0));
+    if may_be_imported { log.log_start_offset() } else { log.local_log_start_offset() }
 }

@@ -370,6 +370,11 @@ impl Node {
         self.process.as_ref().context("the node is not running")?.usage()
     }
 
+    /// The id of the running process.
+    pub fn pid(&self) -> Result<u32> {
+        Ok(self.process.as_ref().context("the node is not running")?.pid())
+    }
+
     /// CPU time of the running process, to the nanosecond.
     pub fn cpu_time(&self) -> Result<Duration> {
         self.process.as_ref().context("the node is not running")?.cpu_time()

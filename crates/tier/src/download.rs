@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_log::{RestartState, SegmentSummary};
 use ottla_types::{Offset, Uuid};
 
-use crate::layout::{Block, Blocks, ObjectKeys, decode_metadata_objects};
+use crate::layout::{Block, Blocks, DecodeFailure, KeyRing, ObjectKeys, decode_metadata_objects};
 use crate::reader::ReadError;
 use crate::segment::{RemoteSegment, TopicIdPartition};
 use crate::store::{ObjectStore, StoreError};
@@ -45,8 +45,8 @@ pub(crate) struct SegmentInfo {
     pub(crate) summary: SegmentSummary,
     /// The first offset of the oldest transaction that is open at the end of the segment.
     pub(crate) first_open_transaction: Option<Offset>,
-    pub(crate) leader_epochs: Box<[u8]>,
-    pub(crate) producers: Bytes,
+    leader_epochs: Box<[u8]>,
+    producers: Bytes,
 }
 
 impl SegmentInfo {
@@ -54,8 +54,9 @@ impl SegmentInfo {
         segment: &RemoteSegment,
         manifest: &[u8],
         indexes: &Bytes,
-    ) -> Result<Self, String> {
-        let (blocks, indexes) = decode_metadata_objects(segment, manifest, indexes)?;
+        keys: Option<&dyn KeyRing>,
+    ) -> Result<Self, DecodeFailure> {
+        let (blocks, indexes) = decode_metadata_objects(segment, manifest, indexes, keys)?;
         // Copy the parts that are kept, so that the large indexes are freed.
         let producers = Bytes::copy_from_slice(&indexes.producers);
         let state =
@@ -67,6 +68,23 @@ impl SegmentInfo {
             leader_epochs: Box::from(&*indexes.leader_epochs),
             producers,
         })
+    }
+
+    /// Downloads and decodes a segment's manifest and indexes, without the cache.
+    pub(crate) async fn download(
+        segment: &RemoteSegment,
+        objects: &ObjectKeys,
+        keys: Option<&dyn KeyRing>,
+        store: &impl ObjectStore,
+    ) -> Result<Self, ReadError> {
+        let manifest = store.get(&objects.manifest(), None).await.map_err(ReadError::Store)?;
+        let indexes = store.get(&objects.indexes(), None).await.map_err(ReadError::Store)?;
+        Self::decode(segment, &manifest, &indexes, keys).map_err(|failure| failure.of(objects))
+    }
+
+    /// The leader epochs and the producer state at the end of the segment, in the cluster that wrote it.
+    pub(crate) fn state_at(&self, end: Offset) -> Result<RestartState, String> {
+        RestartState::parse(end, &self.leader_epochs, self.producers.clone())
     }
 }
 
@@ -83,6 +101,7 @@ pub struct Download {
     pub(crate) partition: TopicIdPartition,
     pub(crate) objects: ObjectKeys,
     pub(crate) target: Target,
+    pub(crate) key_ring: Option<Arc<dyn KeyRing>>,
 }
 
 /// The result of a [`Download`], for [`RemoteReader::complete`](crate::RemoteReader::complete).
@@ -117,11 +136,16 @@ impl Download {
 
     /// Downloads, decodes and verifies the data.
     pub async fn run(self, store: &impl ObjectStore) -> Downloaded {
-        let Self { key, objects, target, .. } = self;
+        let Self { key, objects, target, key_ring, .. } = self;
         let fetched: Result<_, StoreError> = match &target {
             Target::Block(block) => {
                 let stored = store.get(&objects.log(), Some(block.stored.clone())).await;
-                stored.map(|stored| (stored.len(), block.decode(stored).map(Cached::Block)))
+                stored.map(|stored| {
+                    (
+                        stored.len(),
+                        block.decode(stored).map(Cached::Block).map_err(DecodeFailure::Corrupt),
+                    )
+                })
             }
             Target::Info(segment) => {
                 let keys = (objects.manifest(), objects.indexes());
@@ -130,15 +154,14 @@ impl Download {
                     store.get(&keys.1, None),
                 );
                 both.await.map(|(manifest, indexes)| {
-                    let info = SegmentInfo::decode(segment, &manifest, &indexes);
+                    let info =
+                        SegmentInfo::decode(segment, &manifest, &indexes, key_ring.as_deref());
                     (manifest.len() + indexes.len(), info.map(|info| Cached::Info(Arc::new(info))))
                 })
             }
         };
         let (bytes, result) = match fetched {
-            Ok((bytes, decoded)) => {
-                (bytes, decoded.map_err(|reason| ReadError::Corrupt { key: objects.log(), reason }))
-            }
+            Ok((bytes, decoded)) => (bytes, decoded.map_err(|failure| failure.of(&objects))),
             Err(error) => (0, Err(ReadError::Store(error))),
         };
         Downloaded { key, result, bytes }

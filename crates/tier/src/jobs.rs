@@ -23,6 +23,9 @@ pub enum JobError {
     /// The metadata topic is unavailable.
     #[error("failed to write to __remote_log_metadata")]
     Metadata(#[source] StoreError),
+    /// No data key could be generated.
+    #[error("failed to encrypt the segment: {0}")]
+    Encryption(String),
     /// Another leader has started to delete the unfinished copy.
     #[error("another broker has abandoned the copy")]
     Abandoned,
@@ -46,10 +49,11 @@ pub async fn copy_segment<S: Storage>(
     segment.bytes = u32::try_from(local.bytes).unwrap_or(u32::MAX);
     segment.has_no_aborts = local.indexes.transactions.is_empty();
     let keys = layout.keys(partition, &segment);
+    let encoder =
+        SegmentEncoder::new(layout, partition, &segment, local.is_compressed, metadata.author())
+            .map_err(JobError::Encryption)?;
     let started = [Event::CopyStarted(segment.clone())];
     metadata.commit(partition, &started).await.map_err(JobError::Metadata)?;
-    let encoder =
-        SegmentEncoder::new(layout, partition, &segment, local.is_compressed, metadata.author());
     let error = match upload(&mut local, encoder, &keys, store).await {
         Ok(stored_bytes) => {
             segment.custom_metadata = layout.custom_metadata(&keys, stored_bytes);
@@ -97,7 +101,7 @@ async fn put(store: &impl ObjectStore, key: &str, bytes: Bytes) -> Result<(), St
     upload.finish().await
 }
 
-/// Deletes segments of one partition.
+/// Deletes segments of one partition. The objects of an imported segment stay, because they belong to another topic.
 ///
 /// # Errors
 /// See [`JobError`]. The call can be retried.
@@ -116,7 +120,8 @@ pub async fn delete_segments(
     if !started.is_empty() {
         metadata.commit(partition, &started).await.map_err(JobError::Metadata)?;
     }
-    let keys = segments.iter().flat_map(|segment| layout.keys(partition, segment).all()).collect();
+    let own = segments.iter().filter(|segment| !segment.is_imported());
+    let keys = own.flat_map(|segment| layout.keys(partition, segment).all()).collect();
     store.delete(keys).await.map_err(JobError::Store)?;
     let finished = events(SegmentState::DeleteFinished);
     metadata.commit(partition, &finished).await.map_err(JobError::Metadata)

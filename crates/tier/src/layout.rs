@@ -2,16 +2,42 @@
 
 mod blocks;
 mod checksums;
+mod cipher;
 mod encoder;
 mod manifest;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Reader, Sink as _, Writer};
 
+use crate::reader::ReadError;
 use crate::segment::{RemoteSegment, TopicIdPartition};
 pub(crate) use blocks::{Block, Blocks};
+pub use cipher::{DataKey, KeyRing};
 pub(crate) use encoder::SegmentEncoder;
-pub(crate) use manifest::decode_metadata_objects;
+pub(crate) use manifest::{check_key, decode_description, decode_metadata_objects};
+
+/// Why a segment's objects cannot be decoded.
+pub(crate) enum DecodeFailure {
+    Corrupt(String),
+    Key(String),
+}
+
+impl<T: Into<String>> From<T> for DecodeFailure {
+    fn from(reason: T) -> Self {
+        Self::Corrupt(reason.into())
+    }
+}
+
+impl DecodeFailure {
+    pub(crate) fn of(self, objects: &ObjectKeys) -> ReadError {
+        match self {
+            Self::Corrupt(reason) => ReadError::Corrupt { key: objects.log(), reason },
+            Self::Key(reason) => ReadError::KeyUnavailable { key: objects.log(), reason },
+        }
+    }
+}
 
 /// Which segments are compressed with zstd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,9 +67,13 @@ pub struct CustomFields {
 const REMOTE_SIZE_TAG: u32 = 0;
 const OBJECT_PREFIX_TAG: u32 = 1;
 const OBJECT_KEY_TAG: u32 = 2;
+/// Ottla's own. It leaves space for more tags of the plugin, which skips unknown ones.
+const IMPORT_GENERATION_TAG: u32 = 100;
+
+pub(crate) const MANIFEST_SUFFIX: &str = "rsm-manifest";
 
 /// How segments are named and written. A segment's manifest says how to read it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Layout {
     /// The start of every key. No slash is added to it.
@@ -54,6 +84,8 @@ pub struct Layout {
     pub compression: Compression,
     /// What to record in the metadata topic.
     pub custom_fields: CustomFields,
+    /// If set, new segments are encrypted, and encrypted ones can be read.
+    pub key_ring: Option<Arc<dyn KeyRing>>,
 }
 
 impl Default for Layout {
@@ -63,6 +95,7 @@ impl Default for Layout {
             chunk_bytes: 4 << 20,
             compression: Compression::Never,
             custom_fields: CustomFields::default(),
+            key_ring: None,
         }
     }
 }
@@ -75,6 +108,16 @@ pub struct ObjectKeys {
 }
 
 impl ObjectKeys {
+    /// `stem` is the whole key, without its suffix.
+    pub(crate) fn with_stem(stem: &str) -> Self {
+        Self { prefix: String::new(), name: stem.to_owned() }
+    }
+
+    /// The directory with the objects of all partitions of the topic.
+    pub(crate) fn topic_directory(&self) -> String {
+        format!("{}{}", self.prefix, self.name.rsplitn(3, '/').last().unwrap_or_default())
+    }
+
     /// The key of the record batches.
     pub fn log(&self) -> String {
         self.with_suffix("log")
@@ -87,7 +130,7 @@ impl ObjectKeys {
 
     /// The key of the manifest.
     pub fn manifest(&self) -> String {
-        self.with_suffix("rsm-manifest")
+        self.with_suffix(MANIFEST_SUFFIX)
     }
 
     /// All three keys, in the order in which to delete them.
@@ -100,10 +143,7 @@ impl ObjectKeys {
     }
 
     fn apply_custom_metadata(&mut self, custom: &[u8]) -> Result<(), DecodeError> {
-        let mut reader = Reader::new(Bytes::copy_from_slice(custom));
-        for _ in 0..reader.uvarint("field count")? {
-            let (tag, len) = (reader.uvarint("tag")?, reader.uvarint("length")?);
-            let mut field = Reader::new(reader.bytes_exact("field", len as usize)?);
+        for (tag, mut field) in decode_fields(custom)? {
             match tag {
                 OBJECT_PREFIX_TAG => self.prefix = field.compact_string("prefix")?.to_string(),
                 OBJECT_KEY_TAG => self.name = field.compact_string("key")?.to_string(),
@@ -135,17 +175,6 @@ impl Layout {
         keys: &ObjectKeys,
         stored_bytes: u64,
     ) -> Option<Box<[u8]>> {
-        let field = |tag, write: &dyn Fn(&mut Writer)| {
-            let mut value = Writer::with_capacity(16);
-            write(&mut value);
-            (tag, value.into_bytes())
-        };
-        let text = |tag, text: &str| {
-            field(tag, &|value| {
-                value.put_uvarint(u32::try_from(text.len() + 1).unwrap_or(u32::MAX));
-                value.put(text.as_bytes());
-            })
-        };
         let CustomFields { remote_size, object_prefix, object_key } = self.custom_fields;
         let fields = [
             remote_size.then(|| {
@@ -154,14 +183,51 @@ impl Layout {
             object_prefix.then(|| text(OBJECT_PREFIX_TAG, &keys.prefix)),
             object_key.then(|| text(OBJECT_KEY_TAG, &keys.name)),
         ];
-        let fields: Vec<_> = fields.into_iter().flatten().collect();
-        let mut custom = Writer::with_capacity(128);
-        custom.put_uvarint(u32::try_from(fields.len()).ok().filter(|count| 0 < *count)?);
-        for (tag, value) in fields {
-            custom.put_uvarint(tag);
-            custom.put_uvarint(u32::try_from(value.len()).ok()?);
-            custom.put(&value);
-        }
-        Some(Box::from(&*custom.into_bytes()))
+        encode_fields(fields.into_iter().flatten().collect())
     }
+}
+
+/// The custom metadata of an imported segment. `generation` is the position of its directory among the topic's sources.
+pub(crate) fn imported_metadata(stem: &str, generation: u32) -> Option<Box<[u8]>> {
+    let generation = field(IMPORT_GENERATION_TAG, &|value| value.put_uvarint(generation));
+    encode_fields(vec![text(OBJECT_PREFIX_TAG, ""), text(OBJECT_KEY_TAG, stem), generation])
+}
+
+pub(crate) fn import_generation(segment: &RemoteSegment) -> Option<u32> {
+    let fields = decode_fields(segment.custom_metadata.as_deref()?).ok()?;
+    let (_, mut value) = fields.into_iter().find(|(tag, _)| *tag == IMPORT_GENERATION_TAG)?;
+    Some(value.uvarint("generation").unwrap_or_default())
+}
+
+fn field(tag: u32, write: &dyn Fn(&mut Writer)) -> (u32, Bytes) {
+    let mut value = Writer::with_capacity(16);
+    write(&mut value);
+    (tag, value.into_bytes())
+}
+
+fn text(tag: u32, text: &str) -> (u32, Bytes) {
+    field(tag, &|value| {
+        value.put_uvarint(u32::try_from(text.len() + 1).unwrap_or(u32::MAX));
+        value.put(text.as_bytes());
+    })
+}
+
+fn encode_fields(fields: Vec<(u32, Bytes)>) -> Option<Box<[u8]>> {
+    let mut custom = Writer::with_capacity(128);
+    custom.put_uvarint(u32::try_from(fields.len()).ok().filter(|count| 0 < *count)?);
+    for (tag, value) in fields {
+        custom.put_uvarint(tag);
+        custom.put_uvarint(u32::try_from(value.len()).ok()?);
+        custom.put(&value);
+    }
+    Some(Box::from(&*custom.into_bytes()))
+}
+
+fn decode_fields(custom: &[u8]) -> Result<Vec<(u32, Reader)>, DecodeError> {
+    let (mut reader, mut fields) = (Reader::new(Bytes::copy_from_slice(custom)), Vec::new());
+    for _ in 0..reader.uvarint("field count")? {
+        let (tag, len) = (reader.uvarint("tag")?, reader.uvarint("length")?);
+        fields.push((tag, Reader::new(reader.bytes_exact("field", len as usize)?)));
+    }
+    Ok(fields)
 }

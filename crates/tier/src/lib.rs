@@ -6,6 +6,8 @@
 //! * [`copy_segment`] and [`delete_segments`] carry out these decisions, in the order that makes them safe, through the
 //!   traits [`ObjectStore`] and [`MetadataLog`]. They work with any executor.
 //! * A [`RemoteReader`] serves reads from its cache and returns the [`Download`]s that it needs. It never waits.
+//! * A [`SourcePartition`] finds another cluster's segments in the bucket, so that a topic can [`Import`] them. A
+//!   [`Backup`] has the rest of what a restore needs.
 //! * [`Layout`] is the format of the objects: that of Aiven's plugin for Kafka.
 #![doc = include_str!("../README.md")]
 
@@ -15,10 +17,12 @@
 )]
 pub mod generated;
 
+mod backup;
 mod cache;
 mod catalog;
 mod download;
 mod event;
+mod import;
 mod jobs;
 mod layout;
 mod lineage;
@@ -30,19 +34,23 @@ mod store;
 mod verify;
 mod view;
 
+pub use backup::{AclBackup, Backup, GroupBackup, TopicBackup};
 pub use cache::{CacheLimits, CacheStats};
 pub use catalog::Catalog;
 pub use download::{Download, Downloaded};
 pub use event::{Event, InvalidEvent, METADATA_TOPIC, metadata_partition};
+pub use import::{
+    FIRST_OWN_EPOCH, Import, ManifestKey, SourcePartition, source_directories, split_directory,
+};
 pub use jobs::{JobError, copy_segment, delete_segments};
-pub use layout::{Compression, CustomFields, Layout, ObjectKeys};
+pub use layout::{Compression, CustomFields, DataKey, KeyRing, Layout, ObjectKeys};
 pub use lineage::Lineage;
 pub use planner::{Mode, Plan, Planner, Policy, TierStats};
 pub use reader::{ReadError, ReadRequest, RemoteLog, RemoteReader, RemoteRecords};
 pub use segment::{PartitionId, RemoteSegment, SegmentState, TopicIdPartition};
 pub use segments::{Extent, PartitionSegments};
 pub use store::{MetadataLog, ObjectStore, StoreError, Upload};
-pub use verify::verify_segment;
+pub use verify::{verify_key, verify_segment};
 pub use view::{LogView, ReplicaView};
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.

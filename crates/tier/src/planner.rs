@@ -28,6 +28,8 @@ pub enum Mode {
     Enabled,
     /// `remote.log.copy.disable=true`: existing remote segments are read and expire.
     CopyDisabled,
+    /// `ottla.tier.source` is set: the topic imports another cluster's segments, and accepts no records.
+    ReadOnly,
     /// `remote.storage.enable=false`: any remaining remote segments are deleted.
     #[default]
     Disabled,
@@ -65,6 +67,10 @@ pub struct TierStats {
     pub segments: u64,
     /// The size of the finished remote segments, including their overlaps.
     pub bytes: u64,
+    /// The size of the local segments.
+    pub local_bytes: u64,
+    /// The size of the local segments without a copy, including the active one.
+    pub only_local_bytes: u64,
     /// The number of closed local segments without a copy.
     pub copy_lag_segments: u64,
     /// Their size.
@@ -206,11 +212,16 @@ impl Planner {
         let extents: Vec<_> = extents.take_while(|it| it.offsets.start < copied_to).collect();
         let gaps = gaps(log, &extents);
         plan.stats.missing_offsets = gaps.iter().map(|gap| gap.end.since(gap.start)).sum();
+        let copied = view.closed.iter().filter(|it| it.offsets.end <= copied_to);
+        plan.stats.only_local_bytes = view.local_bytes - copied.map(|it| it.bytes).sum::<u64>();
+        plan.stats.local_bytes = view.local_bytes;
         let Some(leader) = view.leader else { return plan };
+        // A read-only topic follows the retention of its source, which may have been raised.
+        let has_retention = |_: &Offset| policy.mode != Mode::ReadOnly;
         let starts = [
             start_after_gaps(log, &gaps, segments),
-            start_by_age(&extents, policy, now.wall),
-            start_by_size(view, &extents, copied_to, policy),
+            start_by_age(&extents, policy, now.wall).filter(has_retention),
+            start_by_size(view, &extents, copied_to, policy).filter(has_retention),
         ];
         plan.log_start = starts.into_iter().flatten().max().filter(|start| log.log_start < *start);
         plan.leader_epoch = leader_epoch;

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::cache::{ACTIVE_TIMEOUT, Cache, CacheLimits, CacheStats};
 use crate::download::{CacheKey, Cached, Download, Downloaded, SegmentInfo, Target};
+use crate::import::IMPORTED_EPOCH;
 use crate::layout::Layout;
 use crate::segment::{PartitionId, RemoteSegment, TopicIdPartition};
 use crate::segments::{Extent, PartitionSegments};
@@ -42,6 +43,14 @@ pub enum ReadError {
         /// The key of the `.log` object.
         key: String,
         /// What is wrong.
+        reason: String,
+    },
+    /// The segment is encrypted, and none of the configured key pairs decrypts it.
+    #[error("cannot decrypt remote segment {key}: {reason}")]
+    KeyUnavailable {
+        /// The key of the `.log` object.
+        key: String,
+        /// What is missing.
         reason: String,
     },
     /// A batch and its blocks do not fit in the cache.
@@ -201,9 +210,14 @@ impl RemoteReader {
         now: MonoTime,
     ) -> Poll<Result<RestartState, ReadError>> {
         let info = ready!(self.info(partition, segment, now))?;
-        let state =
-            RestartState::parse(segment.offsets.end, &info.leader_epochs, info.producers.clone());
-        Poll::Ready(state.map_err(|reason| self.corruption(partition, segment, reason)))
+        let state = info
+            .state_at(segment.offsets.end)
+            .map_err(|reason| self.corruption(partition, segment, reason))?;
+        Poll::Ready(Ok(if segment.is_imported() {
+            state.into_imported(IMPORTED_EPOCH)
+        } else {
+            state
+        }))
     }
 
     fn info(
@@ -234,6 +248,7 @@ impl RemoteReader {
             partition: partition.clone(),
             objects: self.layout.keys(partition, segment),
             target,
+            key_ring: self.layout.key_ring.clone(),
         }
     }
 

@@ -131,6 +131,11 @@ impl RemoteSegment {
         self.last_epoch() == Some(epoch) && self.offsets.end <= end
     }
 
+    /// Whether the objects belong to another topic, from which the segment was [imported](crate::Import).
+    pub fn is_imported(&self) -> bool {
+        crate::layout::import_generation(self).is_some()
+    }
+
     pub(crate) fn is_finished(&self) -> bool {
         self.state == SegmentState::CopyFinished
     }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use ottla_types::{LeaderEpoch, Offset, Uuid};
 
 use crate::event::Event;
+use crate::import::DISCARDED_EPOCH;
 use crate::lineage::{Lineage, epoch_at};
 use crate::segment::{RemoteSegment, SegmentState};
 
@@ -179,7 +180,8 @@ impl PartitionSegments {
         while from < start {
             let last = Offset(start.0 - 1);
             let candidates = self.containing(last).filter_map(|segment| {
-                let (epoch, _) = epoch_at(segment.epochs(), last)?;
+                let (epoch, _) = epoch_at(segment.epochs(), last)
+                    .filter(|(epoch, _)| *epoch != DISCARDED_EPOCH || !segment.is_imported())?;
                 let overlapping =
                     epoch_at(segment.epochs(), start).filter(|_| start < segment.offsets.end);
                 let agrees = overlapping.is_some_and(|(other, _)| Some(other) == next_epoch);

@@ -7,14 +7,14 @@ use std::time::Duration;
 use ottla_config::{Layers, TieringConfig};
 use ottla_metrics::Definition;
 use ottla_node_context::{Forwarder, NodeContext};
-use ottla_objects::Bucket;
 use ottla_partitions::{Partitions, ReplicaManager};
-use ottla_tier::{CacheLimits, Compression, Layout, RemoteReader, TopicIdPartition};
+use ottla_tier::{CacheLimits, Layout, RemoteReader, TopicIdPartition};
 use ottla_types::{MonoTime, format_with_causes};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 
 use crate::metadata::MetadataTopic;
+use crate::service::RemoteStore;
 use crate::store::{MeteredStore, Throttle};
 
 /// A dead store fails the same way for every partition, so each kind of problem is logged at most this often.
@@ -30,9 +30,11 @@ pub(crate) struct Context {
     pub(crate) store: MeteredStore,
     pub(crate) metadata: MetadataTopic,
     pub(crate) reader: RemoteReader,
-    pub(crate) fetch_throttle: Throttle,
+    pub(crate) fetch_throttle: Arc<Throttle>,
     /// Each copy's thread holds a read lock. A copy would panic if the runtime's timers stopped before it did.
     pub(crate) copy_threads: RwLock<()>,
+    /// A job changes a log only while it holds a read lock and this is false.
+    pub(crate) is_stopped: RwLock<bool>,
     /// The settings, and the configs that they were parsed from.
     config: Mutex<(Arc<TieringConfig>, Weak<Layers>)>,
     /// For each kind of warning: when it may be logged again, and how many were suppressed.
@@ -47,14 +49,12 @@ impl std::fmt::Debug for Context {
 
 impl Context {
     pub(crate) fn new(
-        config: TieringConfig,
-        bucket: Bucket,
+        RemoteStore { config, bucket, layout }: RemoteStore,
         replicas: &ReplicaManager,
         controller: Forwarder,
         runtime: Handle,
     ) -> Arc<Self> {
-        let (node, layout, mut limits) =
-            (replicas.node.clone(), layout(&config), CacheLimits::default());
+        let (node, mut limits) = (replicas.node.clone(), CacheLimits::default());
         let to_usize = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
         (limits.bytes, limits.read_ahead_bytes) =
             (to_usize(config.cache_bytes), to_usize(config.read_ahead_bytes));
@@ -63,10 +63,11 @@ impl Context {
             store: MeteredStore::new(bucket, node.clone()),
             metadata: MetadataTopic::new(node.clone()),
             reader: RemoteReader::new(layout.clone(), limits),
-            fetch_throttle: Throttle::new(node.clock),
+            fetch_throttle: Arc::new(Throttle::new(node.clock)),
             config: Mutex::new((Arc::new(config), Weak::new())),
             warnings: Mutex::default(),
             copy_threads: RwLock::default(),
+            is_stopped: RwLock::default(),
             node,
             controller,
             runtime,
@@ -128,21 +129,18 @@ impl Context {
         drop(warnings);
         let (mut error, prefix) = (format_with_causes(error), &self.layout.key_prefix);
         if self.config().masks_key_prefix && !prefix.is_empty() {
-            error = error.replace(prefix, "<prefix>/");
+            // A URL for GCS escapes everything but letters and digits.
+            let escape = |byte: u8| {
+                if byte.is_ascii_alphanumeric() {
+                    char::from(byte).to_string()
+                } else {
+                    format!("%{byte:02X}")
+                }
+            };
+            error = error
+                .replace(prefix, "<prefix>/")
+                .replace(&prefix.bytes().map(escape).collect::<String>(), "<prefix>/");
         }
         tracing::warn!(partition = %subject, %error, suppressed, "{problem}");
     }
-}
-
-fn layout(config: &TieringConfig) -> Layout {
-    let mut layout = Layout::default();
-    (layout.key_prefix, layout.chunk_bytes) = (config.key_prefix.clone(), config.chunk_bytes);
-    layout.compression = match (config.compresses, config.skips_compressed) {
-        (false, _) => Compression::Never,
-        (true, true) => Compression::IfUncompressed,
-        (true, false) => Compression::Always,
-    };
-    let fields = &mut layout.custom_fields;
-    [fields.remote_size, fields.object_prefix, fields.object_key] = config.custom_fields;
-    layout
 }

@@ -1,4 +1,4 @@
-//! The thread that plans for every partition with remote segments, and starts its copies and deletions.
+//! The thread that plans for every partition with remote segments, and starts its jobs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use ottla_types::{LeaderEpoch, MonoTime, WallTime};
 use crate::context::Context;
 use crate::deleted_topics::find_deleted_partitions;
 use crate::gauges::{Gauges, PartitionReport};
+use crate::imports::Importer;
 use crate::jobs::{JobKind, JobRunner, JobSlot, Outcome};
 use crate::outage::Outage;
 use crate::reads::RemoteReads;
@@ -28,6 +29,9 @@ const FALLBACK_DELAY_FACTOR: u32 = 10;
 
 /// See [`Policy::discard_delay`]. It starts over with each leader epoch.
 const DISCARD_DELAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The maximum number of concurrent imports.
+const IMPORTS_MAX: u32 = 16;
 
 pub(crate) enum Message {
     JobEnded { partition: PartitionId, kind: JobKind, outcome: Outcome },
@@ -48,11 +52,15 @@ struct Tracked {
     /// catalog or the replica is unavailable.
     inputs: Option<(u64, u64, Policy)>,
     replan_at: MonoTime,
+    planning_time: Duration,
     leader_epoch: Option<LeaderEpoch>,
     is_disabled: bool,
     scrub_at: MonoTime,
     copy: JobSlot,
     deletion: JobSlot,
+    import: JobSlot,
+    /// While this broker leads a read-only partition: its importer, and when that runs next.
+    importer: Option<(Importer, MonoTime)>,
 }
 
 impl Tracked {
@@ -66,17 +74,25 @@ impl Tracked {
             plan: Plan::default(),
             inputs: None,
             replan_at: MonoTime::ZERO,
+            planning_time: Duration::ZERO,
             leader_epoch: None,
             is_disabled: false,
             scrub_at: MonoTime::ZERO,
             copy: JobSlot::default(),
             deletion: JobSlot::default(),
+            import: JobSlot::default(),
+            importer: None,
         }
     }
 
     fn cancel_jobs(&mut self) {
         self.copy.cancel();
         self.deletion.cancel();
+        self.import.cancel();
+    }
+
+    fn has_running_job(&self) -> bool {
+        self.copy.is_running() || self.deletion.is_running() || self.import.is_running()
     }
 
     /// Cancels the jobs if the leader epoch has changed, or tiering was enabled or disabled.
@@ -86,14 +102,25 @@ impl Tracked {
             self.cancel_jobs();
         }
         (self.leader_epoch, self.is_disabled) = role;
+        match self
+            .replica
+            .clone()
+            .filter(|_| leader_epoch.is_some() && policy.mode == Mode::ReadOnly)
+        {
+            Some(replica) => {
+                _ = self.importer.get_or_insert_with(|| (Importer::new(replica), MonoTime::ZERO))
+            }
+            None => {
+                self.importer = None;
+                self.import.cancel();
+            }
+        }
     }
 
     /// Drops the plan. The replica then keeps all its local segments.
     fn suspend(&mut self) {
         self.plan = Plan::default();
-        if let Some(replica) =
-            self.replica.clone().filter(|_| self.copy.is_running() || self.deletion.is_running())
-        {
+        if let Some(replica) = self.replica.clone().filter(|_| self.has_running_job()) {
             self.follow_role(
                 replica.tier_view().and_then(|view| view.leader_epoch()),
                 &replica.tier_policy(),
@@ -138,10 +165,16 @@ impl Tracked {
                 self.planner.plan(&view, &segments, &policy, now)
             }
         };
+        self.planning_time = context.node.clock.now().since(now.mono);
         let interval_end = now.mono.after(config.task_interval);
         (self.inputs, self.replan_at) =
             (inputs, self.plan.next_change.map_or(interval_end, |at| at.min(interval_end)));
-        self.replica.as_ref().is_some_and(|replica| replica.apply_tier_plan(&self.plan))
+        let Some(replica) = &self.replica else { return false };
+        // The partition logs a failure, and the next plan or append repeats the call.
+        if self.leader_epoch.is_some() && replica.abort_ownerless_transactions(now.wall).is_err() {
+            self.replan_at = now.mono;
+        }
+        replica.apply_tier_plan(&self.plan)
     }
 
     /// The job's place in its queue, if it is ready to start. The oldest records are copied first.
@@ -154,6 +187,14 @@ impl Tracked {
                 .filter(|_| self.copy.may_start(now)),
             JobKind::Deletion => (!self.plan.delete.is_empty() && self.deletion.may_start(now))
                 .then(WallTime::default),
+            JobKind::Import => {
+                let (_, due) = self
+                    .importer
+                    .as_ref()
+                    .filter(|_| self.inputs.is_some() && self.import.may_start(now))?;
+                // The longest wait comes first, or the last partitions might never get a turn.
+                (*due <= now).then(|| WallTime::default().plus(due.since(MonoTime::ZERO)))
+            }
         }
     }
 
@@ -163,7 +204,9 @@ impl Tracked {
             None => context.metadata.is_owner_of(self.name.id()),
         };
         PartitionReport {
-            topic: &self.name.name.topic,
+            partition: &self.name.name,
+            planning_time: self.planning_time,
+            size_limits: self.replica.as_ref().map_or([None; 2], |it| it.tier_size_limits()),
             stats: (is_responsible && self.inputs.is_some()).then_some(&self.plan.stats),
             is_copy_due: self.plan.copy.is_some(),
             is_stale: self.is_found && self.inputs.is_none(),
@@ -184,8 +227,7 @@ pub(crate) struct Driver {
     runner: JobRunner,
     reads: Arc<RemoteReads>,
     tracked: BTreeMap<PartitionId, Tracked>,
-    copies: JobQueue,
-    deletions: JobQueue,
+    queues: BTreeMap<JobKind, JobQueue>,
     outage: Outage,
     gauges: Gauges,
 }
@@ -200,10 +242,9 @@ impl Driver {
             runner: JobRunner { context: context.clone(), driver: sender },
             reads: Arc::new(RemoteReads::new(context.clone())),
             tracked: BTreeMap::new(),
-            copies: JobQueue::default(),
-            deletions: JobQueue::default(),
+            queues: JobKind::ALL.map(|kind| (kind, JobQueue::default())).into(),
             outage: Outage::default(),
-            gauges: Gauges::default(),
+            gauges: Gauges::register(&context),
             context,
             replicas,
         }
@@ -216,24 +257,23 @@ impl Driver {
                 self.tick();
                 next_tick = clock.now().after(TICK);
             }
-            self.start_jobs(JobKind::Copy);
-            self.start_jobs(JobKind::Deletion);
+            JobKind::ALL.into_iter().for_each(|kind| self.start_jobs(kind));
             match messages.recv_timeout(clock.time_until(next_tick)) {
                 Ok(Message::JobEnded { partition, kind, outcome }) => {
                     self.on_job_ended(partition, kind, outcome)
                 }
                 Err(RecvTimeoutError::Timeout) => {}
-                Ok(Message::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+                Ok(Message::Stop) | Err(RecvTimeoutError::Disconnected) => break,
             }
         }
+        *self.context.is_stopped.write() = true;
     }
 
     fn tick(&mut self) {
         self.context.reload_config();
         self.context.reader.expire(self.context.node.clock.now());
         self.find_partitions();
-        self.copies.ready.clear();
-        self.deletions.ready.clear();
+        self.queues.values_mut().for_each(|queue| queue.ready.clear());
         let ids: Vec<_> = self.tracked.keys().copied().collect();
         ids.into_iter().for_each(|id| self.replan(id));
         self.gauges.update(&self.context, self.tracked.values().map(|it| it.report(&self.context)));
@@ -255,7 +295,7 @@ impl Driver {
             if tracked.replica.as_ref().map(Arc::as_ptr) != replica.as_ref().map(Arc::as_ptr) {
                 tracked.cancel_jobs();
                 (tracked.replica, tracked.is_attached, tracked.inputs) = (replica, false, None);
-                tracked.planner = Planner::default();
+                (tracked.planner, tracked.importer) = (Planner::default(), None);
             }
             if let Some(replica) = tracked.replica.as_ref().filter(|_| !tracked.is_attached) {
                 tracked.is_attached = replica.attach_remote_storage(self.reads.clone());
@@ -268,8 +308,7 @@ impl Driver {
             .values_mut()
             .filter(|it| is_fenced || !it.is_found)
             .for_each(Tracked::cancel_jobs);
-        self.tracked
-            .retain(|_, it| it.is_found || it.copy.is_running() || it.deletion.is_running());
+        self.tracked.retain(|_, it| it.is_found || it.has_running_job());
     }
 
     fn may_run_jobs(&self) -> bool {
@@ -283,19 +322,27 @@ impl Driver {
             self.replicas.directories.write_checkpoints_soon();
         }
         let now = self.context.node.clock.now();
-        self.copies.ready.extend(tracked.priority(JobKind::Copy, now).map(|it| (it, id)));
-        self.deletions.ready.extend(tracked.priority(JobKind::Deletion, now).map(|it| (it, id)));
+        for (kind, queue) in &mut self.queues {
+            queue.ready.extend(tracked.priority(*kind, now).map(|it| (it, id)));
+        }
     }
 
     fn on_job_ended(&mut self, id: PartitionId, kind: JobKind, outcome: Outcome) {
         let tracked = self.tracked.get_mut(&id).expect("a partition is tracked while it has a job");
-        let (slot, queue) = match kind {
-            JobKind::Copy => (&mut tracked.copy, &mut self.copies),
-            JobKind::Deletion => (&mut tracked.deletion, &mut self.deletions),
+        let slot = match kind {
+            JobKind::Copy => &mut tracked.copy,
+            JobKind::Deletion => &mut tracked.deletion,
+            JobKind::Import => &mut tracked.import,
         };
         slot.finish(outcome == Outcome::Succeeded, &self.context);
-        queue.running -= 1;
+        self.queues.entry(kind).or_default().running -= 1;
         let now = self.context.node.clock.now();
+        if let (JobKind::Import, Outcome::Succeeded, Some((_, due))) =
+            (kind, outcome, &mut tracked.importer)
+        {
+            *due = now.after(self.context.config().task_interval);
+            self.replicas.directories.write_checkpoints_soon();
+        }
         if kind == JobKind::Copy {
             self.outage.record(outcome, now, self.context.config().retry_backoff.1);
         }
@@ -312,10 +359,12 @@ impl Driver {
     fn start_jobs(&mut self, kind: JobKind) {
         let (config, now, may_run) =
             (self.context.config(), self.context.node.clock.now(), self.may_run_jobs());
-        let (queue, limit) = match kind {
-            JobKind::Copy => (&mut self.copies, self.outage.copies_max(config.copies_max, now)),
-            JobKind::Deletion => (&mut self.deletions, config.deletions_max),
+        let limit = match kind {
+            JobKind::Copy => self.outage.copies_max(config.copies_max, now),
+            JobKind::Deletion => config.deletions_max,
+            JobKind::Import => IMPORTS_MAX,
         };
+        let queue = self.queues.entry(kind).or_default();
         while may_run
             && queue.running < limit
             && let Some((_, id)) = queue.ready.pop_first()
@@ -335,6 +384,10 @@ impl Driver {
 /// Returns whether a job was started.
 fn start_job(runner: &JobRunner, tracked: &mut Tracked, kind: JobKind) -> bool {
     let name = tracked.name.clone();
+    if let (JobKind::Import, Some((importer, _))) = (kind, &tracked.importer) {
+        runner.start_import(&mut tracked.import, name, importer.clone());
+        return true;
+    }
     if kind == JobKind::Deletion {
         runner.start_deletion(
             &mut tracked.deletion,

@@ -1,25 +1,29 @@
 //! The metrics of tiered storage. The gauges are computed from the latest plans.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
-use ottla_metrics::{Definition, table};
+use ottla_metrics::{Columns, Definition, LabelTable, table};
 use ottla_tier::TierStats;
-use ottla_types::TopicName;
+use ottla_types::{TopicName, TopicPartition};
+use parking_lot::Mutex;
 
 use crate::context::Context;
 
 /// The per-topic gauges, in the order of [`values`].
-static PER_TOPIC: [&Definition; 6] = [
+static PER_TOPIC: [&Definition; 7] = [
     &table::REMOTE_COPY_LAG_BYTES,
     &table::REMOTE_COPY_LAG_SEGMENTS,
     &table::REMOTE_DELETE_LAG_BYTES,
     &table::REMOTE_DELETE_LAG_SEGMENTS,
     &table::REMOTE_LOG_BYTES,
     &table::REMOTE_LOG_SEGMENTS,
+    &table::REMOTE_LOG_SIZE_TIME,
 ];
 
 /// Exports the broker's counters as zero, so that their first increase shows in a rate.
-pub(crate) fn register_counters(context: &Context) {
+fn register_counters(context: &Context) {
     let metrics = &context.node.metrics;
     let meters = [
         &table::REMOTE_COPY_BYTES,
@@ -34,9 +38,15 @@ pub(crate) fn register_counters(context: &Context) {
         &table::REMOTE_RESTART_ERRORS,
     ];
     meters.into_iter().for_each(|meter| metrics.meter(meter, &[]).mark(0));
-    for counter in [&table::TIER_INVALID_RECORDS, &table::TIER_DOWNLOADED_BYTES] {
+    for counter in [
+        &table::TIER_INVALID_RECORDS,
+        &table::TIER_DOWNLOADED_BYTES,
+        &table::TIER_IMPORT_ERRORS,
+        &table::TIER_BACKUP_ERRORS,
+    ] {
         metrics.counter(counter, &[]).add(0);
     }
+    metrics.histogram(&table::REMOTE_READER_TIME, &[]);
     for operation in ["download", "upload", "delete"] {
         metrics
             .counter(&table::TIER_STORE_REQUESTS, &[("operation", operation), ("result", "error")])
@@ -44,7 +54,7 @@ pub(crate) fn register_counters(context: &Context) {
     }
 }
 
-fn values(stats: &TierStats) -> [u64; 6] {
+fn values(stats: &TierStats, planning_time: Duration) -> [u64; 7] {
     let TierStats {
         copy_lag_bytes,
         copy_lag_segments,
@@ -54,46 +64,129 @@ fn values(stats: &TierStats) -> [u64; 6] {
         segments,
         ..
     } = *stats;
-    [copy_lag_bytes, copy_lag_segments, delete_lag_bytes, delete_lag_segments, bytes, segments]
+    let millis = planning_time.as_millis().try_into().unwrap_or_default();
+    [
+        copy_lag_bytes,
+        copy_lag_segments,
+        delete_lag_bytes,
+        delete_lag_segments,
+        bytes,
+        segments,
+        millis,
+    ]
+}
+
+/// The total and the local size as percentages of their limits; `None` without any limit.
+fn percentages(stats: &TierStats, limits: [Option<u64>; 2]) -> Option<[f64; 2]> {
+    let percent = |bytes: u64, limit: Option<u64>| {
+        limit.and_then(|limit| (bytes * 100).checked_div(limit)).unwrap_or(0) as f64
+    };
+    let [total, local] = limits;
+    total.or(local).map(|_| {
+        [
+            percent(
+                stats.bytes.saturating_sub(stats.delete_lag_bytes) + stats.only_local_bytes,
+                total,
+            ),
+            percent(stats.local_bytes, local),
+        ]
+    })
 }
 
 /// One partition's contribution.
 pub(crate) struct PartitionReport<'a> {
-    pub(crate) topic: &'a TopicName,
+    pub(crate) partition: &'a TopicPartition,
+    pub(crate) planning_time: Duration,
+    /// `retention.bytes` and `local.retention.bytes`.
+    pub(crate) size_limits: [Option<u64>; 2],
     /// Set if this broker is responsible for the partition's remote segments.
     pub(crate) stats: Option<&'a TierStats>,
     pub(crate) is_copy_due: bool,
     pub(crate) is_stale: bool,
 }
 
-#[derive(Default)]
+type Percentages = Vec<(TopicPartition, [f64; 2])>;
+
 pub(crate) struct Gauges {
     /// The topics that have gauges, which must be reset when their leadership moves.
     topics: BTreeSet<TopicName>,
+    percentages: Arc<Mutex<Percentages>>,
 }
 
 impl Gauges {
+    pub(crate) fn register(context: &Arc<Context>) -> Self {
+        register_counters(context);
+        let (metrics, percentages) = (&context.node.metrics, Arc::<Mutex<Percentages>>::default());
+        let rows = percentages.clone();
+        metrics.register_gauge_table(
+            &[&table::RETENTION_PERCENT, &table::LOCAL_RETENTION_PERCENT],
+            move || {
+                let (rows, mut labels) = (rows.lock(), LabelTable::default());
+                rows.iter().for_each(|(it, _)| {
+                    labels.push(&[("topic", &it.topic), ("partition", &it.partition)])
+                });
+                let values = rows
+                    .iter()
+                    .map(|(_, [total, _])| *total)
+                    .chain(rows.iter().map(|(_, [_, local])| *local));
+                Columns::new(Arc::new(labels), values.collect())
+            },
+        );
+        let throttles = [
+            &table::REMOTE_COPY_THROTTLE_AVG,
+            &table::REMOTE_COPY_THROTTLE_MAX,
+            &table::REMOTE_FETCH_THROTTLE_AVG,
+            &table::REMOTE_FETCH_THROTTLE_MAX,
+        ];
+        for (at, gauge) in throttles.into_iter().enumerate() {
+            let throttle = if at < 2 {
+                context.store.copy_throttle.clone()
+            } else {
+                context.fetch_throttle.clone()
+            };
+            metrics.register_computed(gauge, &[], move || {
+                throttle
+                    .recent_delays()
+                    .map_or(0.0, |(mean, max)| if at % 2 == 0 { mean } else { max })
+            });
+        }
+        Self { topics: BTreeSet::new(), percentages }
+    }
+
     pub(crate) fn update<'a>(
         &mut self,
         context: &Context,
         partitions: impl Iterator<Item = PartitionReport<'a>>,
     ) {
         let mut by_topic: BTreeMap<_, _> =
-            self.topics.iter().map(|topic| (topic.clone(), [0; 6])).collect();
-        let (mut total, mut missing, mut stale, now) = ([0; 6], 0, 0, context.node.clock.wall());
-        let mut oldest = now;
+            self.topics.iter().map(|topic| (topic.clone(), [0; 7])).collect();
+        let (mut total, mut missing, mut stale, now) = ([0; 7], 0, 0, context.node.clock.wall());
+        let (mut oldest, mut percents) = (now, Vec::new());
         self.topics.clear();
-        for PartitionReport { topic, stats, is_copy_due, is_stale } in partitions {
+        for PartitionReport {
+            partition,
+            planning_time,
+            size_limits,
+            stats,
+            is_copy_due,
+            is_stale,
+        } in partitions
+        {
             stale += u64::from(is_stale);
             let Some(stats) = stats else { continue };
+            let topic = &partition.topic;
             self.topics.insert(topic.clone());
+            percents.extend(percentages(stats, size_limits).map(|it| (partition.clone(), it)));
             for sums in [by_topic.entry(topic.clone()).or_default(), &mut total] {
-                sums.iter_mut().zip(values(stats)).for_each(|(sum, value)| *sum += value);
+                sums.iter_mut()
+                    .zip(values(stats, planning_time))
+                    .for_each(|(sum, value)| *sum += value);
             }
             missing += stats.missing_offsets;
             oldest =
                 stats.oldest_uncopied.filter(|_| is_copy_due).map_or(oldest, |it| it.min(oldest));
         }
+        *self.percentages.lock() = percents;
         let (metrics, image) = (&context.node.metrics, context.node.image.load());
         let set =
             |gauge, labels: &[_], value: u64| metrics.gauge(gauge, labels).set(value.cast_signed());
@@ -101,7 +194,9 @@ impl Gauges {
         set(&table::TIER_MISSING_OFFSETS, &[], missing);
         set(&table::TIER_STALE_PARTITIONS, &[], stale);
         set(&table::TIER_COPY_LAG, &[], now.as_millis().abs_diff(oldest.as_millis()) / 1000);
-        set(&table::TIER_CACHE_BYTES, &[], context.reader.stats().bytes as u64);
+        let cache = context.reader.stats();
+        set(&table::TIER_CACHE_BYTES, &[], cache.bytes as u64);
+        set(&table::REMOTE_READER_QUEUE, &[], cache.downloads as u64);
         for (topic, sums) in by_topic.iter().filter(|(topic, _)| image.topic(topic).is_some()) {
             for (gauge, value) in PER_TOPIC.into_iter().zip(sums) {
                 metrics.gauge(gauge, &[("topic", topic.as_str())]).set(value.cast_signed());

@@ -1,4 +1,4 @@
-//! Runs copies and deletions in the background, and retries them with a backoff.
+//! Runs copies, deletions and imports in the background, and retries them with a backoff.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -11,11 +11,17 @@ use tokio::sync::oneshot;
 
 use crate::context::Context;
 use crate::driver::Message;
+use crate::imports::Importer;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum JobKind {
     Copy,
     Deletion,
+    Import,
+}
+
+impl JobKind {
+    pub(crate) const ALL: [Self; 3] = [Self::Copy, Self::Deletion, Self::Import];
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,6 +162,27 @@ impl JobRunner {
             let _running = context.copy_threads.read();
             context.runtime.block_on(copy);
         });
+    }
+
+    pub(crate) fn start_import(
+        &self,
+        slot: &mut JobSlot,
+        partition: TopicIdPartition,
+        importer: Importer,
+    ) {
+        let (context, report) = (self.context.clone(), self.report(&partition, JobKind::Import));
+        self.context.runtime.spawn(slot.start(report, async move {
+            let Err(error) = importer.run(&context, &partition).await else {
+                return Outcome::Succeeded;
+            };
+            context.node.metrics.counter(&table::TIER_IMPORT_ERRORS, &[]).add(1);
+            context.warn(
+                "failed to import the segments of a read-only topic; will retry",
+                &partition,
+                &*error,
+            );
+            Outcome::Failed
+        }));
     }
 
     /// With `is_topic_deleted`, nothing is deleted until the controller confirms that.

@@ -1,10 +1,12 @@
 //! Runs tiered storage in a broker: connects crate `tier` to the partitions, the object store and the metadata topic.
 #![doc = include_str!("../README.md")]
 
+mod backup;
 mod context;
 mod deleted_topics;
 mod driver;
 mod gauges;
+mod imports;
 mod jobs;
 mod metadata;
 mod outage;

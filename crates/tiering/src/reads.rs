@@ -53,7 +53,13 @@ impl RemoteReads {
         for download in self.context.reader.take_downloads() {
             let context = self.context.clone();
             self.context.runtime.spawn(async move {
+                let started = context.node.clock.now();
                 let downloaded = download.run(&context.store).await;
+                context
+                    .node
+                    .metrics
+                    .histogram(&table::REMOTE_READER_TIME, &[])
+                    .record_time(context.node.clock.now().since(started));
                 let to_wake = context.reader.complete(downloaded, context.node.clock.now());
                 let Some(partitions) = context.partitions.upgrade() else { return };
                 to_wake
@@ -74,6 +80,9 @@ impl RemoteReads {
                 ReadError::Missing(_) => "failed to read from remote storage: metadata is missing",
                 ReadError::Corrupt { .. } => {
                     "failed to read from remote storage: an object is corrupt"
+                }
+                ReadError::KeyUnavailable { .. } => {
+                    "failed to read from remote storage: a key pair is missing"
                 }
                 _ => "failed to read from remote storage",
             };

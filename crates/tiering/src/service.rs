@@ -4,8 +4,9 @@ use std::sync::{Arc, mpsc};
 
 use ottla_config::{BrokerConfig, Lookup, RawConfigs, TieringConfig};
 use ottla_node_context::Forwarder;
-use ottla_objects::Bucket;
+use ottla_objects::{Bucket, load_layout};
 use ottla_partitions::ReplicaManager;
+use ottla_tier::{Layout, StoreError};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
@@ -23,8 +24,9 @@ pub struct OpenError(String);
 /// The validated settings of tiered storage, and its bucket.
 #[derive(Debug)]
 pub struct RemoteStore {
-    config: TieringConfig,
-    bucket: Bucket,
+    pub(crate) config: TieringConfig,
+    pub(crate) bucket: Bucket,
+    pub(crate) layout: Layout,
 }
 
 impl RemoteStore {
@@ -43,8 +45,9 @@ impl RemoteStore {
         };
         let read = node.roles.broker.then(|| TieringConfig::read(texts));
         let Some(config) = read.transpose().map_err(join)?.flatten() else { return Ok(None) };
-        let bucket = Bucket::open(&config.bucket, &|name| lookup.env(name));
-        Ok(Some(Self { bucket: bucket.map_err(|error| OpenError(error.to_string()))?, config }))
+        let to_error = |error: StoreError| OpenError(error.to_string());
+        let bucket = Bucket::open(&config.bucket, &|name| lookup.env(name)).map_err(to_error)?;
+        Ok(Some(Self { bucket, layout: load_layout(&config).map_err(to_error)?, config }))
     }
 }
 
@@ -78,15 +81,9 @@ impl TieredStorage {
         let runtime =
             builder.worker_threads(threads).thread_name("tiering").enable_all().build()?;
         let controller = forwarder.with_own_connection("tiering");
-        let context = Context::new(
-            store.config,
-            store.bucket,
-            replicas,
-            controller,
-            runtime.handle().clone(),
-        );
-        crate::gauges::register_counters(&context);
+        let context = Context::new(store, replicas, controller, runtime.handle().clone());
         runtime.spawn(crate::metadata::consume(context.clone()));
+        runtime.spawn(crate::backup::run(context.clone()));
         let (sender, receiver) = mpsc::channel();
         let driver = Driver::new(context.clone(), replicas.clone(), sender.clone());
         let driver = runtime.spawn_blocking(move || driver.run(&receiver));

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::RemoteQuota;
-use ottla_metrics::table;
+use ottla_metrics::{WindowedStats, table};
 use ottla_node_context::{Clock, NodeContext};
 use ottla_objects::{Bucket, BucketUpload};
 use ottla_partitions::quota_window;
 use ottla_quota::{QuotaRules, ReplicationQuota};
 use ottla_tier::{ObjectStore, StoreError, Upload};
+use ottla_types::MonoTime;
 use parking_lot::Mutex;
 
 /// A throttled copy checks its quota at least this often, because the quota is dynamic.
@@ -21,11 +22,13 @@ const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Throttle {
     clock: Clock,
     state: Mutex<(Option<QuotaRules>, ReplicationQuota)>,
+    /// In milliseconds.
+    delays: WindowedStats,
 }
 
 impl Throttle {
     pub(crate) fn new(clock: Clock) -> Self {
-        Self { clock, state: Mutex::default() }
+        Self { clock, state: Mutex::default(), delays: WindowedStats::default() }
     }
 
     pub(crate) fn set_quota(&self, quota: Option<RemoteQuota>) {
@@ -45,9 +48,15 @@ impl Throttle {
     /// How long the quota stays exceeded, if it is.
     pub(crate) fn delay(&self) -> Option<Duration> {
         let (rules, usage) = &mut *self.state.lock();
-        usage
-            .exceeded_until(rules.as_ref()?, self.clock.now())
-            .map(|until| self.clock.time_until(until))
+        let (rules, now) = (rules.as_ref()?, self.clock.now());
+        let delay = usage.exceeded_until(rules, now)?.since(now);
+        self.delays.record(now.since(MonoTime::ZERO), delay.as_secs_f64() * 1000.0);
+        Some(delay)
+    }
+
+    /// The average and the maximum of the recent delays, in milliseconds.
+    pub(crate) fn recent_delays(&self) -> Option<(f64, f64)> {
+        self.delays.read(self.clock.now().since(MonoTime::ZERO))
     }
 }
 
@@ -61,6 +70,18 @@ pub(crate) struct MeteredStore {
 impl MeteredStore {
     pub(crate) fn new(bucket: Bucket, node: Arc<NodeContext>) -> Self {
         Self { bucket, copy_throttle: Arc::new(Throttle::new(node.clock)), node }
+    }
+
+    /// The keys of the objects that start with `prefix`.
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        let mut keys = Vec::new();
+        let listed = self.bucket.list(prefix, |key| keys.push(key)).await;
+        self.count("list", listed).map(|()| keys)
+    }
+
+    /// Writes an object regardless of the copy quota.
+    pub(crate) async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
+        self.count("upload", self.bucket.put(key, bytes).await)
     }
 
     fn count<T>(&self, operation: &str, result: Result<T, StoreError>) -> Result<T, StoreError> {

@@ -159,6 +159,7 @@ fn delete(
         Some(end) if requested.offset == -1 => end.min(leader.high_watermark()).to_wire(),
         _ => requested.offset,
     };
+    leader.extend_for_deletion(offset, replicas.node.clock.wall())?;
     let start = leader.delete_records(offset)?;
     replicas.directories.write_checkpoints_soon();
     Ok((leader, start))

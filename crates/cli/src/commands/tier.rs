@@ -1,7 +1,8 @@
-//! `ottla tier`: status, check.
+//! `ottla tier`: status, check, restore.
 
 mod catalog;
 mod check;
+mod restore;
 mod status;
 mod store;
 
@@ -16,7 +17,6 @@ use ottla_types::{Offset, Timestamp};
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::settings::read_settings;
 use crate::terminal::Terminal;
 pub(crate) use store::Store;
 
@@ -34,7 +34,7 @@ pub(crate) enum TierCommand {
     },
     /// Compare the bucket with the metadata of the remote segments
     ///
-    /// Reports missing objects, objects that belong to no segment, and offsets that are in no segment. Deletes nothing.
+    /// Reports missing and orphaned objects, missing key pairs, and offsets that are in no segment. Deletes nothing.
     /// Exits with code 10 if it finds a problem.
     Check {
         /// A broker's server.properties, for the bucket and its credentials
@@ -42,10 +42,18 @@ pub(crate) enum TierCommand {
         /// Also download every segment and verify its checksums
         #[arg(long)]
         checksums: bool,
-        /// Also write, read and delete a small object, to test the permissions
+        /// Also write, read, list and delete a small object, to test the permissions
         #[arg(long)]
         write: bool,
     },
+    /// Restore topics, ACLs and group offsets of another cluster from its bucket
+    ///
+    /// The topics refer to the existing objects: no record is downloaded, and no object is changed or ever deleted.
+    /// Records that the other cluster had not copied to the bucket are lost. The command can be interrupted and repeated.
+    ///
+    /// The other cluster must never run again, unless you use --read-only: the topics then follow it. Repeat the command
+    /// without that option to make them writable.
+    Restore(restore::RestoreArgs),
 }
 
 pub(crate) async fn run(
@@ -56,18 +64,12 @@ pub(crate) async fn run(
     let admin = create_admin(connection)?;
     match command {
         TierCommand::Status { topics } => status::run(&admin, &topics, terminal).await,
+        TierCommand::Restore(args) => restore::run(&admin, &args, terminal).await,
         TierCommand::Check { file, checksums, write } => {
-            let loaded = read_settings(Some(&file), &[], false)?;
-            let store = Store::open(&loaded.settings.texts())?.ok_or_else(|| {
-                Failure::usage(format!(
-                    "{} is not the config of a broker with tiered storage",
-                    file.display()
-                ))
-                .with_hint("Set ottla.tier.url; `ottla config check` finds misspelt keys.")
-            })?;
+            let store = Store::from_file(&file)?;
             if write {
                 store.probe().await?;
-                terminal.info("wrote, read and deleted a test object");
+                terminal.info("wrote, read, listed and deleted a test object");
             }
             check::run(&admin, &store, checksums, terminal).await
         }

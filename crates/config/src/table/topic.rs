@@ -85,6 +85,8 @@ pub(super) const KEYS: &[Key] = &[
         .inherits_from(&[same_unit("ottla.durability")])
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
+    string("ottla.tier.source").default_null().internal()
+        .doc("Set by `ottla tier restore`: the directories in the bucket from which this read-only topic imports segments."),
     boolean("preallocate").default_to("false").inherits_from(&[same_unit("log.preallocate")])
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but can \
              double the bytes written."),

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ottla_types::Secret;
 
-use super::URL;
 use super::plugin_keys::PluginKeys;
+use super::{AzureConfig, GcsConfig, URL, azure, gcs};
 use crate::error::ConfigError;
 use crate::reader::Reader;
 
@@ -30,6 +30,30 @@ pub enum BucketConfig {
     Directory(String),
     /// A bucket in S3 or a compatible store.
     S3(Box<S3Config>),
+    /// A bucket in Google Cloud Storage.
+    Gcs(Box<GcsConfig>),
+    /// A container in Azure Blob Storage.
+    Azure(Box<AzureConfig>),
+}
+
+/// Reads the settings of one kind of store, given the bucket's name.
+type ReadBucket = fn(&Reader<'_>, &mut PluginKeys<'_>, String) -> BucketConfig;
+
+/// How any store is reached.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreConnection {
+    /// A PEM file with the CAs to trust; `None` means the system trust store.
+    pub ca_file: Option<String>,
+    /// Whether connections to other machines are refused, for tests.
+    pub is_loopback_only: bool,
+}
+
+impl StoreConnection {
+    pub(super) fn read(r: &Reader<'_>) -> Self {
+        let ca_file = r.text("ottla.tier.ca.location").filter(|path| !path.trim().is_empty());
+        Self { ca_file, is_loopback_only: r.flag("ottla.tier.loopback.only") }
+    }
 }
 
 /// Static credentials for S3.
@@ -70,10 +94,8 @@ pub struct S3Config {
     pub request_timeout: Option<Duration>,
     /// The time after which a failed request is not retried.
     pub retry_timeout: Option<Duration>,
-    /// A PEM file with the CAs to trust; `None` means the system trust store.
-    pub ca_file: Option<String>,
-    /// Whether connections to other machines are refused, for tests.
-    pub is_loopback_only: bool,
+    /// How the store is reached.
+    pub connection: StoreConnection,
 }
 
 /// Returns the bucket and the key prefix.
@@ -115,17 +137,23 @@ fn parse_url(r: &Reader<'_>, keys: &mut PluginKeys<'_>, url: &str) -> (BucketCon
     if let Some(path) = url.strip_prefix("file://").filter(|path| path.starts_with('/')) {
         return (BucketConfig::Directory(path.to_owned()), String::new());
     }
-    let rest = url.strip_prefix("s3://").unwrap_or_default();
+    let (read, rest): (ReadBucket, _) = match url.split_once("://") {
+        Some(("s3", rest)) => (read_s3, rest),
+        Some(("gs", rest)) => (gcs::read, rest),
+        Some(("az", rest)) => (azure::read, rest),
+        _ => (read_s3, ""),
+    };
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if !is_bucket_name(bucket) {
         // The value is not shown, because it may contain credentials.
         let text = format!(
-            "{URL} must have the form s3://BUCKET, s3://BUCKET/PREFIX or file:///DIRECTORY"
+            "{URL} must have the form s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or \
+             file:///DIRECTORY; the prefix is optional"
         );
         keys.add_problem(ConfigError::rule_violation(text));
     }
     let separator = if prefix.is_empty() || prefix.ends_with('/') { "" } else { "/" };
-    (read_s3(r, keys, bucket.to_owned()), format!("{prefix}{separator}"))
+    (read(r, keys, bucket.to_owned()), format!("{prefix}{separator}"))
 }
 
 fn is_bucket_name(name: &str) -> bool {
@@ -134,34 +162,24 @@ fn is_bucket_name(name: &str) -> bool {
 }
 
 fn read_backend(r: &Reader<'_>, keys: &mut PluginKeys<'_>, class: &str) -> BucketConfig {
-    let required = |keys: &mut PluginKeys<'_>, name: &str| {
-        keys.text(name).unwrap_or_else(|| {
-            keys.add_problem(ConfigError::Missing { name: keys.full_name(name) });
-            String::new()
-        })
-    };
-    match class.strip_prefix(BACKEND_PACKAGE) {
+    let (key, read): (_, ReadBucket) = match class.strip_prefix(BACKEND_PACKAGE) {
         Some("filesystem.FileSystemStorage") => {
-            BucketConfig::Directory(required(keys, "storage.root"))
+            return BucketConfig::Directory(keys.required("storage.root"));
         }
-        Some("s3.S3Storage") => {
-            let bucket = required(keys, "storage.s3.bucket.name");
-            if !bucket.is_empty() && !is_bucket_name(&bucket) {
-                keys.reject(
-                    "storage.s3.bucket.name",
-                    "a bucket name has only letters, digits, ., _ and -",
-                );
-            }
-            read_s3(r, keys, bucket)
-        }
+        Some("s3.S3Storage") => ("storage.s3.bucket.name", read_s3),
+        Some("gcs.GcsStorage") => ("storage.gcs.bucket.name", gcs::read),
+        Some("azure.AzureBlobStorage") => ("storage.azure.container.name", azure::read),
         _ => {
-            let supported = format!(
-                "{BACKEND_PACKAGE}s3.S3Storage and {BACKEND_PACKAGE}filesystem.FileSystemStorage"
-            );
-            keys.reject(BACKEND, &format!("Ottla supports only {supported}"));
-            BucketConfig::Directory(String::new())
+            let supported = "s3.S3Storage, gcs.GcsStorage, azure.AzureBlobStorage and filesystem.FileSystemStorage";
+            keys.reject(BACKEND, &format!("Ottla supports only {supported} in {BACKEND_PACKAGE}*"));
+            return BucketConfig::Directory(String::new());
         }
+    };
+    let bucket = keys.required(key);
+    if !bucket.is_empty() && !is_bucket_name(&bucket) {
+        keys.reject(key, "a bucket name has only letters, digits, ., _ and -");
     }
+    read(r, keys, bucket)
 }
 
 fn read_s3(r: &Reader<'_>, keys: &mut PluginKeys<'_>, bucket: String) -> BucketConfig {
@@ -180,20 +198,10 @@ fn read_s3(r: &Reader<'_>, keys: &mut PluginKeys<'_>, bucket: String) -> BucketC
         let reason = "Ottla cannot load Java classes; without this key it tries the usual sources of credentials";
         keys.reject("storage.aws.credentials.provider.class", reason);
     }
-    let endpoint = keys.text("storage.s3.endpoint.url");
-    let is_valid = |url: &String| {
-        (url.starts_with("http://") || url.starts_with("https://")) && !url.contains('@')
-    };
-    if endpoint.as_ref().is_some_and(|url| !is_valid(url)) {
-        let name = keys.full_name("storage.s3.endpoint.url");
-        let text =
-            format!("{name} must start with http:// or https://, and must not contain credentials");
-        keys.add_problem(ConfigError::rule_violation(text));
-    }
     BucketConfig::S3(Box::new(S3Config {
         bucket,
         region: keys.text("storage.s3.region"),
-        endpoint,
+        endpoint: keys.endpoint("storage.s3.endpoint.url"),
         path_style: keys.flag("storage.s3.path.style.access.enabled"),
         keys: read_keys(keys),
         credentials_file: keys.text("storage.aws.credentials.file"),
@@ -204,8 +212,7 @@ fn read_s3(r: &Reader<'_>, keys: &mut PluginKeys<'_>, bucket: String) -> BucketC
         sends_checksums: keys.flag("storage.aws.checksum.check.enabled").unwrap_or(false),
         request_timeout: keys.millis("storage.s3.api.call.attempt.timeout"),
         retry_timeout: keys.millis("storage.s3.api.call.timeout"),
-        ca_file: r.text("ottla.tier.ca.location").filter(|path| !path.trim().is_empty()),
-        is_loopback_only: r.flag("ottla.tier.loopback.only"),
+        connection: StoreConnection::read(r),
     }))
 }
 

@@ -47,6 +47,46 @@ impl<'a> PluginKeys<'a> {
         text.filter(|text| !text.is_empty())
     }
 
+    /// Reports the key as missing if it is unset or empty.
+    pub(super) fn required(&mut self, name: &str) -> String {
+        self.text(name).unwrap_or_else(|| {
+            self.add_problem(ConfigError::Missing { name: self.full_name(name) });
+            String::new()
+        })
+    }
+
+    /// Rejects a value that is the secret itself instead of its file's path, because errors show the path.
+    pub(super) fn check_path(&mut self, name: &str) {
+        if self.text(name).is_some_and(|text| {
+            text.contains("-----") || text.starts_with('{') || 1024 < text.len()
+        }) {
+            self.violate(name, "must be the path of a file, not its contents");
+        }
+    }
+
+    /// Whether a key is set; does not count as reading it.
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        self.texts.contains_key(&self.full_name(name))
+    }
+
+    /// An HTTP or HTTPS URL. The error does not show it, because it may contain credentials.
+    pub(super) fn endpoint(&mut self, name: &str) -> Option<String> {
+        let url = self.text(name)?;
+        if !(url.starts_with("http://") || url.starts_with("https://")) || url.contains(['@', '?'])
+        {
+            self.violate(
+                name,
+                "must start with http:// or https://, and must not contain credentials",
+            );
+        }
+        Some(url)
+    }
+
+    /// Reports that a key breaks a rule, without showing its value.
+    pub(super) fn violate(&mut self, name: &str, rule: &str) {
+        self.add_problem(ConfigError::rule_violation(format!("{} {rule}", self.full_name(name))));
+    }
+
     pub(super) fn flag(&mut self, name: &str) -> Option<bool> {
         let parsed = self.text(name)?.to_ascii_lowercase().parse().ok();
         parsed.or_else(|| self.invalid(name, "Expected value to be either true or false"))

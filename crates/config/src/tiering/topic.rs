@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ottla_types::Uuid;
+
 use super::TieringConfig;
 use crate::broker::effective_topic_texts;
 use crate::error::ConfigError;
@@ -27,9 +29,24 @@ pub struct TopicTieringConfig {
     pub copy_lag_bytes: Option<u64>,
     /// Whether no more segments are copied.
     pub is_copy_disabled: bool,
+    /// Whether [`Self::SOURCE`] is set.
+    pub is_read_only: bool,
 }
 
 impl TopicTieringConfig {
+    /// The config with the directories from which a read-only topic imports segments.
+    pub const SOURCE: &str = "ottla.tier.source";
+
+    /// The directories in [`Self::SOURCE`], oldest first.
+    pub fn sources(overrides: &RawConfigs) -> Vec<String> {
+        overrides
+            .get(Self::SOURCE)
+            .into_iter()
+            .flat_map(|list| list.split(','))
+            .map(str::to_owned)
+            .collect()
+    }
+
     /// Whether a topic with these overrides is tiered.
     pub fn is_enabled(overrides: &RawConfigs) -> bool {
         is_true(overrides, ENABLE)
@@ -52,6 +69,7 @@ impl TopicTieringConfig {
             copy_lag: lag_ms.map(Duration::from_millis),
             copy_lag_bytes,
             is_copy_disabled: is_true(&texts, COPY_DISABLE),
+            is_read_only: overrides.contains_key(Self::SOURCE),
         })
     }
 }
@@ -84,6 +102,16 @@ pub(crate) fn validate_tiered_topic(
     texts: &RawConfigs,
     broker: &RawConfigs,
 ) -> Result<(), ConfigError> {
+    if let Some(sources) = texts.get(TopicTieringConfig::SOURCE) {
+        let has_topic_id = |it: &str| {
+            it.get(it.len().saturating_sub(22)..).is_some_and(|id| id.parse::<Uuid>().is_ok())
+        };
+        if !is_true(texts, ENABLE) || !sources.split(',').all(has_topic_id) {
+            let reason =
+                format!("it requires {ENABLE}=true, and each entry must end in a topic id");
+            return Err(ConfigError::invalid_value(TopicTieringConfig::SOURCE, sources, reason));
+        }
+    }
     if !is_true(texts, ENABLE) {
         return Ok(());
     }

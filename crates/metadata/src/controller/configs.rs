@@ -10,6 +10,7 @@ use ottla_types::{ErrorCode, NodeId, TopicName};
 use super::broker_modes;
 use super::op::ControllerOperation;
 use super::request::{AlterConfigs, ApiError, ConfigOp, Outcome, ReplaceConfigs, Response};
+use super::topics::TIER_SOURCE;
 use crate::generated::{ClearElrRecord, ConfigRecord, MetadataRecord};
 use crate::image::{ConfigKind, ConfigResource};
 use crate::record::Record;
@@ -193,6 +194,15 @@ impl ControllerOperation<'_> {
                 self.disallowed_reason(resource, name, value.as_deref(), &old, forwarded)
             {
                 return Err(invalid(text));
+            }
+            if name == TIER_SOURCE
+                && !newly_created
+                && value.is_some()
+                && value.as_ref() != old.get(name)
+            {
+                return Err(invalid(format!(
+                    "{TIER_SOURCE} can be set only when a topic is created."
+                )));
             }
             match value {
                 None => {

@@ -22,6 +22,9 @@ use crate::image::{ConfigResource, LeaderRecovery, PartitionState};
 const PARTITIONS_MAX: u64 = 10_000;
 /// The metadata log's topic, which clients may not create.
 const METADATA_TOPIC: &str = "__cluster_metadata";
+/// The config of a topic that imports remote segments. The lower leader epochs are reserved for their records.
+pub(super) const TIER_SOURCE: &str = "ottla.tier.source";
+const FIRST_EPOCH_AFTER_IMPORT: LeaderEpoch = LeaderEpoch(2);
 
 impl ControllerOperation<'_> {
     pub(super) fn create_topics(&mut self, request: CreateTopics) -> Result<Response, ApiError> {
@@ -118,7 +121,14 @@ impl ControllerOperation<'_> {
     }
 
     fn push_partition(&mut self, id: TopicId, partition: PartitionIndex, state: &PartitionState) {
-        let elr_enabled = self.image.elr_enabled();
+        let (elr_enabled, mut state) = (self.image.elr_enabled(), state.clone());
+        let topic = self.image.topic_by_id(id).map(|it| ConfigResource::topic(it.name.as_str()));
+        if topic
+            .and_then(|it| self.image.config(&it))
+            .is_some_and(|it| it.contains_key(TIER_SOURCE))
+        {
+            state.leader_epoch = state.leader_epoch.max(FIRST_EPOCH_AFTER_IMPORT);
+        }
         self.push(state.to_record(id, partition, self.version, elr_enabled));
     }
 

@@ -12,6 +12,7 @@ use ottla_record::Compression;
 use ottla_replica::{Changes, NotEnoughReplicas, Replica};
 use ottla_types::{ErrorCode, Offset, Timestamp, WallTime};
 
+use super::import::read_only_rejection;
 use super::{Partition, PartitionInner};
 use crate::error_code;
 use crate::rejection::Rejection;
@@ -101,6 +102,14 @@ impl<S: Storage> Partition<S> {
         now: WallTime,
     ) -> InlineVec<Result<AppendResult, Rejection>> {
         let config = self.config.load();
+        if config.is_read_only() {
+            return batches.map(|_| Err(read_only_rejection())).collect();
+        }
+        if config.tiering.is_some()
+            && let Err(code) = self.abort_ownerless_transactions(now)
+        {
+            return batches.map(|_| Err(code.into())).collect();
+        }
         let prepared = batches.map(|ClientBatch { records, version, acks, admission }| {
             let prepared = config
                 .log
@@ -121,11 +130,19 @@ impl<S: Storage> Partition<S> {
     /// Checks whether the batch may be appended or must first be verified with the transaction coordinator; see
     /// [`PartitionLog::start_transaction_verification`](ottla_log::PartitionLog::start_transaction_verification).
     pub fn start_transaction_verification(
-        &self,
+        self: &Arc<Self>,
         write: TransactionalWrite,
         bumps_epochs: bool,
         now: WallTime,
     ) -> Result<Option<TransactionGuard>, Rejection> {
+        let config = self.config.load();
+        if config.is_read_only() {
+            return Err(read_only_rejection());
+        }
+        // A marker would invalidate the guard.
+        if config.tiering.is_some() {
+            self.abort_ownerless_transactions(now)?;
+        }
         let mut state = self.lock_unless_hung()?;
         let is_leader = |replica: &&mut Replica<S>| replica.leader().is_some();
         let Some(replica) = state.replica.as_mut().filter(is_leader) else {
@@ -141,9 +158,17 @@ impl<S: Storage> Partition<S> {
         batch: CoordinatorBatch,
         now: WallTime,
     ) -> Result<AppendResult, Rejection> {
-        let prepared = self
-            .config
-            .load()
+        let config = self.config.load();
+        match batch.origin {
+            // The transaction has no records here, and with this error its coordinator stops sending the marker.
+            AppendOrigin::Marker { .. } if config.is_read_only() => {
+                return Err(ErrorCode::UnsupportedForMessageFormat.into());
+            }
+            _ if config.is_read_only() => return Err(read_only_rejection()),
+            _ if config.tiering.is_some() => self.abort_ownerless_transactions(now)?,
+            _ => {}
+        }
+        let prepared = config
             .log
             .prepare(batch.records, batch.origin, now)
             .map_err(|error| error_code::append_rejection(&error))?
@@ -299,7 +324,7 @@ fn append_result(info: &AppendInfo, truncations: u64) -> AppendResult {
 }
 
 /// Notifies followers of new records. `before` is the log end offset before the append.
-fn notify_followers<S: Storage>(state: &mut PartitionInner<S>, before: Offset) {
+pub(super) fn notify_followers<S: Storage>(state: &mut PartitionInner<S>, before: Offset) {
     let PartitionInner { replica, waiting, .. } = state;
     waiting.replicas.wake(|follower, last_fetch| {
         if let Some(replica) = replica {

@@ -124,6 +124,14 @@ impl<S: Storage> Partition<S> {
         policy
     }
 
+    /// `retention.bytes` and `local.retention.bytes` of a tiered topic; `None` for no limit.
+    pub fn tier_size_limits(&self) -> [Option<u64>; 2] {
+        self.config
+            .load()
+            .tiering
+            .map_or([None; 2], |it| [it.policy.retention_bytes, it.local.bytes])
+    }
+
     /// Lets the partition read its remote segments. Returns false if it has to be retried because the lock is stuck.
     pub fn attach_remote_storage(&self, storage: Arc<dyn RemoteStorage>) -> bool {
         self.lock_for_read()

@@ -242,7 +242,7 @@ impl<S: Storage> Replica<S> {
         truncate(&mut self.log)?;
         let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
         let lost = self.high_watermark.0.saturating_sub(end.0);
-        self.high_watermark = self.high_watermark.clamp(self.log.local_log_start_offset(), end);
+        self.high_watermark = self.high_watermark.clamp(super::known_committed_to(&self.log), end);
         self.assert_invariants();
         Ok(TruncationOutcome {
             start,

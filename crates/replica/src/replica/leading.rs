@@ -1,7 +1,7 @@
 //! Leader state transitions: appends, follower fetches, and ISR changes.
 
 use ottla_codec::InlineVec;
-use ottla_log::{AppendError, AppendInfo, PreparedAppend, Storage};
+use ottla_log::{AppendError, AppendInfo, LogError, PreparedAppend, RestartState, Storage};
 use ottla_types::{MonoTime, NodeId, Offset, WallTime};
 
 use super::{Changes, Replica};
@@ -43,6 +43,31 @@ impl<S: Storage> Replica<S> {
         let grown = results.iter().flatten().any(|info| !info.duplicate);
         let changes = if grown { self.advance_high_watermark() } else { Changes::default() };
         Some((results, Changes { grown, ..changes }))
+    }
+
+    /// Extends the leader's log by records that are already in remote storage; see
+    /// [`PartitionLog::skip_remote_records`](ottla_log::PartitionLog::skip_remote_records). They are committed once the
+    /// followers have skipped them too. Returns `None` if this broker is not the leader, or the log cannot skip.
+    ///
+    /// # Errors
+    /// The log has failed.
+    pub fn skip_remote_records(
+        &mut self,
+        log_start: Offset,
+        state: RestartState,
+        now: WallTime,
+    ) -> Result<Option<Changes>, LogError> {
+        let log_start = log_start.max(self.log.log_start_offset());
+        let is_possible = self.log.can_skip_to(state.offset()) && log_start <= state.offset();
+        let Some(epoch) = self.leader().map(|leader| leader.epoch()).filter(|_| is_possible) else {
+            return Ok(None);
+        };
+        let skipped = self.log.skip_remote_records(log_start, state, now);
+        let raised = self.raise_high_watermark(self.log.log_start_offset());
+        skipped?;
+        self.log.start_epoch(epoch);
+        let changes = self.advance_high_watermark();
+        Ok(Some(Changes { grown: true, committed: changes.committed.or(raised), ..changes }))
     }
 
     /// Records that a follower was caught up at `when`, provided that it had reached `end`; see

@@ -13,7 +13,7 @@ const FIXED_BYTES: usize = 16 + MAGIC.len();
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Checksums {
-    /// The CRC-32C of each block of the segment before compression.
+    /// The CRC-32C of each block of the segment.
     pub(super) blocks: Vec<u32>,
     pub(super) block_bytes: u32,
     pub(super) manifest: u32,

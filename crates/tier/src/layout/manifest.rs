@@ -1,16 +1,21 @@
 //! The manifest: JSON that locates a segment's chunks and indexes in its other two objects.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use ottla_log::SegmentIndexes;
 use ottla_record::crc32c;
-use ottla_types::{NodeId, WallTime};
+use ottla_types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid, WallTime};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::DecodeFailure;
 use super::blocks::{Blocks, PLAIN_BLOCK_BYTES};
 use super::checksums::Checksums;
+use super::cipher::{Cipher, KeyRing, OVERHEAD_BYTES};
 use super::encoder::compress;
 use crate::segment::{RemoteSegment, TopicIdPartition};
 
@@ -26,10 +31,32 @@ pub(super) struct Manifest {
     chunk_index: ChunkIndex,
     segment_indexes: IndexPositions,
     compression: bool,
-    #[serde(default, skip_serializing)]
-    encryption: Option<serde::de::IgnoredAny>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    encryption: Option<Encryption>,
     #[serde(default)]
     remote_log_segment_metadata: Value,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Encryption {
+    data_key: String,
+    aad: String,
+}
+
+impl Encryption {
+    fn cipher(&self, keys: Option<&dyn KeyRing>) -> Result<Arc<Cipher>, DecodeFailure> {
+        let unset = || {
+            "the segment is encrypted; set rsm.config.encryption.enabled and the key pairs"
+                .to_owned()
+        };
+        let key = keys
+            .ok_or_else(unset)
+            .and_then(|keys| keys.unwrap_key(&self.data_key))
+            .map_err(DecodeFailure::Key)?;
+        let aad = STANDARD.decode(&self.aad).map_err(|_| "the manifest's aad is corrupt")?;
+        Ok(Arc::new(Cipher::new(&key, aad)))
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,14 +92,14 @@ struct IndexPosition {
 }
 
 impl ChunkIndex {
-    pub(super) fn fixed(chunk_bytes: u32, segment_bytes: u32) -> Self {
+    pub(super) fn fixed(chunk_bytes: u32, segment_bytes: u32, overhead: u32) -> Self {
         Self::Fixed {
             original_chunk_size: chunk_bytes,
             original_file_size: segment_bytes,
-            transformed_chunk_size: chunk_bytes,
+            transformed_chunk_size: chunk_bytes + overhead,
             final_transformed_chunk_size: segment_bytes
                 .checked_sub(1)
-                .map_or(0, |last| last % chunk_bytes + 1),
+                .map_or(0, |last| last % chunk_bytes + 1 + overhead),
         }
     }
 
@@ -146,16 +173,61 @@ pub(super) fn describe_segment(
     })
 }
 
+/// The inverse of [`describe_segment`], for the manifest of the segment with this id.
+pub(crate) fn decode_description(manifest: &[u8], id: Uuid) -> Result<RemoteSegment, String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Description {
+        start_offset: u64,
+        end_offset: u64,
+        max_timestamp_ms: i64,
+        segment_leader_epochs: BTreeMap<u32, u64>,
+    }
+    let manifest = Manifest::decode(manifest)?;
+    let Description { start_offset, end_offset, max_timestamp_ms, segment_leader_epochs } =
+        serde_json::from_value(manifest.remote_log_segment_metadata)
+            .map_err(|error| format!("the manifest does not describe its segment: {error}"))?;
+    if !(start_offset..1 << 62).contains(&end_offset) {
+        return Err("the manifest has invalid offsets".to_owned());
+    }
+    let epochs: Vec<_> = segment_leader_epochs
+        .into_iter()
+        .map(|(epoch, start)| (LeaderEpoch(epoch), Offset(start)))
+        .collect();
+    let mut segment = RemoteSegment::new(id, Offset(start_offset)..Offset(end_offset + 1), &epochs);
+    let (ChunkIndex::Fixed { original_file_size, .. }
+    | ChunkIndex::Variable { original_file_size, .. }) = manifest.chunk_index;
+    (segment.bytes, segment.max_timestamp) = (original_file_size, Timestamp(max_timestamp_ms));
+    segment.has_no_aborts = manifest.segment_indexes.transaction.is_none_or(|it| it.size == 0);
+    Ok(segment)
+}
+
 impl Manifest {
+    fn decode(json: &[u8]) -> Result<Self, String> {
+        let manifest: Self = serde_json::from_slice(json)
+            .map_err(|error| format!("the manifest is corrupt: {error}"))?;
+        match manifest.version.as_str() {
+            VERSION => Ok(manifest),
+            other => {
+                Err(format!("the manifest has version {other:?}, and only {VERSION} is supported"))
+            }
+        }
+    }
+
     /// Returns the manifest and the concatenated indexes.
     pub(super) fn encode(
         chunk_index: ChunkIndex,
         indexes: &SegmentIndexes,
         description: Value,
+        mut encryption: Option<(Cipher, String)>,
     ) -> (Vec<u8>, Vec<u8>) {
         let mut object = Vec::new();
         let mut append = |index: &Bytes| {
-            object.extend_from_slice(index);
+            let index = match &mut encryption {
+                Some((cipher, _)) if !index.is_empty() => cipher.encrypt(index),
+                _ => index.clone(),
+            };
+            object.extend_from_slice(&index);
             IndexPosition { position: object.len() - index.len(), size: index.len() }
         };
         let manifest = Self {
@@ -170,35 +242,55 @@ impl Manifest {
                 transaction: (!indexes.transactions.is_empty())
                     .then(|| append(&indexes.transactions)),
             },
-            encryption: None,
+            encryption: encryption.map(|(cipher, data_key)| Encryption {
+                data_key,
+                aad: STANDARD.encode(cipher.aad),
+            }),
             remote_log_segment_metadata: description,
         };
         (serde_json::to_vec(&manifest).expect("all keys are strings"), object)
     }
 
-    fn blocks(&self) -> Option<Blocks> {
-        let (chunk_bytes, segment_bytes, compressed_ends) =
-            match (&self.chunk_index, self.compression) {
-                (ChunkIndex::Fixed { original_file_size, .. }, false) => {
-                    (PLAIN_BLOCK_BYTES, *original_file_size, None)
-                }
-                (
-                    ChunkIndex::Variable {
-                        original_chunk_size: size @ 1..,
-                        original_file_size,
-                        transformed_chunks,
-                    },
-                    true,
-                ) => {
-                    let ends = decode_ends(transformed_chunks, original_file_size.div_ceil(*size))?;
-                    (*size, *original_file_size, Some(ends))
-                }
-                _ => return None,
-            };
+    fn blocks(&self, cipher: Option<Arc<Cipher>>) -> Option<Blocks> {
+        let (chunk_bytes, segment_bytes, stored_ends) = match (&self.chunk_index, self.compression)
+        {
+            (ChunkIndex::Fixed { original_file_size, .. }, false) if cipher.is_none() => {
+                (PLAIN_BLOCK_BYTES, *original_file_size, None)
+            }
+            (
+                &ChunkIndex::Fixed {
+                    original_chunk_size: size @ 1..,
+                    original_file_size: total,
+                    ..
+                },
+                false,
+            ) => {
+                let count = Some(total.div_ceil(size)).filter(|count| *count <= CHUNKS_MAX)?;
+                let end = |chunks: u64| {
+                    (chunks * u64::from(size)).min(total.into())
+                        + chunks * u64::from(OVERHEAD_BYTES)
+                };
+                (size, total, Some((1..=count.into()).map(end).collect()))
+            }
+            (
+                ChunkIndex::Variable {
+                    original_chunk_size: size @ 1..,
+                    original_file_size,
+                    transformed_chunks,
+                },
+                true,
+            ) => {
+                let ends = decode_ends(transformed_chunks, original_file_size.div_ceil(*size))?;
+                (*size, *original_file_size, Some(ends))
+            }
+            _ => return None,
+        };
         Some(Blocks {
             segment_bytes: segment_bytes.into(),
             block_bytes: chunk_bytes.into(),
-            compressed_ends,
+            stored_ends,
+            is_compressed: self.compression,
+            cipher,
             checksums: None,
         })
     }
@@ -206,12 +298,16 @@ impl Manifest {
 
 impl IndexPositions {
     /// The indexes must fill `object` exactly, so that a corrupt position or trailer is noticed.
-    fn split(&self, mut object: Bytes) -> Option<SegmentIndexes> {
+    fn split(&self, mut object: Bytes, cipher: Option<&Cipher>) -> Option<SegmentIndexes> {
         let mut position = 0;
         let mut next = |index: IndexPosition| {
             let is_valid = index.position == position && index.size <= object.len();
             position = position.saturating_add(index.size);
-            is_valid.then(|| object.split_to(index.size))
+            let stored = is_valid.then(|| object.split_to(index.size))?;
+            match cipher {
+                Some(cipher) if !stored.is_empty() => cipher.decrypt(stored),
+                _ => Some(stored),
+            }
         };
         let mut indexes = SegmentIndexes::default();
         indexes.offsets = next(self.offset)?;
@@ -223,43 +319,43 @@ impl IndexPositions {
     }
 }
 
-/// Decodes a segment's manifest and `.indexes` object; the error is the reason why they cannot be used.
+/// Fails unless the manifest is intact, and one of `keys` decrypts its segment if that is encrypted.
+pub(crate) fn check_key(manifest: &[u8], keys: Option<&dyn KeyRing>) -> Result<(), DecodeFailure> {
+    Manifest::decode(manifest)?.encryption.map_or(Ok(()), |it| it.cipher(keys).map(drop))
+}
+
+/// Decodes a segment's manifest and `.indexes` object.
 pub(crate) fn decode_metadata_objects(
     segment: &RemoteSegment,
     manifest: &[u8],
     indexes: &Bytes,
-) -> Result<(Blocks, SegmentIndexes), String> {
+    keys: Option<&dyn KeyRing>,
+) -> Result<(Blocks, SegmentIndexes), DecodeFailure> {
     let (indexes, checksums) = Checksums::split(indexes)?;
     if checksums.as_ref().is_some_and(|it| it.manifest != crc32c(manifest)) {
-        return Err("the manifest has a wrong checksum".to_owned());
+        return Err("the manifest has a wrong checksum".into());
     }
-    let manifest: Manifest = serde_json::from_slice(manifest)
-        .map_err(|error| format!("the manifest is corrupt: {error}"))?;
-    if manifest.version != VERSION {
-        return Err(format!(
-            "the manifest has version {:?}, and only {VERSION} is supported",
-            manifest.version
-        ));
-    }
-    if manifest.encryption.is_some() {
-        return Err("the segment is encrypted, which Ottla does not support".to_owned());
-    }
-    let mut blocks = manifest.blocks().ok_or("the manifest's chunk index is corrupt")?;
+    let manifest = Manifest::decode(manifest)?;
+    let cipher = manifest.encryption.as_ref().map(|it| it.cipher(keys)).transpose()?;
+    let mut blocks = manifest.blocks(cipher).ok_or("the manifest's chunk index is corrupt")?;
     if blocks.segment_bytes != u64::from(segment.bytes) {
         return Err(format!(
             "the manifest says {} bytes, and the metadata {}",
             blocks.segment_bytes, segment.bytes
-        ));
+        )
+        .into());
     }
     if let Some(Checksums { blocks: checksums, block_bytes, .. }) = checksums {
         if u64::from(block_bytes) != blocks.block_bytes || checksums.len() as u64 != blocks.count()
         {
-            return Err("the checksums do not match the manifest's chunks".to_owned());
+            return Err("the checksums do not match the manifest's chunks".into());
         }
         blocks.checksums = Some(checksums);
     }
-    let indexes =
-        manifest.segment_indexes.split(indexes).ok_or("the indexes do not match the manifest")?;
+    let indexes = manifest
+        .segment_indexes
+        .split(indexes, blocks.cipher.as_deref())
+        .ok_or("the indexes do not match the manifest")?;
     Ok((blocks, indexes))
 }
 

@@ -156,7 +156,7 @@ fn read_segment(
         Some(false) => {}
     }
     let records = if start < reader.position {
-        ready!(reader.bytes(start..reader.position))?
+        ready!(reader.batches_since(start))?
     } else {
         Default::default()
     };

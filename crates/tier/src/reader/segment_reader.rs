@@ -4,21 +4,28 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes, BytesMut};
 use ottla_record::format::HEADER_LEN;
 use ottla_record::{BatchHeader, check_crc};
 use ottla_types::{MonoTime, Offset};
 
 use super::{ReadError, RemoteLog, RemoteReader};
 use crate::download::{CacheKey, Cached, SegmentInfo, Target};
+use crate::import::IMPORTED_EPOCH;
 use crate::lineage::epoch_at;
 use crate::segment::RemoteSegment;
+
+/// The positions of a batch's length and leader epoch. The length counts the bytes from the epoch on.
+const LENGTH_AT: usize = 8;
+const LEADER_EPOCH_AT: usize = 12;
 
 pub(super) struct SegmentReader<'a> {
     reader: &'a RemoteReader,
     log: RemoteLog<'a>,
     segment: &'a RemoteSegment,
     pub(super) info: Arc<SegmentInfo>,
+    /// Whether the batches have another cluster's leader epochs, which readers must not see.
+    is_imported: bool,
     now: MonoTime,
     /// Consecutive blocks with their indexes. Holding them makes the read independent of evictions.
     blocks: Vec<(u64, Bytes)>,
@@ -42,6 +49,7 @@ impl<'a> SegmentReader<'a> {
             log,
             segment,
             info,
+            is_imported: segment.is_imported(),
             now,
             blocks: Vec::new(),
             position: 0,
@@ -77,10 +85,13 @@ impl<'a> SegmentReader<'a> {
             return Poll::Ready(Err(self.reject(CacheKey::Info(self.segment.id), reason)));
         }
         let bytes = ready!(self.bytes(position..position + HEADER_LEN as u64))?;
-        let header =
+        let mut header =
             BatchHeader::parse(&bytes).map_err(|error| self.reject_batch(HEADER_LEN, &error))?;
         // No batch checksum covers these fields.
         let epoch = epoch_at(self.segment.epochs(), header.base_offset).map(|(epoch, _)| epoch);
+        if self.is_imported {
+            header.leader_epoch = epoch;
+        }
         if size < position + header.total_len() as u64
             || header.base_offset < self.next_offset
             || self.segment.offsets.end < header.next_offset()
@@ -108,6 +119,21 @@ impl<'a> SegmentReader<'a> {
         }
         self.skip(header);
         Poll::Ready(Ok(()))
+    }
+
+    /// The batches from `start` up to the current position, which have been [loaded](Self::load).
+    pub(super) fn batches_since(&mut self, start: u64) -> Poll<Result<Bytes, ReadError>> {
+        let stored = ready!(self.bytes(start..self.position))?;
+        if !self.is_imported {
+            return Poll::Ready(Ok(stored));
+        }
+        let (mut batches, mut at) = (BytesMut::from(stored), 0);
+        while let Some(fields) = batches.get_mut(at + LENGTH_AT..at + LEADER_EPOCH_AT + 4) {
+            let (length, epoch) = fields.split_at_mut(LEADER_EPOCH_AT - LENGTH_AT);
+            epoch.copy_from_slice(&IMPORTED_EPOCH.to_wire().to_be_bytes());
+            at += LEADER_EPOCH_AT + (&*length).get_u32() as usize;
+        }
+        Poll::Ready(Ok(batches.freeze()))
     }
 
     /// The bytes of a range within the segment. They are copied only if they span several blocks.

@@ -99,7 +99,7 @@ pub(crate) fn partition() -> TopicIdPartition {
     TopicIdPartition::new(TopicId(Uuid([7; 16])), TopicPartition::parse("t-0").unwrap())
 }
 
-fn lead(mut log: PartitionLog<SimStorage>, epoch: u32) -> Replica<SimStorage> {
+pub(crate) fn lead(mut log: PartitionLog<SimStorage>, epoch: u32) -> Replica<SimStorage> {
     let mut retention = LocalRetention::default();
     retention.bytes = Some(0);
     log.set_tiering(Some(retention));
@@ -125,6 +125,12 @@ fn lead(mut log: PartitionLog<SimStorage>, epoch: u32) -> Replica<SimStorage> {
 }
 
 pub(crate) fn recover(storage: &Arc<SimStorage>) -> PartitionLog<SimStorage> {
+    try_recover(storage).unwrap()
+}
+
+pub(crate) fn try_recover(
+    storage: &Arc<SimStorage>,
+) -> Result<PartitionLog<SimStorage>, ottla_log::OpenError> {
     let TopicIdPartition { topic_id, name, .. } = partition();
     let (recovery_point, log_start, config) = (Offset::ZERO, Offset::ZERO, Arc::default());
     let info = OpenInfo {
@@ -141,8 +147,7 @@ pub(crate) fn recover(storage: &Arc<SimStorage>) -> PartitionLog<SimStorage> {
         .unwrap()
         .tiered(true)
         .recover()
-        .unwrap()
-        .0
+        .map(|(log, _)| log)
 }
 
 pub(crate) struct Fixture {
@@ -153,7 +158,7 @@ pub(crate) struct Fixture {
     pub(crate) policy: Policy,
     pub(crate) now: Now,
     planner: Planner,
-    copies: u64,
+    pub(crate) copies: u64,
 }
 
 impl Fixture {
@@ -334,10 +339,14 @@ pub(crate) struct Consumer {
 
 impl Consumer {
     pub(crate) fn new(cache_bytes: usize) -> Self {
+        Self::with_layout(cache_bytes, Layout::default())
+    }
+
+    pub(crate) fn with_layout(cache_bytes: usize, layout: Layout) -> Self {
         let mut limits = CacheLimits::default();
         limits.bytes = cache_bytes;
         Self {
-            reader: RemoteReader::new(Layout::default(), limits),
+            reader: RemoteReader::new(layout, limits),
             round_trips: 0,
             downloads: 0,
             downloaded_bytes: 0,

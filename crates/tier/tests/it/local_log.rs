@@ -6,9 +6,9 @@ use std::sync::Arc;
 use ottla_log::storage::CrashMode;
 use ottla_log::{LocalRetention, LogConfig, Relocation, Storage as _, StorageFile as _};
 use ottla_tier::JobError;
-use ottla_types::{Offset, Uuid};
+use ottla_types::{LeaderEpoch, Offset, Uuid};
 
-use crate::fixture::{Consumer, Fixture, START, partition, recover};
+use crate::fixture::{Consumer, Fixture, START, partition, recover, try_recover};
 
 /// Producer 1 has a transaction from offset 0 that is aborted in the fourth segment, and producer 2 a committed one.
 fn log_with_long_transaction() -> Fixture {
@@ -69,6 +69,56 @@ fn local_retention_survives_power_loss_at_every_step() {
             for offset in (log.local_log_start_offset().0..10).map(Offset) {
                 assert_eq!(log.read(offset, 1, Offset(10), true).unwrap().first_offset, offset);
             }
+        },
+    );
+}
+
+#[test]
+fn lost_start_snapshot_exposes_no_aborted_record() {
+    let mut fixture = log_with_long_transaction();
+    fixture.tier();
+    let remove = |suffix: &str| {
+        fixture.storage.remove_file(Path::new(&format!("/data/t-0/{:020}.{suffix}", 9))).unwrap()
+    };
+    remove("snapshot");
+    let aborted = recover(&fixture.storage).aborted_between(Offset(0), Offset(1)).unwrap();
+    assert_eq!(aborted.iter().map(|it| it.first_offset).collect::<Vec<_>>(), [Offset(0)]);
+    ["index", "timeindex", "txnindex"].into_iter().for_each(remove);
+    let error = try_recover(&fixture.storage).err().unwrap().to_string();
+    assert!(error.contains("aborted records in remote storage"), "{error}");
+}
+
+#[test]
+fn skipping_remote_records_survives_power_loss_at_every_step() {
+    let mut source = log_with_long_transaction();
+    source.tier();
+    let states: Vec<_> = source
+        .segments()
+        .iter()
+        .map(|segment| {
+            let state = Consumer::new(1 << 20).wait(&source, |reader, _| {
+                reader.restart_state(&partition(), segment, source.now.mono)
+            });
+            state.unwrap().into_imported(LeaderEpoch(0))
+        })
+        .collect();
+    let skip = |fixture: &mut Fixture, at: usize| {
+        fixture.log().skip_remote_records(Offset(0), states[at].clone(), START).is_ok()
+    };
+    let prepare = || {
+        let mut fixture = Fixture::new();
+        assert!(skip(&mut fixture, 0));
+        fixture
+    };
+    at_every_power_loss(
+        prepare,
+        |fixture| skip(fixture, 2),
+        |log| {
+            assert!([5, 9].contains(&log.end_offset().0), "{}", log.end_offset());
+            assert_eq!(
+                (log.epoch_at(Offset(0)), log.first_open_transaction()),
+                (Some(LeaderEpoch(0)), Some(Offset(0)))
+            );
         },
     );
 }

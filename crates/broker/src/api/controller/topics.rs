@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_auth::{CLUSTER_NAME, Operation, ResourceType};
 use ottla_codec::Str;
+use ottla_config::TopicTieringConfig;
 use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::{
     ApiError, CreatePartitions, CreateTopics, CreatedTopic, DeletedTopic, MorePartitions, NewTopic,
@@ -32,6 +33,16 @@ pub(crate) fn create(
         |topic| &topic.name,
         |name| may_create_any || permissions.allows(Operation::Create, ResourceType::Topic, name),
     );
+    // Such a topic can expose the records of any other topic in the bucket.
+    let is_denied_import = |topic: &mut create_topics_request::CreatableTopic| {
+        topic.configs.iter().any(|config| config.name == TopicTieringConfig::SOURCE)
+            && !permissions.allows(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME)
+    };
+    let denied_imports: Vec<Str> = request
+        .topics
+        .extract_if(.., is_denied_import)
+        .map(|topic| topic.name.detached())
+        .collect();
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.detached()).collect();
     let topics = request
         .topics
@@ -68,6 +79,9 @@ pub(crate) fn create(
         };
         let error = ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed.");
         topics.extend(denied.into_iter().map(|name| error_result(name, &error)));
+        let text = "Setting ottla.tier.source requires the Alter operation on the cluster.";
+        let error = ApiError::new(ErrorCode::ClusterAuthorizationFailed, text);
+        topics.extend(denied_imports.into_iter().map(|name| error_result(name, &error)));
         CreateTopicsResponse { topics, ..Default::default() }
     })
 }

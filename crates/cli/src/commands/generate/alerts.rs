@@ -250,10 +250,14 @@ static TIERED_STORAGE: &[Alert] = &[
         name: "OttlaTieringStalled",
         severity: Severity::Warning,
         pending_for: "15m",
-        expression: promql("% > 900 or % > 0", &[&TIER_COPY_LAG, &TIER_STALE_PARTITIONS]),
-        summary: "{{ $labels.instance }} does not copy segments to remote storage in time",
+        expression: promql(
+            "% > 900 or % > 0 or rate(%[10m]) > 0 or rate(%[10m]) > 0",
+            &[&TIER_COPY_LAG, &TIER_STALE_PARTITIONS, &TIER_BACKUP_ERRORS, &TIER_IMPORT_ERRORS],
+        ),
+        summary: "{{ $labels.instance }} does not keep up with its work in remote storage",
         description: "A broker cannot copy segments as fast as they are written, or cannot read \
-             __remote_log_metadata. Its disks fill up, because it keeps every segment that has no copy.",
+             __remote_log_metadata. Its disks fill up, because it keeps every segment that has no copy. Or \
+             it fails to update the backup in the bucket, or a read-only topic.",
     },
     Alert {
         name: "OttlaRemoteReadsFail",

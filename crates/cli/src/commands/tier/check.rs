@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, OffsetSpec};
+use ottla_client::{Admin, OffsetSpec, TopicMetadata};
 use ottla_tier::{
-    Catalog, ObjectKeys, ReadError, RemoteSegment, StoreError, TopicIdPartition, verify_segment,
+    Backup, Catalog, METADATA_TOPIC, ObjectStore as _, ReadError, RemoteSegment, StoreError,
+    TopicIdPartition, verify_key, verify_segment,
 };
 use ottla_types::TopicId;
 use serde::Serialize;
@@ -20,25 +21,44 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_bytes};
 use crate::table::Table;
 use crate::terminal::Terminal;
+use crate::units::format_time;
 
 const SUFFIXES: [&str; 3] = [".log", ".indexes", ".rsm-manifest"];
+
+/// What is verified of a segment.
+#[derive(Clone, Copy)]
+enum Depth {
+    Existence,
+    Key,
+    Checksums,
+}
 
 impl Store {
     /// The first problem of a finished segment.
     async fn examine(
         &self,
         segment: &RemoteSegment,
-        keys: &ObjectKeys,
+        partition: &TopicIdPartition,
         listed: &BTreeSet<String>,
-        checksums: bool,
+        depth: Depth,
     ) -> Result<Option<(Kind, String)>, Failure> {
-        for key in keys.all() {
+        for key in self.layout.keys(partition, segment).all() {
             // Custom metadata may put a segment outside the listed prefix.
             if !listed.contains(&key) && !self.exists(&key).await? {
                 return Ok(Some((Kind::Missing, key)));
             }
         }
-        match if checksums { verify_segment(segment, keys, &self.bucket).await } else { Ok(()) } {
+        let verified = match depth {
+            Depth::Existence => Ok(()),
+            Depth::Key => verify_key(segment, partition, &self.layout, &self.bucket).await,
+            Depth::Checksums => {
+                verify_segment(segment, partition, &self.layout, &self.bucket).await
+            }
+        };
+        match verified {
+            Err(error @ ReadError::KeyUnavailable { .. }) => {
+                Ok(Some((Kind::Key, error.to_string())))
+            }
             Ok(()) => Ok(None),
             Err(ReadError::Store(StoreError::NotFound(key))) => Ok(Some((Kind::Missing, key))),
             Err(ReadError::Store(error)) => Err(store_failure(&error)),
@@ -52,6 +72,7 @@ impl Store {
 enum Kind {
     Missing,
     Corrupt,
+    Key,
     Gap,
     Orphan,
 }
@@ -59,7 +80,7 @@ enum Kind {
 #[derive(Serialize)]
 struct Problem {
     kind: Kind,
-    /// `None` for an orphan.
+    /// `None` for an orphan or the backup.
     partition: Option<String>,
     detail: String,
 }
@@ -70,7 +91,50 @@ struct Report {
     bytes: u64,
     objects: usize,
     checksums_verified: bool,
+    /// `None` if the cluster has none in the bucket.
+    backup: Option<BackupSummary>,
     problems: Vec<Problem>,
+}
+
+#[derive(Serialize)]
+struct BackupSummary {
+    time_ms: i64,
+    topics: usize,
+    acls: usize,
+    groups: usize,
+}
+
+impl Store {
+    /// Reads the backup of the cluster that has these topics, and reports it if it is corrupt.
+    async fn examine_backup(
+        &self,
+        topics: &[TopicMetadata],
+        listed: &BTreeSet<String>,
+        problems: &mut Vec<Problem>,
+    ) -> Result<Option<BackupSummary>, Failure> {
+        let key = topics
+            .iter()
+            .find(|it| it.name == METADATA_TOPIC)
+            .map(|it| Backup::key(&self.layout.key_prefix, TopicId(it.id)));
+        let Some(key) = key.filter(|key| listed.contains(key)) else { return Ok(None) };
+        let decoded = Backup::decode(
+            &self.bucket.get(&key, None).await.map_err(|error| store_failure(&error))?,
+        );
+        let report = |reason| {
+            problems.push(Problem {
+                kind: Kind::Corrupt,
+                partition: None,
+                detail: format!("{key}: {reason}"),
+            })
+        };
+        let summarize = |it: Backup| BackupSummary {
+            time_ms: it.time_ms,
+            topics: it.topics.len(),
+            acls: it.acls.len(),
+            groups: it.groups.len(),
+        };
+        Ok(decoded.map_err(report).ok().map(summarize))
+    }
 }
 
 impl Render for Report {
@@ -80,8 +144,9 @@ impl Render for Report {
             let kind = match kind {
                 Kind::Missing => "missing object",
                 Kind::Corrupt => "corrupt object",
+                Kind::Key => "missing key pair",
                 Kind::Gap => "offsets in no segment",
-                Kind::Orphan => "object of no segment",
+                Kind::Orphan => "orphaned object",
             };
             table.row([kind, partition.as_deref().unwrap_or("-"), detail].map(str::to_owned));
         }
@@ -95,6 +160,20 @@ impl Render for Report {
         text.line(format!(
             "Checked {segments} ({}) {depth} checksums: {problems}.",
             format_bytes(self.bytes)
+        ));
+        text.line(self.backup.as_ref().map_or_else(
+            || "The bucket has no backup of the topic configs, ACLs and offsets.".to_owned(),
+            |it| {
+                let (topics, acls, groups) = (
+                    pluralize(it.topics, "topic"),
+                    pluralize(it.acls, "ACL"),
+                    pluralize(it.groups, "group"),
+                );
+                format!(
+                    "The backup has {topics}, {acls} and the offsets of {groups}; last change: {}",
+                    format_time(it.time_ms)
+                )
+            },
         ));
     }
 }
@@ -122,9 +201,15 @@ pub(super) async fn run(
     let finished = || all_segments(&before).filter(|(_, segment)| is_finished(segment));
     let (bytes, mut suspects) = (finished().map(|(_, it)| u64::from(it.bytes)).sum(), Vec::new());
     let progress = terminal.byte_progress_bar(bytes);
+    let mut seen = BTreeSet::new();
     for (partition, segment) in finished() {
-        let keys = store.layout.keys(partition, segment);
-        let found = store.examine(segment, &keys, &listed, checksums).await?;
+        // A partition's oldest segment has its oldest key pair, which is the first to be removed.
+        let depth = match (checksums, seen.insert(partition.id())) {
+            (true, _) => Depth::Checksums,
+            (false, true) => Depth::Key,
+            (false, false) => Depth::Existence,
+        };
+        let found = store.examine(segment, partition, &listed, depth).await?;
         suspects.extend(found.map(|found| (partition, segment, found)));
         progress.inc(segment.bytes.into());
     }
@@ -142,29 +227,10 @@ pub(super) async fn run(
             problems.push(Problem { kind, partition: Some(partition.name.to_string()), detail });
         }
     }
-    let (starts, mut exit) =
-        (Offsets::look_up(admin, &topics, OffsetSpec::Earliest).await, Exit::Ok);
-    for (topic, index) in
-        topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it.index)))
-    {
-        match (starts.get(&topic.name, index), local_starts.get(&topic.name, index)) {
-            (Ok(start), Ok(end)) => {
-                let remote = start.unwrap_or_default()..end.unwrap_or_default();
-                for gap in gaps(remote, &after.segments((TopicId(topic.id), index))) {
-                    let (partition, detail) = (
-                        Some(format!("{}-{index}", topic.name)),
-                        format!("{} to {}", gap.start, gap.end.0 - 1),
-                    );
-                    problems.push(Problem { kind: Kind::Gap, partition, detail });
-                }
-            }
-            (Err(error), _) | (_, Err(error)) => {
-                terminal.warn(error);
-                exit = Exit::PartialFailure;
-            }
-        }
-    }
-    let objects = listed.len();
+    let starts = Offsets::look_up(admin, &topics, OffsetSpec::Earliest).await;
+    let exit = find_gaps(&topics, [&starts, &local_starts], after, &mut problems, terminal);
+    let (backup, objects) =
+        (store.examine_backup(&topics, &listed, &mut problems).await?, listed.len());
     for key in
         all_segments(after).flat_map(|(partition, it)| store.layout.keys(partition, it).all())
     {
@@ -180,11 +246,46 @@ pub(super) async fn run(
         bytes,
         objects,
         checksums_verified: checksums,
+        backup,
         problems,
     };
     terminal.print(&report)?;
     if !report.problems.is_empty() {
-        terminal.info("Before you delete anything, check that the file has the brokers' bucket and key prefix. If offsets are in no segment, their records may be in the objects of no segment.");
+        terminal.info("Before you delete anything, check that the file has the brokers' bucket and key prefix. If offsets are in no segment, their records may be in the orphaned objects.");
     }
     Ok(if report.problems.is_empty() { exit } else { Exit::Unhealthy })
+}
+
+/// Adds the offsets that are neither local nor in a segment. `starts` are the log start offsets and the local ones.
+fn find_gaps(
+    topics: &[TopicMetadata],
+    starts: [&Offsets; 2],
+    catalog: &Catalog,
+    problems: &mut Vec<Problem>,
+    terminal: Terminal,
+) -> Exit {
+    let mut exit = Exit::Ok;
+    for (topic, index) in
+        topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it.index)))
+    {
+        match starts.map(|it| it.get(&topic.name, index)) {
+            [Ok(start), Ok(end)] => {
+                let remote = start.unwrap_or_default()..end.unwrap_or_default();
+                problems.extend(
+                    gaps(remote, &catalog.segments((TopicId(topic.id), index))).into_iter().map(
+                        |gap| Problem {
+                            kind: Kind::Gap,
+                            partition: Some(format!("{}-{index}", topic.name)),
+                            detail: format!("{} to {}", gap.start, gap.end.0 - 1),
+                        },
+                    ),
+                );
+            }
+            [Err(error), _] | [_, Err(error)] => {
+                terminal.warn(error);
+                exit = Exit::PartialFailure;
+            }
+        }
+    }
+    exit
 }

@@ -1,12 +1,15 @@
 //! A broker's object store, opened from its configuration.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use ottla_cli_support::{SystemLookup, random_uuid};
 use ottla_config::{Lookup as _, RawConfigs, TieringConfig};
-use ottla_objects::Bucket;
-use ottla_tier::{Layout, ObjectStore as _, StoreError, Upload as _};
+use ottla_objects::{Bucket, load_layout};
+use ottla_tier::{Layout, ObjectStore as _, StoreError};
 
 use crate::exit::{Exit, Failure};
+use crate::settings::read_settings;
 
 pub(crate) struct Store {
     pub(super) bucket: Bucket,
@@ -14,8 +17,14 @@ pub(crate) struct Store {
 }
 
 pub(super) fn store_failure(error: &StoreError) -> Failure {
-    Failure::new(Exit::Failed, format!("a request to the object store failed: {error}"))
-        .with_hint("Check ottla.tier.url, the endpoint and the credentials in rsm.config.storage.*, and the bucket's policy.")
+    let text = format!("a request to the object store failed: {error}");
+    let hint = match text.contains("UnknownIssuer") {
+        true => "Put the certificate of the store's CA into ottla.tier.ca.location.",
+        false => {
+            "Check ottla.tier.url, the endpoint and the credentials in rsm.config.storage.*, and the bucket's policy."
+        }
+    };
+    Failure::new(Exit::Failed, text).with_hint(hint)
 }
 
 impl Store {
@@ -25,27 +34,41 @@ impl Store {
         let Some(config) = TieringConfig::read(texts).ok().flatten().filter(|_| is_broker) else {
             return Ok(None);
         };
+        let unusable =
+            |error| Failure::usage(format!("cannot use the store for tiered storage: {error}"));
         let bucket =
-            Bucket::open(&config.bucket, &|name| SystemLookup.env(name)).map_err(|error| {
-                Failure::usage(format!("cannot use the store for tiered storage: {error}"))
-            })?;
-        let mut layout = Layout::default();
-        layout.key_prefix = config.key_prefix;
-        Ok(Some(Self { bucket, layout }))
+            Bucket::open(&config.bucket, &|name| SystemLookup.env(name)).map_err(unusable)?;
+        Ok(Some(Self { bucket, layout: load_layout(&config).map_err(unusable)? }))
     }
 
-    /// Writes, reads and deletes an object.
+    /// Opens the store of the broker with this config file.
+    pub(super) fn from_file(file: &Path) -> Result<Self, Failure> {
+        if !file.exists() {
+            let hint = "The first argument is a broker's server.properties.";
+            return Err(
+                Failure::usage(format!("{} does not exist", file.display())).with_hint(hint)
+            );
+        }
+        Self::open(&read_settings(Some(file), &[], false)?.settings.texts())?.ok_or_else(|| {
+            Failure::usage(format!(
+                "{} is not the config of a broker with tiered storage",
+                file.display()
+            ))
+            .with_hint("Set ottla.tier.url; `ottla config check` finds misspelt keys.")
+        })
+    }
+
+    /// Writes, reads, lists and deletes an object.
     pub(crate) async fn probe(&self) -> Result<(), Failure> {
         let id = random_uuid().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
-        let key = format!("{}ottla-check-{id}", self.layout.key_prefix);
+        let key = format!("{}ottla-check/{id}", self.layout.key_prefix);
         let probe = async {
-            let mut upload = self.bucket.start_upload(&key);
-            upload.write(Bytes::from_static(b"probe")).await?;
-            upload.finish().await?;
+            self.bucket.put(&key, Bytes::from_static(b"probe")).await?;
             let read = self.bucket.get(&key, None).await;
-            self.bucket.delete(vec![key.clone()]).await.and(read)
+            let listed = self.bucket.list(&key, drop).await;
+            self.bucket.delete(vec![key.clone()]).await.and(read).and(listed)
         };
-        probe.await.map(drop).map_err(|error| store_failure(&error))
+        probe.await.map_err(|error| store_failure(&error))
     }
 
     pub(super) async fn exists(&self, key: &str) -> Result<bool, Failure> {

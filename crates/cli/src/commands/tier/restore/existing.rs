@@ -1,0 +1,87 @@
+//! Examines the topics that this cluster has before a restore.
+
+use ottla_client::{Admin, ConfigResource, ConfigSource, OffsetSpec, ResourceType, TopicMetadata};
+use ottla_config::{RawConfigs, TopicTieringConfig};
+use ottla_tier::{Catalog, TopicIdPartition, source_directories};
+use ottla_types::{TopicId, TopicName, TopicPartition};
+
+use super::plan::{TopicPlan, Unfinished};
+use crate::commands::tier::Offsets;
+use crate::commands::tier::store::Store;
+use crate::exit::{Exit, Failure};
+use crate::terminal::Terminal;
+
+async fn overrides(admin: &Admin, topic: &str) -> Result<RawConfigs, Failure> {
+    let configs = admin
+        .describe_configs(&ConfigResource::new(ResourceType::Topic, topic), None, false)
+        .await?;
+    Ok(configs
+        .into_iter()
+        .filter(|it| it.source == ConfigSource::Topic)
+        .filter_map(|it| Some((it.name, it.value?)))
+        .collect())
+}
+
+/// Returns `None` if the topic is restored already, or the source has no records for it. Fails if it is in their way.
+pub(super) async fn find_unfinished(
+    admin: &Admin,
+    topic: &TopicMetadata,
+    (planned, directories): (&TopicPlan, &[String]),
+    (store, catalog): (&Store, &Catalog),
+) -> Result<Option<Unfinished>, Failure> {
+    let (name, id, configs) =
+        (&topic.name, TopicId(topic.id), overrides(admin, &topic.name).await?);
+    if let Some(source) = TopicTieringConfig::sources(&configs).last() {
+        if Some(source) == directories.last() {
+            return Ok(Some(Unfinished {
+                partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+                configs,
+            }));
+        }
+        let text = format!(
+            "topic {name} is a read-only topic that follows {source}, which is not this topic in the backup"
+        );
+        return Err(Failure::new(Exit::Conflict, text)
+            .with_hint("Delete it, which deletes no object, and repeat the command."));
+    }
+    let partitions = topic.partitions.iter().filter_map(|it| {
+        let partition =
+            TopicIdPartition::new(id, TopicPartition::new(TopicName::parse(name).ok()?, it.index));
+        Some((partition, catalog.segments((id, it.index))))
+    });
+    let partitions: Vec<_> = partitions.collect();
+    let imported = source_directories(
+        &store.layout,
+        partitions.iter().map(|(partition, segments)| (partition, &**segments)),
+    );
+    if planned.imports.is_empty() || imported.iter().any(|it| directories.contains(it)) {
+        return Ok(None);
+    }
+    // The imported segments may have expired since.
+    let starts = Offsets::look_up(admin, std::slice::from_ref(topic), OffsetSpec::Earliest).await;
+    if planned
+        .imports
+        .iter()
+        .all(|(index, import)| Some(import.end.offset()) <= starts.get(name, *index).ok().flatten())
+    {
+        return Ok(None);
+    }
+    let text = format!("topic {name} already exists, and does not have the records in the bucket");
+    Err(Failure::new(Exit::Conflict, text).with_hint(
+        "Name only the other topics, or delete this one if a client has created it automatically.",
+    ))
+}
+
+/// Takes the topics that the backup does not have.
+pub(super) async fn warn_of_read_only(
+    admin: &Admin,
+    topics: impl Iterator<Item = &TopicMetadata>,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    for TopicMetadata { name, .. } in topics.filter(|topic| !topic.internal) {
+        if overrides(admin, name).await?.contains_key(TopicTieringConfig::SOURCE) {
+            terminal.warn(format!("topic {name} stays read-only, because it is not in the backup"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! Saves the cluster's topics, ACLs and offsets in the bucket, for `ottla tier restore`. The leader of the first partition
+//! of `__remote_log_metadata` does it, whenever they have changed.
+
+mod offsets;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_config::TopicTieringConfig;
+use ottla_metadata::{ClusterImage, ConfigResource, TopicImage};
+use ottla_metrics::table;
+use ottla_tier::{
+    AclBackup, Backup, METADATA_TOPIC, ObjectStore as _, StoreError, TopicBackup, TopicIdPartition,
+    source_directories,
+};
+use ottla_types::{MonoTime, PartitionIndex, TopicPartition};
+
+use crate::context::Context;
+
+/// The longest delay until a change of a topic or an ACL is saved.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+pub(crate) async fn run(context: Arc<Context>) {
+    let (interval, mut writer) = (context.config().backup_interval, Writer::default());
+    while !interval.is_zero() {
+        tokio::time::sleep(interval.min(CHECK_INTERVAL)).await;
+        let image = context.node.image.load_full();
+        let key = backup_key(&context, &image);
+        if key != writer.key {
+            writer = Writer { key, ..Writer::default() };
+        }
+        if let Err(error) = writer.update(&context, image).await {
+            context.node.metrics.counter(&table::TIER_BACKUP_ERRORS, &[]).add(1);
+            context.warn(
+                "failed to save all topics, ACLs and offsets in remote storage; will retry",
+                &"all",
+                &*error,
+            );
+        }
+    }
+}
+
+/// Returns `None` unless this broker is responsible for the backup.
+fn backup_key(context: &Context, image: &ClusterImage) -> Option<String> {
+    let topic = image.topic(METADATA_TOPIC).filter(|_| !context.node.may_be_fenced())?;
+    let is_leader = topic.partitions.get(&PartitionIndex(0))?.leader == Some(context.node.id());
+    is_leader.then(|| Backup::key(&context.layout.key_prefix, topic.id))
+}
+
+#[derive(Default)]
+struct Writer {
+    key: Option<String>,
+    /// What the store has; `None` while that is unknown.
+    stored: Option<Backup>,
+    /// The metadata in it.
+    image: Option<Arc<ClusterImage>>,
+    offsets_due: MonoTime,
+}
+
+impl Writer {
+    async fn update(&mut self, context: &Context, image: Arc<ClusterImage>) -> Result<(), Error> {
+        let Some(key) = self.key.clone() else { return Ok(()) };
+        let is_due = self.offsets_due <= context.node.clock.now();
+        if !is_due && self.image.as_ref().is_some_and(|old| has_same_contents(old, &image)) {
+            return Ok(());
+        }
+        // Whatever cannot be looked up now keeps its stored value.
+        let stored = match self.stored.take() {
+            Some(stored) => stored,
+            None => download(context, &key).await?,
+        };
+        self.image = None;
+        // The metadata is saved first, because looking up the offsets can take long.
+        let mut backup = save(context, &key, describe(context, &image, &stored), &stored).await?;
+        let mut collected = Ok(());
+        if is_due {
+            let mut updated = backup.clone();
+            collected = offsets::collect(context, &image, &mut updated).await;
+            backup = save(context, &key, updated, &backup).await?;
+            self.offsets_due = context.node.clock.now().after(context.config().backup_interval);
+        }
+        (self.stored, self.image) = (Some(backup), Some(image));
+        collected
+    }
+}
+
+/// Uploads `backup` if it differs from `stored` and this broker is still responsible, and returns it.
+async fn save(
+    context: &Context,
+    key: &str,
+    mut backup: Backup,
+    stored: &Backup,
+) -> Result<Backup, StoreError> {
+    if backup == *stored {
+        return Ok(backup);
+    }
+    if backup_key(context, &context.node.image.load()).as_deref() != Some(key) {
+        return Err(StoreError::Failed(
+            "another broker has become responsible for the backup".to_owned(),
+        ));
+    }
+    backup.time_ms = context.node.clock.wall().as_millis();
+    context.store.put(key, backup.encode()).await.map(|()| backup)
+}
+
+fn has_same_contents(old: &ClusterImage, new: &ClusterImage) -> bool {
+    old.topics().ptr_eq(new.topics())
+        && old.configs().ptr_eq(new.configs())
+        && old.acls().ptr_eq(new.acls())
+}
+
+async fn download(context: &Context, key: &str) -> Result<Backup, StoreError> {
+    match context.store.get(key, None).await {
+        Ok(object) => Ok(Backup::decode(&object).unwrap_or_else(|reason| {
+            tracing::warn!(%reason, "replacing the unreadable backup in remote storage");
+            Backup::default()
+        })),
+        Err(StoreError::NotFound(_)) => Ok(Backup::default()),
+        // Without the permission to list, S3 denies the download of a missing object.
+        Err(StoreError::Failed(text)) if text.starts_with("AccessDenied") => Ok(Backup::default()),
+        Err(error) => Err(error),
+    }
+}
+
+/// The topics and ACLs of `image`, with the offsets of `stored`.
+fn describe(context: &Context, image: &ClusterImage, stored: &Backup) -> Backup {
+    let mut backup = stored.clone();
+    context.node.cluster_id().clone_into(&mut backup.cluster_id);
+    let is_internal = |name: &str| ottla_partitions::is_internal(name) || name == METADATA_TOPIC;
+    let topics = image.topics().values().filter(|topic| !is_internal(&topic.name));
+    let describe = |topic: &Arc<TopicImage>| {
+        describe_topic(context, image, topic, stored.topics.get(topic.name.as_str()))
+    };
+    backup.topics = topics.map(|topic| (topic.name.to_string(), describe(topic))).collect();
+    let is_same_topic = |name: &String| {
+        backup
+            .topics
+            .get(name)
+            .is_some_and(|topic| stored.topics.get(name).is_none_or(|it| it.id == topic.id))
+    };
+    backup.groups.retain(|_, group| {
+        group.offsets.retain(|name, _| is_same_topic(name));
+        !group.offsets.is_empty()
+    });
+    let acls = image.acls().values().map(|acl| {
+        let mut saved = AclBackup::default();
+        (saved.resource_type, saved.pattern_type) = (acl.resource_type, acl.pattern_type);
+        (saved.operation, saved.permission_type) = (acl.operation, acl.permission_type);
+        (saved.resource_name, saved.principal, saved.host) =
+            (acl.resource_name.clone(), acl.principal.clone(), acl.host.clone());
+        saved
+    });
+    backup.acls = acls.collect();
+    backup
+}
+
+fn describe_topic(
+    context: &Context,
+    image: &ClusterImage,
+    topic: &TopicImage,
+    stored: Option<&TopicBackup>,
+) -> TopicBackup {
+    let mut saved = TopicBackup::default();
+    saved.id = topic.id.to_string();
+    saved.partitions = topic.partitions.len().try_into().unwrap_or(u32::MAX);
+    let replicas =
+        topic.partitions.values().next().map_or(1, |it| it.replicas.len() - it.adding.len());
+    saved.replication_factor = replicas.try_into().unwrap_or(u16::MAX);
+    saved.configs = image
+        .config(&ConfigResource::topic(topic.name.as_str()))
+        .map(|it| (**it).clone())
+        .unwrap_or_default();
+    if !TopicTieringConfig::is_enabled(&saved.configs) {
+        return saved;
+    }
+    let own = format!("{}{}-{}", context.layout.key_prefix, topic.name, topic.id);
+    let stored = stored.filter(|it| it.id == saved.id && !it.directories.is_empty());
+    saved.log_starts = stored.map(|it| it.log_starts.clone()).unwrap_or_default();
+    let is_current =
+        || topic.partitions.keys().all(|index| context.metadata.is_current((topic.id, *index)));
+    saved.directories = match (TopicTieringConfig::sources(&saved.configs), stored) {
+        (sources, _) if !sources.is_empty() => sources,
+        (_, Some(stored)) if !is_current() => stored.directories.clone(),
+        _ => {
+            let name = |index| {
+                TopicIdPartition::new(topic.id, TopicPartition::new(topic.name.clone(), index))
+            };
+            let partitions: Vec<_> = topic
+                .partitions
+                .keys()
+                .map(|it| (name(*it), context.metadata.segments((topic.id, *it))))
+                .collect();
+            source_directories(
+                &context.layout,
+                partitions.iter().map(|(name, segments)| (name, &**segments)),
+            )
+        }
+    };
+    saved.configs.remove(TopicTieringConfig::SOURCE);
+    saved.directories.retain(|it| *it != own);
+    saved.directories.push(own);
+    saved
+}

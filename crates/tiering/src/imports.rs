@@ -1,0 +1,70 @@
+//! Keeps a read-only partition up to date with the objects of its source.
+
+use std::sync::Arc;
+
+use ottla_config::TopicTieringConfig;
+use ottla_metadata::ConfigResource;
+use ottla_partitions::Partition;
+use ottla_tier::{SourcePartition, TopicIdPartition};
+use ottla_types::{ErrorCode, Offset};
+
+use crate::context::Context;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// A leader's imports. Clones share what has been downloaded.
+#[derive(Clone)]
+pub(crate) struct Importer {
+    replica: Arc<Partition>,
+    source: Arc<tokio::sync::Mutex<SourcePartition>>,
+}
+
+impl Importer {
+    pub(crate) fn new(replica: Arc<Partition>) -> Self {
+        Self { replica, source: Arc::default() }
+    }
+
+    pub(crate) async fn run(
+        self,
+        context: &Arc<Context>,
+        partition: &TopicIdPartition,
+    ) -> Result<(), Error> {
+        let resource = ConfigResource::topic(partition.name.topic.as_str());
+        let directories = context
+            .node
+            .image
+            .load()
+            .config(&resource)
+            .map(|it| TopicTieringConfig::sources(it))
+            .unwrap_or_default();
+        let (known, mut keys) = (context.metadata.segments(partition.id()), Vec::new());
+        for directory in &directories {
+            keys.extend(
+                context.store.list(&format!("{directory}/{}/", partition.name.partition)).await?,
+            );
+        }
+        let mut source = self.source.lock().await;
+        let import = source
+            .scan((partition.topic_id, &directories), &keys, &context.layout, &context.store)
+            .await?;
+        let log_start = self.replica.tier_view().ok_or("the replica is unavailable")?.log.log_start;
+        if let Some(import) = &import {
+            import.commit((partition, log_start), &known, &context.metadata).await?;
+        }
+        // Without segments, the source has deleted all the records that were imported.
+        let (start, end) = import.map_or((Offset(u64::MAX), None), |it| (it.start, Some(it.end)));
+        let (context, replica) = (context.clone(), self.replica.clone());
+        let extended = tokio::task::spawn_blocking(move || {
+            let is_stopped = context.is_stopped.read();
+            if *is_stopped {
+                Ok(())
+            } else {
+                replica.extend_to_import(start, end, context.node.clock.wall())
+            }
+        });
+        match extended.await? {
+            Ok(()) | Err(ErrorCode::NotLeaderOrFollower) => Ok(()),
+            Err(code) => Err(format!("failed to extend the log: {code}").into()),
+        }
+    }
+}
