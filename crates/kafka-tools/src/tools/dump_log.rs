@@ -2,6 +2,7 @@
 //! [`records`].
 
 mod records;
+mod remote_metadata;
 
 use std::fs;
 use std::io::ErrorKind;
@@ -48,7 +49,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     option_with_argument("max-message-size", "Integer: size", "The size of the largest batch."),
     flag("offsets-decoder", "Decode the records as __consumer_offsets records."),
     flag("print-data-log", "Print keys and values; implied by the decoders."),
-    flag("remote-log-metadata-decoder", "Not supported; see `ottla tier status`."),
+    flag("remote-log-metadata-decoder", "Decode the records as __remote_log_metadata records."),
     flag("share-group-state-decoder", "Decode the records as __share_group_state records."),
     flag("skip-record-metadata", "Print only the key and value of each record."),
     flag("transaction-log-decoder", "Decode the records as __transaction_state records."),
@@ -69,11 +70,6 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(|text| option_exception(&text))?;
     handle_help_or_version(&options, ABOUT)?;
     options.require(&["files"]).map_err(EarlyExit::Usage)?;
-    if let Some(name) = options.first_present(&["remote-log-metadata-decoder"]) {
-        return Err(EarlyExit::fail_with_stderr(format!(
-            "--{name} is not supported; see `ottla tier status`"
-        )));
-    }
     let files = options.value("files").map_err(|text| option_exception(&text))?;
     let mut errors = DumpErrors::default();
     for name in files.unwrap_or_default().split(',') {

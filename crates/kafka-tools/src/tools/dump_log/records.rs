@@ -40,6 +40,7 @@ enum RecordParser {
     /// Decodes coordinator records with the schemas in this table.
     Coordinator(&'static Table),
     Metadata,
+    RemoteMetadata,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +58,7 @@ impl DumpOptions {
             "offsets-decoder",
             "transaction-log-decoder",
             "cluster-metadata-decoder",
+            "remote-log-metadata-decoder",
             "share-group-state-decoder",
         ];
         let print_contents = options.has("print-data-log")
@@ -68,6 +70,7 @@ impl DumpOptions {
             Some("offsets-decoder") => RecordParser::Coordinator(&GROUP_RECORDS),
             Some("transaction-log-decoder") => RecordParser::Coordinator(&TRANSACTION_RECORDS),
             Some("share-group-state-decoder") => RecordParser::Coordinator(&SHARE_RECORDS),
+            Some("remote-log-metadata-decoder") => RecordParser::RemoteMetadata,
             Some(_) => RecordParser::Metadata,
             None => {
                 let decoder = |name| {
@@ -347,6 +350,15 @@ impl RecordParser {
                     format!("Error at {}, skipping. {error}", record.offset.0)
                 });
                 Ok((None, Some(text)))
+            }
+            Self::RemoteMetadata => {
+                let text = super::remote_metadata::format(record.value.clone().unwrap_or_default());
+                Ok((
+                    None,
+                    Some(text.unwrap_or_else(|error| {
+                        format!("Error at offset {}, skipping. {error}", record.offset.0)
+                    })),
+                ))
             }
             Self::Coordinator(messages) => {
                 let Some(key) = record.key.clone() else {
