@@ -15,7 +15,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     peer: Option<String>,
     /// Run only test programs whose name contains this, for example `groups`. `applications` fetches and runs
-    /// Debezium, Flink, Quix Streams, Spark and Spring, which are otherwise left out.
+    /// Azurite, Debezium, Flink, Quix Streams, SeaweedFS, Spark and Spring, which are otherwise left out.
     #[arg(long)]
     only: Option<String>,
     /// Run the tests against Apache Kafka instead, to validate the tests themselves.
@@ -27,6 +27,9 @@ pub(crate) struct Arguments {
     /// Number of times that the crash test kills the node.
     #[arg(long)]
     kills: Option<u32>,
+    /// How long the test of tiered storage stops its object store, in seconds.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(..=720))]
+    outage: Option<u32>,
 }
 
 /// Options of `cargo xtask fuzz`.
@@ -138,6 +141,8 @@ fn environment(arguments: &Arguments) -> Environment {
         environment.push(("OTTLA_KILLS", kills.to_string()));
     }
     environment
+        .extend(arguments.outage.map(|seconds| ("OTTLA_OUTAGE_SECONDS", seconds.to_string())));
+    environment
 }
 
 fn is_selected(arguments: &Arguments, program: &str) -> bool {
@@ -219,6 +224,7 @@ mod tests {
             against_kafka: true,
             cluster: false,
             kills: Some(200),
+            outage: None,
         }
     }
 
@@ -249,7 +255,7 @@ mod tests {
             (None, Some("s"), ""),
             (Some("java"), None, ""),
             (Some("spark"), Some("groups"), ""),
-            (None, Some("applications"), "debezium flink quix spark spring"),
+            (None, Some("applications"), "azurite debezium flink quix seaweedfs spark spring"),
             (None, Some("applications::flink"), "flink"),
             (None, Some("flink"), "flink"),
             (Some("quix"), None, "quix"),

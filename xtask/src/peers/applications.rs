@@ -5,6 +5,13 @@ use super::{JAVA_PROGRAMS, Peer, clients, jars};
 /// Each peer has a test module with the same name in `crates/conformance/tests/it/applications`.
 pub(super) const PEERS: &[Peer] = &[
     Peer {
+        name: "azurite",
+        description: "Azurite 3.35.0, an emulator of Azure Blob Storage (npm)",
+        required_programs: &[("node", "nodejs"), ("npm", "npm")],
+        required_in_ci: true,
+        fetch: clients::fetch_azurite,
+    },
+    Peer {
         name: "debezium",
         description: "Debezium 3.7.1 and Kafka Connect (Maven), PostgreSQL 15 (Debian 12)",
         required_programs: &[
@@ -36,6 +43,13 @@ pub(super) const PEERS: &[Peer] = &[
         required_programs: &[("python3", "python3-venv"), ("sh", "dash")],
         required_in_ci: true,
         fetch: clients::fetch_quix_streams,
+    },
+    Peer {
+        name: "seaweedfs",
+        description: "SeaweedFS 4.18, an S3 server (conda-forge)",
+        required_programs: &[],
+        required_in_ci: true,
+        fetch: clients::fetch_seaweedfs,
     },
     Peer {
         name: "spark",

@@ -109,6 +109,23 @@ pub(super) fn fetch_minio(workspace: &Workspace) -> Result<(), FetchError> {
         .prepare(workspace)
 }
 
+pub(super) fn fetch_seaweedfs(workspace: &Workspace) -> Result<(), FetchError> {
+    let fetch =
+        |sources: &Path, dir: &Path| install_conda_packages(&sources.join("packages.txt"), dir);
+    require_micromamba("SeaweedFS")?;
+    PackageSet {
+        name: "seaweedfs",
+        lock: "crates/conformance/clients/seaweedfs/packages.txt",
+        fetch,
+    }
+    .prepare(workspace)
+}
+
+pub(super) fn fetch_azurite(workspace: &Workspace) -> Result<(), FetchError> {
+    let lock = "crates/conformance/clients/azurite/package-lock.json";
+    PackageSet { name: "azurite", lock, fetch: install_npm_packages }.prepare(workspace)
+}
+
 fn require_micromamba(program: &str) -> Result<(), FetchError> {
     let missing = || {
         FetchError::Other(format!(

@@ -1,4 +1,5 @@
 //! Stream processors and frameworks move records through the broker, while the broker or the application is killed.
+//! Object stores other than MinIO serve as remote storage.
 //!
 //! These tests need large downloads and take minutes, so only `cargo xtask conformance --only applications` runs them.
 //! Each module is named after its peer, and verifies its row in docs/compatibility.md.
@@ -13,11 +14,13 @@ macro_rules! ensure_peer {
     };
 }
 
+mod azurite;
 mod debezium;
 mod flink;
 mod pipeline;
 mod postgresql;
 mod quix;
+mod seaweedfs;
 mod spark;
 mod spring;
 

@@ -3,6 +3,7 @@
 mod corruption;
 mod kafka;
 mod minio;
+mod restore;
 mod single_node;
 
 use std::collections::BTreeSet;
@@ -12,10 +13,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::Driver;
-use ottla_testkit::{NodeOptions, ottla_binary, run_ottla_at, run_with_timeout, wait_until};
+use ottla_testkit::{
+    Node, NodeKind, NodeOptions, ottla_binary, run_ottla_at, run_with_timeout, wait_until,
+};
 use serde_json::{Value, json};
 
-const TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Makes copies, local retention and deletions prompt.
 fn prompt_options() -> NodeOptions {
@@ -28,6 +31,7 @@ fn prompt_options() -> NodeOptions {
         ("rlmm.config.remote.log.metadata.topic.num.partitions", "5"),
         ("transaction.state.log.num.partitions", "1"),
         ("ottla.tier.upload.timeout.ms", "3000"),
+        ("ottla.tier.backup.interval.ms", "200"),
         ("ottla.tier.loopback.only", "true"),
     ];
     settings
@@ -51,12 +55,77 @@ fn ottla_json(bootstrap: &str, line: &str) -> Result<(Option<i32>, Value)> {
     Ok((output.code, serde_json::from_str(&output.stdout).with_context(|| format!("{output:?}"))?))
 }
 
-/// The paths of all files below a directory.
+/// The paths of all files below a directory, except backups.
 fn files_below(dir: &Path) -> BTreeSet<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     entries
+        .filter(|path| !path.to_string_lossy().ends_with("ottla-backups"))
         .flat_map(|path| if path.is_dir() { files_below(&path) } else { [path].into() })
         .collect()
+}
+
+/// Starts three combined nodes.
+fn start_cluster(options: NodeOptions) -> Result<Vec<Node>> {
+    let replicated =
+        ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
+    let mut nodes = Node::prepare_quorum(
+        3,
+        &replicated.iter().fold(options, |options, key| options.with_property(key, "3")),
+    )?;
+    nodes.iter().try_for_each(|node| node.format(NodeKind::Ottla))?;
+    std::thread::scope(|scope| {
+        let starts: Vec<_> =
+            nodes.iter_mut().map(|node| scope.spawn(|| node.start_as(NodeKind::Ottla))).collect();
+        starts
+            .into_iter()
+            .try_for_each(|start| start.join().expect("starting does not panic").map(drop))
+    })?;
+    Ok(nodes)
+}
+
+/// Runs `ottla tier COMMAND` with a node's config file and further arguments, and returns its exit code and output.
+fn tier(node: &Node, command: &str, arguments: &str) -> Result<(Option<i32>, Value)> {
+    let line = format!("tier {command} {} {arguments}", node.properties_file().display());
+    ottla_json(node.bootstrap(), line.trim_end())
+}
+
+/// Uses every kind of request on a store: small and multipart uploads, ranges, listings and deletions.
+pub(crate) fn exercise_store(
+    settings: &[(&str, &str)],
+    reader_setting: Option<(&str, &str)>,
+) -> Result<()> {
+    let options = settings
+        .iter()
+        .fold(prompt_options(), |options, (key, value)| options.with_property(key, value));
+    let source = Node::start(NodeKind::Ottla, options.clone())?;
+    let reader = Node::start(
+        NodeKind::Ottla,
+        reader_setting.into_iter().fold(options, |it, (key, value)| it.with_property(key, value)),
+    )?;
+    ottla(
+        source.bootstrap(),
+        "topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1 -c segment.bytes=20MB",
+    )?;
+    let records: String = (0..3000).map(|index| format!("{index:x<10000}\n")).collect();
+    run_ottla_at(source.bootstrap(), &["produce", "t"], &records)?;
+    let wait_until_check = |what, holds: &dyn Fn(&Value) -> bool| {
+        let check = || tier(&source, "check", "--checksums --write");
+        wait_until(what, TIMEOUT, || {
+            check().is_ok_and(|(code, report)| code == Some(0) && holds(&report))
+        })
+        .with_context(|| format!("{:?}\n{}", check(), source.output_tail()))
+    };
+    wait_until_check("the copies", &|it| {
+        it["backup"]["topics"] == 1 && Some(30_000_000) < it["bytes"].as_u64()
+    })?;
+    let (code, report) = tier(&reader, "restore", "--read-only --yes")?;
+    ensure!(code == Some(0), "{report}");
+    ensure!(
+        ottla(reader.bootstrap(), "consume t --from-beginning -n 3000")? == records,
+        "the records differ"
+    );
+    ottla(source.bootstrap(), "topic delete t --yes")?;
+    wait_until_check("the deletion", &|it| it["segments"] == 0)
 }
 
 /// A tiered topic with one partition and tiny segments, and what a `read_committed` consumer must get from it.

@@ -1,5 +1,5 @@
-//! Runs the commands from the introductory documents in a shell: `docs/five-minutes.md`, `docs/queues.md` and
-//! `docs/running-a-cluster.md`. The output shown there must match the actual output.
+//! Runs the commands from the introductory documents in a shell: `docs/five-minutes.md`, `docs/queues.md`,
+//! `docs/tiered-storage.md` and `docs/running-a-cluster.md`. The output shown there must match the actual output.
 //!
 //! The output of Kafka's tools is in `readme/kafka.txt`. `UPDATE_EXPECT=1` rewrites that file and the pages. Values
 //! that differ between runs (ids, times, free space) are replaced with placeholders. Only the ports differ from the
@@ -32,6 +32,7 @@ const ONE_NODE: &[(&str, &str)] = &[
     ("KAFKA_OTTLA_HTTP_LISTENER", "127.0.0.1:9404"),
 ];
 const HEALTH: &str = "ottla cluster health";
+const TIER_CHECKS: [&str; 2] = ["ottla tier status", "ottla tier check"];
 /// The exit codes of [`HEALTH`] for an unhealthy cluster and for no reachable broker.
 const UNHEALTHY_CODES: [Option<i32>; 2] = [Some(10), Some(4)];
 /// The timeout for a cluster to reach the state that a page shows.
@@ -61,6 +62,28 @@ fn five_minutes_page_matches_actual_output() -> Result<()> {
 #[test]
 fn queues_page_matches_actual_output() -> Result<()> {
     check_page("../../docs/queues.md", Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?)
+}
+
+#[test]
+fn tiered_storage_page_matches_actual_output() -> Result<()> {
+    let programs = ottla_testkit::peers_dir().join("minio/conda/bin");
+    if !programs.exists() {
+        report_skip("the tiered storage guide", "minio", "the server is not installed");
+        return Ok(());
+    }
+    let path = format!("$PATH:{}", programs.display());
+    let offline =
+        ["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off"));
+    let exports = [
+        &[("PATH", path.as_str()), ("KAFKA_OTTLA_TIER_LOOPBACK_ONLY", "true")],
+        ONE_NODE,
+        &offline,
+    ]
+    .concat();
+    check_page(
+        "../../docs/tiered-storage.md",
+        Terminal::without_node(&[9092, 9093, 9404, 9000], &exports)?,
+    )
 }
 
 #[test]
@@ -206,10 +229,12 @@ impl Terminal {
         Ok(actual)
     }
 
-    /// Like [`Self::run`], but repeats a cluster health check until it prints the expected output, as a user would.
+    /// Like [`Self::run`], but repeats a health or status check until it prints the expected output, as a user would.
     fn run_until_expected(&mut self, command: &str, expected: &str) -> Result<String> {
         let mut actual = self.run(command)?;
-        if command == HEALTH && actual != expected {
+        if (command == HEALTH || TIER_CHECKS.iter().any(|it| command.starts_with(it)))
+            && actual != expected
+        {
             let retry = || {
                 actual = self.run(command).unwrap_or_else(|error| error.to_string());
                 actual == expected
@@ -260,7 +285,7 @@ impl Terminal {
 
     /// If the command started a node in the background, waits until it responds before the next command runs.
     fn wait_for_node(&mut self, command: &str) -> Result<()> {
-        if command.ends_with('&') {
+        if command.ends_with('&') && !command.contains("minio") {
             let port = self.ports.first().context("port")?.1;
             let responds =
                 || responds_to_api_versions(&format!("127.0.0.1:{port}"), COMMAND_TIMEOUT);
@@ -334,6 +359,13 @@ fn mask_variable_values(line: &str) -> String {
         let is_variable = unit || before.iter().any(|before| normalized.ends_with(before));
         let name = match bare {
             _ if number && bare.len() == 13 => "TIME",
+            _ if bare.len() >= 20
+                && bare.contains('T')
+                && bare.ends_with('Z')
+                && bare.starts_with("20") =>
+            {
+                "TIME"
+            }
             _ if number && is_variable => "NUMBER",
             _ if is_random_uuid(bare) => "ID",
             _ => bare,

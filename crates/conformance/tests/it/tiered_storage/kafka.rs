@@ -1,10 +1,13 @@
 //! Kafka with Aiven's plugin as the oracle. Both brokers run with the same `server.properties`.
 
-use anyhow::{Context, Result};
-use ottla_conformance::{Driver, ensure_java};
-use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, peers_dir, report_skip, wait_until};
+use anyhow::{Context, Result, ensure};
+use openssl::{pkey::PKey, rsa::Rsa};
+use ottla_conformance::{Driver, ensure_java, tool_class};
+use ottla_testkit::{
+    Java, Node, NodeKind, NodeOptions, TempDir, peers_dir, report_skip, wait_until,
+};
 
-use super::{TIMEOUT, TieredTopic, files_below, ottla, prompt_options};
+use super::{TIMEOUT, TieredTopic, files_below, ottla, prompt_options, tier};
 
 /// Returns `None` if the test must be skipped.
 fn plugin_options(bucket: &TempDir, test: &str) -> Option<NodeOptions> {
@@ -38,12 +41,59 @@ fn plugin_options(bucket: &TempDir, test: &str) -> Option<NodeOptions> {
     )
 }
 
+/// Enables encryption with a new key pair in `dir`.
+fn with_encryption(options: NodeOptions, dir: &TempDir) -> Result<NodeOptions> {
+    let key = PKey::from_rsa(Rsa::generate(2048)?)?;
+    let mut options = options
+        .with_property("rsm.config.encryption.enabled", "true")
+        .with_property("rsm.config.encryption.key.pair.id", "first")
+        .with_property("rsm.config.encryption.key.pairs", "first");
+    for (kind, pem) in
+        [("public", key.public_key_to_pem()?), ("private", key.private_key_to_pem_pkcs8()?)]
+    {
+        let path = dir.path().join(kind);
+        std::fs::write(&path, pem)?;
+        options = options.with_property(
+            &format!("rsm.config.encryption.key.pairs.first.{kind}.key.file"),
+            &path.display().to_string(),
+        );
+    }
+    Ok(options)
+}
+
+/// Compares `kafka-dump-log --remote-log-metadata-decoder` with Kafka's tool.
+fn compare_metadata_dumps(node: &Node) -> Result<()> {
+    let is_metadata = |path: &&std::path::PathBuf| {
+        path.to_string_lossy().contains("__remote_log_metadata")
+            && path.extension() == Some("log".as_ref())
+    };
+    let files: Vec<_> = files_below(&node.data_dir())
+        .iter()
+        .filter(is_metadata)
+        .map(|it| it.display().to_string())
+        .collect();
+    let arguments = ["--remote-log-metadata-decoder", "--files", &files.join(",")];
+    let expected =
+        Java::find()?.run(tool_class("kafka-dump-log")?, &arguments, "", TIMEOUT)?.stdout;
+    let mut command = std::process::Command::new(ottla_testkit::ottla_binary()?);
+    std::os::unix::process::CommandExt::arg0(&mut command, "kafka-dump-log");
+    ensure!(expected.contains("COPY_SEGMENT_FINISHED"), "{expected}");
+    assert_eq!(
+        ottla_testkit::run_with_timeout(command.args(arguments), "", TIMEOUT)?.stdout,
+        expected
+    );
+    Ok(())
+}
+
 #[test]
 fn brokers_take_turns_on_the_same_directories_and_bucket() -> Result<()> {
     ensure_java!();
     let bucket = TempDir::new("bucket")?;
     let Some(options) = plugin_options(&bucket, "brokers_take_turns") else { return Ok(()) };
-    let mut node = Node::prepare(options.with_property("rsm.config.compression.enabled", "true"))?;
+    let keys = TempDir::new("keys")?;
+    let options =
+        with_encryption(options, &keys)?.with_property("rsm.config.compression.enabled", "true");
+    let mut node = Node::prepare(options.clone())?;
     node.format(NodeKind::Ottla)?;
     let mut topic = None;
     for kind in [NodeKind::Kafka, NodeKind::Ottla, NodeKind::Kafka] {
@@ -58,6 +108,20 @@ fn brokers_take_turns_on_the_same_directories_and_bucket() -> Result<()> {
             .and_then(|()| topic.wait_until_tiered(driver))
             .and_then(|()| topic.check(driver));
         turn.with_context(|| format!("{kind:?}\n{}", node.output_tail()))?;
+        if topic.rounds == 1 {
+            // Only Kafka has used the bucket, so it has no backup.
+            let reader = Node::start(
+                NodeKind::Ottla,
+                options.clone().with_property("ottla.tier.backup.interval.ms", "0"),
+            )?;
+            let (code, report) = tier(&reader, "restore", "--read-only --yes")?;
+            ensure!(code == Some(0), "{report}");
+            let records = ottla(
+                reader.bootstrap(),
+                "consume orders --from-beginning --read-committed -n 12",
+            )?;
+            ensure!(records.lines().eq(&topic.committed[..12]), "{records}");
+        }
         if topic.rounds == 3 {
             ottla(
                 node.bootstrap(),
@@ -70,7 +134,7 @@ fn brokers_take_turns_on_the_same_directories_and_bucket() -> Result<()> {
         }
         node.stop()?;
     }
-    Ok(())
+    compare_metadata_dumps(&node)
 }
 
 /// Each broker starts as an empty follower of the other, from the other's objects, and then serves them as the leader.
@@ -81,7 +145,8 @@ fn partition_moves_between_kafka_and_ottla_brokers() -> Result<()> {
     let Some(options) = plugin_options(&bucket, "partition_moves_between_brokers") else {
         return Ok(());
     };
-    let options = options.with_property(
+    let keys = TempDir::new("keys")?;
+    let options = with_encryption(options, &keys)?.with_property(
         "rsm.config.custom.metadata.fields.include",
         "REMOTE_SIZE,OBJECT_PREFIX,OBJECT_KEY",
     );
@@ -98,6 +163,34 @@ fn partition_moves_between_kafka_and_ottla_brokers() -> Result<()> {
             .and_then(|()| topic.wait_until_tiered(driver))
             .and_then(|()| topic.check(driver));
         turn.with_context(|| format!("on broker {broker}\n{}", node.output_tail()))?;
+    }
+    let is_plain = |path| {
+        std::fs::read(path).is_ok_and(|bytes| bytes.windows(11).any(|it| it == b"transaction"))
+    };
+    let mut objects =
+        files_below(bucket.path()).into_iter().filter(|it| it.extension() == Some("log".as_ref()));
+    ensure!(!objects.any(is_plain), "a segment is not encrypted");
+    ottla(kafka.bootstrap(), "tier status orders")?;
+    ottla(own.bootstrap(), "topic alter orders -c retention.ms=1")?;
+    wait_until("Ottla to delete the objects of both", TIMEOUT, || {
+        files_below(bucket.path()).is_empty()
+    })
+}
+
+#[test]
+fn kafka_reads_plain_segments_and_ottla_reads_kafkas() -> Result<()> {
+    ensure_java!();
+    let bucket = TempDir::new("bucket")?;
+    let Some(options) = plugin_options(&bucket, "plain_segments") else { return Ok(()) };
+    let mut node = Node::start(NodeKind::Ottla, options)?;
+    let driver = &mut Driver::start(node.bootstrap())?;
+    let mut topic = TieredTopic::create(driver, "orders", &[1])?;
+    for next in [NodeKind::Kafka, NodeKind::Ottla] {
+        topic.write(driver)?;
+        topic.wait_until_tiered(driver)?;
+        node.stop()?;
+        node.start_as(next)?;
+        topic.check(driver).with_context(|| node.output_tail())?;
     }
     Ok(())
 }

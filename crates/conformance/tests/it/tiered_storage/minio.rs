@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{
     Node, NodeKind, NodeOptions, Process, Signal, TempDir, free_port, http_get, peers_dir,
-    report_skip, wait_until,
+    report_skip, wait_for, wait_until,
 };
 use serde_json::json;
 
-use super::{TIMEOUT, TieredTopic, files_below, ottla, ottla_json, prompt_options};
+use super::{TIMEOUT, TieredTopic, files_below, ottla, ottla_json, prompt_options, start_cluster};
 
 const SECRET: &str = "minio-test-secret";
 
@@ -77,23 +78,11 @@ fn outage_with_a_killed_leader_loses_and_leaks_nothing() -> Result<()> {
     let Some(minio) = Minio::start("outage_with_a_killed_leader_loses_and_leaks_nothing")? else {
         return Ok(());
     };
-    let replicated =
-        ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
-    let options = replicated
-        .iter()
-        .fold(minio.options(SECRET), |options, key| options.with_property(key, "3"));
-    let mut nodes = Node::prepare_quorum(
-        3,
-        &options.with_property("rsm.config.storage.s3.api.call.attempt.timeout", "2000"),
+    let mut nodes = start_cluster(
+        minio
+            .options(SECRET)
+            .with_property("rsm.config.storage.s3.api.call.attempt.timeout", "2000"),
     )?;
-    nodes.iter().try_for_each(|node| node.format(NodeKind::Ottla))?;
-    std::thread::scope(|scope| {
-        let starts: Vec<_> =
-            nodes.iter_mut().map(|node| scope.spawn(|| node.start_as(NodeKind::Ottla))).collect();
-        starts
-            .into_iter()
-            .try_for_each(|start| start.join().expect("starting does not panic").map(drop))
-    })?;
     let bootstrap = nodes[2].bootstrap().to_owned();
     let driver = &mut Driver::start(&bootstrap)?;
     let mut topic = TieredTopic::create(driver, "orders", &[1, 2])?;
@@ -101,10 +90,29 @@ fn outage_with_a_killed_leader_loses_and_leaks_nothing() -> Result<()> {
     topic.wait_until_tiered(driver).with_context(|| nodes[0].output_tail())?;
 
     minio.process.signal(Signal::STOP)?;
-    topic.write(driver)?;
-    nodes[0].kill9()?;
-    topic.write(driver)?;
-    nodes[0].restart()?;
+    let seconds = std::env::var("OTTLA_OUTAGE_SECONDS").map_or(Ok(0), |text| text.parse())?;
+    let until = Instant::now() + Duration::from_secs(seconds);
+    for round in 1.. {
+        topic.write(driver)?;
+        let leader = wait_for("a full ISR", TIMEOUT, || {
+            let partition =
+                ottla_json(&bootstrap, "topic describe orders").ok()?.1[0]["partitions"][0].clone();
+            usize::try_from(
+                partition["leader"].as_u64().filter(|_| partition["isr"][1].is_number())?,
+            )
+            .ok()
+        })?;
+        nodes[leader - 1].kill9()?;
+        topic.write(driver)?;
+        nodes[leader - 1].restart()?;
+        // This would fail if the consumer were reset.
+        let config = json!({"auto.offset.reset": "none"});
+        driver.call(&json!({"do": "consume", "topic": "orders", "from": 0, "count": 1, "config": config, "timeout_ms": 1000}))?;
+        if until <= Instant::now() {
+            eprintln!("killed {round} leaders during the outage");
+            break;
+        }
+    }
     minio.process.signal(Signal::CONT)?;
     topic.wait_until_tiered(driver).with_context(|| nodes[1].output_tail())?;
     topic.check(driver)?;

@@ -183,6 +183,12 @@ fn objects_are_deleted_with_their_records() -> Result<()> {
     let mut fixture = Fixture::start()?;
     let bootstrap = fixture.node.bootstrap().to_owned();
     let before = fixture.object_count();
+    wait_until("the size in percent", TIMEOUT, || {
+        100.0
+            <= fixture.metric(
+                "kafka_log_remote_remotelogmanager_localretentionsizein_percent{topic=\"orders\"",
+            )
+    })?;
     fixture
         .driver
         .call(&json!({"do": "deleteRecords", "topic": "orders", "partition": 0, "before": 15}))?;
