@@ -226,7 +226,10 @@ impl<S: Storage> Replica<S> {
     pub fn set_settings(&mut self, settings: Settings, log: Arc<LogConfig>) -> Changes {
         self.log.set_config(log);
         self.settings = settings;
-        self.advance_high_watermark()
+        // Disabling tiered storage drops the imported records, even those that were not committed yet.
+        let raised = self.raise_high_watermark(self.log.log_start_offset());
+        let changes = self.advance_high_watermark();
+        Changes { committed: changes.committed.or(raised), ..changes }
     }
 
     /// Applies newer metadata.

@@ -88,7 +88,12 @@ impl Backup {
     /// The key of a cluster's backup. `id` is that of its metadata topic, because a cluster id is often reused, and a new
     /// cluster must not overwrite the backup that it is about to restore.
     pub fn key(prefix: &str, id: TopicId) -> String {
-        format!("{prefix}{DIRECTORY}{id}{SUFFIX}")
+        format!("{}{id}{SUFFIX}", Self::directory(prefix))
+    }
+
+    /// The directory of the backups of the clusters with a key prefix.
+    pub fn directory(prefix: &str) -> String {
+        format!("{prefix}{DIRECTORY}")
     }
 
     /// The inverse of [`Self::key`].

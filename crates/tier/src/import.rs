@@ -133,6 +133,7 @@ impl SourcePartition {
         let listed: Vec<_> = keys.iter().filter_map(|key| ManifestKey::parse(key)).collect();
         self.download_manifests(&listed, store).await?;
         let (mut selected, mut end, mut limit) = (Vec::new(), None, Offset(u64::MAX));
+        let mut floor = Offset::ZERO;
         let mut known_states = std::mem::take(&mut self.states);
         // One topic has several directories if the key prefix was changed.
         let topic_id = |directory: &str| split_directory(directory).map(|(_, id)| id);
@@ -155,8 +156,8 @@ impl SourcePartition {
             let lineage = Lineage::new(state.leader_epochs(), last.offsets.end.min(limit));
             let generation = u32::try_from(generation).unwrap_or(u32::MAX);
             for (stem, segment) in members {
-                let common =
-                    Some(lineage.common_offsets(segment)).filter(|common| !common.is_empty());
+                let common = lineage.common_offsets(segment);
+                let common = Some(common.start.max(floor)..common.end).filter(|it| !it.is_empty());
                 selected.extend(common.map(|common| {
                     (to_imported(segment, common.end, (topic, generation, stem)), common)
                 }));
@@ -167,6 +168,8 @@ impl SourcePartition {
                 Some((IMPORTED_EPOCH, _)) => own.map_or(limit, |(_, start)| limit.min(*start)),
                 _ => Offset::ZERO,
             };
+            // It does not delete their objects, but its checkpoint starts at its log start offset.
+            floor = floor.max(lineage.start());
             end.get_or_insert_with(|| state.clone().into_imported(IMPORTED_EPOCH));
             self.states.insert(last.id, state);
         }
@@ -262,6 +265,23 @@ impl Import {
             end,
             gaps,
         })
+    }
+
+    /// Moves the start past the `known` segments that a restored source has deleted since. It has then deleted its imported
+    /// records too, although their objects remain.
+    pub fn skip_deleted(&mut self, known: &PartitionSegments) {
+        let mut firsts = BTreeMap::new();
+        for segment in &self.segments {
+            firsts.entry(import_generation(segment)).or_insert(segment.offsets.start);
+        }
+        let oldest = firsts.keys().next().copied().flatten();
+        for segment in known.iter().filter(|it| it.is_finished() && oldest < import_generation(it))
+        {
+            let first = firsts.get(&import_generation(segment)).copied();
+            if first.is_none_or(|first| segment.offsets.start < first) {
+                self.start = self.start.max(first.unwrap_or(segment.offsets.end));
+            }
+        }
     }
 
     /// Adds the missing segments after `log_start` to the catalog, and removes those that the source has deleted or

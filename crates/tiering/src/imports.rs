@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_config::TopicTieringConfig;
 use ottla_metadata::ConfigResource;
 use ottla_partitions::Partition;
-use ottla_tier::{SourcePartition, TopicIdPartition};
+use ottla_tier::{Backup, METADATA_TOPIC, SourcePartition, TopicIdPartition, split_directory};
 use ottla_types::{ErrorCode, Offset};
 
 use crate::context::Context;
@@ -44,12 +44,15 @@ impl Importer {
             );
         }
         let mut source = self.source.lock().await;
-        let import = source
+        let mut import = source
             .scan((partition.topic_id, &directories), &keys, &context.layout, &context.store)
             .await?;
-        let log_start = self.replica.tier_view().ok_or("the replica is unavailable")?.log.log_start;
-        if let Some(import) = &import {
-            import.commit((partition, log_start), &known, &context.metadata).await?;
+        let log = self.replica.tier_view().ok_or("the replica is unavailable")?.log;
+        if let Some(import) = &mut import {
+            import.skip_deleted(&known);
+            import.commit((partition, log.log_start), &known, &context.metadata).await?;
+        } else if log.log_start < log.local_start {
+            confirm_source(context, partition, &directories).await?;
         }
         // Without segments, the source has deleted all the records that were imported.
         let (start, end) = import.map_or((Offset(u64::MAX), None), |it| (it.start, Some(it.end)));
@@ -67,4 +70,22 @@ impl Importer {
             Err(code) => Err(format!("failed to extend the log: {code}").into()),
         }
     }
+}
+
+/// Fails unless the bucket has the source's backup. A listing is also empty if it is of the wrong bucket.
+async fn confirm_source(
+    context: &Context,
+    partition: &TopicIdPartition,
+    directories: &[String],
+) -> Result<(), Error> {
+    let name = directories.last().and_then(|it| split_directory(it)).map(|(name, _)| name);
+    let prefix = name.and_then(|it| it.strip_suffix(partition.name.topic.as_str()));
+    if let Some(prefix) = prefix {
+        let own = context.node.image.load().topic(METADATA_TOPIC).map(|it| it.id);
+        let keys = context.store.list(&Backup::directory(prefix)).await?;
+        if keys.iter().filter_map(|key| Backup::parse_key(prefix, key)).any(|id| Some(id) != own) {
+            return Ok(());
+        }
+    }
+    Err("the bucket has neither segments nor a backup of the source; if its records have expired, skip them with `ottla topic trim`".into())
 }

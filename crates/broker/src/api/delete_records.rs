@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_auth::{CLUSTER_NAME, Operation, ResourceType};
 use ottla_codec::Str;
 use ottla_node_context::NodeContext;
 use ottla_partitions::{Partition, PendingCommits, ReplicaManager, RequestWaiter};
@@ -77,7 +78,7 @@ impl Deletion {
             for requested in &topic.partitions {
                 let end = ends.next().flatten();
                 let (low_watermark, error_code) = match authorized
-                    .and_then(|()| delete(replicas, &topic.name, requested, end, timed_out))
+                    .and_then(|()| delete((replicas, ctx), &topic.name, requested, end, timed_out))
                 {
                     Ok((partition, start)) => {
                         if low_watermark(node, &partition) != Ok(start) {
@@ -138,7 +139,7 @@ fn low_watermark(node: &NodeContext, partition: &Partition) -> Result<Offset, Er
 }
 
 fn delete(
-    replicas: &ReplicaManager,
+    (replicas, ctx): (&ReplicaManager, &RequestContext),
     topic: &Str,
     requested: &DeleteRecordsPartition,
     end: Option<Offset>,
@@ -159,7 +160,13 @@ fn delete(
         Some(end) if requested.offset == -1 => end.min(leader.high_watermark()).to_wire(),
         _ => requested.offset,
     };
-    leader.extend_for_deletion(offset, replicas.node.clock.wall())?;
+    // For a restore. A wrong offset stops the imports, so it needs the same permission as `ottla.tier.source`.
+    if leader.is_read_only()
+        && Offset::from_wire(offset) > Some(leader.high_watermark())
+        && ctx.permissions.allows(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME)
+    {
+        leader.extend_for_deletion(offset, replicas.node.clock.wall())?;
+    }
     let start = leader.delete_records(offset)?;
     replicas.directories.write_checkpoints_soon();
     Ok((leader, start))

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::Driver;
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, ottla_binary, run_ottla_at, run_with_timeout, wait_until,
+    Node, NodeKind, NodeOptions, ottla_binary, run_ottla_at, run_with_timeout, wait_for, wait_until,
 };
 use serde_json::{Value, json};
 
@@ -173,11 +173,19 @@ impl TieredTopic {
 
     /// Waits until the leader has all but its last records only in remote storage.
     fn wait_until_tiered(&self, driver: &mut Driver) -> Result<()> {
-        wait_until("local retention", TIMEOUT, || {
-            let end = self.offset(driver, "latest");
-            self.offset(driver, "earliest_local")
-                .is_ok_and(|start| end.is_ok_and(|end| end - 10 <= start))
-        })
+        // The timeout applies to each step, because a long outage leaves thousands of segments.
+        let mut reached = -1;
+        loop {
+            let (start, end) = wait_for("local retention", TIMEOUT, || {
+                let end = self.offset(driver, "latest").ok()?;
+                let start = self.offset(driver, "earliest_local").ok()?;
+                (reached < start).then_some((start, end))
+            })?;
+            if end - 10 <= start {
+                return Ok(());
+            }
+            reached = start;
+        }
     }
 
     /// Reads all committed records; fails instead of resetting the consumer's offset.

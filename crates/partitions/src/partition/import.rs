@@ -25,6 +25,11 @@ pub(super) fn read_only_rejection() -> Rejection {
 }
 
 impl<S: Storage> Partition<S> {
+    /// Whether the topic has `ottla.tier.source`.
+    pub fn is_read_only(&self) -> bool {
+        self.config.load().is_read_only()
+    }
+
     /// Moves the start and the end of a read-only leader's log forward to those of its source. The catalog must have the
     /// segments in between. Does nothing if the partition has become writable.
     pub fn extend_to_import(
@@ -36,7 +41,7 @@ impl<S: Storage> Partition<S> {
         let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
         // Checked under the lock, so that nothing is imported after the first append.
-        if !self.config.load().is_read_only() {
+        if !self.is_read_only() {
             return Ok(());
         }
         if replica.role().epoch() < FIRST_OWN_EPOCH {
@@ -66,9 +71,7 @@ impl<S: Storage> Partition<S> {
     /// Prepares a DeleteRecords request. If the partition is read-only and ends before `offset`, its log moves there,
     /// because the source may have no segment left that would show its offsets.
     pub fn extend_for_deletion(&self, offset: i64, now: WallTime) -> Result<(), ErrorCode> {
-        match Offset::from_wire(offset)
-            .filter(|it| it.0 < 1 << 62 && self.config.load().is_read_only())
-        {
+        match Offset::from_wire(offset).filter(|it| it.0 < 1 << 62) {
             Some(start) => self.extend_to_import(start, Some(RestartState::empty(start)), now),
             None => Ok(()),
         }

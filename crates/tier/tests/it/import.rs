@@ -11,6 +11,7 @@ use ottla_types::*;
 use crate::fixture::{Consumer, Fixture, START, lead, partition, recover};
 
 const DIRECTORY: &str = "t-BwcHBwcHBwcHBwcHBwcHBw";
+const OLDER_DIRECTORY: &str = "t-AAAAAAAAAAAAAAAAAAAABw";
 
 type BatchSummary = (Offset, usize, Option<LeaderEpoch>);
 
@@ -26,7 +27,7 @@ fn importer_of(source: &Fixture) -> Fixture {
 
 fn scan(importer: &Fixture) -> Result<Option<Import>, ReadError> {
     let keys: Vec<_> = importer.remote.objects.borrow().keys().cloned().collect();
-    let target = (TopicId(Uuid([1; 16])), &[DIRECTORY.to_owned()][..]);
+    let target = (TopicId(Uuid([1; 16])), &[OLDER_DIRECTORY, DIRECTORY].map(String::from)[..]);
     SourcePartition::default()
         .scan(target, &keys, &importer.layout, &importer.remote)
         .now_or_never()
@@ -34,8 +35,9 @@ fn scan(importer: &Fixture) -> Result<Option<Import>, ReadError> {
 }
 
 fn commit(importer: &mut Fixture) -> Option<Import> {
-    let (known, import, start) =
+    let (known, mut import, start) =
         (importer.segments(), scan(importer).unwrap()?, importer.log().log_start_offset());
+    import.skip_deleted(&known);
     import.commit((&partition(), start), &known, &importer.remote).now_or_never().unwrap().unwrap();
     Some(import)
 }
@@ -43,7 +45,7 @@ fn commit(importer: &mut Fixture) -> Option<Import> {
 fn import(importer: &mut Fixture) {
     let Some(import) = commit(importer) else { return };
     let _changes = importer.replica.skip_remote_records(import.start, import.end, START).unwrap();
-    importer.replica.delete_records(import.start).unwrap();
+    importer.replica.delete_records(import.start.min(importer.replica.high_watermark())).unwrap();
     importer.plan();
 }
 
@@ -122,6 +124,37 @@ fn expired_imports_leave_the_catalog_but_not_the_bucket() {
     import(&mut importer);
     assert_eq!((plan.delete.len(), importer.segments().iter().count()), (2, 1));
     assert_eq!(*source.remote.objects.borrow(), objects);
+}
+
+#[test]
+fn importer_follows_the_log_start_of_a_restored_source() {
+    for (deleted_before, copies_again, expected) in [(2, true, 2), (6, false, 6), (8, false, 8)] {
+        let mut lost = Fixture::new();
+        lost.append_segments(2, 2, 10);
+        lost.tier();
+        let objects = lost.remote.objects.take().into_iter();
+        *lost.remote.objects.borrow_mut() =
+            objects.map(|(key, it)| (key.replace(DIRECTORY, OLDER_DIRECTORY), it)).collect();
+        let mut source = importer_of(&lost);
+        import(&mut source);
+        source.policy.mode = Mode::Enabled;
+        source.append_segments(2, 2, 10);
+        source.tier();
+        let mut importer = importer_of(&source);
+        import(&mut importer);
+        assert_eq!(read_all(&mut importer).0.len(), 8);
+
+        source.replica.delete_records(Offset(deleted_before)).unwrap();
+        let plan = source.plan();
+        source.delete(&plan).unwrap();
+        if copies_again {
+            source.append_segments(1, 2, 10);
+            source.tier();
+        }
+        import(&mut importer);
+        assert_eq!(importer.log().log_start_offset(), Offset(expected));
+        assert_eq!(read_all(&mut importer).0.len(), read_all(&mut source).0.len());
+    }
 }
 
 #[test]
@@ -208,6 +241,14 @@ fn imported_records_are_committed_only_once_the_followers_have_them() {
         importer.replica.on_follower_fetch(&fetch, MonoTime::ZERO).unwrap().committed,
         Some(Offset(4))
     );
+
+    // Disabling tiered storage drops the uncommitted imports too.
+    source.append_segments(1, 2, 10);
+    source.tier();
+    import(&mut importer);
+    importer.log().set_tiering(None);
+    let config = importer.log().config().clone();
+    assert_eq!(importer.replica.set_settings(settings, config).committed, Some(Offset(6)));
 }
 
 #[test]

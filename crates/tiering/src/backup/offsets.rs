@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_client::{Admin, Client, ClientError, ClientOptions, GroupListing, HostPort, OffsetSpec};
 use ottla_metadata::ClusterImage;
 use ottla_tier::{Backup, GroupBackup};
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, Offset};
 
 use super::Error;
 use crate::context::Context;
@@ -52,10 +52,10 @@ async fn collect_log_starts(
         for (index, found) in
             listed.or_else(|error| failures.add(error).map(|()| BTreeMap::new()))?
         {
-            match found {
-                Ok(found) => saved
-                    .log_starts
-                    .extend(found.offset.filter(|it| 0 < it.0).map(|it| (index.0, it.0))),
+            match found.map(|it| it.offset) {
+                // An unclean election can move the start back.
+                Ok(Some(Offset::ZERO)) => _ = saved.log_starts.remove(&index.0),
+                Ok(start) => saved.log_starts.extend(start.map(|it| (index.0, it.0))),
                 Err(error) => failures.add(error.into())?,
             }
         }

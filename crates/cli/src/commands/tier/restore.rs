@@ -170,7 +170,8 @@ pub(super) async fn run(
     }
     if !args.dry_run && plan.topics.iter().any(|it| it.action != Action::Skip) {
         terminal.confirm(args.yes, &format!("Restore {}?", report.summary()))?;
-        apply::run(admin, &plan, terminal).await?;
+        let applied = apply::run(admin, &plan, terminal).await?;
+        exit = if applied == Exit::Ok { exit } else { applied };
     }
     terminal.print(&report)?;
     Ok(exit)

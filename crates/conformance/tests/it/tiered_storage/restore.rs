@@ -259,14 +259,50 @@ fn copied_bucket_is_restored_without_touching_unrelated_topics() -> Result<()> {
 }
 
 #[test]
+fn read_only_topic_keeps_its_offsets_through_mistakes() -> Result<()> {
+    let (bucket, away) = (TempDir::new("bucket")?, TempDir::new("away")?);
+    let mut source = Node::start(NodeKind::Ottla, options(&bucket))?;
+    let line = "topic create orders -c remote.storage.enable=true -c local.retention.ms=1";
+    ottla(source.bootstrap(), line)?;
+    run_ottla_at(source.bootstrap(), &["produce", "orders"], "one\n")?;
+    wait_until("the copy", TIMEOUT, || files_below(bucket.path()).len() == 3)?;
+    wait_for_backup(&source, [("topics", 1), ("acls", 0), ("groups", 0)])?;
+    let backups = bucket.path().join("ottla-backups");
+    let mut objects = files_below(bucket.path());
+    objects.extend(files_below(&backups));
+    let node = Node::start(NodeKind::Ottla, with_default_access(options(&bucket)))?;
+    restore(&node, "--read-only")?;
+    wait_for_backup(&node, [("topics", 1), ("acls", 0), ("groups", 0)])?;
+
+    let line = format!("tier restore {} orders --yes", source.properties_file().display());
+    expect_failure(source.bootstrap(), &line, "this cluster's own objects")?;
+    ottla(node.bootstrap(), WITHOUT_ALTER)?;
+    expect_failure(node.bootstrap(), "topic trim orders --before 99 --yes", "OFFSET_OUT_OF_RANGE")?;
+    source.stop()?;
+    // The directory `away` stands for the right bucket.
+    let moved = |path: &std::path::PathBuf| away.path().join(path.file_name().unwrap_or_default());
+    objects.iter().rev().try_for_each(|path| std::fs::rename(path, moved(path)))?;
+    wait_until("the error", TIMEOUT, || node.output_tail().contains("nor a backup"))?;
+    objects.iter().try_for_each(|path| std::fs::rename(moved(path), path))?;
+    ensure!(ottla(node.bootstrap(), "consume orders --from-beginning --exit-at-end")? == "one\n");
+    Ok(())
+}
+
+/// Everything is allowed until a resource has an ACL.
+fn with_default_access(options: NodeOptions) -> NodeOptions {
+    with_authorizer(options)
+        .with_property("super.users", "")
+        .with_property("allow.everyone.if.no.acl.found", "true")
+}
+
+/// The node's own requests are anonymous too.
+const WITHOUT_ALTER: &str = "acl grant ANONYMOUS create describe cluster_action --cluster";
+
+#[test]
 fn importing_requires_the_alter_operation_on_the_cluster() -> Result<()> {
     let bucket = TempDir::new("bucket")?;
-    let options = with_authorizer(options(&bucket))
-        .with_property("super.users", "")
-        .with_property("allow.everyone.if.no.acl.found", "true");
-    // The node's own requests are anonymous too, and the controller has no ACLs to check yet.
-    let node = Node::start(NodeKind::Ottla, options)?;
-    ottla(node.bootstrap(), "acl grant ANONYMOUS create describe cluster_action --cluster")?;
+    let node = Node::start(NodeKind::Ottla, with_default_access(options(&bucket)))?;
+    ottla(node.bootstrap(), WITHOUT_ALTER)?;
     let line = "topic create stolen -c remote.storage.enable=true -c ottla.tier.source=secret-AAAAAAAAAAAAAAAAAAAAAQ";
     expect_failure(node.bootstrap(), line, "Alter operation on the cluster")?;
     ottla(node.bootstrap(), "topic create own -c remote.storage.enable=true").map(drop)

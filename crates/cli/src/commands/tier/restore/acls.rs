@@ -62,6 +62,13 @@ pub(super) async fn select(
     for (topic, principal) in unknown {
         terminal.warn(format!("{principal} has an ACL on topic {topic} that is not in the backup; revoke it if the other cluster has done so"));
     }
+    let restored: HashSet<_> = selected.iter().collect();
+    let copies = current.intersection(&narrowed).filter(|acl| !restored.contains(acl));
+    let copies: BTreeSet<_> =
+        copies.map(|acl| (&acl.resource_name, acl.principal.to_string())).collect();
+    for (topic, principal) in copies {
+        terminal.warn(format!("{principal} has an ACL on topic {topic} that repeats a prefixed or wildcard one; revoke it, or it stays in force when that one is revoked"));
+    }
     selected.retain(|acl| !current.contains(acl));
     Ok(selected)
 }

@@ -25,7 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PARTITIONS_PER_REQUEST: u32 = 5000;
 const ACLS_PER_REQUEST: usize = 1000;
 
-pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Result<Exit, Failure> {
+    let mut exit = Exit::Ok;
     // First, so that no topic exists without its ACLs.
     for acls in plan.acls.chunks(ACLS_PER_REQUEST) {
         admin
@@ -52,6 +53,7 @@ pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Resul
             topic.imports.keys().find(is_cut).filter(|_| topic.unfinished.is_some())
         {
             terminal.warn(format!("{}-{index} starts later than the bucket does; to get the earlier records, delete the topic and restore it again", topic.new.name));
+            exit = Exit::PartialFailure;
         }
     }
     let skipped = plan
@@ -73,7 +75,8 @@ pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Resul
             pluralize(lowered, "group")
         ));
     }
-    make_writable(admin, plan.topics.iter().filter(|it| it.action == Action::Restore)).await
+    make_writable(admin, plan.topics.iter().filter(|it| it.action == Action::Restore)).await?;
+    Ok(exit)
 }
 
 /// Moves the log start offsets to the source's. On a read-only topic, DeleteRecords also moves the end if necessary.

@@ -103,6 +103,15 @@ impl Source {
         }
         let backup =
             select_topics(backup.clone(), (&others, &prefix), manifests, &args.topics, terminal)?;
+        // A read-only topic in the other cluster may refer to this cluster's objects.
+        let is_own = |it: &String| split_directory(it).is_some_and(|(_, id)| own.contains(&id));
+        if let Some((name, _)) =
+            backup.topics.iter().find(|(_, topic)| topic.directories.iter().any(is_own))
+        {
+            let text = format!("topic {name} in the backup refers to this cluster's own objects");
+            let hint = "A cluster deletes the objects of its deleted topics, so those cannot be restored. Name only the other topics.";
+            return Err(Failure::new(Exit::Conflict, text).with_hint(hint));
+        }
         let mut source = Self { backup, listing };
         source.complete(store, &listed, args, terminal).await.map(|()| source)
     }
