@@ -142,6 +142,9 @@ impl BrokerClient {
         let request = FetchRequest {
             isolation_level: i8::from(isolation == Isolation::ReadCommitted),
             topics: positions.chunk_by(|a, b| a.0.topic_id == b.0.topic_id).map(topic).collect(),
+            // A remote read returns nothing until its download has finished.
+            min_bytes: 1,
+            max_wait_ms: if positions.len() == 1 { 20 } else { 0 },
             ..FetchRequest::default()
         };
         let response = self.send(&request).await?;

@@ -19,6 +19,7 @@ pub(super) enum Feature {
     Transactions,
     ShareConsumers,
     LargeRecords,
+    TieredStorage,
     Kill,
     KillAll,
     Restart,
@@ -36,11 +37,12 @@ pub(super) enum Feature {
     LostPartition,
     LostLogDirectory,
     SymlinkPartition,
+    StoreOutage,
 }
 
 pub(super) type Features = BTreeSet<Feature>;
 
-const NAMES: [(Feature, &str); 29] = [
+const NAMES: [(Feature, &str); 31] = [
     (Feature::DirectoryMoves, "directory-moves"),
     (Feature::Reassignments, "reassignments"),
     (Feature::Compaction, "compaction"),
@@ -53,6 +55,7 @@ const NAMES: [(Feature, &str); 29] = [
     (Feature::Transactions, "transactions"),
     (Feature::ShareConsumers, "share-consumers"),
     (Feature::LargeRecords, "large-records"),
+    (Feature::TieredStorage, "tiered-storage"),
     (Feature::Kill, "kill"),
     (Feature::KillAll, "kill-all"),
     (Feature::Restart, "restart"),
@@ -70,6 +73,7 @@ const NAMES: [(Feature, &str); 29] = [
     (Feature::LostPartition, "lost-partition"),
     (Feature::LostLogDirectory, "lost-log-directory"),
     (Feature::SymlinkPartition, "symlink-partition"),
+    (Feature::StoreOutage, "store-outage"),
 ];
 
 impl Feature {

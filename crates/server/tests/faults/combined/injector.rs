@@ -64,6 +64,7 @@ impl Injector {
                 }
             }
             Fault::Pause(node) => drop(nodes.signal_running(&[node], ProcessSignal::Pause)?),
+            Fault::StoreOutage => nodes.store.set_available(false)?,
             Fault::NetworkPartition { node, outbound, inbound } => {
                 self.partitioned.insert(node, (outbound, inbound));
                 self.update_links(nodes);
@@ -89,6 +90,7 @@ impl Injector {
             FaultEffect::Paused(node) => {
                 drop(nodes.signal_running(&[node], ProcessSignal::Continue)?)
             }
+            FaultEffect::StoreDown => nodes.store.set_available(true)?,
             FaultEffect::Partitioned(node) => {
                 self.partitioned.remove(&node);
                 self.update_links(nodes);

@@ -23,6 +23,7 @@ mod replicas;
 mod run;
 mod scaling;
 mod schedule;
+mod store;
 mod tampering;
 mod violation;
 mod workload;
@@ -42,7 +43,7 @@ const SHORT_RUNS: [(u64, u32, &str); 2] = [
     (
         1,
         3,
-        "reassignments,compaction,retention-time,add-partitions,config-changes,transactions,kill,network-partition,lost-partition",
+        "reassignments,compaction,retention-time,add-partitions,config-changes,transactions,tiered-storage,kill,network-partition,lost-partition,store-outage",
     ),
 ];
 

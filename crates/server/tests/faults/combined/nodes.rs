@@ -15,6 +15,7 @@ use ottla_types::{HostPort, NodeId};
 use super::disk::Disk;
 use super::feature::Feature;
 use super::plan::Plan;
+use super::store::Store;
 use super::violation::{Violation, ViolationKind};
 
 const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
@@ -53,6 +54,7 @@ pub(super) struct Nodes {
     // Field order is drop order: kill the processes, unmount the disks, then delete the directory.
     pub(super) processes: EmbeddedCluster,
     disks: BTreeMap<NodeId, Vec<Disk>>,
+    pub(super) store: Store,
     dir: TempDir,
     binary: PathBuf,
 }
@@ -63,7 +65,13 @@ impl Nodes {
         let dir = TempDir::new("faults")?;
         let processes =
             EmbeddedCluster::prepare(binary, plan.brokers, plan.controllers, dir.path())?;
-        let mut nodes = Self { processes, disks: BTreeMap::new(), dir, binary: binary.into() };
+        let mut nodes = Self {
+            processes,
+            disks: BTreeMap::new(),
+            store: Store::create(dir.path())?,
+            dir,
+            binary: binary.into(),
+        };
         // The workload alone never fills a disk of this size.
         let mebibytes = if plan.has(Feature::LargeRecords) { 768 } else { 384 };
         for node in plan.node_ids() {
@@ -122,6 +130,30 @@ impl Nodes {
         ensure!(
             result.code == Some(0),
             "formatting node {node} failed: {}{}",
+            result.stdout,
+            result.stderr
+        );
+        Ok(())
+    }
+
+    /// Fails if an object is missing, corrupt or orphaned, or an offset is in no segment.
+    pub(super) fn check_store(&self, broker: NodeId) -> Result<()> {
+        let mut command = Command::new(&self.binary);
+        command.args([
+            "tier",
+            "check",
+            "--checksums",
+            "-b",
+            &self.addresses()[&broker].to_string(),
+        ]);
+        let result = run_with_timeout(
+            command.arg(self.processes.properties_file(broker)),
+            "",
+            FORMAT_TIMEOUT,
+        )?;
+        ensure!(
+            result.code == Some(0),
+            "ottla tier check failed: {}{}",
             result.stdout,
             result.stderr
         );
@@ -210,6 +242,9 @@ impl Nodes {
         let mut file = std::fs::File::options().append(true).open(path)?;
         for (key, value) in CONFIGS.iter().chain(&plan.broker_configs) {
             writeln!(file, "{key}={value}")?;
+        }
+        if plan.has_store() {
+            write!(file, "{}", self.store.properties())?;
         }
         let keys = [
             "min.insync.replicas",

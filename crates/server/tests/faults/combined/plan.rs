@@ -68,6 +68,7 @@ pub(super) struct TopicPlan {
     /// Whether retention and DeleteRecords apply to the topic.
     pub(super) is_trimmed: bool,
     pub(super) is_recreated: bool,
+    pub(super) is_tiered: bool,
     pub(super) delete_retention_ms: Option<i64>,
     pub(super) configs: Vec<(&'static str, &'static str)>,
 }
@@ -120,6 +121,11 @@ impl Plan {
 
     pub(super) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// Whether the topics that are not compacted are tiered.
+    pub(super) fn has_store(&self) -> bool {
+        self.has(Feature::TieredStorage) || self.has(Feature::StoreOutage)
     }
 
     pub(super) fn broker_ids(&self) -> Vec<NodeId> {
@@ -188,6 +194,7 @@ impl Plan {
             is_compacted,
             is_trimmed,
             is_recreated,
+            is_tiered: self.has_store() && !is_compacted,
             delete_retention_ms: drops_tombstones.then_some(1000),
             configs,
         }
@@ -207,7 +214,8 @@ fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> F
     }
     let one_in = |feature: Feature| match feature {
         Feature::Kill => 2,
-        Feature::LargeRecords => 4,
+        Feature::LargeRecords | Feature::TieredStorage => 4,
+        Feature::StoreOutage => 6,
         _ if feature.reclaims_disk_space() => 8,
         _ if feature.is_fault() => 4,
         _ => 2,

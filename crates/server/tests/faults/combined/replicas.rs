@@ -26,11 +26,21 @@ pub(super) fn check_all(context: &Context, assignments: &[Assignment]) -> Result
     for Assignment { partition, replicas, .. } in assignments {
         let mut loaded = Vec::new();
         for broker in replicas {
-            let replica = load(
+            let mut replica = load(
                 *partition,
                 &find_partition_directory(*partition, &context.log_dirs[broker])?,
             )?;
-            context.checker().check_replica(&replica.read)?;
+            // The earlier records of a tiered topic are in the store, and were read through the leader.
+            if context.plan.topic(partition.topic).is_some_and(|topic| topic.is_tiered) {
+                context.add_to_counter(
+                    "offsets_not_local",
+                    usize::try_from(replica.read.range.start.0)?,
+                );
+                replica.read.log_start = Offset::ZERO;
+                context.checker().check_read(&replica.read)?;
+            } else {
+                context.checker().check_replica(&replica.read)?;
+            }
             loaded.push(replica);
         }
         // Replicas of a compacted topic may differ, because each broker compacts at different times.

@@ -77,6 +77,10 @@ impl Run {
             self.drain_share_group()?;
             self.nodes.check_no_panic()?;
         }
+        if context.plan.has_store() {
+            context.log("checking the object store");
+            self.nodes.check_store(context.members()[0])?;
+        }
         self.shut_down()?;
         replicas::check_all(&context, &assignments)
     }

@@ -111,6 +111,7 @@ pub(super) enum Fault {
         headroom: i64,
     },
     ConnectionFlood(NodeId),
+    StoreOutage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +129,7 @@ pub(super) enum Tampering {
     SymlinkPartitions,
 }
 
-/// The effect of a fault on one node, until it is healed.
+/// The effect of a fault, until it is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultEffect {
     Down(NodeId),
@@ -137,6 +138,7 @@ pub(super) enum FaultEffect {
     SlowDisk(NodeId),
     FullDisk(NodeId, usize),
     OutOfDescriptors(NodeId),
+    StoreDown,
 }
 
 impl LoadPattern {
@@ -158,6 +160,7 @@ impl Fault {
                 return nodes.iter().copied().map(FaultEffect::Down).collect();
             }
             Self::Pause(node) => FaultEffect::Paused(node),
+            Self::StoreOutage => FaultEffect::StoreDown,
             Self::NetworkPartition { node, .. } => FaultEffect::Partitioned(node),
             Self::SlowDisk { node, .. } => FaultEffect::SlowDisk(node),
             Self::FullDisk { node, disk, .. } => FaultEffect::FullDisk(node, disk),
@@ -302,6 +305,7 @@ impl PhaseGenerator<'_> {
         let disk = if is_broker { random.index(self.plan.log_dirs) } else { 0 };
         match feature {
             Feature::Pause => Fault::Pause(node),
+            Feature::StoreOutage => Fault::StoreOutage,
             Feature::NetworkPartition => {
                 use LinkState::{Held, Open, Reset};
                 let (outbound, inbound) =

@@ -60,6 +60,9 @@ pub(crate) async fn create_topic(context: &Context, topic: &TopicPlan) -> Result
     let mut configs = topic.configs.clone();
     configs.extend([("cleanup.policy", policy), ("min.insync.replicas", &min_isr)]);
     configs.extend(tombstones.as_deref().map(|ms| ("delete.retention.ms", ms)));
+    if topic.is_tiered {
+        configs.extend([("remote.storage.enable", "true"), ("local.retention.bytes", "1")]);
+    }
     let new = NewTopic {
         name: topic.name.to_owned(),
         partitions: Some(topic.partitions),

@@ -15,6 +15,7 @@ use crate::combined::checker::{Isolation, PartitionId, PartitionRead};
 use crate::combined::context::Context;
 
 const PARTITION_MAX_BYTES: i32 = 64 << 10;
+const PENDING_READS_MAX: u32 = 20;
 const SCAN_MAX_BYTES: i32 = 4 << 20;
 
 pub(super) async fn run(
@@ -71,6 +72,7 @@ pub(crate) async fn read_to_end(
 ) -> Result<PartitionRead> {
     let start = client.log_start(partition).await?;
     let mut read = empty_read(partition, format!("broker {}", client.node), isolation, start);
+    let mut pending_reads = if context.plan.has_store() { PENDING_READS_MAX } else { 0 };
     loop {
         let from = read.range.end;
         let response =
@@ -85,6 +87,10 @@ pub(crate) async fn read_to_end(
         let end = context.checker().committed_end(partition).to_wire().max(high_watermark);
         if end <= read.range.end.to_wire() {
             return Ok(read);
+        }
+        if from == read.range.end && 0 < pending_reads {
+            pending_reads -= 1;
+            continue;
         }
         ensure!(
             from < read.range.end,
