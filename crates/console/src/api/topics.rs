@@ -6,13 +6,16 @@ use ottla_cli::{Failure, require_topic};
 use ottla_cli_support::leader_requests::{PartitionResults, list_offsets};
 use ottla_client::{OffsetSpec, TopicMetadata};
 use ottla_codec::Str;
-use ottla_types::{NodeId, Offset, PartitionIndex};
+use ottla_types::{NodeId, Offset, PartitionIndex, Timestamp};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::cluster::replica_sizes;
 use super::{ApiResult, now_ms};
 use crate::session::Caller;
+
+/// The ListOffsets timestamp of the last offset in remote storage.
+const LATEST_TIERED: OffsetSpec = OffsetSpec::At(Timestamp(-5));
 
 type Offsets = PartitionResults<Option<Offset>>;
 
@@ -82,7 +85,8 @@ pub(super) async fn describe(session: &Caller<'_>, request: DescribeRequest) -> 
         topic.name.as_str(),
         topic.partitions.iter().map(|it| it.index).collect(),
     )]);
-    let (starts, ends, (mut sizes, _)) = tokio::join!(
+    let (copied, starts, ends, (mut sizes, _)) = tokio::join!(
+        list_offsets(client, topics, LATEST_TIERED, false),
         list_offsets(client, topics, OffsetSpec::Earliest, false),
         list_offsets(client, topics, OffsetSpec::Latest, false),
         // Sizes need a permission on the cluster, which a topic's users often lack. The page shows them as unknown.
@@ -107,6 +111,7 @@ pub(super) async fn describe(session: &Caller<'_>, request: DescribeRequest) -> 
         "atMs": now_ms(),
         "id": topic.id.to_string(),
         "internal": topic.internal,
+        "tiered": topic.partitions.iter().any(|it| offset_of(&copied, &topic.name, it.index).is_some()),
         "partitions": Vec::from_iter(partitions),
         "errors": Vec::from_iter(first_failure(&ends)),
     }))

@@ -1,6 +1,9 @@
 // The console of a three-node cluster under load.
 
 import assert from "node:assert/strict";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { after, before } from "node:test";
 import { browserTest, click, closeAll, fill, inspect, see, submit } from "./support/browser";
 import { startHangingTransaction } from "./support/hanging";
@@ -8,6 +11,7 @@ import { alterAndDeleteTopic, browseLikeAConsumer, resetOffsets } from "./suppor
 import { api, type Cluster, start, startConsole, startDev, startLoad, stop, until } from "./support/processes";
 
 let cluster: Cluster;
+const bucket = mkdtempSync(join(tmpdir(), "ottla-bucket-"));
 
 function consume(options: string): ReturnType<typeof start> {
   const child = start(["-b", cluster.bootstrap, "--timeout", "120", "consume", ...options.split(" ")]);
@@ -17,13 +21,21 @@ function consume(options: string): ReturnType<typeof start> {
 }
 
 before(async () => {
-  cluster = await startDev(["--nodes", "3"], ["transaction.partition.verification.enable=false"]);
+  cluster = await startDev(
+    ["--nodes", "3"],
+    [
+      "transaction.partition.verification.enable=false",
+      `ottla.tier.url=file://${bucket}`,
+      "rlmm.config.remote.log.metadata.topic.num.partitions=1",
+    ],
+  );
   await cluster.run("topic create orders --partitions 6 --replication-factor 3");
   startLoad(cluster.bootstrap, "orders");
   consume("orders --group shipping --client-id shipping-1");
   consume("orders --group shipping --client-id shipping-2");
 });
 after(closeAll);
+after(() => rmSync(bucket, { recursive: true, force: true }));
 
 browserTest("records are browsed, filtered and exported as a consumer reads them", (page) =>
   browseLikeAConsumer(page, cluster.console, cluster.run),
@@ -32,6 +44,20 @@ browserTest("offsets are reset after a preview", (page) => resetOffsets(page, cl
 browserTest("a topic is altered, trimmed and deleted", (page) =>
   alterAndDeleteTopic(page, cluster.console, cluster.run),
 );
+
+browserTest("a tiered topic shows its remote size and copy lag", async (page) => {
+  await cluster.run("topic create history --partitions 1 -c remote.storage.enable=true -c segment.bytes=1MiB");
+  for (let batch = 0; batch < 3; batch++) await cluster.run("produce history", `${"x".repeat(700_000)}\n`);
+  await until(
+    "the copies",
+    async () => JSON.parse(await cluster.run("tier status history --json"))[0].remote_segments === 2,
+  );
+  await page.goto(`${cluster.console}topic?name=history&tab=partitions`);
+  await click(page, "Tiered storage");
+  await see(page.getByRole("table"), /1\.3\d* MiB/);
+  await see(page, /Records not copied\s*1/);
+  await inspect(page, "tiering");
+});
 
 browserTest("a hanging transaction is found from the stuck group, and aborted", async (page) => {
   await cluster.run("topic create payments --replication-factor 3");

@@ -114,8 +114,22 @@ export interface Topic {
   atMs: number;
   id: string;
   internal: boolean;
+  /** Whether it has records in remote storage. */
+  tiered: boolean;
   partitions: Partition[];
   errors: Failure[];
+}
+
+/** A row of `ottla tier status`. */
+export interface TieredPartition {
+  partition: number;
+  start_offset: Int | null;
+  local_start_offset: Int | null;
+  last_copied_offset: Int | null;
+  end_offset: Int | null;
+  remote_segments: number;
+  missing_offsets: Int;
+  remote_bytes: number;
 }
 
 export interface GroupOffsets {

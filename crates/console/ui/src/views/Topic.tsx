@@ -29,6 +29,7 @@ import { GroupState } from "./Groups";
 import { Produce } from "./Produce";
 import { Reassign } from "./Reassignments";
 import { Records } from "./Records";
+import { Tiering } from "./Tiering";
 
 interface Props {
   name: string;
@@ -40,6 +41,7 @@ const TABS: [string, string][] = [
   ["partitions", "Partitions"],
   ["consumers", "Consumers"],
   ["configs", "Configs"],
+  ["tiering", "Tiered storage"],
 ];
 
 const recordsIn = (partitions: Partition[]): bigint => sum(partitions.map((it) => distance(it.start, it.end)));
@@ -88,13 +90,14 @@ export function TopicPage(): JSX.Element {
                 ["Replicas", count(topic.partitions[0]?.replicas.length)],
               ]}
             />
-            <Tabs page="topic" keep={{ name }} tabs={TABS} />
+            <Tabs page="topic" keep={{ name }} tabs={TABS.filter(([id]) => id !== "tiering" || topic.tiered)} />
             {tab === "records" && (
               <Records name={name} partitions={topic.partitions.length} isInternal={topic.internal} />
             )}
             {tab === "partitions" && <Partitions name={name} topic={topic} />}
             {tab === "consumers" && <Consumers name={name} />}
             {tab === "configs" && <Configs kind="topic" name={name} />}
+            {tab === "tiering" && <Tiering name={name} topic={topic} />}
           </>
         )}
       </Await>
