@@ -2,7 +2,8 @@
 //!
 //! Without an argument it runs the criterion benchmarks of individual layers. `compare` measures Ottla against Apache
 //! Kafka, `log` the segment log in isolation, `overload` a node beyond its capacity, `scale` how costs grow with the
-//! size of a cluster, and `cores` how throughput grows with the worker threads. Raw data is written to benches/runs.
+//! size of a cluster, `cores` how throughput grows with the worker threads, and `tiering` tiered storage.
+//! Raw data is written to benches/runs.
 
 mod compare;
 mod contestant;
@@ -22,6 +23,7 @@ mod raw_data;
 mod results;
 mod scale;
 mod scenarios;
+mod tiering;
 
 use anyhow::Result;
 
@@ -51,6 +53,8 @@ enum Benchmark {
     Scale(scale::Arguments),
     /// Measure one broker's throughput on this machine at 1, 2, 4, ... worker threads, and report what saturates.
     Cores(cores::Arguments),
+    /// Compare tiered storage with Kafka and Aiven's plugin, on a store with the latency of S3.
+    Tiering(tiering::Arguments),
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
@@ -64,6 +68,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Overload(arguments)) => overload::run(&workspace, arguments),
         Some(Benchmark::Log(arguments)) => log::run(&workspace, arguments),
         Some(Benchmark::Scale(arguments)) => scale::run(&workspace, arguments),
+        Some(Benchmark::Tiering(arguments)) => tiering::run(&workspace, arguments),
         Some(Benchmark::Cores(arguments)) => cores::run(&workspace, arguments),
     }
 }

@@ -138,7 +138,7 @@ fn parse_producer_summary(line: &str) -> Option<(u32, f64)> {
 }
 
 /// Like [`parse_producer_summary`]; the rate excludes the time to join the group.
-fn parse_consumer_summary(line: &str) -> Option<(u32, f64)> {
+pub(super) fn parse_consumer_summary(line: &str) -> Option<(u32, f64)> {
     let fields: Vec<&str> = line.split(", ").collect();
     Some((fields.get(4)?.parse().ok()?, parse_decimal(fields.get(9)?)?))
 }

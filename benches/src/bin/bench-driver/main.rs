@@ -10,6 +10,7 @@ mod client;
 mod delay_line;
 mod group_joins;
 mod overload;
+mod remote_segments;
 mod saturate;
 mod share_groups;
 
@@ -24,7 +25,10 @@ fn main() -> Result<()> {
         ["joins", rest @ ..] => group_joins::run(rest),
         ["overload", rest @ ..] => overload::run(rest),
         ["queues", rest @ ..] => share_groups::run(rest),
+        ["remote-segments", rest @ ..] => remote_segments::run(rest),
         ["saturate", rest @ ..] => saturate::run(rest),
-        _ => bail!("usage: bench-driver baseline|delay|joins|overload|queues|saturate ..."),
+        _ => bail!(
+            "usage: bench-driver baseline|delay|joins|overload|queues|remote-segments|saturate ..."
+        ),
     }
 }
