@@ -48,7 +48,7 @@ impl<S: Storage> PartitionLog<S> {
         now: WallTime,
     ) -> Result<Self, OpenError> {
         let location = LogLocation { storage, dir };
-        check_no_existing_log(&location, topic_id, start)?;
+        let is_new = !check_no_existing_log(&location, topic_id, start)?;
         let create_files = || -> io::Result<_> {
             location.storage.create_dir(&location.dir)?;
             if let Some(id) = topic_id {
@@ -60,7 +60,14 @@ impl<S: Storage> PartitionLog<S> {
         let segment = create_files().map_err(|source| match source.kind() {
             // The directory's name is taken by a symbolic link whose target is missing.
             io::ErrorKind::AlreadyExists => OpenError::Exists { path: location.dir.clone() },
-            _ => OpenError::Disk { path: location.dir.clone(), source },
+            _ => {
+                // A retry may choose another log directory, and Kafka refuses to start if two have the partition. If this
+                // fails too, the next startup renames the leftover.
+                if is_new {
+                    let _ = location.storage.remove_dir_all(&location.dir);
+                }
+                OpenError::Disk { path: location.dir.clone(), source }
+            }
         })?;
         Ok(Self::from_parts(LogParts {
             location,
@@ -84,15 +91,16 @@ impl<S: Storage> PartitionLog<S> {
     }
 }
 
-/// Checks that the directory contains nothing but the leftovers of an earlier attempt to create the same log.
+/// Checks that the directory contains nothing but the leftovers of an earlier attempt to create the same log. Returns
+/// whether it exists.
 fn check_no_existing_log<S: Storage>(
     location: &LogLocation<S>,
     topic_id: Option<TopicId>,
     start: Offset,
-) -> Result<(), OpenError> {
+) -> Result<bool, OpenError> {
     let disk_error = |source| OpenError::Disk { path: location.dir.clone(), source };
     let entries = match if_exists(location.storage.list(&location.dir)) {
-        Ok(None) => return Ok(()),
+        Ok(None) => return Ok(false),
         Ok(Some(entries)) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
             return Err(OpenError::Exists { path: location.dir.clone() });
@@ -111,7 +119,7 @@ fn check_no_existing_log<S: Storage>(
     }
     match entries.into_iter().find(|entry| shows_prior_use(entry, start)) {
         Some(entry) => Err(OpenError::Exists { path: entry.path }),
-        None => Ok(()),
+        None => Ok(true),
     }
 }
 

@@ -63,8 +63,9 @@ fn creation_can_be_retried_after_disk_full_at_any_call() {
     for call in 1..12 {
         let storage = Arc::new(SimStorage::new());
         storage.inject(Fault::any().nth(call).disk_full().after_bytes(15));
-        drop(create(&storage, 1));
+        let is_created = create(&storage, 1).is_ok();
         storage.clear_faults();
+        assert_eq!(storage.list(Path::new(DIR)).is_ok(), is_created, "call {call}");
         append(&mut create(&storage, 1).unwrap(), "first");
     }
 }
