@@ -311,7 +311,10 @@ impl<S: Storage> ReplicaManager<S> {
     ) {
         let mut configs = PartitionConfigCache::default();
         let mut set = |partition: Arc<Partition<S>>| {
-            if !self.defer_if_stuck(&partition) {
+            // Configs belong to a name. A deleted topic keeps its own until its partitions are removed, or it would lose
+            // its remote records first, and report a later log start offset.
+            if image.topic_by_id(partition.topic_id()).is_some() && !self.defer_if_stuck(&partition)
+            {
                 partition.set_config(configs.for_topic(&self.node, image, partition.topic()));
             }
         };

@@ -46,7 +46,9 @@ impl<S: Storage> ReplicaManager<S> {
             !is_stuck
         });
         let mut configs = PartitionConfigCache::default();
-        for partition in outdated.into_iter().filter_map(|id| self.partitions.by_id(id)) {
+        let outdated =
+            outdated.into_iter().filter(|(topic, _)| image.topic_by_id(*topic).is_some());
+        for partition in outdated.filter_map(|id| self.partitions.by_id(id)) {
             if !self.defer_if_stuck(&partition) {
                 partition.set_config(configs.for_topic(&self.node, image, partition.topic()));
                 let inactive = image.brokers().values().filter(|broker| !broker.is_active());
