@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// Options of `cargo xtask bench tiering`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Number of measured rounds. Kafka first gets one more, to warm up.
+    /// Number of measured rounds. Kafka first gets one more, to warm up. With 0, only the scale tests run.
     #[arg(long, default_value_t = 3)]
     rounds: u32,
     /// Measure only Ottla, and save nothing.
@@ -55,7 +55,9 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
             runs.push(json!({"contestant": name, "metric": metric, "values": values}));
         }
     };
-    for name in [OTTLA, KAFKA].into_iter().take(if arguments.only_ottla { 1 } else { 2 }) {
+    let is_measured =
+        |name: &&str| 0 < arguments.rounds && (*name == OTTLA || !arguments.only_ottla);
+    for name in [OTTLA, KAFKA].into_iter().filter(is_measured) {
         let (bucket, broker) = (TempDir::new("bucket")?, Broker { name, binary: None });
         let contestant = Contestant::start(&broker, 1, options(bucket.path(), &shim))?;
         let mut samples = Samples::new();

@@ -19,7 +19,7 @@ pub(super) fn measure(driver: &Driver, options: NodeOptions) -> Result<Samples> 
     let http = format!("127.0.0.1:{}", free_port()?);
     let options = options
         .with_property("ottla.http.listener", &http)
-        // Every remote read then waits for all metadata records.
+        // A read of the newest segment then waits for all metadata records.
         .with_property("rlmm.config.remote.log.metadata.topic.num.partitions", "1");
     let start = || Contestant::start(&Broker { name: OTTLA, binary: None }, 1, options.clone());
     let mut samples = Samples::new();
@@ -37,10 +37,12 @@ pub(super) fn measure(driver: &Driver, options: NodeOptions) -> Result<Samples> 
     eprintln!("{OTTLA}: a million metadata records");
     // Otherwise the segments of the topic that does not exist would be deleted.
     new.nodes[0].set_property("log.segment.delete.delay.ms", "3600000")?;
-    let (seconds, resident) = restart_and_read(&mut new)?;
+    let (seconds, resident) = restart_and_read(&mut new, "wide")?;
     add("start to first remote record, s", seconds);
     driver.run(&["remote-segments", &new.bootstrap, &SEGMENTS.to_string()])?;
-    let (seconds, grown) = restart_and_read(&mut new)?;
+    fill(&new, "newest", 1, 1)?;
+    copy(&new, "newest")?;
+    let (seconds, grown) = restart_and_read(&mut new, "newest")?;
     add("the same with 1,000,000 metadata records, s", seconds);
     add("memory per remote segment, bytes", (grown - resident) / f64::from(SEGMENTS));
     drop(new);
@@ -69,11 +71,11 @@ pub(super) fn measure(driver: &Driver, options: NodeOptions) -> Result<Samples> 
 
 /// Returns the seconds from the start of the process to the first remote record, and the resident bytes after that.
 #[allow(clippy::cast_precision_loss, reason = "measurements")]
-fn restart_and_read(contestant: &mut Contestant) -> Result<(f64, f64)> {
+fn restart_and_read(contestant: &mut Contestant, topic: &str) -> Result<(f64, f64)> {
     contestant.nodes[0].stop()?;
     let started = Instant::now();
     contestant.nodes[0].start_as(NodeKind::Ottla)?;
-    ottla(contestant, "consume wide --from-beginning --partition 0 --count 1")?;
+    ottla(contestant, &format!("consume {topic} --from-beginning --partition 0 --count 1"))?;
     let seconds = started.elapsed().as_secs_f64();
     std::thread::sleep(IDLE_TIME / 2);
     Ok((seconds, contestant.nodes[0].usage()?.resident as f64))
