@@ -10,15 +10,15 @@ pub(super) const KEYS: &[Key] = &[
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
     string("ottla.tier.url").default_null()
-        .doc("Enables tiered storage in this store: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or \
-             file:///DIRECTORY if all brokers share it."),
+        .doc("Enables tiered storage in s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or a shared \
+             file:///DIRECTORY."),
     long("ottla.tier.cache.bytes").default_to("268435456").at_least(16_777_216)
         .doc("The memory for caching remote segments and their indexes."),
     long("ottla.tier.read.ahead.bytes").default_to("33554432").at_least(0)
         .doc("How far ahead of a sequential consumer remote segments are downloaded, if the cache has space."),
     long("ottla.tier.backup.interval.ms").default_to("60000").at_least(0)
-        .doc("How often group offsets and log start offsets are saved in the store, for `ottla tier restore`; 0 saves \
-             nothing, not even topics and ACLs."),
+        .doc("How often offsets are saved in the store for `ottla tier restore`; 0 saves nothing, not even topics and \
+             ACLs."),
     string("ottla.tier.ca.location").default_null()
         .doc("A PEM file with the CAs of the object store. By default, the system's trust store is used."),
     long("ottla.tier.upload.timeout.ms").default_to("300000").at_least(0).internal()

@@ -46,13 +46,13 @@ browserTest("a topic is altered, trimmed and deleted", (page) =>
 );
 
 browserTest("a tiered topic shows its remote size and copy lag", async (page) => {
-  await cluster.run("topic create history --partitions 1 -c remote.storage.enable=true -c segment.bytes=1MiB");
-  for (let batch = 0; batch < 3; batch++) await cluster.run("produce history", `${"x".repeat(700_000)}\n`);
+  await cluster.run("topic create cold --partitions 1 -c remote.storage.enable=true -c segment.bytes=1MiB");
+  for (let batch = 0; batch < 3; batch++) await cluster.run("produce cold", `${"x".repeat(700_000)}\n`);
   await until(
     "the copies",
-    async () => JSON.parse(await cluster.run("tier status history --json"))[0].remote_segments === 2,
+    async () => JSON.parse(await cluster.run("tier status cold --json"))[0].remote_segments === 2,
   );
-  await page.goto(`${cluster.console}topic?name=history&tab=partitions`);
+  await page.goto(`${cluster.console}topic?name=cold&tab=partitions`);
   await click(page, "Tiered storage");
   await see(page.getByRole("table"), /1\.3\d* MiB/);
   await see(page, /Records not copied\s*1/);
