@@ -43,7 +43,7 @@ pub(super) async fn select(
         Err(error) if error.code() != Some(ErrorCode::SecurityDisabled) => return Err(error.into()),
         Err(_) if selected.is_empty() => return Ok(selected),
         Err(_) => {
-            let text = "the backup has ACLs, but this cluster has no authorizer, so anybody could read the topics";
+            let text = "the backup has ACLs, but this cluster has no authorizer, so any client could read the topics";
             return Err(Failure::new(Exit::Conflict, text)
                 .with_hint("Set authorizer.class.name, or use --skip-acls."));
         }
