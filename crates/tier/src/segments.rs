@@ -3,7 +3,7 @@
 //! Replicas roll their segments at different offsets, so segments that different leaders have copied overlap. After an
 //! unclean election, several segments may also hold different records at the same offset.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use ottla_types::{LeaderEpoch, Offset, Uuid};
@@ -21,6 +21,9 @@ pub struct PartitionSegments {
     /// The largest number of offsets that a segment has had. Bounds the search for overlapping segments.
     offsets_max: u64,
     deleted_to: Offset,
+    /// Deleted copies that overlap a remaining segment, by start offset and id. They may show that an unclean election
+    /// has discarded its records.
+    overlapping_deleted: BTreeMap<(Offset, Uuid), RemoteSegment>,
     version: u64,
 }
 
@@ -66,6 +69,7 @@ impl PartitionSegments {
                 let is_expiring = SegmentState::CopyFinished < state && is_first();
                 let found = self.segments.get_mut(at).filter(|it| it.state.may_become(state));
                 let Some(segment) = found else { return false };
+                let deleted = (state == SegmentState::DeleteStarted).then(|| segment.clone());
                 if segment.is_finished() && is_expiring {
                     self.deleted_to = self.deleted_to.max(segment.offsets.end);
                 }
@@ -75,10 +79,33 @@ impl PartitionSegments {
                 if state == SegmentState::DeleteFinished {
                     self.segments.remove(at);
                 }
+                deleted.into_iter().for_each(|segment| self.remember_deleted(segment));
             }
         }
         self.version += 1;
         true
+    }
+
+    /// Takes a segment whose deletion has started, in its previous state.
+    fn remember_deleted(&mut self, segment: RemoteSegment) {
+        let is_orphaned = |deleted: &&RemoteSegment| {
+            self.overlapping(deleted.offsets.clone())
+                .all(|it| SegmentState::DeleteStarted <= it.state)
+        };
+        let key = |it: &RemoteSegment| (it.offsets.start, it.id);
+        let orphaned: Vec<_> =
+            self.deleted_near(&segment.offsets).filter(is_orphaned).map(key).collect();
+        if segment.is_finished() && !is_orphaned(&&segment) {
+            self.overlapping_deleted.insert(key(&segment), segment);
+        }
+        orphaned.iter().for_each(|key| drop(self.overlapping_deleted.remove(key)));
+    }
+
+    /// The remembered deleted segments that may overlap `offsets`.
+    fn deleted_near(&self, offsets: &Range<Offset>) -> impl Iterator<Item = &RemoteSegment> {
+        let first = Offset(offsets.start.0.saturating_sub(self.offsets_max));
+        let keys = (first, Uuid::ZERO)..(offsets.end, Uuid::ZERO);
+        self.overlapping_deleted.range(keys).map(|(_, segment)| segment)
     }
 
     /// Searches from both ends, because copies finish at the end and deletions happen at the start.
@@ -115,11 +142,27 @@ impl PartitionSegments {
 
     /// The finished segments that have this offset, in any lineage.
     fn containing(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
-        let after = self.segments.partition_point(|it| it.offsets.start <= offset);
+        self.overlapping(offset..offset.plus(1)).filter(|it| it.is_finished())
+    }
+
+    fn overlapping(&self, offsets: Range<Offset>) -> impl Iterator<Item = &RemoteSegment> {
+        let after = self.segments.partition_point(|it| it.offsets.start < offsets.end);
         let earlier = self.segments.range(..after).rev();
         earlier
-            .take_while(move |it| offset.since(it.offsets.start) < self.offsets_max)
-            .filter(move |it| it.is_finished() && offset < it.offsets.end)
+            .take_while(move |it| offsets.start < it.offsets.start.plus(self.offsets_max))
+            .filter(move |it| offsets.start < it.offsets.end)
+    }
+
+    /// The leader epoch before `offset` in a log that has `epoch` at `offset`, if a deleted segment proves it.
+    fn deleted_epoch_before(&self, offset: Offset, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+        self.deleted_near(&(offset..offset)).find_map(|segment| {
+            let epoch_of = |offset: Offset| {
+                let found = epoch_at(segment.epochs(), offset);
+                found.filter(|_| offset < segment.offsets.end).map(|(epoch, _)| epoch)
+            };
+            epoch_of(Offset(offset.0.checked_sub(1)?))
+                .filter(|before| *before == epoch || epoch_of(offset) == Some(epoch))
+        })
     }
 
     /// The segment from which to read `offset`, with the offsets that it holds from there on. Prefers a segment that
@@ -179,13 +222,16 @@ impl PartitionSegments {
         let mut next_epoch = lineage.first().map(|(epoch, _)| epoch);
         while from < start {
             let last = Offset(start.0 - 1);
+            let proven = next_epoch.and_then(|next| self.deleted_epoch_before(start, next));
             let candidates = self.containing(last).filter_map(|segment| {
                 let (epoch, _) = epoch_at(segment.epochs(), last)
                     .filter(|(epoch, _)| *epoch != DISCARDED_EPOCH || !segment.is_imported())?;
                 let overlapping =
                     epoch_at(segment.epochs(), start).filter(|_| start < segment.offsets.end);
                 let agrees = overlapping.is_some_and(|(other, _)| Some(other) == next_epoch);
-                next_epoch.is_none_or(|next| epoch <= next).then_some((agrees, epoch, segment))
+                let fits = next_epoch.is_none_or(|next| epoch <= next)
+                    && proven.is_none_or(|proven| epoch == proven);
+                fits.then_some((agrees, epoch, segment))
             });
             let Some((.., segment)) = candidates.max_by_key(|it| (it.0, it.1)) else { break };
             for &(epoch, first) in segment.epochs().iter().rev().filter(|(_, first)| *first <= last)

@@ -222,6 +222,24 @@ fn lost_leader_epochs_are_restored_from_the_catalog() {
 }
 
 #[test]
+fn outdated_log_start_offset_does_not_revive_discarded_records() {
+    let mut fixture = Fixture::new();
+    fixture.restart(fixture.storage.kill());
+    fixture.append_segments(3, 10, 30);
+    fixture.tier();
+    fixture.replica.delete_records(Offset(10)).unwrap();
+    let plan = fixture.plan();
+    fixture.add_foreign(0..15, &[(0, 0)], 1);
+    fixture.delete(&plan).unwrap();
+    fixture.append_segments(1, 10, 30);
+    fixture.log().flush().unwrap();
+    // The leader epochs start at offset 10, but the checkpoint of the log start offset is lost.
+    fixture.restart(fixture.storage.kill());
+    assert_eq!(fixture.log().log_start_offset(), Offset(0));
+    assert_eq!(fixture.plan().log_start, Some(Offset(10)));
+}
+
+#[test]
 fn deleted_records_that_were_never_copied_leave_no_gap_after_a_crash() {
     let (mut fixture, _) = four_segments();
     fixture.append_segments(3, 10, 30);
