@@ -16,7 +16,7 @@ use crate::format::{
 };
 use crate::producer::ProducerStateManager;
 use crate::segment::{LogLocation, Segment};
-use crate::storage::{DirEntry, Storage, StorageFile as _, if_exists};
+use crate::storage::{DirEntry, Shortage, Storage, StorageFile as _, if_exists};
 
 impl<S: Storage> PartitionLog<S> {
     /// Creates an empty log that starts at offset `start`, in a new directory under `parent`. Nothing is synced: the
@@ -61,11 +61,7 @@ impl<S: Storage> PartitionLog<S> {
             // The directory's name is taken by a symbolic link whose target is missing.
             io::ErrorKind::AlreadyExists => OpenError::Exists { path: location.dir.clone() },
             _ => {
-                // A retry may choose another log directory, and Kafka refuses to start if two have the partition. If this
-                // fails too, the next startup renames the leftover.
-                if is_new {
-                    let _ = location.storage.remove_dir_all(&location.dir);
-                }
+                let source = if is_new { remove_failed_log(&location, source) } else { source };
                 OpenError::Disk { path: location.dir.clone(), source }
             }
         })?;
@@ -88,6 +84,24 @@ impl<S: Storage> PartitionLog<S> {
             closed_at: None,
             end_unverified: false,
         }))
+    }
+}
+
+/// Removes the directory of a log whose creation failed with `cause`. A retry may choose another log directory, and Kafka
+/// refuses to start if two have the partition. If this fails too, the next startup renames the leftover.
+fn remove_failed_log<S: Storage>(location: &LogLocation<S>, cause: io::Error) -> io::Error {
+    match location.storage.remove_dir_all(&location.dir) {
+        // A shortage of descriptors is recognized by its error number, which a new error would lose.
+        Err(error)
+            if error.kind() != io::ErrorKind::NotFound
+                && Shortage::of(&cause) != Some(Shortage::Descriptors) =>
+        {
+            io::Error::new(
+                cause.kind(),
+                format!("{cause}; failed to remove the directory: {error}"),
+            )
+        }
+        _ => cause,
     }
 }
 
