@@ -231,16 +231,7 @@ pub(super) async fn run(
     let exit = find_gaps(&topics, [&starts, &local_starts], after, &mut problems, terminal);
     let (backup, objects) =
         (store.examine_backup(&topics, &listed, &mut problems).await?, listed.len());
-    for key in
-        all_segments(after).flat_map(|(partition, it)| store.layout.keys(partition, it).all())
-    {
-        listed.remove(&key);
-    }
-    for key in listed.into_iter().filter(|key| SUFFIXES.iter().any(|it| key.ends_with(it))) {
-        if store.exists(&key).await? {
-            problems.push(Problem { kind: Kind::Orphan, partition: None, detail: key });
-        }
-    }
+    problems.extend(find_orphans(store, after, listed).await?);
     let report = Report {
         segments: finished().count(),
         bytes,
@@ -254,6 +245,24 @@ pub(super) async fn run(
         terminal.info("Before you delete anything, check that the file has the brokers' bucket and key prefix. If offsets are in no segment, their records may be in the orphaned objects.");
     }
     Ok(if report.problems.is_empty() { exit } else { Exit::Unhealthy })
+}
+
+/// The listed objects that belong to no segment, and still exist.
+async fn find_orphans(
+    store: &Store,
+    catalog: &Catalog,
+    mut listed: BTreeSet<String>,
+) -> Result<Vec<Problem>, Failure> {
+    for (partition, segment) in all_segments(catalog) {
+        store.layout.keys(partition, segment).all().iter().for_each(|key| _ = listed.remove(key));
+    }
+    let mut orphans = Vec::new();
+    for key in listed.into_iter().filter(|key| SUFFIXES.iter().any(|it| key.ends_with(it))) {
+        if store.exists(&key).await? {
+            orphans.push(Problem { kind: Kind::Orphan, partition: None, detail: key });
+        }
+    }
+    Ok(orphans)
 }
 
 /// Adds the offsets that are neither local nor in a segment. `starts` are the log start offsets and the local ones.

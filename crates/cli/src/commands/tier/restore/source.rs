@@ -243,7 +243,6 @@ fn select_topics(
         (None, []) => others.iter().map(|(name, _)| (*name).to_owned()).collect(),
         (_, names) => names.iter().cloned().collect::<BTreeSet<_>>(),
     };
-    let hint = "Without topic names, --dry-run shows what the bucket has.";
     let mut backup = backup.unwrap_or_default();
     let saved = std::mem::take(&mut backup.topics);
     for name in names {
@@ -260,36 +259,33 @@ fn select_topics(
                 ((*topic).to_owned(), topic_without_backup(directory, manifests))
             }
             (None, []) => {
-                let nearest = ottla_config::nearest(
-                    &name,
-                    saved.keys().map(String::as_str).chain(others.iter().map(|it| it.0)),
-                );
-                let hint = nearest
-                    .map_or_else(|| hint.to_owned(), |nearest| format!("Did you mean {nearest}?"));
-                return Err(Failure::new(
-                    Exit::NotFound,
-                    format!(
-                        "topic {name} is neither in the backup nor in the bucket under {prefix:?}"
-                    ),
-                )
-                .with_hint(hint));
+                let known = saved.keys().map(String::as_str).chain(others.iter().map(|it| it.0));
+                return Err(unknown_topic(&name, known, prefix));
             }
             (None, several) => {
                 let directories: Vec<_> =
                     several.iter().map(|(_, directory)| short_name(directory)).collect();
-                let hint = format!(
-                    "Name one of their directories instead: {}.",
-                    format_list(&directories)
-                );
-                return Err(Failure::usage(format!(
-                    "the bucket has several topics with the name {name}"
-                ))
-                .with_hint(hint));
+                return Err(ambiguous_topic(&name, &directories));
             }
         };
         backup.topics.insert(name, topic);
     }
     Ok(backup)
+}
+
+fn unknown_topic<'a>(name: &str, known: impl Iterator<Item = &'a str>, prefix: &str) -> Failure {
+    let hint = match ottla_config::nearest(name, known) {
+        Some(nearest) => format!("Did you mean {nearest}?"),
+        None => "Without topic names, --dry-run shows what the bucket has.".to_owned(),
+    };
+    let message =
+        format!("topic {name} is neither in the backup nor in the bucket under {prefix:?}");
+    Failure::new(Exit::NotFound, message).with_hint(hint)
+}
+
+fn ambiguous_topic(name: &str, directories: &[String]) -> Failure {
+    let hint = format!("Name one of their directories instead: {}.", format_list(directories));
+    Failure::usage(format!("the bucket has several topics with the name {name}")).with_hint(hint)
 }
 
 fn topic_without_backup(directory: &str, manifests: &Manifests) -> TopicBackup {
