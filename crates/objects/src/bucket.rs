@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use object_store::local::LocalFileSystem;
-use object_store::{Attribute, Attributes, GetOptions, PutOptions};
+use object_store::{Attribute, Attributes, GetOptions, GetResult, GetResultPayload, PutOptions};
 use ottla_config::BucketConfig;
 use ottla_tier::{ObjectStore, StoreError};
 
-use crate::directory::Directory;
+use crate::directory::{Directory, read_file};
 use crate::errors::{parse_key, to_failure, to_store_error};
 use crate::{BucketUpload, Environment, azure, gcs, s3};
 
@@ -128,8 +128,15 @@ impl ObjectStore for Bucket {
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
         let (path, options) = (parse_key(key)?, GetOptions::new().with_range(range));
-        let read = async { self.store.get_opts(&path, options).await?.bytes().await };
-        read.await.map_err(|error| to_store_error(key, &error))
+        let to_error = |error| to_store_error(key, &error);
+        match self.store.get_opts(&path, options).await.map_err(to_error)? {
+            GetResult { payload: GetResultPayload::File(file, _), range, .. } => {
+                read_file(file, range)
+                    .await
+                    .map_err(|error| StoreError::Failed(format!("failed to read {key}: {error}")))
+            }
+            response => response.bytes().await.map_err(to_error),
+        }
     }
 
     fn start_upload(&self, key: &str) -> BucketUpload {

@@ -1,8 +1,11 @@
-//! What a directory needs beyond `object_store`: a check that it is still there, and removal of unfinished files.
+//! What a directory needs beyond `object_store`: a check that it is still there, fast reads, and removal of unfinished
+//! files.
 
-use std::os::unix::fs::MetadataExt as _;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use ottla_tier::StoreError;
 
 #[derive(Clone, Debug)]
@@ -14,6 +17,18 @@ pub(crate) struct Directory {
 
 fn identity(root: &Path) -> Option<(u64, u64)> {
     std::fs::metadata(root).ok().filter(|it| it.is_dir()).map(|it| (it.dev(), it.ino()))
+}
+
+/// Reads a range of an object's file. `object_store` is optimized for size, and would clear its buffer byte by byte, which
+/// takes a third of a replay's CPU time.
+pub(crate) async fn read_file(file: std::fs::File, range: Range<u64>) -> std::io::Result<Bytes> {
+    let read = move || {
+        let len = usize::try_from(range.end - range.start).map_err(std::io::Error::other)?;
+        let mut bytes = vec![0; len];
+        file.read_exact_at(&mut bytes, range.start)?;
+        Ok(bytes.into())
+    };
+    tokio::task::spawn_blocking(read).await?
 }
 
 impl Directory {

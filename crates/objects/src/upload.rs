@@ -1,7 +1,9 @@
 //! Writes an object with one request or, if it is large, in parts of equal size.
 
-use bytes::{Bytes, BytesMut};
-use object_store::{MultipartUpload, ObjectStoreExt as _, PutMultipartOptions, PutOptions};
+use bytes::Bytes;
+use object_store::{
+    MultipartUpload, ObjectStoreExt as _, PutMultipartOptions, PutOptions, PutPayload,
+};
 use ottla_tier::{StoreError, Upload};
 use tokio::task::JoinSet;
 
@@ -16,7 +18,9 @@ const CONCURRENT_PARTS: usize = 3;
 pub struct BucketUpload {
     bucket: Bucket,
     key: String,
-    part: BytesMut,
+    /// The pieces of the next part, and their size.
+    part: Vec<Bytes>,
+    part_bytes: usize,
     written: u64,
     multipart: Option<Box<dyn MultipartUpload>>,
     sending: JoinSet<object_store::Result<()>>,
@@ -27,15 +31,22 @@ impl BucketUpload {
         Self {
             bucket,
             key: key.to_owned(),
-            part: BytesMut::new(),
+            part: Vec::new(),
+            part_bytes: 0,
             written: 0,
             multipart: None,
             sending: JoinSet::new(),
         }
     }
 
+    fn take_part(&mut self) -> PutPayload {
+        self.part_bytes = 0;
+        self.part.drain(..).collect()
+    }
+
     async fn send_part(&mut self) -> Result<(), StoreError> {
         self.wait_until_sending_at_most(CONCURRENT_PARTS - 1).await?;
+        let part = self.take_part();
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
             none => {
@@ -48,7 +59,7 @@ impl BucketUpload {
                 none.insert(started.map_err(|error| to_failure(&error))?)
             }
         };
-        self.sending.spawn(multipart.put_part(std::mem::take(&mut self.part).freeze().into()));
+        self.sending.spawn(multipart.put_part(part));
         Ok(())
     }
 
@@ -66,13 +77,13 @@ impl BucketUpload {
 impl Upload for BucketUpload {
     async fn write(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
         while !bytes.is_empty() {
-            if self.part.len() == self.bucket.part_bytes {
+            if self.part_bytes == self.bucket.part_bytes {
                 self.send_part().await?;
-                self.part.reserve(self.bucket.part_bytes);
             }
-            let fitting = bytes.split_to(bytes.len().min(self.bucket.part_bytes - self.part.len()));
-            self.part.extend_from_slice(&fitting);
+            let fitting = bytes.split_to(bytes.len().min(self.bucket.part_bytes - self.part_bytes));
+            self.part_bytes += fitting.len();
             self.written += fitting.len() as u64;
+            self.part.push(fitting);
         }
         Ok(())
     }
@@ -82,8 +93,8 @@ impl Upload for BucketUpload {
         self.bucket.check_directory().await?;
         if self.multipart.is_none() {
             let (bytes, options) =
-                (std::mem::take(&mut self.part), PutOptions::from(self.bucket.attributes.clone()));
-            let put = self.bucket.store.put_opts(&path, bytes.freeze().into(), options).await;
+                (self.take_part(), PutOptions::from(self.bucket.attributes.clone()));
+            let put = self.bucket.store.put_opts(&path, bytes, options).await;
             put.map_err(|error| to_failure(&error))?;
             // The directory may have been unmounted since the last check.
             return self.bucket.check_directory().await;

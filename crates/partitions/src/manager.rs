@@ -383,3 +383,27 @@ impl<S: Storage> ReplicaManager<S> {
         Some((NodeId::option_to_wire(newest.0), LeaderEpoch::to_wire(newest.1)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::TieringSettings;
+    use crate::testing::{empty_manager, partition_config, standalone_partition};
+
+    #[tokio::test]
+    async fn deleted_topic_keeps_its_configs_until_it_is_removed() {
+        let (dir, durability) =
+            (ottla_testkit::TempDir::new("deleted").unwrap(), ottla_replica::Durability::Fsync);
+        let name = ottla_types::TopicPartition::parse("orders-0").unwrap();
+        let standalone = standalone_partition(dir.path(), name, durability);
+        let (mut config, mut policy) =
+            (partition_config(durability), ottla_tier::Policy::default());
+        policy.mode = ottla_tier::Mode::ReadOnly;
+        config.tiering = Some(TieringSettings { local: Default::default(), policy });
+        standalone.partition.set_config(Arc::new(config));
+        let (manager, image) = (empty_manager(), ClusterImage::new());
+        manager.partitions.insert(standalone.partition.clone());
+        manager.apply_configs(&ImageDelta::between(&image, &image), &image, true);
+        assert!(standalone.partition.is_read_only());
+    }
+}

@@ -21,6 +21,7 @@ mod lock;
 mod mapped_file;
 mod memory;
 mod port;
+mod priority;
 mod process;
 mod random;
 mod service;
@@ -40,6 +41,7 @@ pub use lock::lock_exclusive;
 pub use mapped_file::MappedFile;
 pub use memory::{limit_retained_memory, memory_max, release_free_memory};
 pub use port::{ConnectionOwner, PortHolder, find_connection_owner, port_holder};
+pub use priority::lower_thread_priority;
 pub use process::{
     OpenFiles, ProcessUsage, is_near_open_files_max, mappings_max, open_files, open_files_max,
     process_usage, raise_open_files_max,

@@ -104,12 +104,25 @@ pub struct ReadRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RemoteRecords {
-    /// The batches. Empty if none fits, or if the offsets up to `next_offset` have no records.
-    pub records: Bytes,
+    /// The batches, as slices of cached blocks: a batch may span several. Empty if none fits, or if the offsets up to
+    /// `next_offset` have no records.
+    pub parts: Vec<Bytes>,
     /// The offset for the next read.
     pub next_offset: Offset,
     /// If requested: the aborted transactions among the batches, ordered by first offset.
     pub aborted: Vec<AbortedTransaction>,
+}
+
+impl RemoteRecords {
+    /// The size of the batches.
+    pub fn size_bytes(&self) -> usize {
+        self.parts.iter().map(Bytes::len).sum()
+    }
+
+    /// The batches in one piece. They are copied if there are several parts.
+    pub fn to_bytes(&self) -> Bytes {
+        segment_reader::join(&self.parts)
+    }
 }
 
 /// Where a read has ended, so that the next one needs no index.

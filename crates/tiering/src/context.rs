@@ -26,6 +26,9 @@ pub(crate) struct Context {
     pub(crate) partitions: Weak<Partitions>,
     pub(crate) controller: Forwarder,
     pub(crate) runtime: Handle,
+    /// Runs copies and downloads at a lower priority, so nothing there may lock a partition or the cache. A copy locks
+    /// the catalog only for a lookup.
+    pub(crate) transfers: Handle,
     pub(crate) layout: Layout,
     pub(crate) store: MeteredStore,
     pub(crate) metadata: MetadataTopic,
@@ -52,7 +55,7 @@ impl Context {
         RemoteStore { config, bucket, layout }: RemoteStore,
         replicas: &ReplicaManager,
         controller: Forwarder,
-        runtime: Handle,
+        [runtime, transfers]: [Handle; 2],
     ) -> Arc<Self> {
         let (node, mut limits) = (replicas.node.clone(), CacheLimits::default());
         let to_usize = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -71,6 +74,7 @@ impl Context {
             node,
             controller,
             runtime,
+            transfers,
             layout,
         })
     }

@@ -158,9 +158,9 @@ impl JobRunner {
         });
         // A copy reads the disk and compresses without yielding, so it gets a thread of its own.
         let context = self.context.clone();
-        self.context.runtime.spawn_blocking(move || {
+        self.context.transfers.spawn_blocking(move || {
             let _running = context.copy_threads.read();
-            context.runtime.block_on(copy);
+            context.transfers.block_on(copy);
         });
     }
 

@@ -15,6 +15,9 @@ use ottla_types::{ErrorCode, Offset, Timestamp};
 
 use crate::context::Context;
 
+/// A smaller slice of a block is copied into a response, because it would keep the whole block in memory.
+const SHARED_BYTES_MIN: usize = 128 << 10;
+
 #[derive(Debug)]
 pub(crate) struct RemoteReads {
     context: Arc<Context>,
@@ -53,8 +56,14 @@ impl RemoteReads {
         for download in self.context.reader.take_downloads() {
             let context = self.context.clone();
             self.context.runtime.spawn(async move {
-                let started = context.node.clock.now();
-                let downloaded = download.run(&context.store).await;
+                let (started, store) = (context.node.clock.now(), context.store.clone());
+                let transfer = context.transfers.spawn(async move { download.run(&store).await });
+                let downloaded = match transfer.await {
+                    Ok(downloaded) => downloaded,
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    // The broker is stopping.
+                    Err(_) => return,
+                };
                 context
                     .node
                     .metrics
@@ -114,11 +123,18 @@ impl RemoteStorage for RemoteReads {
         let read = ready!(self.finish(partition, &table::REMOTE_FETCH_ERRORS, read));
         context.mark(&table::REMOTE_FETCH_REQUESTS, partition, 1);
         let mut found = read?;
-        let len = found.records.len();
+        let len = found.size_bytes();
         context.mark(&table::REMOTE_FETCH_BYTES, partition, len as u64);
         context.fetch_throttle.record(len);
         self.unsent_bytes.fetch_add(len, Relaxed);
-        found.records = Bytes::from_owner(UnsentRecords(found.records, self.unsent_bytes.clone()));
+        for part in &mut found.parts {
+            let records = if part.len() < SHARED_BYTES_MIN {
+                Bytes::copy_from_slice(part)
+            } else {
+                part.clone()
+            };
+            *part = Bytes::from_owner(UnsentRecords(records, self.unsent_bytes.clone()));
+        }
         Poll::Ready(Ok(found))
     }
 

@@ -55,7 +55,7 @@ impl RemoteStore {
 pub struct TieredStorage {
     context: Arc<Context>,
     driver: mpsc::Sender<Message>,
-    running: Mutex<Option<(Runtime, tokio::task::JoinHandle<()>)>>,
+    running: Mutex<Option<([Runtime; 2], tokio::task::JoinHandle<()>)>>,
 }
 
 impl std::fmt::Debug for TieredStorage {
@@ -78,16 +78,22 @@ impl TieredStorage {
         let threads = std::thread::available_parallelism()
             .map_or(2, |cores| cores.get().clamp(2, THREADS_MAX));
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime =
-            builder.worker_threads(threads).thread_name("tiering").enable_all().build()?;
+        let runtime = builder.worker_threads(2).thread_name("tiering").enable_all().build()?;
+        builder.worker_threads(threads).thread_name("tier-transfer");
+        let transfers = builder.on_thread_start(lower_priority).build()?;
         let controller = forwarder.with_own_connection("tiering");
-        let context = Context::new(store, replicas, controller, runtime.handle().clone());
+        let handles = [&runtime, &transfers].map(|it| it.handle().clone());
+        let context = Context::new(store, replicas, controller, handles);
         runtime.spawn(crate::metadata::consume(context.clone()));
         runtime.spawn(crate::backup::run(context.clone()));
         let (sender, receiver) = mpsc::channel();
         let driver = Driver::new(context.clone(), replicas.clone(), sender.clone());
         let driver = runtime.spawn_blocking(move || driver.run(&receiver));
-        Ok(Self { context, driver: sender, running: Mutex::new(Some((runtime, driver))) })
+        Ok(Self {
+            context,
+            driver: sender,
+            running: Mutex::new(Some(([runtime, transfers], driver))),
+        })
     }
 
     /// The current settings.
@@ -97,30 +103,37 @@ impl TieredStorage {
 
     /// Cancels all copies and deletions without waiting for the store. Afterwards, no partition is changed any more.
     pub async fn stop(&self) {
-        let Some((runtime, driver)) = self.running.lock().take() else { return };
+        let Some((runtimes, driver)) = self.running.lock().take() else { return };
         // Sending fails only if the driver has panicked, which the next line reports.
         drop(self.driver.send(Message::Stop));
         if let Err(error) = driver.await {
             tracing::error!(%error, "tiered storage did not stop cleanly");
         }
-        self.shut_down(runtime);
+        self.shut_down(runtimes);
     }
 
-    /// Stops the runtime after the cancelled copies have ended, without waiting for them: one may be reading a disk.
-    fn shut_down(&self, runtime: Runtime) {
+    /// Stops the runtimes after the cancelled copies have ended, without waiting for them: one may be reading a disk.
+    fn shut_down(&self, runtimes: [Runtime; 2]) {
         let context = self.context.clone();
         self.context.runtime.spawn_blocking(move || {
             let _stopped = context.copy_threads.write();
-            runtime.shutdown_background();
+            runtimes.into_iter().for_each(Runtime::shutdown_background);
         });
+    }
+}
+
+/// Lets requests run before transfers when the cores are busy. A transfer still gets a tenth of a request thread's share.
+fn lower_priority() {
+    if let Err(error) = ottla_sys::lower_thread_priority(10) {
+        tracing::debug!(%error, "failed to lower the priority of a transfer thread");
     }
 }
 
 impl Drop for TieredStorage {
     fn drop(&mut self) {
-        if let Some((runtime, _)) = self.running.get_mut().take() {
+        if let Some((runtimes, _)) = self.running.get_mut().take() {
             drop(self.driver.send(Message::Stop));
-            self.shut_down(runtime);
+            self.shut_down(runtimes);
         }
     }
 }

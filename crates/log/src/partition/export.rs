@@ -1,22 +1,23 @@
 //! Hands out a closed segment with everything that a copy in remote storage needs. It is read without the log's lock.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use ottla_record::{BatchError, Compression};
 use ottla_types::{LeaderEpoch, Offset, Timestamp, WallTime};
 use twox_hash::XxHash3_64;
 
 use super::PartitionLog;
-use crate::batch_scanner::{VerifyingScanner, read_range};
+use crate::batch_scanner::VerifyingScanner;
 use crate::epochs::LeaderEpochs;
 use crate::error::{LogError, ReadError};
 use crate::format::{SNAPSHOT_SUFFIX, file_name};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::producer::{ProducerStateManager, decode, encode};
 use crate::recovery::{ProducerRebuildArgs, rebuild_producers, replace_lost_start_snapshot};
-use crate::storage::Storage;
+use crate::storage::{Storage, read_full};
 use crate::txn_index::AbortedTransaction;
 use crate::verify_transactions::TransactionTracker;
 
@@ -68,6 +69,8 @@ pub struct ExportedSegment<S: Storage> {
     position: u64,
     verified_hash: u64,
     hasher: XxHash3_64,
+    /// The blocks that were handed out, oldest first. New memory costs more CPU time than reading the file does.
+    blocks: VecDeque<Bytes>,
 }
 
 impl<S: Storage> std::fmt::Debug for ExportedSegment<S> {
@@ -147,6 +150,7 @@ impl<S: Storage> ExportJob<S> {
             verified_hash: hasher.finish(),
             hasher: XxHash3_64::new(),
             position: 0,
+            blocks: VecDeque::new(),
             offsets,
             bytes,
             is_compressed,
@@ -165,14 +169,33 @@ impl<S: Storage> ExportedSegment<S> {
     pub fn read_next(&mut self, len: usize) -> Result<Option<Bytes>, ReadError> {
         use std::hash::Hasher as _;
         let len = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX).min(len);
-        let bytes = read_range(&*self.file, self.position, len)?;
-        if bytes.len() < len || len == 0 && self.hasher.finish() != self.verified_hash {
+        let mut buffer = self.take_buffer(len);
+        let read = read_full(&*self.file, &mut buffer, self.position)?;
+        if read < len || len == 0 && self.hasher.finish() != self.verified_hash {
             let text = "the segment changed while it was being copied";
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into());
         }
-        self.hasher.write(&bytes);
+        self.hasher.write(&buffer);
         self.position += len as u64;
-        Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
+        if len == 0 {
+            self.blocks.clear();
+            return Ok(None);
+        }
+        self.blocks.push_back(buffer.freeze());
+        Ok(self.blocks.back().cloned())
+    }
+
+    /// Reuses the memory of a block that the caller has dropped, if there is one.
+    fn take_buffer(&mut self, len: usize) -> BytesMut {
+        let unused = self.blocks.iter().position(Bytes::is_unique);
+        match unused.and_then(|at| self.blocks.remove(at)).filter(|block| len <= block.len()) {
+            Some(block) => {
+                let mut buffer = BytesMut::from(block);
+                buffer.truncate(len);
+                buffer
+            }
+            None => BytesMut::zeroed(len),
+        }
     }
 }
 

@@ -53,7 +53,7 @@ impl<S: Storage> Partition<S> {
                 FetchIsolation::HighWatermark,
             )?;
             drop(state);
-            return Ok(read.run()?.ok_or(REMOTE_NOT_READY)?.records);
+            return Ok(read.run()?.ok_or(REMOTE_NOT_READY)?.to_bytes());
         }
         log.read_bytes(from, max_bytes, upper).map_err(|error| self.handle_read_error(&error))
     }
@@ -80,7 +80,7 @@ impl<S: Storage> Partition<S> {
             let read =
                 self.prepare_remote_read(&mut state, offsets, (max_bytes, true), isolation)?;
             drop(state);
-            read.run()?.into_iter().for_each(|found| add_remote_records(found, &mut result));
+            read.run()?.iter().for_each(|found| add_remote_records(found, &mut result));
         } else if (result.log_start..upper).contains(&offsets.start) {
             let limits = (max_bytes, upper, isolation);
             read_range_from_log(log, offsets, limits, buffers, &mut result)
@@ -145,11 +145,12 @@ fn aborted_batches(
     headers.filter(is_aborted).map(|header| header.base_offset..header.next_offset())
 }
 
-fn add_remote_records(found: RemoteRecords, result: &mut RangeRead) {
-    let first = Batches::new(found.records.clone()).flatten().next();
+fn add_remote_records(found: &RemoteRecords, result: &mut RangeRead) {
+    let records = found.to_bytes();
+    let first = Batches::new(records.clone()).flatten().next();
     let (from, first) =
         (result.end, first.map_or(found.next_offset, |batch| batch.header().base_offset));
     result.absent.extend((from < first).then_some(from..first));
-    result.absent.extend(aborted_batches(&found.records, &found.aborted));
-    (result.end, result.records) = (found.next_offset, RecordData::Bytes(found.records));
+    result.absent.extend(aborted_batches(&records, &found.aborted));
+    (result.end, result.records) = (found.next_offset, RecordData::Bytes(records));
 }

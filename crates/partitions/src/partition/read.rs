@@ -214,13 +214,13 @@ impl<S: Storage> Partition<S> {
         let Some(found) = has_space.then(|| read.run()).transpose()?.flatten() else {
             return Ok(outcome);
         };
-        if found.records.is_empty() && spec.offset < found.next_offset.to_wire() {
+        if found.parts.is_empty() && spec.offset < found.next_offset.to_wire() {
             // The topic was once compacted, and the remaining remote offsets have no records.
             let offset = found.next_offset.to_wire();
             return self.read(&ReadSpec { offset, last_fetched_epoch: -1, ..*spec }, buffers);
         }
         outcome.full = true;
-        outcome.records = RecordData::Bytes(found.records);
+        outcome.records = RecordData::Parts(found.parts.into_iter().map(Part::Bytes).collect());
         outcome.aborted = outcome.aborted.map(|_| found.aborted);
         Ok(outcome)
     }

@@ -56,13 +56,10 @@ impl World {
         found: &RemoteRecords,
     ) -> Result<()> {
         let (offset, expired_to) = (request.offset, self.expired_to());
-        ensure!(!found.records.is_empty(), "invariant 5: a read at {offset} found no records");
+        ensure!(!found.parts.is_empty(), "invariant 5: a read at {offset} found no records");
         let log = self.nodes[index].replica.as_ref().expect("the broker is up").log();
         let expected = starting_at(self.history.of(log), offset);
-        if offset < expired_to {
-            return Ok(());
-        }
-        for (at, batch) in Batches::new(found.records.clone()).enumerate() {
+        for (at, batch) in Batches::new(found.to_bytes()).enumerate() {
             let header = *Batch::parse_checked(batch?.into_bytes())?.header();
             ensure!(
                 expected.get(at).is_some_and(|it| it.header == header),
@@ -72,8 +69,9 @@ impl World {
                 found.aborted.iter().filter(|it| Some(it.producer_id) == header.producer_id);
             let is_aborted = transactions
                 .any(|it| (it.first_offset..it.last_offset).contains(&header.base_offset));
+            // A leader forgets the producers of deleted records, which a lagging replica may still have.
             ensure!(
-                is_committed(&expected[at..]) == Some(!is_aborted),
+                offset < expired_to || is_committed(&expected[at..]) == Some(!is_aborted),
                 "invariant 5: the batch at {} is wrongly reported as aborted={is_aborted}",
                 header.base_offset
             );

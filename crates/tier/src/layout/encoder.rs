@@ -94,6 +94,9 @@ impl SegmentEncoder {
 
 /// One zstd frame that states its content size, which the plugin requires.
 pub(super) fn compress(bytes: &[u8]) -> Vec<u8> {
-    zstd::bulk::compress(bytes, zstd::DEFAULT_COMPRESSION_LEVEL)
-        .expect("the output buffer is large enough")
+    let mut frame = zstd::bulk::compress(bytes, zstd::DEFAULT_COMPRESSION_LEVEL)
+        .expect("the output buffer is large enough");
+    // An upload keeps the frame until its part is full.
+    frame.shrink_to_fit();
+    frame
 }

@@ -51,7 +51,7 @@ impl RemoteReader {
                 continue;
             };
             if let Some(local) =
-                request.aborted_locally.as_deref().filter(|_| !found.records.is_empty())
+                request.aborted_locally.as_deref().filter(|_| !found.parts.is_empty())
             {
                 found.aborted = ready!(self.aborted_between(
                     log,
@@ -64,7 +64,7 @@ impl RemoteReader {
             reader.release_passed_blocks();
             let (position, served) = (
                 Some((extent.segment.id, reader.position)),
-                cursor.served + found.records.len() as u64,
+                cursor.served + found.size_bytes() as u64,
             );
             let mut state = self.state.lock();
             let cursors = &mut state.reads_of(&log, now).cursors;
@@ -155,10 +155,7 @@ fn read_segment(
         Some(true) => while let Poll::Ready(Ok(Some(true))) = load_next(reader) {},
         Some(false) => {}
     }
-    let records = if start < reader.position {
-        ready!(reader.batches_since(start))?
-    } else {
-        Default::default()
-    };
-    Poll::Ready(Ok(Some(RemoteRecords { records, next_offset, aborted: Vec::new() })))
+    let parts =
+        if start < reader.position { ready!(reader.batches_since(start))? } else { Vec::new() };
+    Poll::Ready(Ok(Some(RemoteRecords { parts, next_offset, aborted: Vec::new() })))
 }

@@ -19,6 +19,13 @@ use crate::segment::RemoteSegment;
 const LENGTH_AT: usize = 8;
 const LEADER_EPOCH_AT: usize = 12;
 
+pub(super) fn join(parts: &[Bytes]) -> Bytes {
+    match parts {
+        [only] => only.clone(),
+        _ => parts.concat().into(),
+    }
+}
+
 pub(super) struct SegmentReader<'a> {
     reader: &'a RemoteReader,
     log: RemoteLog<'a>,
@@ -122,36 +129,37 @@ impl<'a> SegmentReader<'a> {
     }
 
     /// The batches from `start` up to the current position, which have been [loaded](Self::load).
-    pub(super) fn batches_since(&mut self, start: u64) -> Poll<Result<Bytes, ReadError>> {
-        let stored = ready!(self.bytes(start..self.position))?;
+    pub(super) fn batches_since(&mut self, start: u64) -> Poll<Result<Vec<Bytes>, ReadError>> {
+        let stored = ready!(self.parts(start..self.position))?;
         if !self.is_imported {
             return Poll::Ready(Ok(stored));
         }
-        let (mut batches, mut at) = (BytesMut::from(stored), 0);
+        let (mut batches, mut at) = (BytesMut::from(join(&stored)), 0);
         while let Some(fields) = batches.get_mut(at + LENGTH_AT..at + LEADER_EPOCH_AT + 4) {
             let (length, epoch) = fields.split_at_mut(LEADER_EPOCH_AT - LENGTH_AT);
             epoch.copy_from_slice(&IMPORTED_EPOCH.to_wire().to_be_bytes());
             at += LEADER_EPOCH_AT + (&*length).get_u32() as usize;
         }
-        Poll::Ready(Ok(batches.freeze()))
+        Poll::Ready(Ok(vec![batches.freeze()]))
     }
 
     /// The bytes of a range within the segment. They are copied only if they span several blocks.
     pub(super) fn bytes(&mut self, range: Range<u64>) -> Poll<Result<Bytes, ReadError>> {
+        self.parts(range).map_ok(|parts| join(&parts))
+    }
+
+    fn parts(&mut self, range: Range<u64>) -> Poll<Result<Vec<Bytes>, ReadError>> {
         let indexes = ready!(self.hold(range.clone()))?;
         let block_bytes = self.info.blocks.block_bytes;
         let first = self.blocks.partition_point(|(index, _)| *index < indexes.start);
         let held = self.blocks.iter().skip(first).take_while(|(index, _)| *index < indexes.end);
-        let mut parts = held.map(|(index, block)| {
+        let parts = held.map(|(index, block)| {
             let within = |at: u64| {
                 usize::try_from(at.saturating_sub(index * block_bytes)).unwrap_or(usize::MAX)
             };
             block.slice(within(range.start)..within(range.end).min(block.len()))
         });
-        Poll::Ready(Ok(match indexes.end - indexes.start {
-            1 => parts.next().unwrap_or_default(),
-            _ => parts.collect::<Vec<_>>().concat().into(),
-        }))
+        Poll::Ready(Ok(parts.collect()))
     }
 
     fn block_indexes(&self, range: &Range<u64>) -> Range<u64> {

@@ -50,7 +50,9 @@ fn segment_is_readable_only_with_its_key() {
         let read = Consumer::with_layout(1 << 20, fixture.layout.clone())
             .read(&mut fixture, 0, 1 << 20)
             .unwrap();
-        assert!(read.records.windows(200).any(|it| it == [b'x'; 200]) && read.aborted.len() == 1);
+        assert!(
+            read.to_bytes().windows(200).any(|it| it == [b'x'; 200]) && read.aborted.len() == 1
+        );
         let error =
             Consumer::with_layout(1 << 20, Layout::default()).read(&mut fixture, 0, 1).unwrap_err();
         assert!(matches!(error, ottla_tier::ReadError::KeyUnavailable { .. }), "{error}");

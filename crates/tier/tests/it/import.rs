@@ -58,7 +58,7 @@ fn read_all(fixture: &mut Fixture) -> (Vec<BatchSummary>, Vec<Offset>) {
     );
     while offset < end {
         let read = consumer.read(fixture, offset.0, 300).unwrap();
-        for batch in Batches::new(read.records).map(Result::unwrap) {
+        for batch in Batches::new(read.to_bytes()).map(Result::unwrap) {
             let header = *batch.header();
             ottla_record::check_crc(&batch.into_bytes()).unwrap();
             batches.push((header.base_offset, header.total_len(), header.leader_epoch));

@@ -29,8 +29,8 @@ fn kafka_19462_19763_19795_replay_stays_within_its_limits_and_downloads_each_byt
         let (mut offset, mut remote) = (0, Vec::new());
         while offset < 600 {
             let found = consumer.read(&mut fixture, offset, 200_000).unwrap();
-            assert!(found.records.len() <= 200_000 && consumer.reader.stats().bytes <= 8 * MIB);
-            remote.extend_from_slice(&found.records);
+            assert!(found.size_bytes() <= 200_000 && consumer.reader.stats().bytes <= 8 * MIB);
+            remote.extend_from_slice(&found.to_bytes());
             offset = found.next_offset.0;
         }
         assert!(remote == local);
@@ -48,7 +48,7 @@ fn any_offset_or_timestamp_takes_two_round_trips() {
         let mut consumer = Consumer::new(16 * MIB);
         let found = consumer.read(&mut fixture, offset, 1).unwrap();
         assert_eq!(
-            Batches::new(found.records)
+            Batches::new(found.to_bytes())
                 .map(|it| it.unwrap().header().base_offset.0)
                 .collect::<Vec<_>>(),
             [offset]
