@@ -6,8 +6,8 @@ pub(crate) const MUTANTS: [Mutant; 11] = [
     Mutant {
         name: "invariant 1: an unfinished copy counts as a copy",
         file: "tier/src/segments.rs",
-        find: "it.is_finished() && offset < it.offsets.end",
-        replace: "offset < it.offsets.end",
+        find: "offset.plus(1)).filter(|it| it.is_finished())",
+        replace: "offset.plus(1))",
         test: "it",
     },
     Mutant {
