@@ -165,6 +165,41 @@ fn lost_cluster_is_restored_and_so_is_its_successor() -> Result<()> {
 }
 
 #[test]
+fn backup_forgets_an_outdated_log_start_and_restore_names_narrowed_acls() -> Result<()> {
+    let bucket = TempDir::new("bucket")?;
+    let mut source = Node::start(NodeKind::Ottla, with_authorizer(options(&bucket)))?;
+    ottla(source.bootstrap(), "topic create orders -c remote.storage.enable=true")?;
+    ottla(source.bootstrap(), "acl grant alice read --topic ord --prefixed")?;
+    wait_for_backup(&source, [("topics", 1), ("acls", 1), ("groups", 0)])?;
+    source.stop()?;
+    let backups = files_below(&bucket.path().join("ottla-backups"));
+    let path = backups.first().context("no backup")?;
+    // The first line is a header with the checksum of the second.
+    let read = || {
+        let text = std::fs::read_to_string(path)?;
+        anyhow::Ok(serde_json::from_str::<Value>(text.lines().nth(1).context("no body")?)?)
+    };
+    // As after an unclean election that has lowered the log start offset to 0.
+    let mut backup = read()?;
+    backup["topics"]["orders"]["log_starts"] = json!({"0": 7});
+    let crc32c = ottla_record::crc32c(backup.to_string().as_bytes());
+    std::fs::write(path, format!("{}\n{backup}\n", json!({"version": 1, "crc32c": crc32c})))?;
+    source.restart()?;
+    wait_until("the corrected backup", TIMEOUT, || {
+        read().is_ok_and(|it| it["topics"]["orders"]["log_starts"]["0"].is_null())
+    })?;
+
+    let node = Node::start(NodeKind::Ottla, with_authorizer(options(&bucket)))?;
+    restore(&node, "--read-only")?;
+    source.stop()?;
+    let mut command = std::process::Command::new(ottla_testkit::ottla_binary()?);
+    command.args(["-b", node.bootstrap(), "tier", "restore", "--yes"]).arg(node.properties_file());
+    let output = ottla_testkit::run_with_timeout(&mut command, "", TIMEOUT)?;
+    ensure!(output.stderr.contains("repeats a prefixed or wildcard one"), "{output:?}");
+    Ok(())
+}
+
+#[test]
 fn read_only_topic_follows_its_source_until_it_is_made_writable() -> Result<()> {
     ensure_java!();
     let bucket = TempDir::new("bucket")?;
