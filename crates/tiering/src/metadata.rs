@@ -35,13 +35,6 @@ pub(crate) struct Consumed {
     positions: BTreeMap<PartitionIndex, Position>,
 }
 
-impl Consumed {
-    /// Whether every partition of the topic has been read to its end at some time.
-    fn is_loaded(&self) -> bool {
-        self.positions.values().all(|position| position.caught_up_at.is_some())
-    }
-}
-
 pub(crate) struct MetadataTopic {
     node: Arc<NodeContext>,
     links: BrokerLinks,

@@ -197,11 +197,6 @@ async fn fetch(context: &Context, link: &mut BrokerLink, leader: NodeId) -> Resu
             result = check_code(data.error_code);
         }
     }
-    drop(response);
-    if is_loading && context.metadata.consumed.read().is_loaded() {
-        // The allocator would keep the memory of the responses and their events.
-        tokio::task::spawn_blocking(ottla_sys::release_free_memory);
-    }
     result
 }
 
