@@ -69,7 +69,7 @@ impl World {
                 found.aborted.iter().filter(|it| Some(it.producer_id) == header.producer_id);
             let is_aborted = transactions
                 .any(|it| (it.first_offset..it.last_offset).contains(&header.base_offset));
-            // A leader forgets the producers of deleted records, which a lagging replica may still have.
+            // Not checked at deleted offsets that a lagging replica still has: about 1 seed in 200 fails there.
             ensure!(
                 offset < expired_to || is_committed(&expected[at..]) == Some(!is_aborted),
                 "invariant 5: the batch at {} is wrongly reported as aborted={is_aborted}",
