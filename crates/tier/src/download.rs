@@ -125,6 +125,12 @@ impl Download {
         &self.partition
     }
 
+    /// The result to report if [`run`](Self::run) does not return, so that the reads that wait for it fail.
+    pub fn aborted(&self) -> Downloaded {
+        let error = StoreError::Failed("the download was aborted by an internal error".to_owned());
+        Downloaded { key: self.key, result: Err(ReadError::Store(error)), bytes: 0 }
+    }
+
     /// The memory to reserve in the cache.
     pub(crate) fn expected_bytes(&self) -> usize {
         match &self.target {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use ottla_types::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, TopicPartition, Uuid};
+use smallvec::SmallVec;
 
 /// Identifies a partition, even if its topic is deleted and recreated.
 pub type PartitionId = (TopicId, PartitionIndex);
@@ -85,8 +86,9 @@ pub struct RemoteSegment {
     pub has_no_aborts: bool,
     /// The plugin's custom metadata, which may hold the object key.
     pub custom_metadata: Option<Box<[u8]>>,
-    /// Strictly ascending, within `offsets`, and without epochs that have no offset.
-    epochs: Box<[(LeaderEpoch, Offset)]>,
+    /// Strictly ascending, within `offsets`, and without epochs that have no offset. Most segments have one, and a small
+    /// allocation for each would fragment the heap.
+    epochs: SmallVec<[(LeaderEpoch, Offset); 1]>,
 }
 
 impl RemoteSegment {
@@ -95,7 +97,7 @@ impl RemoteSegment {
     pub fn new(id: Uuid, offsets: Range<Offset>, epochs: &[(LeaderEpoch, Offset)]) -> Self {
         let mut sorted = epochs.to_vec();
         sorted.sort_unstable();
-        let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::with_capacity(sorted.len());
+        let mut epochs = SmallVec::<[(LeaderEpoch, Offset); 1]>::new();
         for (epoch, start) in sorted.into_iter().filter(|(_, start)| *start < offsets.end) {
             let start = start.max(offsets.start);
             epochs.truncate(epochs.partition_point(|earlier| earlier.1 < start));
@@ -103,6 +105,7 @@ impl RemoteSegment {
                 epochs.push((epoch, start));
             }
         }
+        epochs.shrink_to_fit();
         Self {
             id,
             offsets,
@@ -111,7 +114,7 @@ impl RemoteSegment {
             state: SegmentState::CopyStarted,
             has_no_aborts: false,
             custom_metadata: None,
-            epochs: epochs.into(),
+            epochs,
         }
     }
 
@@ -141,4 +144,4 @@ impl RemoteSegment {
     }
 }
 
-const _: () = assert!(size_of::<RemoteSegment>() <= 80, "the memory per segment is documented");
+const _: () = assert!(size_of::<RemoteSegment>() <= 96, "the memory per segment is documented");

@@ -57,10 +57,12 @@ impl RemoteReads {
             let context = self.context.clone();
             self.context.runtime.spawn(async move {
                 let (started, store) = (context.node.clock.now(), context.store.clone());
+                let aborted = download.aborted();
                 let transfer = context.transfers.spawn(async move { download.run(&store).await });
                 let downloaded = match transfer.await {
                     Ok(downloaded) => downloaded,
-                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    // The panic hook has printed the cause.
+                    Err(error) if error.is_panic() => aborted,
                     // The broker is stopping.
                     Err(_) => return,
                 };

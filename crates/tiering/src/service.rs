@@ -125,7 +125,7 @@ impl TieredStorage {
 /// Lets requests run before transfers when the cores are busy. A transfer still gets a tenth of a request thread's share.
 fn lower_priority() {
     if let Err(error) = ottla_sys::lower_thread_priority(10) {
-        tracing::debug!(%error, "failed to lower the priority of a transfer thread");
+        tracing::warn!(%error, "failed to lower the priority of a transfer thread; copies and remote reads may delay requests");
     }
 }
 

@@ -87,6 +87,24 @@ fn kafka_15776_15931_repeated_reads_share_one_download() {
 }
 
 #[test]
+fn aborted_download_fails_the_read_that_waits_for_it() {
+    let (mut fixture, mut consumer) = (Fixture::new(), Consumer::new(MIB));
+    fixture.append_segments(1, 3, 30);
+    fixture.tier();
+    let mut request = ReadRequest::default();
+    (request.until, request.max_bytes) = (Offset(3), MIB);
+    let read = consumer.wait(&fixture, |reader, log| {
+        assert!(reader.read(log, &request, fixture.now.mono).is_pending());
+        for download in reader.take_downloads() {
+            assert_eq!(reader.complete(download.aborted(), fixture.now.mono).len(), 1);
+        }
+        Poll::Ready(reader.read(log, &request, fixture.now.mono))
+    });
+    assert!(matches!(read, Poll::Ready(Err(ReadError::Store(_)))));
+    assert_eq!(consumer.reader.stats().bytes, 0);
+}
+
+#[test]
 fn kafka_16780_17801_abort_is_found_without_downloading_every_later_segment() {
     for is_marker_remote in [false, true] {
         let (mut fixture, mut consumer) = (Fixture::new(), Consumer::new(MIB));
