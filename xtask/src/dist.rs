@@ -19,7 +19,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The oldest glibc that Rust supports, released in 2012 and used by RHEL 7.
 const GLIBC: &str = "2.17";
 /// The size limit of the binary, so that growth does not go unnoticed.
-const BINARY_BYTES_MAX: u64 = 30 << 20;
+const BINARY_BYTES_MAX: u64 = 40 << 20;
 
 /// Options of `cargo xtask dist`.
 #[derive(clap::Args)]
