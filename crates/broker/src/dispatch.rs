@@ -13,7 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_auth::Operation;
 use ottla_codec::{DecodeError, Message, Reader, Sink, Writer};
-use ottla_metadata_service::{HELLO_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION};
+use ottla_metadata_service::{
+    HELLO_VERSION, INQUIRY_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION,
+};
 use ottla_net::{ConnectionContext, Handled, Service, ServiceResponse};
 use ottla_node_context::BrokerPhase;
 use ottla_partitions::ReadAheadPositions;
@@ -136,7 +138,9 @@ impl Service for Dispatcher {
             return handled;
         }
         if session.kind == ListenerKind::Controller && is_raft_message(&frame) {
-            return Handled::Now(self.handle_raft_message(session, frame));
+            return self
+                .handle_raft_message(session, frame)
+                .unwrap_or_else(|reason| Handled::Now(ServiceResponse::Close(reason)));
         }
         let received = self.parts.node.clock.now();
         match self.read_header(session, connection, &frame, received) {
@@ -234,13 +238,14 @@ impl Dispatcher {
         Self { parts }
     }
 
-    /// Passes another controller's Raft message to the quorum; there is no response.
-    fn handle_raft_message(&self, session: &ClientSession, frame: Bytes) -> ServiceResponse {
+    /// Passes another controller's Raft message to the quorum. The error is the reason to close the connection.
+    fn handle_raft_message(
+        &self,
+        session: &ClientSession,
+        frame: Bytes,
+    ) -> Result<Handled, Cow<'static, str>> {
         let now = self.parts.node.clock.now();
-        let identity = match session.auth_state.lock().valid_identity("a Raft message", now) {
-            Ok(identity) => identity,
-            Err(reason) => return ServiceResponse::Close(reason),
-        };
+        let identity = session.auth_state.lock().valid_identity("a Raft message", now)?;
         let permissions = self.parts.authorization.permissions(identity, "Raft", now);
         if permissions.is_waiting_for_acls() {
             let principal = &permissions.identity.principal;
@@ -248,30 +253,46 @@ impl Dispatcher {
                 "{principal} sent a Raft message, which only super users may do until this controller has \
                  loaded its ACLs: add the controllers' principal to super.users"
             );
-            return ServiceResponse::Close(text.into());
+            return Err(text.into());
         }
         if !permissions.allows_on_cluster(Operation::ClusterAction) {
-            return ServiceResponse::Close(
-                "Raft messages require the ClusterAction permission on the cluster".into(),
-            );
+            return Err("Raft messages require the ClusterAction permission on the cluster".into());
         }
         let mut body = Reader::new(frame);
-        let header = match RequestHeader::decode(&mut body, PEER_HEADER_VERSION) {
-            Ok(header) => header,
-            Err(error) => return ServiceResponse::Close(header_error(&error)),
-        };
+        let header = RequestHeader::decode(&mut body, PEER_HEADER_VERSION)
+            .map_err(|error| header_error(&error))?;
         match header.request_api_version {
             HELLO_VERSION => self.parts.quorum.deliver_peer_hello(body.rest()),
             RAFT_MESSAGE_VERSION => self.parts.quorum.deliver_peer_message(body.rest()),
+            INQUIRY_VERSION => return self.handle_inquiry(header.correlation_id, body.rest()),
             newer => {
                 let text = format!(
                     "a controller sent a Raft message of version {newer}, but this release supports only \
-                     versions up to {HELLO_VERSION}: upgrade this node"
+                     versions up to {INQUIRY_VERSION}: upgrade this node"
                 );
-                return ServiceResponse::Close(text.into());
+                return Err(text.into());
             }
         }
-        ServiceResponse::Nothing
+        Ok(Handled::Now(ServiceResponse::Nothing))
+    }
+
+    fn handle_inquiry(
+        &self,
+        correlation_id: i32,
+        body: Bytes,
+    ) -> Result<Handled, Cow<'static, str>> {
+        let inquiry = ottla_quorum::Inquiry::parse(body, self.parts.node.cluster_id());
+        let (inquiry, quorum) =
+            (inquiry.map_err(|error| error.to_string())?, self.parts.quorum.clone());
+        Ok(Handled::later(async move {
+            let Some(response) = quorum.inquire(inquiry).await else {
+                return ServiceResponse::Close("this controller is stopping".into());
+            };
+            let mut writer = Writer::default();
+            writer.put(&correlation_id.to_be_bytes());
+            writer.put(&response.encode());
+            ServiceResponse::Send(writer.into_parts())
+        }))
     }
 
     /// Handles several Produce requests together. If they must be handled one by one, handles none and returns `None`.

@@ -41,7 +41,7 @@ use security::NodeSecurity;
 pub(crate) use certificates::Certificates;
 pub use console::{ConsoleAccess, ConsoleRoutes};
 pub(crate) use listeners::apply_connection_limits;
-pub(crate) use metadata::quorum_config;
+pub(crate) use metadata::{open_controller_role, quorum_config};
 pub(crate) use reconfigure::{
     Destination, affects_listeners, apply_security, changed_keys, validate_security,
     wait_until_listener_may_open,

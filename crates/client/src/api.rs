@@ -129,6 +129,7 @@ requests! {
     DeleteShareGroupState: DeleteShareGroupStateRequest => DeleteShareGroupStateResponse;
     ReadShareGroupStateSummary: ReadShareGroupStateSummaryRequest => ReadShareGroupStateSummaryResponse;
     DescribeQuorum: DescribeQuorumRequest => DescribeQuorumResponse;
+    BeginQuorumEpoch: BeginQuorumEpochRequest => BeginQuorumEpochResponse;
     Envelope: EnvelopeRequest => EnvelopeResponse;
     SaslHandshake: SaslHandshakeRequest => SaslHandshakeResponse;
     SaslAuthenticate: SaslAuthenticateRequest => SaslAuthenticateResponse;

@@ -13,4 +13,6 @@ pub mod publisher;
 pub mod quorum;
 
 pub use heartbeat::HeartbeatWithLogReports;
-pub use peers::{HELLO_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION};
+pub use peers::{
+    HELLO_VERSION, INQUIRY_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION,
+};

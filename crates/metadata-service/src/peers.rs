@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use crate::quorum::{Command, QuorumMetrics};
 
-/// Key of Ottla's private controller-to-controller API. It is never advertised and is available only to controllers.
+/// Key of Ottla's private controller-to-controller API. Only controller listeners have it.
 pub const PEER_API: i16 = 20_000;
 /// Request header version of this API: correlation id and client id, no tagged fields.
 pub const PEER_HEADER_VERSION: i16 = 1;
@@ -28,6 +28,8 @@ pub const PEER_HEADER_VERSION: i16 = 1;
 pub const RAFT_MESSAGE_VERSION: i16 = 0;
 /// API version that carries the hello message of a controller that has no contact with a leader.
 pub const HELLO_VERSION: i16 = 1;
+/// API version that carries an [inquiry](ottla_quorum::Inquiry), the only request with a response.
+pub const INQUIRY_VERSION: i16 = 2;
 /// Capacity of each peer's send queue, in messages.
 const QUEUE_CAPACITY: usize = 256;
 /// Initial and maximum backoff after a failed connection attempt.
@@ -57,17 +59,17 @@ struct PeerContext {
 }
 
 impl Peers {
-    /// Must be called inside a tokio runtime.
     pub(crate) fn new(
         node: &Arc<NodeContext>,
         controllers: &Arc<ControllerView>,
         metrics: Arc<QuorumMetrics>,
         commands: Sender<Command>,
+        runtime: tokio::runtime::Handle,
     ) -> Self {
         let (node, controllers) = (node.clone(), controllers.clone());
         Self {
             context: PeerContext { node, controllers, metrics, commands },
-            runtime: tokio::runtime::Handle::current(),
+            runtime,
             queues: HashMap::new(),
             addresses: HashMap::new(),
         }
@@ -264,7 +266,11 @@ pub(crate) async fn send_hello(
     Ok(open)
 }
 
-fn encode_frame(correlation_id: i32, version: i16, message: Bytes) -> Result<Parts, EncodeError> {
+pub(crate) fn encode_frame(
+    correlation_id: i32,
+    version: i16,
+    message: Bytes,
+) -> Result<Parts, EncodeError> {
     let header = RequestHeader {
         request_api_key: PEER_API,
         request_api_version: version,

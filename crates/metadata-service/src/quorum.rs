@@ -18,10 +18,11 @@ use ottla_metadata::controller::{
 };
 use ottla_node_context::{Clock, ControllerView, NodeContext};
 use ottla_quorum::{
-    CommittedBatch, Input, Now, Output, ProposeError, Quorum, ReplicaKey, SnapshotId,
+    CommittedBatch, Input, Now, Output, ProposeError, Quorum, QuorumConfig, QuorumState,
+    ReplicaKey, SnapshotId, Standby, Voter,
 };
 use ottla_record::{BatchBuilder, Compression};
-use ottla_types::{ErrorOrigin, LeaderEpoch, MonoTime, Timestamp};
+use ottla_types::{ErrorOrigin, IncarnationId, LeaderEpoch, MonoTime, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::peers::Peers;
@@ -41,17 +42,23 @@ mod observer;
 mod probe;
 mod quorum_metrics;
 mod raft_logger;
+mod role;
 mod snapshots;
+mod standby;
+mod survey;
 mod voters;
 
 pub use disk::{
     MetadataCopy, MetadataDisk, MetadataDiskError, MetadataSpace, QUORUM_STATE_FILE, Retention,
     WAL_FILE, check_not_superseded, finish_pending_replacement, has_pending_replacement,
     install_recovered_metadata, is_observer_log, read_snapshot_part, set_metadata_aside,
+    starts_as_standby,
 };
 use handle::BusyFlag;
 pub(crate) use handle::Command;
-pub use handle::{ControllerHandle, MutationQuota, QuorumHandle, QuorumStatus};
+pub use handle::{
+    ControllerHandle, KraftRequest, KraftResponse, MutationQuota, QuorumHandle, QuorumStatus,
+};
 pub use leader_hint::LeaderHint;
 pub use membership::{MembershipArgs, spawn_membership_task};
 pub use observer::{ObserverArgs, start_observer};
@@ -59,14 +66,19 @@ pub use probe::{ControllerReport, check_controller_address, probe_controllers};
 use quorum_metrics::MetricsRecorder;
 pub use quorum_metrics::{ChannelMetrics, QuorumMetrics, RequestTimes};
 pub use raft_logger::TracingRaftLogger;
+use role::ControllerParts;
+pub use role::ControllerRole;
 use snapshots::SnapshotThread;
+use survey::{PeerClient, Survey};
 use voters::VoterChanges;
 pub use voters::VoterRequest;
 
 /// Arguments for starting the quorum thread.
 pub struct QuorumArgs {
-    /// The quorum, opened from `disk`.
-    pub quorum: Quorum,
+    /// The role that `disk` was opened in.
+    pub role: ControllerRole,
+    /// The quorum's settings.
+    pub config: QuorumConfig,
     /// The controller, on nodes with that role.
     pub controller: Option<Controller>,
     /// The quorum's files.
@@ -99,47 +111,49 @@ impl QuorumThread {
 /// # Errors
 /// Fails if the thread cannot be spawned.
 pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHandle, QuorumThread)> {
+    let QuorumArgs { role, config, controller, disk, bootstrap, node, controllers, publisher } =
+        start;
     let (commands, inbox) = channel();
-    let status =
-        Arc::new(ArcSwap::from_pointee(build_status(&start.quorum, None, &start.disk, false)));
-    let QuorumArgs { node, controllers, .. } = &start;
-    let (clock, metrics) = (node.clock, Arc::<QuorumMetrics>::default());
-    controllers.set_leader_and_voters(None, &status.load().voters);
-    controllers.set_committed(start.disk.image.end());
-    let peers = Peers::new(node, controllers, metrics.clone(), commands.clone());
+    let status = match &role {
+        ControllerRole::Raft(quorum) => build_status(quorum, None, &disk),
+        ControllerRole::Standby(control) => {
+            let epoch = disk.image.epoch();
+            let election = QuorumState { epoch, leader: None, voted: None, voters: Vec::new() };
+            let voters = control.voters.as_ref().unwrap_or(&config.static_voters);
+            standby::standby_status(&Standby::new(node.id(), election), voters, control, &disk)
+        }
+    };
+    controllers.set_leader_and_voters(None, &status.voters);
+    controllers.set_committed(disk.image.end());
     let handle = QuorumHandle {
         commands: commands.clone(),
-        status: status.clone(),
-        log: start.disk.shared_log(),
-        space: start.disk.space.clone(),
-        directory: start.disk.directory.clone().into(),
-        metrics: metrics.clone(),
+        status: Arc::new(ArcSwap::from_pointee(status)),
+        log: disk.shared_log(),
+        space: disk.space.clone(),
+        directory: disk.directory.clone().into(),
+        metrics: Arc::default(),
         busy: BusyFlag::default(),
-        local_voter: Arc::new(start.quorum.own_voter()),
+        local_voter: Arc::new(Voter::new(config.own, config.endpoints.clone())),
     };
-    let driver = QuorumDriver {
-        quorum: start.quorum,
-        controller: start.controller,
-        disk: start.disk,
-        bootstrap: start.bootstrap,
-        node: start.node,
-        controllers: start.controllers,
-        peers,
-        command_sender: commands.clone(),
-        voter_changes: VoterChanges::default(),
-        publisher: start.publisher,
-        clock,
-        pending_responses: HashMap::new(),
-        status,
-        reactivation_epoch: None,
-        recorder: MetricsRecorder::start(metrics, clock.now()),
-        handover_waiter: None,
+    let (clock, client) =
+        (node.clock, PeerClient { node: node.clone(), controllers: controllers.clone() });
+    let parts = ControllerParts {
+        survey: Survey::new(client, config.clone(), commands.clone()),
+        status: handle.status.clone(),
+        commands: commands.clone(),
+        metrics: handle.metrics.clone(),
         busy: handle.busy.clone(),
-        snapshot_thread: None,
-        stopping: false,
+        runtime: tokio::runtime::Handle::current(),
+        config,
+        controller,
+        disk,
+        bootstrap,
+        node,
+        controllers,
+        publisher,
     };
-    let thread =
-        std::thread::Builder::new().name("quorum".to_owned()).spawn(move || driver.run(&inbox))?;
+    let thread = std::thread::Builder::new().name("quorum".to_owned());
+    let thread = thread.spawn(move || role::run(parts, role, &inbox))?;
     Ok((handle, ControllerHandle { commands, clock }, QuorumThread(thread)))
 }
 
@@ -166,6 +180,14 @@ struct QuorumDriver {
     busy: BusyFlag,
     snapshot_thread: Option<SnapshotThread>,
     stopping: bool,
+    config: QuorumConfig,
+    metrics: Arc<QuorumMetrics>,
+    runtime: tokio::runtime::Handle,
+    survey: Survey,
+    /// The registered controllers' incarnations when the voters were last probed.
+    incarnations: Vec<IncarnationId>,
+    is_marked_as_voter: bool,
+    becomes_standby: bool,
 }
 
 enum Event {
@@ -175,17 +197,70 @@ enum Event {
 }
 
 impl QuorumDriver {
-    fn run(mut self, inbox: &Receiver<Command>) -> bool {
-        self.publisher.publish(Arc::new(self.disk.image.stable().clone()));
+    fn new(parts: ControllerParts, quorum: Quorum) -> Self {
+        let ControllerParts { node, controllers, metrics, commands, runtime, .. } = parts;
+        let peers =
+            Peers::new(&node, &controllers, metrics.clone(), commands.clone(), runtime.clone());
+        Self {
+            quorum,
+            controller: parts.controller,
+            disk: parts.disk,
+            bootstrap: parts.bootstrap,
+            peers,
+            command_sender: commands,
+            voter_changes: VoterChanges::default(),
+            publisher: parts.publisher,
+            clock: node.clock,
+            pending_responses: HashMap::new(),
+            status: parts.status,
+            reactivation_epoch: None,
+            recorder: MetricsRecorder::start(metrics.clone(), node.clock.now()),
+            handover_waiter: None,
+            busy: parts.busy,
+            snapshot_thread: None,
+            stopping: false,
+            config: parts.config,
+            survey: parts.survey,
+            incarnations: Vec::new(),
+            is_marked_as_voter: false,
+            becomes_standby: false,
+            node,
+            controllers,
+            metrics,
+            runtime,
+        }
+    }
+
+    fn into_parts(self) -> ControllerParts {
+        let Self { config, controller, disk, bootstrap, node, controllers, publisher, .. } = self;
+        let Self { status, command_sender: commands, metrics, busy, runtime, survey, .. } = self;
+        ControllerParts {
+            config,
+            controller,
+            disk,
+            bootstrap,
+            node,
+            controllers,
+            publisher,
+            status,
+            commands,
+            metrics,
+            busy,
+            runtime,
+            survey,
+        }
+    }
+
+    fn run(mut self, inbox: &Receiver<Command>) -> (ControllerParts, Option<ControllerRole>) {
         self.watch_brokers();
         self.drain_outputs();
-        while !self.stopping {
+        while !self.stopping && !self.becomes_standby {
             self.busy.set(false);
             let event = self.next_event(inbox);
             self.busy.set(true);
             let woken = self.clock.now();
             match event {
-                Event::Closed => break,
+                Event::Closed => self.stopping = true,
                 Event::Timeout => self.handle_timeouts(),
                 Event::Command(command) => {
                     self.handle_command(command);
@@ -207,12 +282,15 @@ impl QuorumDriver {
         }
         self.drain_outputs();
         self.wait_for_snapshot();
-        self.disk.close(self.clock.wall())
+        self.into_next_role()
     }
 
     fn next_event(&self, inbox: &Receiver<Command>) -> Event {
         let controller = self.controller.as_ref().and_then(Controller::poll_timeout);
-        let deadline = [self.quorum.poll_timeout(), controller].into_iter().flatten().min();
+        let deadline = [self.quorum.poll_timeout(), controller, self.survey.deadline()]
+            .into_iter()
+            .flatten()
+            .min();
         let received = match deadline {
             None => inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
             Some(deadline) => inbox.recv_timeout(self.clock.time_until(deadline)),
@@ -259,8 +337,9 @@ impl QuorumDriver {
         }
         self.execute_crash_events();
         self.start_snapshot_if_due();
-        let changing = self.voter_changes.is_in_progress();
-        let status = build_status(&self.quorum, self.controller.as_ref(), &self.disk, changing);
+        let mut status = build_status(&self.quorum, self.controller.as_ref(), &self.disk);
+        status.changing_voters = self.voter_changes.is_in_progress();
+        status.is_mixed = self.survey.has_kafka_voter();
         let leader = status.leader;
         let status = Arc::new(status);
         self.status.store(status.clone());
@@ -268,6 +347,7 @@ impl QuorumDriver {
             self.handover_waiter = None;
         }
         self.controllers.set_leader_and_voters(leader, &status.voters);
+        self.poll_handover();
     }
 
     /// Proposes the controller's pending batches and sends its released responses; returns whether there were any.
@@ -382,6 +462,8 @@ impl QuorumDriver {
                 self.notify_quorum(Input::Persisted(persist.number));
             }
             Output::Append(committed) => self.apply_committed_batch(&committed),
+            // Kafka logs an error for each Raft message.
+            Output::Send { to, .. } if self.survey.is_kafka(to.node) => {}
             Output::Send { to, message } => self.peers.send(to.node, message),
             Output::LeaderChanged { epoch, leader } => {
                 self.recorder.record_leader_change(leader.is_some(), self.clock.now());
@@ -392,7 +474,11 @@ impl QuorumDriver {
                     None => tracing::info!(%epoch, "the metadata quorum has no leader"),
                 }
             }
-            Output::BecameLeader { epoch } => self.activate(epoch),
+            Output::BecameLeader { epoch } => {
+                // The probes announce the epoch to voters that run Kafka.
+                self.survey.request_probes();
+                self.activate(epoch);
+            }
             Output::LostLeadership { epoch } => {
                 tracing::info!(%epoch, "this node is no longer the metadata quorum leader");
                 self.reactivation_epoch = None;
@@ -471,13 +557,17 @@ impl QuorumDriver {
 }
 
 fn exit_on_error(operation: &str, result: Result<(), MetadataDiskError>) {
-    if let Err(error) = result {
+    or_exit(operation, result);
+}
+
+fn or_exit<T>(operation: &str, result: Result<T, MetadataDiskError>) -> T {
+    result.unwrap_or_else(|error| {
         // Log the whole error chain: only the root cause shows, for example, that the disk is full.
         let error: &(dyn std::error::Error + 'static) = &error;
         tracing::error!(error, "{operation} failed; terminating the process");
         // Exit without running destructors: the on-disk state is unknown, and they could write to it.
-        std::process::exit(DISK_FAILURE_EXIT_CODE);
-    }
+        std::process::exit(DISK_FAILURE_EXIT_CODE)
+    })
 }
 
 /// Exit code after a metadata directory failure; see `docs/exit-codes.md`.
@@ -488,7 +578,6 @@ fn build_status(
     quorum: &Quorum,
     controller: Option<&Controller>,
     disk: &MetadataDisk,
-    changing_voters: bool,
 ) -> QuorumStatus {
     QuorumStatus {
         epoch: quorum.epoch(),
@@ -498,7 +587,8 @@ fn build_status(
         high_watermark: quorum.high_watermark(),
         kraft_version: quorum.control().kraft_version,
         voters: quorum.voters().clone(),
-        changing_voters,
+        changing_voters: false,
+        is_mixed: false,
         quorum: quorum.stats(),
         controller: controller.map(Controller::stats).unwrap_or_default(),
         last_timestamp: disk.last_timestamp(),

@@ -106,17 +106,24 @@ impl Observers {
 }
 
 impl Quorum {
-    /// Records that an observer has fetched from offset `end`. Called by the Fetch request handler.
+    /// Records that an observer has fetched from offset `end`. Called by the Fetch request handler. A voter that runs
+    /// Kafka fetches too; that commits nothing, so it is listed as a lagging voter and as an observer.
     pub fn record_observer_fetch(&mut self, now: Now, key: ReplicaKey, end: Offset) {
         let caught_up = (end >= self.log_end).then_some(now.mono);
+        let is_replicating = self.voters.is_voter(key) && self.has_responded_recently(now, key);
         let seen = &mut self.observers.seen;
         seen.retain(|_, observer| now.mono.since(observer.last_fetch) < OBSERVER_SESSION_TIMEOUT);
-        if self.leading.is_none() || self.voters.is_voter(key) || seen.len() >= OBSERVERS_MAX {
+        if self.leading.is_none() || is_replicating || seen.len() >= OBSERVERS_MAX {
             return;
         }
         let last_caught_up =
             caught_up.or_else(|| seen.get(&key).and_then(|old| old.last_caught_up));
         seen.insert(key, Observer { end, last_fetch: now.mono, last_caught_up });
+    }
+
+    fn has_responded_recently(&self, now: Now, key: ReplicaKey) -> bool {
+        let peer = self.state.ids.find(key).and_then(|id| self.leading.as_ref()?.peers.get(&id));
+        peer.is_some_and(|peer| now.mono.since(peer.last_response) < self.config.fetch_timeout)
     }
 
     /// Deprecated alias of [`Self::record_observer_fetch`].

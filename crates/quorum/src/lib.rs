@@ -38,7 +38,9 @@
 mod control;
 mod describe;
 mod entry;
+mod handover;
 mod ids;
+mod inquiry;
 mod io;
 mod lead;
 mod logger;
@@ -51,6 +53,7 @@ mod ready;
 mod receive;
 mod recovery;
 mod snapshot;
+mod standby;
 mod state_file;
 mod store;
 mod transfer;
@@ -60,7 +63,9 @@ mod wal;
 pub use control::{Control, ControlError, ControlState, read_control};
 pub use describe::{QuorumView, ReplicaView, Role, Stats};
 pub use entry::{EntryError, EntryKind, LogEntry};
+pub use handover::{LogId, PeerState, Peers, RaftExport, StandbyStep};
 pub use ids::{IdTable, RaftId, ReplicaKey};
+pub use inquiry::{Inquiry, InquiryKind, InquiryResponse};
 pub use io::{
     CommittedBatch, FileWrite, Input, Now, Output, PersistNumber, PersistRequest, ProposeError,
     QuorumConfig, Seed, VoterChange, VoterChangeError,
@@ -81,6 +86,7 @@ pub use quorum::Quorum;
 pub use quorum_state::{QuorumState, QuorumStateError};
 pub use recovery::is_recovery_between;
 pub use snapshot::{Snapshot, SnapshotBuilder, SnapshotError, SnapshotId, SnapshotReader};
+pub use standby::Standby;
 pub use state_file::{LogPoint, StateFile, StateFileError};
 pub use voters::{Endpoint, KRaftVersion, Voter, VoterSet};
 pub use wal::{WAL_HEADER_LEN, WalContents, WalError, read_wal, read_wal_append};

@@ -12,6 +12,7 @@ use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 use ottla_types::{DirectoryId, ErrorOrigin, LeaderEpoch, NodeId, Offset, Uuid};
 
 use crate::entry::{EntryKind, decode_entry, raft_entry};
+use crate::handover::LogId;
 use crate::ids::{IdTable, RaftId, ReplicaKey};
 use crate::snapshot::SnapshotId;
 use crate::voters::{Endpoint, Voter};
@@ -77,6 +78,18 @@ pub struct PeerMessage {
     /// Whether the vote request is part of a leadership transfer.
     #[prost(bool, tag = "16")]
     pub transfer: bool,
+}
+
+/// A further field of [`PeerMessage`], which cannot get a new one without breaking programs that construct it.
+#[derive(Clone, PartialEq, prost::Message)]
+struct PeerMessageExtension {
+    #[prost(uint64, tag = "17")]
+    log_id: u64,
+}
+
+/// The sender's log id in an encoded [`PeerMessage`].
+pub(crate) fn parse_log_id(message: Bytes) -> Result<LogId, PeerError> {
+    Ok(LogId(PeerMessageExtension::decode(message)?.log_id))
 }
 
 /// A raft log entry.
@@ -203,6 +216,9 @@ pub enum PeerError {
         "the quorum was recovered without controller {0}; stop it and run `ottla quorum rejoin` there"
     )]
     Superseded(NodeId),
+    /// The sender and the receiver have different raft logs, as happens briefly during a migration from Kafka.
+    #[error("quorum message belongs to another raft log")]
+    OtherLog,
 }
 
 impl PeerError {
@@ -211,7 +227,7 @@ impl PeerError {
     pub fn blame(&self) -> ErrorOrigin {
         match self {
             // The sender does not know yet that this node has a new disk.
-            Self::Receiver(_) => ErrorOrigin::Client,
+            Self::Receiver(_) | Self::OtherLog => ErrorOrigin::Client,
             Self::Cluster(_) | Self::Superseded(_) => ErrorOrigin::Operator,
             Self::Contradiction(_) => ErrorOrigin::Disk,
             Self::Form(_) | Self::TooLarge { .. } | Self::Field(_) | Self::Kind(_) => {
@@ -241,6 +257,12 @@ impl PeerMessage {
     /// Encodes the message for the network.
     pub fn encode(&self) -> Bytes {
         self.encode_to_vec().into()
+    }
+
+    pub(crate) fn encode_with_log_id(&self, log: LogId) -> Bytes {
+        let mut bytes = self.encode_to_vec();
+        bytes.extend(PeerMessageExtension { log_id: log.0 }.encode_to_vec());
+        bytes.into()
     }
 
     pub(crate) fn sender(&self) -> Result<ReplicaKey, PeerError> {
@@ -403,7 +425,7 @@ impl PeerId {
     }
 }
 
-fn replica_key(node: u32, directory: &Bytes) -> Result<ReplicaKey, PeerError> {
+pub(crate) fn replica_key(node: u32, directory: &Bytes) -> Result<ReplicaKey, PeerError> {
     let node = i32::try_from(node).ok().and_then(NodeId::from_wire);
     let node = node.ok_or(PeerError::Field("node id"))?;
     if directory.is_empty() {
@@ -413,7 +435,7 @@ fn replica_key(node: u32, directory: &Bytes) -> Result<ReplicaKey, PeerError> {
     Ok(ReplicaKey::new(node, DirectoryId(Uuid(bytes))))
 }
 
-fn directory_bytes(key: ReplicaKey) -> Bytes {
+pub(crate) fn directory_bytes(key: ReplicaKey) -> Bytes {
     key.directory.map_or_else(Bytes::new, |id| Bytes::copy_from_slice(&id.0.bytes()))
 }
 

@@ -307,17 +307,29 @@ impl Quorum {
         if raft.state == StateRole::Follower && leader.is_some_and(|key| key.node == node) {
             let term = raft.term;
             raft.become_follower(term, 0);
-            // Wait a random time. All followers detect the exit at the same moment, and the leader's messages have
-            // synchronized their ticks, so they would otherwise start elections together, split the vote and lose
-            // another election timeout.
-            let wait = self
-                .timing
-                .random_fraction(self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR);
-            (self.timing.leader_lost_in_term, self.timing.deadline) =
-                (Some(term), Some(now.mono.after(wait)));
-            self.timing.fast_retries = LEADER_LOST_RETRIES;
+            self.schedule_early_election();
         }
         self.update_role();
+    }
+
+    /// Starts an election after a short random delay, if there is no leader. Call it on a raft log that standbys have
+    /// just started.
+    pub fn start_election_soon(&mut self, now: Now) {
+        self.now = now;
+        if self.raw.raft.state == StateRole::Follower && self.raw.raft.leader_id == 0 {
+            self.schedule_early_election();
+        }
+        self.update_role();
+    }
+
+    // Waits a random time. All followers lose their leader at the same moment, and its messages have synchronized their
+    // ticks, so they would otherwise start elections together, split the vote and lose another election timeout.
+    fn schedule_early_election(&mut self) {
+        let backoff = self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR;
+        let wait = self.timing.random_fraction(backoff);
+        (self.timing.leader_lost_in_term, self.timing.deadline) =
+            (Some(self.raw.raft.term), Some(self.now.mono.after(wait)));
+        self.timing.fast_retries = LEADER_LOST_RETRIES;
     }
 
     /// Deprecated alias of [`Self::on_peer_exited`].
@@ -535,8 +547,8 @@ impl Quorum {
     }
 
     fn receive(&mut self, bytes: Bytes) -> Result<(), PeerError> {
-        let message = crate::peer::PeerMessage::parse(bytes)?;
-        self.receive_message(&message)
+        let message = crate::peer::PeerMessage::parse(bytes.clone())?;
+        self.receive_message(&message, crate::peer::parse_log_id(bytes)?)
     }
 }
 

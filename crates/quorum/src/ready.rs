@@ -259,7 +259,8 @@ impl Quorum {
     }
 
     fn maybe_request_snapshot(&mut self) {
-        if self.raw.store().take_snapshot_needed() && !self.snapshot_requested {
+        let is_needed = self.raw.store().take_snapshot_needed();
+        if is_needed && !self.snapshot_requested && !self.is_start_uncommitted() {
             self.snapshot_requested = true;
             self.outputs.push_back(Output::SnapshotNeeded);
         }
@@ -294,7 +295,8 @@ impl Quorum {
     }
 
     pub(crate) fn send_all(&mut self, messages: Vec<Message>) {
-        for message in messages {
+        for mut message in messages {
+            self.extend_past_empty_entry(&mut message);
             let Some(to) = RaftId::from_wire(message.to).and_then(|id| self.peer_key(id)) else {
                 continue;
             };
@@ -307,12 +309,24 @@ impl Quorum {
             }
             let own = self.config.own;
             let wire = PeerMessage::from_raft(&message, &self.config.cluster_id, own, snapshot);
-            self.outputs.push_back(Output::Send { to, message: wire.encode() });
+            self.outputs
+                .push_back(Output::Send { to, message: wire.encode_with_log_id(self.log_id()) });
             if offers_snapshot {
                 // Report success at once, although the offer may be lost and the fetch takes time. Raft then keeps
                 // probing the peer's position, and repeats the offer for as long as the peer needs the snapshot.
                 self.raw.report_snapshot(message.to, SnapshotStatus::Finish);
             }
+        }
+    }
+
+    // Kafka's log has no place for raft's empty entry, so no voter may acknowledge it without the epoch's first batch.
+    fn extend_past_empty_entry(&self, message: &mut Message) {
+        let is_empty = |entry: &&Entry| entry.data.is_empty() && entry.context.is_empty();
+        let Some(last) = message.entries.last().filter(is_empty) else { return };
+        let (log, next) = (&self.raw.raft.raft_log, last.index + 1);
+        if log.match_term(next, last.term) {
+            let context = raft::GetEntriesContext::empty(false);
+            message.entries.extend(log.slice(next, next + 1, None, context).unwrap_or_default());
         }
     }
 

@@ -11,6 +11,7 @@ use ottla_types::Offset;
 
 use crate::control::ControlState;
 use crate::entry::{LogEntry, term_to_epoch};
+use crate::handover::LogId;
 use crate::ids::{RaftId, ReplicaKey};
 use crate::io::Output;
 use crate::peer::{PeerError, PeerMessage};
@@ -23,7 +24,11 @@ use crate::transfer::SnapshotOffer;
 const SEEN_PEERS_MAX: usize = 64;
 
 impl Quorum {
-    pub(crate) fn receive_message(&mut self, message: &PeerMessage) -> Result<(), PeerError> {
+    pub(crate) fn receive_message(
+        &mut self,
+        message: &PeerMessage,
+        log: LogId,
+    ) -> Result<(), PeerError> {
         if message.cluster_id != self.config.cluster_id {
             return Err(PeerError::Cluster(message.cluster_id.clone()));
         }
@@ -37,6 +42,7 @@ impl Quorum {
         self.check_same_quorum(message)?;
         self.check_sender(from, message.sender()?)?;
         let raft_message = message.to_raft()?;
+        self.check_same_log(&raft_message, log)?;
         match raft_message.get_msg_type() {
             MessageType::MsgAppend => self.check_entries(message)?,
             MessageType::MsgSnapshot => return self.handle_snapshot_offer(message, raft_message),
@@ -74,6 +80,22 @@ impl Quorum {
             return Err(PeerError::Superseded(self.config.own.node));
         }
         Ok(())
+    }
+
+    // A node without entries belongs to no log yet. It accepts any, and its responses carry the default id.
+    fn check_same_log(&self, message: &Message, log: LogId) -> Result<(), PeerError> {
+        let is_from_empty_node = log == LogId::default()
+            && match message.get_msg_type() {
+                MessageType::MsgAppendResponse => message.reject || message.index == 0,
+                MessageType::MsgHeartbeatResponse
+                | MessageType::MsgRequestVoteResponse
+                | MessageType::MsgRequestPreVoteResponse => true,
+                _ => false,
+            };
+        let is_empty = self.raw.raft.raft_log.last_index() == 0;
+        (log == self.log_id() || is_empty || is_from_empty_node)
+            .then_some(())
+            .ok_or(PeerError::OtherLog)
     }
 
     // Checks that the sender's node and directory match its raft id, or remembers them if the raft id is unknown.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_codec::{Message, Reader, Str, Writer};
 use ottla_metadata_service::quorum::QuorumHandle;
+use ottla_metadata_service::{INQUIRY_VERSION, PEER_API};
 use ottla_net::{Handled, ServiceResponse};
 use ottla_node_context::{Forwarder, NodeContext};
 use ottla_protocol::api_versions_request::ApiVersionsRequest;
@@ -100,12 +101,20 @@ fn versions_response(
         (api, ApiVersion { api_key: api.key(), min_version, max_version })
     });
     let controller = (kind == ListenerKind::Broker).then_some(forwarder);
-    let api_keys = match controller.and_then(Forwarder::api_versions) {
+    let mut api_keys: Vec<_> = match controller.and_then(Forwarder::api_versions) {
         Some(controller) => {
             local.filter_map(|(api, local)| common_versions(api, local, &controller)).collect()
         }
         None => local.map(|(_, local)| local).collect(),
     };
+    if kind == ListenerKind::Controller {
+        // This tells other controllers and `ottla migrate` that the node is not Kafka.
+        api_keys.push(ApiVersion {
+            api_key: PEER_API,
+            min_version: 0,
+            max_version: INQUIRY_VERSION,
+        });
+    }
     let image = node.image.load();
     let levels = image.features().iter().map(|(name, level)| (name.clone(), *level));
     let kraft = Some(quorum.kraft_version()).filter(|level| 1 <= *level);

@@ -173,6 +173,9 @@ const CONTROLLER_APIS: &[ApiKey] = &[
     ApiKey::ListPartitionReassignments,
     ApiKey::AlterClientQuotas,
     ApiKey::AlterUserScramCredentials,
+    ApiKey::Vote,
+    ApiKey::BeginQuorumEpoch,
+    ApiKey::EndQuorumEpoch,
     ApiKey::DescribeQuorum,
     ApiKey::AlterPartition,
     ApiKey::UpdateFeatures,
@@ -233,7 +236,8 @@ The request versions that each kind of listener advertises. This page is generat
 
 A broker forwards some admin requests to the active controller, and advertises only the versions that both support.
 As in Kafka, Produce versions 0 to 2 are advertised for librdkafka but rejected. Ottla's controllers use
-[their own Raft messages](formats/quorum.md) instead of Vote, BeginQuorumEpoch and EndQuorumEpoch.
+[their own Raft messages](formats/quorum.md) among themselves. They serve Vote, BeginQuorumEpoch and EndQuorumEpoch only
+for Kafka's controllers, during a [migration](migrating-from-kafka.md).
 
 | key | API | broker listener | controller listener |
 |---|---|---|---|

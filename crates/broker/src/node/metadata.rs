@@ -10,13 +10,15 @@ use ottla_metadata::controller::{Controller, ControllerConfig, SnapshotTrigger, 
 use ottla_metadata::{Bootstrap, ClusterImage, ConfigKind, ConfigResource, ImageDelta, TokenKey};
 use ottla_metadata_service::publisher::Publisher;
 use ottla_metadata_service::quorum::{
-    self, ControllerHandle, MetadataDisk, ObserverArgs, QuorumHandle, QuorumThread, Retention,
+    self, ControllerHandle, ControllerRole, MetadataDisk, ObserverArgs, QuorumHandle, QuorumThread,
+    Retention,
 };
 use ottla_net::BoundListener;
 use ottla_node_context::{Clock, ControllerView, NodeContext, SharedImage};
 use ottla_partitions::OpenedDirectory;
 use ottla_quorum::{
-    ControlState, OpenError, Quorum, QuorumConfig, QuorumState, ReplicaKey, Voter, VoterSet,
+    ControlState, DiskContents, Now, OpenError, Quorum, QuorumConfig, QuorumState, ReplicaKey,
+    Voter, VoterSet,
 };
 use ottla_types::{LeaderEpoch, Offset};
 use tokio::task::JoinHandle;
@@ -35,7 +37,12 @@ pub(super) struct OpenedMetadata {
 
 enum QuorumRole {
     /// A controller, which may vote.
-    Member { quorum: Box<Quorum>, controller: Box<Controller>, bootstrap: Option<Bootstrap> },
+    Member {
+        role: ControllerRole,
+        config: Box<QuorumConfig>,
+        controller: Box<Controller>,
+        bootstrap: Option<Bootstrap>,
+    },
     /// A broker without the controller role, which only follows the log.
     Observer { control: ControlState, epoch: LeaderEpoch },
 }
@@ -86,8 +93,8 @@ pub(super) fn open_metadata(
         Some(files) => (files, disk),
         None => open_disk()?,
     };
-    let quorum = Quorum::open(quorum_config, &disk, now)?;
-    if quorum.has_adopted_directory() {
+    let role = open_controller_role(root, quorum_config.clone(), &disk, now)?;
+    if matches!(&role, ControllerRole::Raft(quorum) if quorum.has_adopted_directory()) {
         tracing::info!("taking over a metadata log written by Kafka or by `ottla quorum recover`");
     }
     let rules = Box::new(NodeConfigRules::new(layers.clone()));
@@ -103,8 +110,23 @@ pub(super) fn open_metadata(
             .map_err(StorageError::from)
             .map(Some)?,
     };
-    let role = QuorumRole::Member { quorum: Box::new(quorum), controller, bootstrap };
+    let role = QuorumRole::Member { role, config: Box::new(quorum_config), controller, bootstrap };
     Ok(OpenedMetadata { disk: files, replica_key, role })
+}
+
+/// Decides from a controller's files whether it resumes Raft or starts as a standby. Changes no file.
+pub(crate) fn open_controller_role(
+    root: &Path,
+    config: QuorumConfig,
+    contents: &DiskContents,
+    now: Now,
+) -> Result<ControllerRole, StartError> {
+    let quorum = Quorum::open(config, contents, now);
+    if quorum::starts_as_standby(root, contents, quorum.as_ref().err())? {
+        contents.export_raft()?;
+        return Ok(ControllerRole::Standby(contents.control.clone()));
+    }
+    Ok(ControllerRole::Raft(Box::new(quorum?)))
 }
 
 /// Starts the thread that runs the quorum.
@@ -117,9 +139,10 @@ pub(super) fn start_quorum(
     let (node, controllers, publisher) = (node.clone(), controllers.clone(), publisher.clone());
     let OpenedMetadata { disk, replica_key, role } = opened;
     match role {
-        QuorumRole::Member { quorum, controller, bootstrap } => {
+        QuorumRole::Member { role, config, controller, bootstrap } => {
             let (handle, controller, thread) = quorum::start(quorum::QuorumArgs {
-                quorum: *quorum,
+                role,
+                config: *config,
                 controller: Some(*controller),
                 disk,
                 bootstrap,

@@ -9,11 +9,11 @@ use ottla_metadata_service::quorum::{
     MetadataCopy, MetadataDiskError, check_not_superseded, has_pending_replacement, is_observer_log,
 };
 use ottla_node_context::Clock;
-use ottla_quorum::{OpenError, Quorum, QuorumState, ReplicaKey};
+use ottla_quorum::{OpenError, QuorumState, ReplicaKey};
 
 use super::{StorageError, check_identities, configured_paths};
 use crate::StartError;
-use crate::node::quorum_config;
+use crate::node::{open_controller_role, quorum_config};
 
 /// Checks that the node would start on its formatted directories. Returns notes on what could not be checked.
 ///
@@ -95,7 +95,7 @@ fn check_metadata(
         let key = ReplicaKey::new(config.node_id, meta.directory_id.unwrap_or_default());
         let quorum = quorum_config(config, &[], &meta.cluster_id, key);
         if !is_observer_log(&FsStorage::default(), root, &copy.image, &copy.contents, &quorum)? {
-            Quorum::open(quorum, &copy.contents, Clock::start().mono_and_wall())?;
+            open_controller_role(root, quorum, &copy.contents, Clock::start().mono_and_wall())?;
         }
         super::read_bootstrap(root)?;
     }

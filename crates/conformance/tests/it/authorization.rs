@@ -1,13 +1,10 @@
 //! Sends every API from six kinds of client to Apache Kafka 4.4.0 and to Ottla, with the same ACLs.
 //!
-//! `table` lists the requests and the permissions that they need, and `outcome` defines what is compared. `REASONS`
-//! lists the allowed differences. An entry there that matches no difference also fails the test.
+//! `table` lists the requests and the permissions that they need, and `outcome` defines what is compared.
 
 mod outcome;
 mod persistence;
 mod table;
-
-use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
@@ -17,14 +14,6 @@ use ottla_testkit::{Node, NodeKind, NodeOptions};
 use serde_json::{Value as Json, json};
 
 use table::Request;
-
-/// Allowed differences, as (cell name prefix, reason). In an [`OutcomeCell::name`], `@` marks a controller request.
-const REASONS: &[(&str, &str)] = &[
-    ("@Vote", QUORUM_REASON),
-    ("@BeginQuorumEpoch", QUORUM_REASON),
-    ("@EndQuorumEpoch", QUORUM_REASON),
-];
-const QUORUM_REASON: &str = "the controllers of a quorum use implementation-specific messages";
 
 /// The clients, in order: an unauthenticated client, a user without ACLs, a user with the ACLs that the request needs,
 /// a user with both allow and deny ACLs for the same permissions, a super user, and a broker on the inter-broker
@@ -60,18 +49,13 @@ fn authorization_matches_kafka_for_every_api() -> Result<()> {
     });
     let kafka = kafka.ok().context("the Kafka thread panicked")??;
     let ottla = ottla?;
-    let mut used = BTreeSet::new();
     let mut differences = Vec::new();
     for (kafka, ottla) in kafka.iter().zip(&ottla) {
-        if kafka.outcome == ottla.outcome {
-            continue;
-        }
-        match REASONS.iter().find(|(cells, _)| kafka.name.starts_with(cells)) {
-            Some((cells, _)) => drop(used.insert(*cells)),
-            None => differences.push(format!(
+        if kafka.outcome != ottla.outcome {
+            differences.push(format!(
                 "{}\n    Kafka {}\n    Ottla {}",
                 kafka.name, kafka.outcome, ottla.outcome
-            )),
+            ));
         }
     }
     println!("{} outcomes compared", kafka.len());
@@ -80,11 +64,6 @@ fn authorization_matches_kafka_for_every_api() -> Result<()> {
         "{} differences:\n{}",
         differences.len(),
         differences.join("\n")
-    );
-    let unused: Vec<_> = REASONS.iter().filter(|(cells, _)| !used.contains(cells)).collect();
-    ensure!(
-        unused.is_empty() || NodeKind::under_test() == NodeKind::Kafka,
-        "reasons that match no difference: {unused:?}"
     );
     // The allowed and the denied client must get different outcomes, or the table lists the wrong permissions.
     let per_row = kafka.chunks(CLIENTS.len()).zip(&rows);

@@ -47,7 +47,11 @@ impl QuorumDriver {
                     controller.set_rules(rules);
                 }
             }
-            Command::ObserverFetched(key, end) => self.quorum.record_observer_fetch(now, key, end),
+            Command::ObserverFetched(key, end) => {
+                self.survey.on_fetch(key.node);
+                self.quorum.record_observer_fetch(now, key, end);
+            }
+            Command::Migration(command) => self.handle_handover(*command),
             Command::PeerMessage(message) => {
                 if self.voter_changes.is_in_progress() {
                     // This message may show that a new voter has caught up, and the quorum then appends control records

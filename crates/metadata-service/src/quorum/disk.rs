@@ -18,8 +18,8 @@ use ottla_metadata::features::UnsupportedLevel;
 use ottla_metadata::{ApplyError, ClusterImage, Record};
 use ottla_partitions::{FsLog, METADATA_TOPIC};
 use ottla_quorum::{
-    CommittedBatch, ControlError, ControlState, DiskContents, FileWrite, LogEnds, Now,
-    OffsetAndEpoch, PersistRequest, SnapshotError, SnapshotId,
+    CommittedBatch, ControlError, ControlState, DiskContents, FetchOutcome, FileWrite, LogEnds,
+    Now, OffsetAndEpoch, PersistRequest, SnapshotError, SnapshotId,
 };
 use ottla_record::{Batch, BatchError, Batches, DecompressLimits};
 use ottla_types::{MonoTime, Offset, Timestamp, WallTime};
@@ -31,6 +31,7 @@ mod log;
 mod observer_log;
 mod replace;
 mod retention;
+mod role;
 mod snapshot;
 mod snapshot_job;
 mod space;
@@ -47,6 +48,7 @@ pub use replace::{
     install_recovered_metadata, set_metadata_aside,
 };
 pub use retention::Retention;
+pub use role::starts_as_standby;
 use snapshot::LoadedSnapshot;
 pub(crate) use snapshot::PartialSnapshot;
 pub(super) use snapshot_job::SnapshotJob;
@@ -72,6 +74,8 @@ pub enum MetadataDiskError {
     },
     #[error("failed to open the metadata log")]
     Open(#[from] OpenError),
+    #[error("failed to read the quorum files")]
+    Quorum(#[from] ottla_quorum::OpenError),
     #[error("failed to read the metadata log")]
     Read(#[from] ReadError),
     #[error("failed to append to the metadata log")]
@@ -224,6 +228,33 @@ impl MetadataDisk {
     /// The metadata log, for other threads to read.
     pub(crate) fn shared_log(&self) -> Arc<Mutex<FsLog>> {
         self.log.shared.clone()
+    }
+
+    /// The end of the metadata log.
+    pub(super) fn end(&self) -> OffsetAndEpoch {
+        OffsetAndEpoch { end: self.image.end(), epoch: self.image.epoch() }
+    }
+
+    /// The records after `from` for a standby that copies this log, or where its log diverges. `None` if that part of
+    /// the log was deleted.
+    pub(super) fn read_after(
+        &self,
+        from: OffsetAndEpoch,
+    ) -> Result<Option<FetchOutcome>, MetadataDiskError> {
+        let mut log = self.log.shared.lock();
+        let (start, end) = (log.log_start_offset(), log.end_offset());
+        let start_epoch = self.oldest_snapshot.filter(|it| it.end == start).map(|it| it.epoch);
+        let is_at_start =
+            from.end == start && (start == Offset::ZERO || start_epoch == Some(from.epoch));
+        if !is_at_start {
+            let known = log.end_offset_for_epoch(from.epoch).filter(|it| start < it.end_offset);
+            let Some(known) = known.filter(|_| start < from.end) else { return Ok(None) };
+            if known.epoch != from.epoch || known.end_offset < from.end {
+                let agreed = OffsetAndEpoch { end: known.end_offset, epoch: known.epoch };
+                return Ok(Some(FetchOutcome::Diverging(agreed)));
+            }
+        }
+        Ok(Some(FetchOutcome::Records(log.read_bytes(from.end, REPLAY_BYTES, end)?)))
     }
 
     /// Append time of the last applied record.

@@ -27,6 +27,10 @@ pub(crate) enum FetchError {
     NoController,
     #[error("the address of node {0} is unknown")]
     NoAddress(NodeId),
+    #[error(
+        "controller {0} has deleted the records that this one lacks; start Kafka on this node until it has caught up"
+    )]
+    TooFarBehind(NodeId),
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error("the controller returned {0}")]

@@ -14,8 +14,8 @@ use ottla_metadata::controller::{
 use ottla_node_context::Clock;
 use ottla_partitions::FsLog;
 use ottla_quorum::{
-    ControlState, KRaftVersion, QuorumView, ReplicaKey, SnapshotId, Stats as QuorumStats, Voter,
-    VoterChangeError, VoterSet,
+    ControlState, Inquiry, InquiryResponse, KRaftVersion, QuorumView, ReplicaKey, SnapshotId,
+    Stats as QuorumStats, Voter, VoterChangeError, VoterSet,
 };
 use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, Timestamp};
 use parking_lot::Mutex;
@@ -25,6 +25,8 @@ use super::MetadataSpace;
 use super::QuorumMetrics;
 use super::fetch_snapshot::FetchError;
 use super::log_fetcher::FetchResult;
+use super::standby::Replicated;
+use super::survey::Probed;
 use super::voters::{VoterChangeResponder, VoterRequest};
 
 /// A snapshot of the quorum state for other threads; replaced atomically.
@@ -38,6 +40,8 @@ pub struct QuorumStatus {
     pub(crate) has_epoch_start: bool,
     /// Whether this node is the active controller.
     pub active: bool,
+    /// Whether this node is a standby, or another voter runs Kafka.
+    pub(crate) is_mixed: bool,
     /// Offset after the last committed record.
     pub high_watermark: Offset,
     /// Finalized `kraft.version`.
@@ -91,7 +95,72 @@ pub(crate) enum Command {
     Fetched(Box<Result<FetchResult, FetchError>>),
     /// Hand over leadership. The sender is dropped once another controller is the leader, or if none can take over.
     HandOver(oneshot::Sender<()>),
+    Migration(Box<HandoverCommand>),
     Stop,
+}
+
+impl Command {
+    /// Rejects a command on a node that is not a member of a Raft quorum. The sender may have disconnected.
+    pub(super) fn reject(self) {
+        match self {
+            Self::Request(queued) => {
+                let _ = queued.responder.send(Response::Refused(ErrorCode::NotController.into()));
+            }
+            Self::Describe(responder) => _ = responder.send(None),
+            Self::ChangeVoters(_, responder) => {
+                _ = responder.send(Err(VoterChangeError::NotLeader))
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A command that concerns the handover of the quorum between Kafka and Ottla.
+pub(crate) enum HandoverCommand {
+    Probed(Probed),
+    Inquiry(Inquiry, oneshot::Sender<InquiryResponse>),
+    Kraft(KraftRequest, oneshot::Sender<KraftResponse>),
+    /// The result of the request that a standby sent at this time.
+    Replicated(MonoTime, Result<Replicated, FetchError>),
+}
+
+impl From<HandoverCommand> for Command {
+    fn from(command: HandoverCommand) -> Self {
+        Self::Migration(Box::new(command))
+    }
+}
+
+/// A request of Kafka's election protocol, from a voter that runs Kafka.
+#[derive(Clone, Copy, Debug)]
+pub enum KraftRequest {
+    /// Vote, from a candidate in this epoch. It is never granted.
+    Vote(NodeId, LeaderEpoch),
+    /// BeginQuorumEpoch, from the leader of this epoch.
+    Begin(NodeId, LeaderEpoch),
+    /// EndQuorumEpoch, from the resigning leader of this epoch.
+    End(NodeId, LeaderEpoch),
+}
+
+impl KraftRequest {
+    /// The sender and its epoch.
+    pub fn sender_and_epoch(&self) -> (NodeId, LeaderEpoch) {
+        match *self {
+            Self::Vote(node, epoch) | Self::Begin(node, epoch) | Self::End(node, epoch) => {
+                (node, epoch)
+            }
+        }
+    }
+}
+
+/// The response to a [`KraftRequest`].
+#[derive(Clone, Copy, Debug)]
+pub struct KraftResponse {
+    /// The error for the metadata partition.
+    pub error: ErrorCode,
+    /// This node's epoch.
+    pub epoch: LeaderEpoch,
+    /// The leader of that epoch.
+    pub leader: Option<NodeId>,
 }
 
 /// Counts how often the quorum or observer thread has started and finished handling events. It is odd in between.
@@ -243,6 +312,25 @@ impl QuorumHandle {
     /// Passes on a hello message from a controller that has no contact with a leader.
     pub fn deliver_peer_hello(&self, message: Bytes) {
         let _ = self.commands.send(Command::Hello(message));
+    }
+
+    /// Responds to another controller's inquiry; `None` if this node is stopping.
+    pub async fn inquire(&self, inquiry: Inquiry) -> Option<InquiryResponse> {
+        let (responder, receiver) = oneshot::channel();
+        self.commands.send(HandoverCommand::Inquiry(inquiry, responder).into()).ok()?;
+        receiver.await.ok()
+    }
+
+    /// Responds to a voter that runs Kafka; `None` if this node is stopping.
+    pub async fn handle_kraft_request(&self, request: KraftRequest) -> Option<KraftResponse> {
+        let (responder, receiver) = oneshot::channel();
+        self.commands.send(HandoverCommand::Kraft(request, responder).into()).ok()?;
+        receiver.await.ok()
+    }
+
+    /// This node's id and metadata directory id.
+    pub fn replica_key(&self) -> ReplicaKey {
+        self.local_voter.key
     }
 
     /// Requests a voter change on the leader and waits until it is committed.

@@ -42,10 +42,11 @@ impl LogFetcher {
         Self { node, metrics, link: Arc::new(link.into()) }
     }
 
+    /// Without `replica`, the leader does not track this node's position.
     pub(super) async fn fetch(
         &self,
         address: HostPort,
-        replica: ReplicaKey,
+        replica: Option<ReplicaKey>,
         position: MetadataFetchPosition,
     ) -> Result<FetchResult, FetchError> {
         let mut link = self.link.lock().await;
@@ -75,7 +76,7 @@ fn records_size(response: &FetchResponse) -> usize {
 
 fn build_request(
     node: &NodeContext,
-    replica: ReplicaKey,
+    replica: Option<ReplicaKey>,
     position: MetadataFetchPosition,
 ) -> FetchRequest {
     let config = node.config.load();
@@ -85,13 +86,16 @@ fn build_request(
         current_leader_epoch: position.epoch.to_wire(),
         fetch_offset: position.at.end.to_wire(),
         last_fetched_epoch: position.at.epoch.to_wire(),
-        replica_directory_id: replica.directory.unwrap_or_default().0,
+        replica_directory_id: replica.and_then(|it| it.directory).unwrap_or_default().0,
         high_watermark: Offset::option_to_wire(position.high_watermark),
         ..Default::default()
     };
     FetchRequest {
         cluster_id: Some(Str::from(node.cluster_id())),
-        replica_state: ReplicaState { replica_id: replica.node.to_wire(), replica_epoch: -1 },
+        replica_state: ReplicaState {
+            replica_id: NodeId::option_to_wire(replica.map(|it| it.node)),
+            replica_epoch: -1,
+        },
         max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
         max_bytes: i32::try_from(config.quorum.fetch_bytes_max).unwrap_or(i32::MAX),
         topics: [FetchTopic {

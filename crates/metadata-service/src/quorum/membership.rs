@@ -191,7 +191,9 @@ impl MembershipTask {
             let Some(leader) = status.leader.filter(has_address) else {
                 self.leaderless_checks += 1;
                 let is_voter = status.voters.is_voter(self.local_voter.key);
-                if !is_voter || ELECTION_WAIT_CHECKS < self.leaderless_checks {
+                // In a mixed quorum, the quorum thread finds the leader, which may be Kafka.
+                if !status.is_mixed && (!is_voter || ELECTION_WAIT_CHECKS < self.leaderless_checks)
+                {
                     self.discover_leader().await;
                 }
                 continue;
@@ -217,7 +219,7 @@ impl MembershipTask {
         let position = MetadataFetchPosition::default();
         let fetched = match self
             .fetcher
-            .fetch(address.clone(), self.local_voter.key, position)
+            .fetch(address.clone(), Some(self.local_voter.key), position)
             .await
         {
             Ok(fetched) => fetched,

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_client::HostPort;
-use ottla_metadata::controller::{ApiError, Response, Stats as ControllerStats};
+use ottla_metadata::controller::Stats as ControllerStats;
 use ottla_node_context::{ControllerView, NodeContext};
 use ottla_quorum::{
     CommittedBatch, ControlState, FetchTarget, Observer, ObserverAction, OffsetAndEpoch,
-    QuorumState, ReplicaKey, SnapshotId, Voter, VoterChangeError, VoterSet,
+    QuorumState, ReplicaKey, SnapshotId, Voter, VoterSet,
 };
 use ottla_types::{ErrorCode, ErrorOrigin, LeaderEpoch, MonoTime, NodeId};
 use tokio::runtime::Handle;
@@ -117,30 +117,8 @@ impl ObserverDriver {
             match command {
                 Command::Fetched(outcome) => self.handle_fetch_result(*outcome),
                 Command::SnapshotFetched(id, control) => self.install_snapshot(id, control),
-                Command::Request(queued) => {
-                    let rejected = ApiError::from(ErrorCode::NotController);
-                    // The client may have disconnected.
-                    let _ = queued.responder.send(Response::Refused(rejected));
-                }
-                Command::Describe(responder) => {
-                    let _ = responder.send(None);
-                }
-                Command::SetConfigRules(_)
-                | Command::UnregisterController(..)
-                | Command::ReportLogs(..)
-                | Command::HeartbeatConnection(..)
-                | Command::ConnectionClosed(_)
-                | Command::BrokerProbed(..)
-                | Command::ObserverFetched(..)
-                | Command::PeerMessage(_)
-                | Command::PeerExited(_)
-                | Command::SnapshotThreadDone(_)
-                | Command::Hello(_)
-                | Command::HandOver(_) => {}
-                Command::ChangeVoters(_, responder) => {
-                    let _ = responder.send(Err(VoterChangeError::NotLeader));
-                }
                 Command::Stop => break,
+                other => other.reject(),
             }
             self.publish_status();
             self.busy.set(false);
@@ -156,7 +134,7 @@ impl ObserverDriver {
         self.runtime.spawn(async move {
             tokio::time::sleep(delay).await;
             let outcome = match address {
-                Some(address) => fetcher.fetch(address, replica_key, position).await,
+                Some(address) => fetcher.fetch(address, Some(replica_key), position).await,
                 None => Err(FetchError::NoController),
             };
             // Fails only if the observer thread has exited.
@@ -347,6 +325,7 @@ fn build_status(observer: &Observer, args: &ObserverArgs) -> QuorumStatus {
         leader,
         has_epoch_start: args.disk.image.epoch() == observer.epoch(),
         active: false,
+        is_mixed: false,
         high_watermark: args.disk.image.end(),
         kraft_version: args.control.kraft_version,
         voters: args.voters().clone(),

@@ -22,7 +22,8 @@ impl QuorumDriver {
     /// Call this only when the quorum has no pending outputs, so that its control state matches the image.
     pub(super) fn start_snapshot_if_due(&mut self) {
         let now = self.now();
-        if self.stopping || self.snapshot_thread.is_some() || !self.disk.is_snapshot_due(now.mono) {
+        let is_blocked = self.stopping || self.quorum.is_start_uncommitted();
+        if is_blocked || self.snapshot_thread.is_some() || !self.disk.is_snapshot_due(now.mono) {
             return;
         }
         let job = self.disk.begin_snapshot(now, self.quorum.control());

@@ -1,4 +1,11 @@
 //! A directory that is used by Ottla, then by a Java controller, then by Ottla again (one voter).
+//! The submodules simulate the same with several voters.
+
+mod kafka;
+mod network;
+mod ottla;
+mod simulation;
+mod standby;
 
 use crate::node::{TestNode, batch, key, static_voters};
 use bytes::Bytes;

@@ -13,7 +13,7 @@ use ottla_quorum::{
     ControlState, Endpoint, Input, KRaftVersion, PeerError, PeerHello, PeerMessage, ReplicaKey,
     SnapshotBuilder, SnapshotId, Voter, VoterChange, VoterSet,
 };
-use ottla_types::{NodeId, Offset, Timestamp};
+use ottla_types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 use crate::node::{Files, TestNode, bootstrap_checkpoint, directory, dynamic_voters, key};
 
@@ -73,6 +73,17 @@ fn observer_that_becomes_a_voter_is_listed_once() {
     cluster.add_voter(1, 4);
     cluster.deliver();
     assert_eq!(fetch_and_count(&mut cluster), (4, 0));
+}
+
+#[test]
+fn leader_overtakes_the_later_epoch_of_a_kafka_voter() {
+    let mut cluster = Cluster::default();
+    cluster.elect(1);
+    let leader = cluster.nodes.get_mut(&1).unwrap();
+    leader.quorum.as_mut().unwrap().overtake_epoch(leader.now, LeaderEpoch(7));
+    cluster.deliver();
+    let quorum = cluster.nodes[&1].quorum.as_ref().unwrap();
+    assert_eq!((quorum.epoch(), quorum.next_offset().is_some()), (LeaderEpoch(8), true));
 }
 
 #[test]

@@ -252,6 +252,10 @@ fn validate_position(
     if offset == Offset::ZERO && start == Offset::ZERO {
         return PositionStatus::Valid;
     }
+    // A former Raft voter may have acknowledged batches that are not committed yet, and must not truncate them.
+    if last_epoch == status.epoch && offset <= status.quorum.log_end {
+        return PositionStatus::Valid;
+    }
     let epoch_end = log.end_offset_for_epoch(last_epoch).map(|end| (end.epoch, end.end_offset));
     let (epoch, end) =
         epoch_end.unwrap_or_else(|| (log.latest_epoch().unwrap_or_default(), log.end_offset()));

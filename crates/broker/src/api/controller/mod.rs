@@ -7,6 +7,7 @@ pub(crate) mod acls;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod fetch;
+pub(crate) mod kraft;
 pub(crate) mod partitions;
 pub(crate) mod quorum;
 pub(crate) mod reassign;

@@ -30,7 +30,9 @@ pub(super) async fn announce_while_out_of_contact(args: &MembershipArgs) {
         // A follower that responds to an outdated address knows the leader, but gets no commit of the leader's epoch.
         let is_in_contact = status.leader.is_some() && node.image.load().epoch() == status.epoch;
         let is_dynamic = status.kraft_version == KRaftVersion::Dynamic;
-        if is_dynamic && !is_in_contact && status.voters.is_voter(quorum.local_voter.key) {
+        // Kafka logs an error for each hello message.
+        let is_lost = !is_in_contact && !status.is_mixed;
+        if is_dynamic && is_lost && status.voters.is_voter(quorum.local_voter.key) {
             let send = |address| announce(node.clone(), address, hello.clone());
             args.other_addresses().into_iter().map(send).collect::<JoinSet<()>>().join_all().await;
         }

@@ -1,0 +1,424 @@
+//! Drives a [`Standby`]: follows Kafka's leader until most voters run Ottla, and then starts or joins a raft log.
+//!
+//! One request is in flight at a time. The metadata log gets uncommitted batches too, so each image waits until a leader's
+//! high watermark has reached it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
+
+use ottla_metadata::ClusterImage;
+use ottla_quorum::{
+    ControlState, FetchTarget, Inquiry, InquiryKind, InquiryResponse, ObserverAction,
+    ObserverError, PeerState, Quorum, QuorumState, Role, SnapshotId, Standby, StandbyStep,
+    StateFile, VoterSet, is_recovery_between,
+};
+use ottla_types::{ErrorCode, ErrorOrigin, MonoTime, NodeId};
+
+use super::fetch_snapshot::{self, FetchError};
+use super::handle::{Command, HandoverCommand, KraftRequest, KraftResponse};
+use super::log_fetcher::{FetchResult, LogFetcher};
+use super::role::{ControllerParts, ControllerRole};
+use super::{QuorumStatus, exit_on_error, or_exit, snapshots};
+
+/// The pause after a request that failed or reached no leader.
+const BACKOFF: Duration = Duration::from_millis(50);
+/// The minimum interval between two warnings about failed requests.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The result of a standby's request.
+pub(crate) enum Replicated {
+    Fetched(FetchResult),
+    Inquired(NodeId, InquiryResponse),
+    Snapshot(ControlState, SnapshotId),
+}
+
+pub(super) struct StandbyDriver {
+    parts: ControllerParts,
+    standby: Standby,
+    control: ControlState,
+    /// The content of `quorum-state`.
+    stored: QuorumState,
+    fetcher: LogFetcher,
+    step: StandbyStep,
+    /// Identifies the request in flight by the time at which it was sent.
+    in_flight: Option<MonoTime>,
+    is_fetching_snapshot: bool,
+    retry_at: MonoTime,
+    /// Whether the last response showed that the log is the leader's committed log.
+    is_caught_up: bool,
+    /// The images that are not published yet, oldest first.
+    uncommitted: VecDeque<ClusterImage>,
+    last_warning: Option<MonoTime>,
+    /// Set once this node has a raft log to continue with.
+    raft_state: Option<StateFile>,
+    has_failed: bool,
+}
+
+impl StandbyDriver {
+    pub(super) fn new(mut parts: ControllerParts, mut control: ControlState) -> Self {
+        tracing::info!("running as a standby controller until most voters run Ottla");
+        let now = parts.node.clock.wall();
+        let stored = parts.disk.become_standby(&mut control, &parts.config.static_voters, now);
+        let stored = or_exit("exporting the write-ahead log", stored);
+        parts.survey.request_probes();
+        Self {
+            standby: Standby::new(parts.config.own.node, stored.clone()),
+            fetcher: LogFetcher::new(parts.node.clone(), parts.metrics.clone()),
+            step: StandbyStep::Follow,
+            in_flight: None,
+            is_fetching_snapshot: false,
+            retry_at: MonoTime::ZERO,
+            is_caught_up: false,
+            uncommitted: [parts.disk.image.clone()].into(),
+            last_warning: None,
+            raft_state: None,
+            has_failed: false,
+            control,
+            stored,
+            parts,
+        }
+    }
+
+    pub(super) fn run(
+        mut self,
+        inbox: &Receiver<Command>,
+    ) -> (ControllerParts, Option<ControllerRole>) {
+        loop {
+            self.advance();
+            if let Some(state) = self.raft_state.take() {
+                let quorum = self.open_raft(&state);
+                return (self.parts, Some(ControllerRole::Raft(Box::new(quorum))));
+            }
+            self.publish_status();
+            let clock = self.parts.node.clock;
+            let retry = Some(self.retry_at).filter(|at| clock.now() < *at);
+            let deadline = retry.into_iter().chain(self.parts.survey.deadline()).min();
+            self.parts.busy.set(false);
+            let received =
+                inbox.recv_timeout(deadline.map_or(BACKOFF * 10, |at| clock.time_until(at)));
+            self.parts.busy.set(true);
+            match received {
+                Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => {
+                    return (self.parts, None);
+                }
+                Ok(Command::Migration(command)) => self.handle(*command),
+                Ok(Command::SetConfigRules(rules)) => {
+                    if let Some(controller) = &mut self.parts.controller {
+                        controller.set_rules(rules);
+                    }
+                }
+                Ok(other) => other.reject(),
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+        }
+    }
+
+    fn voters(&self) -> &VoterSet {
+        self.control.voters.as_ref().unwrap_or(&self.parts.config.static_voters)
+    }
+
+    fn inquiry(&self, kind: InquiryKind) -> Inquiry {
+        let (own, state) = (self.parts.config.own, PeerState::Standby(self.parts.disk.end()));
+        let mut inquiry = Inquiry::new(own, state, self.standby.election().epoch);
+        inquiry.kind = kind;
+        inquiry
+    }
+
+    /// Decides on the next step, and starts its request.
+    fn advance(&mut self) {
+        let (voters, end) = (self.voters().clone(), self.parts.disk.end());
+        self.parts.controllers.set_leader_and_voters(self.standby.leader(), &voters);
+        let inquiry = self.inquiry(InquiryKind::State);
+        self.parts.survey.poll(&voters, &inquiry, true);
+        if self.is_fetching_snapshot || self.has_failed || self.raft_state.is_some() {
+            return;
+        }
+        let step = self.parts.survey.peers(&voters).standby_step(end);
+        if std::mem::replace(&mut self.step, step) != step {
+            tracing::debug!(?step, "the standby controller takes its next step");
+            (self.in_flight, self.is_caught_up, self.retry_at) = (None, false, MonoTime::ZERO);
+        }
+        if self.in_flight.is_some() || self.parts.node.clock.now() < self.retry_at {
+            return;
+        }
+        match step {
+            StandbyStep::Follow => self.send_fetch(),
+            StandbyStep::Join(leader, _) if self.is_caught_up => {
+                self.inquire(leader, InquiryKind::Join)
+            }
+            StandbyStep::Join(leader, epoch) => {
+                self.standby.observe(epoch, Some(leader));
+                self.send_fetch();
+            }
+            StandbyStep::Copy(source) => self.inquire(source, InquiryKind::Records),
+            StandbyStep::Start => {
+                tracing::info!(end = %end.end, epoch = %end.epoch, "most voters run Ottla; taking over the metadata quorum");
+                self.raft_state =
+                    Some(StateFile::starting_at(end, &voters, self.standby.election()));
+            }
+            _ => self.standby.on_leader_lost(),
+        }
+    }
+
+    fn spawn(
+        &mut self,
+        request: impl Future<Output = Result<Replicated, FetchError>> + Send + 'static,
+    ) {
+        let (sent, commands) = (self.parts.node.clock.now(), self.parts.commands.clone());
+        self.in_flight = Some(sent);
+        self.parts.runtime.spawn(async move {
+            // Fails only if the quorum thread has exited.
+            let _ = commands.send(HandoverCommand::Replicated(sent, request.await).into());
+        });
+    }
+
+    fn send_fetch(&mut self) {
+        let position = self.standby.fetch_position(self.parts.disk.end());
+        self.persist_election();
+        let ControllerParts { node, controllers, .. } = &self.parts;
+        let address = match self.standby.target() {
+            FetchTarget::Leader(leader) => controllers.remote_address(node, leader),
+            FetchTarget::Anybody(number) => {
+                let addresses = controllers.all_addresses(node);
+                number.checked_rem(addresses.len()).and_then(|at| addresses.get(at).cloned())
+            }
+        };
+        let fetcher = self.fetcher.clone();
+        self.spawn(async move {
+            let address = address.ok_or(FetchError::NoController)?;
+            fetcher.fetch(address, None, position).await.map(Replicated::Fetched)
+        });
+    }
+
+    fn inquire(&mut self, to: NodeId, kind: InquiryKind) {
+        let (client, inquiry) = (self.parts.survey.client.clone(), self.inquiry(kind));
+        self.spawn(
+            async move { Ok(Replicated::Inquired(to, client.inquire(to, &inquiry).await?)) },
+        );
+    }
+
+    fn handle(&mut self, command: HandoverCommand) {
+        match command {
+            HandoverCommand::Probed(probed) => self.parts.survey.on_probed(probed),
+            HandoverCommand::Inquiry(inquiry, responder) => {
+                self.parts.survey.record(inquiry.sender.node, inquiry.state);
+                let mut response = InquiryResponse::new(PeerState::Standby(self.parts.disk.end()));
+                if let (InquiryKind::Records, PeerState::Standby(from)) =
+                    (inquiry.kind, inquiry.state)
+                {
+                    response.news = self.parts.disk.read_after(from).unwrap_or_else(|error| {
+                        tracing::warn!(%error, "failed to read the metadata log for another standby");
+                        None
+                    });
+                }
+                // The sender may have disconnected.
+                let _ = responder.send(response);
+            }
+            HandoverCommand::Kraft(request, responder) => {
+                let _ = responder.send(self.handle_kraft_request(&request));
+            }
+            HandoverCommand::Replicated(sent, result) if self.in_flight == Some(sent) => {
+                (self.in_flight, self.is_caught_up, self.is_fetching_snapshot) =
+                    (None, false, false);
+                match result {
+                    Ok(Replicated::Fetched(fetched)) => self.on_fetched(fetched),
+                    Ok(Replicated::Inquired(source, response)) => {
+                        self.on_inquired(source, response)
+                    }
+                    Ok(Replicated::Snapshot(control, id)) => self.install_snapshot(id, control),
+                    Err(error) => self.retry_elsewhere(&error),
+                }
+            }
+            HandoverCommand::Replicated(..) => {}
+        }
+    }
+
+    fn handle_kraft_request(&mut self, request: &KraftRequest) -> KraftResponse {
+        let ((sender, epoch), previous) =
+            (request.sender_and_epoch(), self.standby.election().epoch);
+        self.parts.survey.record(sender, PeerState::Kafka);
+        match request {
+            KraftRequest::Vote(..) => {}
+            KraftRequest::Begin(..) => _ = self.standby.observe(epoch, Some(sender)),
+            KraftRequest::End(..) if self.standby.observe(epoch, Some(sender)) => {
+                self.standby.on_leader_lost();
+            }
+            KraftRequest::End(..) => {}
+        }
+        self.persist_election();
+        let current = self.standby.election().epoch;
+        KraftResponse {
+            error: if epoch < previous { ErrorCode::FencedLeaderEpoch } else { ErrorCode::None },
+            epoch: current,
+            leader: self.standby.confirmed_leader(),
+        }
+    }
+
+    fn on_fetched(&mut self, FetchResult { response, endpoints }: FetchResult) {
+        for (node, address) in endpoints {
+            self.parts.controllers.learn_address(node, address);
+        }
+        let high_watermark = response.high_watermark;
+        let action = self.standby.handle_response(self.parts.disk.end(), response);
+        self.persist_election();
+        self.apply(action);
+        let end = self.parts.disk.image.end();
+        self.is_caught_up = self.standby.committed() == end && high_watermark == Some(end);
+        self.publish_committed();
+    }
+
+    fn on_inquired(&mut self, source: NodeId, response: InquiryResponse) {
+        self.parts.survey.record(source, response.state);
+        let (end, epoch) = (self.parts.disk.end(), self.standby.election().epoch);
+        if let Some(state) = response.join.filter(|state| u64::from(epoch.0) <= state.term) {
+            tracing::info!(leader = %source, "caught up with an Ottla leader; joining its quorum");
+            self.raft_state = Some(state);
+            return;
+        }
+        // The source's log may have changed since it was chosen.
+        let is_newer = matches!(response.state, PeerState::Standby(it) if (end.epoch, end.end) < (it.epoch, it.end));
+        let is_recovered = matches!(response.state, PeerState::Standby(it) if is_recovery_between(epoch, it.epoch));
+        match response.news.filter(|_| is_newer && !is_recovered) {
+            Some(news) => match self.standby.replicate(end, source, news) {
+                // An uncommitted end may be newer than a part of the committed log. Another standby has all of it.
+                Err(error) => self.retry_elsewhere(&error),
+                action => self.apply(action),
+            },
+            None if is_newer => self.retry_elsewhere(&FetchError::TooFarBehind(source)),
+            None => self.retry_at = self.parts.node.clock.now().after(BACKOFF),
+        }
+    }
+
+    fn apply(&mut self, action: Result<ObserverAction, ObserverError>) {
+        let (disk, now) = (&mut self.parts.disk, self.parts.node.clock.mono_and_wall());
+        match action {
+            Ok(ObserverAction::Append(batches)) if batches.is_empty() => {}
+            Ok(ObserverAction::Append(batches)) => {
+                for batch in &batches {
+                    exit_on_error("appending to the metadata log", disk.append(batch, now.wall));
+                    let applied = disk.apply_control_records(batch, &mut self.control);
+                    exit_on_error("applying a control batch", applied);
+                }
+                self.uncommitted.push_back(disk.image.clone());
+            }
+            Ok(ObserverAction::Pause) => self.retry_at = now.mono.after(BACKOFF),
+            Ok(ObserverAction::Snapshot { from, id }) => self.fetch_snapshot(from, id),
+            Ok(ObserverAction::Truncate(agreed)) => {
+                self.control =
+                    or_exit("truncating the metadata log", disk.truncate(agreed, now.wall));
+                exit_on_error("syncing the metadata log", disk.sync_log(now.wall));
+                tracing::info!(end = %disk.image.end(), "truncated uncommitted batches from the metadata log");
+                self.uncommitted = [disk.image.clone()].into();
+            }
+            Err(error) if error.blame() == ErrorOrigin::Client => self.retry_elsewhere(&error),
+            Err(error) => {
+                self.has_failed = true;
+                self.parts.node.report_fatal(error.to_string());
+            }
+        }
+    }
+
+    fn publish_committed(&mut self) {
+        let (committed, parts) = (self.standby.committed(), &mut self.parts);
+        let count = self.uncommitted.iter().take_while(|image| image.end() <= committed).count();
+        let Some(image) = self.uncommitted.drain(..count).next_back() else { return };
+        parts.publisher.publish(Arc::new(image.stable().clone()));
+        parts.controllers.set_committed(image.end());
+        let now = parts.node.clock.mono_and_wall();
+        if self.uncommitted.is_empty() && parts.disk.is_snapshot_due(now.mono) {
+            let written = parts.disk.write_snapshot(now, &self.control);
+            snapshots::log_and_enforce_retention(&mut parts.disk, now.wall, written);
+        }
+    }
+
+    fn fetch_snapshot(&mut self, from: NodeId, id: SnapshotId) {
+        let (node, controllers) = (self.parts.node.clone(), self.parts.controllers.clone());
+        let (epoch, directory) = (self.standby.election().epoch, self.parts.disk.directory.clone());
+        self.is_fetching_snapshot = true;
+        self.spawn(async move {
+            let control = fetch_snapshot::fetch(&node, &controllers, from, id, epoch, &directory);
+            Ok(Replicated::Snapshot(control.await?, id))
+        });
+    }
+
+    fn install_snapshot(&mut self, id: SnapshotId, control: ControlState) {
+        exit_on_error("installing a metadata snapshot", self.parts.disk.install_snapshot(id));
+        tracing::info!(%id, "installed a metadata snapshot from the leader");
+        (self.control, self.uncommitted) = (control, [self.parts.disk.image.clone()].into());
+    }
+
+    fn retry_elsewhere(&mut self, error: &dyn std::error::Error) {
+        let now = self.parts.node.clock.now();
+        if self.last_warning.is_none_or(|at| WARNING_INTERVAL <= now.since(at)) {
+            self.last_warning = Some(now);
+            tracing::warn!(%error, "the standby controller failed to replicate the metadata; retrying");
+        }
+        self.standby.on_leader_lost();
+        self.retry_at = now.after(BACKOFF);
+    }
+
+    fn persist_election(&mut self) {
+        let (election, ControllerParts { disk, config, .. }) =
+            (self.standby.election(), &self.parts);
+        if self.stored != *election {
+            let written = disk.write_election(election, &self.control, &config.static_voters);
+            exit_on_error("writing quorum-state", written);
+            if let Some(leader) = election.leader {
+                tracing::info!(epoch = %election.epoch, %leader, "the metadata quorum has a leader");
+            }
+            self.stored = election.clone();
+        }
+    }
+
+    fn open_raft(&mut self, state: &StateFile) -> Quorum {
+        let (now, parts) = (self.parts.node.clock.mono_and_wall(), &mut self.parts);
+        let opened = parts.disk.sync_log(now.wall).and_then(|()| {
+            let mut contents = parts.disk.contents(&self.control)?;
+            contents.state = Some(state.encode());
+            Ok(Quorum::open(parts.config.clone(), &contents, now)?)
+        });
+        let mut quorum = or_exit("starting the raft log", opened);
+        if quorum.is_start_uncommitted() {
+            quorum.start_election_soon(now);
+        }
+        quorum
+    }
+
+    fn publish_status(&self) {
+        let status = standby_status(&self.standby, self.voters(), &self.control, &self.parts.disk);
+        self.parts.controllers.set_leader_and_voters(self.standby.leader(), &status.voters);
+        self.parts.status.store(Arc::new(status));
+    }
+}
+
+pub(super) fn standby_status(
+    standby: &Standby,
+    voters: &VoterSet,
+    control: &ControlState,
+    disk: &super::MetadataDisk,
+) -> QuorumStatus {
+    // `ottla migrate` waits for this, which shows that the standby can replicate.
+    let (epoch, leader) = (standby.election().epoch, standby.confirmed_leader());
+    let mut stats = ottla_quorum::Observer::new(disk.end(), epoch).stats(voters.len());
+    stats.role = if leader.is_some() { Role::Follower } else { Role::Unattached };
+    (stats.leader, stats.vote) = (leader, standby.election().voted);
+    stats.high_watermark = standby.committed();
+    QuorumStatus {
+        epoch,
+        leader,
+        has_epoch_start: disk.image.epoch() == epoch,
+        active: false,
+        is_mixed: true,
+        high_watermark: standby.committed(),
+        kraft_version: control.kraft_version,
+        voters: voters.clone(),
+        changing_voters: false,
+        quorum: stats,
+        controller: Default::default(),
+        last_timestamp: disk.last_timestamp(),
+        snapshot: disk.newest_snapshot(),
+        oldest_snapshot: disk.oldest_snapshot(),
+    }
+}
