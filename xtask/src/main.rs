@@ -23,6 +23,7 @@ mod dist;
 mod embed;
 mod faults;
 mod healthy;
+mod migrate;
 mod mutants;
 mod nightly;
 mod peers;
@@ -108,6 +109,8 @@ enum Command {
     Dist(dist::Arguments),
     /// Test a rolling upgrade from another release and the rollback, under load.
     Upgrade(upgrade::Arguments),
+    /// Test the migration of two Kafka clusters to Ottla and back, under load and with kills.
+    Migrate(migrate::Arguments),
     /// Print source code statistics: lengths, comment ratio, asserts, tests.
     Codestat(codestat::Arguments),
 }
@@ -146,6 +149,7 @@ fn execute(command: Command) -> Result<()> {
         Command::PowerCuts(arguments) => power_cuts::run(&arguments),
         Command::Nightly(nightly_check) => nightly::run(&nightly_check),
         Command::Dist(arguments) => dist::run(&arguments),
+        Command::Migrate(arguments) => migrate::run(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
         Command::Codestat(arguments) => codestat::run(&arguments),
     }

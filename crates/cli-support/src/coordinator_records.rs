@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ottla_codec::{DecodeError, Reader};
+use ottla_record::Record;
 use ottla_schema::{JsonStyle, Table};
 use serde_json::Value;
 
@@ -38,6 +39,28 @@ pub fn schemas_of(topic: &str) -> Option<&'static Table> {
         "__share_group_state" => Some(&SHARE_RECORDS),
         _ => None,
     }
+}
+
+/// Returns the reason why a record cannot be loaded, if any.
+pub type RecordCheck = fn(&Record) -> Result<(), String>;
+
+/// The check with the coordinator's own decoder, if the topic is a coordinator's internal topic.
+pub fn record_checker(topic: &str) -> Option<RecordCheck> {
+    fn describe(checked: Result<(), impl ToString>) -> Result<(), String> {
+        checked.map_err(|reason| reason.to_string())
+    }
+    Some(match topic {
+        "__consumer_offsets" => {
+            |it| describe(ottla_group::check_record(it.key.as_ref(), it.value.as_ref()))
+        }
+        "__transaction_state" => {
+            |it| describe(ottla_txn::check_record(it.key.as_ref(), it.value.as_ref()))
+        }
+        "__share_group_state" => {
+            |it| describe(ottla_share::check_record(it.key.as_ref(), it.value.as_ref()))
+        }
+        _ => return None,
+    })
 }
 
 /// Decodes a record; `None` if its type is unknown.

@@ -13,9 +13,9 @@ use crate::commands::{
     config::ConfigCommand, console::ConsoleArgs, consume::ConsumeArgs, doctor::DoctorArgs,
     generate::GenerateCommand, group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs,
     load::LoadCommand, log::LogCommand, metadata::MetadataCommand, metrics::MetricsCommand,
-    partition::PartitionCommand, produce::ProduceArgs, profile::ProfileCommand,
-    quorum::QuorumCommand, quota::QuotaCommand, security::SecurityCommand, tier::TierCommand,
-    top::TopArgs, topic::TopicCommand, txn::TxnCommand, user::UserCommand,
+    migrate::MigrateCommand, partition::PartitionCommand, produce::ProduceArgs,
+    profile::ProfileCommand, quorum::QuorumCommand, quota::QuotaCommand, security::SecurityCommand,
+    tier::TierCommand, top::TopArgs, topic::TopicCommand, txn::TxnCommand, user::UserCommand,
 };
 use crate::exit::EXIT_CODES;
 use crate::units::parse_seconds;
@@ -214,6 +214,9 @@ pub(crate) enum Command {
     /// Manage the cluster: health, brokers, features, upgrades, restarts, API versions, log directories
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Replace a running Kafka cluster node by node, and go back: plan, rehearse, run, status, back
+    #[command(subcommand)]
+    Migrate(MigrateCommand),
     /// Manage the KRaft metadata quorum
     #[command(subcommand)]
     Quorum(QuorumCommand),

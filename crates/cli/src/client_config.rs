@@ -146,6 +146,20 @@ impl ConnectionArgs {
         Ok(())
     }
 
+    /// These arguments with the client configs of another file, and no others.
+    pub(crate) fn with_config_file(
+        &self,
+        path: &Path,
+        terminal: Terminal,
+    ) -> Result<Self, Failure> {
+        let mut configs =
+            ClientConfigs { source: path.display().to_string(), ..ClientConfigs::default() };
+        configs.add_file(path, false, terminal)?;
+        configs.resolve()?;
+        configs.properties.remove("bootstrap.servers");
+        Ok(Self { configs, ..self.clone() })
+    }
+
     /// The profile to use. The current profile applies only if nothing else selects a cluster, so that its credentials
     /// are not sent to other brokers.
     fn select_profile(&self, has_own_brokers: bool) -> Result<Option<String>, Failure> {

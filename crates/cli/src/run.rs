@@ -15,6 +15,7 @@ use crate::commands;
 use crate::commands::config::ConfigCommand;
 use crate::commands::console::ConsoleArgs;
 use crate::commands::group::GroupCommand;
+use crate::commands::migrate::MigrateCommand;
 use crate::commands::quorum::{QuorumCommand, QuorumRecoverArgs, QuorumRepairArgs};
 use crate::commands::quota::QuotaCommand;
 use crate::exit::{Exit, Failure};
@@ -123,6 +124,7 @@ impl Command {
                 ConfigCommand::Describe(_) | ConfigCommand::Alter(_) | ConfigCommand::List { .. }
             ),
             Self::Quorum(QuorumCommand::Recover(_) | QuorumCommand::Rejoin(_)) => false,
+            Self::Migrate(command) => !matches!(command, MigrateCommand::Rehearse { .. }),
             Self::Topic(_)
             | Self::Partition(_)
             | Self::Produce(_)
@@ -257,6 +259,9 @@ async fn dispatch(
         Some(Command::Consume(args)) => commands::consume::run(args, connection, terminal).await,
         Some(Command::Group(command)) => commands::group::run(command, connection, terminal).await,
         Some(Command::Load(command)) => commands::load::run(command, connection, terminal).await,
+        Some(Command::Migrate(command)) => {
+            Box::pin(commands::migrate::run(command, connection, terminal)).await
+        }
         Some(Command::Tier(command)) => commands::tier::run(command, connection, terminal).await,
         Some(Command::Txn(command)) => commands::txn::run(command, connection, terminal).await,
         Some(Command::Config(command)) => {

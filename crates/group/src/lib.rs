@@ -59,6 +59,7 @@ pub use api::*;
 pub use config::{ConsumerTimes, GroupConfig, MigrationPolicy, StreamsSettings};
 pub use consumer::regex::{check as check_regex, compile as compile_regex};
 pub use history::{GroupChange, GroupEvent};
+pub use records::check_record;
 pub use shard::{DeletedTopic, GroupShard, LoggedRecord};
 pub use stats::{Counters, Stats};
 pub use topics::{NoTopics, TopicInfo, Topics};

@@ -182,6 +182,14 @@ pub(crate) enum ReplayedRecord {
     Streams { group: GroupId, change: streams::Change },
 }
 
+/// Checks that a record of the coordinator's topic can be loaded.
+///
+/// # Errors
+/// Returns the reason why a load would skip it.
+pub fn check_record(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), SkipReason> {
+    read(key, value).map(drop)
+}
+
 /// Decodes a record.
 pub(crate) fn read(
     key: Option<&Bytes>,

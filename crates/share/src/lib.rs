@@ -21,6 +21,7 @@ pub use api::{Group, Member, ShareError, ShareKey, StateEpoch, StateRequest};
 pub use partition::{
     Ack, AcquireMode, AcquiredRange, DeadLetters, SharePartition, SharePartitionConfig,
 };
+pub use records::check_record;
 pub use shard::{PruneOffset, ShardConfig, ShareShard};
 pub use spans::Revision;
 pub use state::{DeliveryState, PersistedState, StateBatch, Update};

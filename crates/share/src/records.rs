@@ -109,6 +109,14 @@ fn encode_prefixed(prefix: i16, message: &impl Message) -> Bytes {
     encode_with_prefix(prefix, message, 0).expect("a group id must fit its length field")
 }
 
+/// Checks that a record of the coordinator's topic can be loaded.
+///
+/// # Errors
+/// Returns the reason why a load would skip it.
+pub fn check_record(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), SkipReason> {
+    decode_record(key.cloned(), value.cloned(), drop).map(drop)
+}
+
 /// Decodes a record. Kafka stores state batches without validating them, so invalid ones are only reported to
 /// `skip_part`; at worst their records are redelivered.
 pub(crate) fn decode_record(

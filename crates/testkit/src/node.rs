@@ -231,6 +231,11 @@ impl Node {
         self.sync_delay = Some(delay);
     }
 
+    /// Adds arguments for the storage format tool.
+    pub fn add_format_arguments(&mut self, arguments: &[&str]) {
+        self.options.format_arguments.extend(arguments.iter().map(|it| (*it).to_owned()));
+    }
+
     /// The address of a listener.
     pub fn listener(&self, name: &str) -> Result<&str> {
         let all = self.properties.get("listeners").map(String::as_str).unwrap_or_default();

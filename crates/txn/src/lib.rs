@@ -40,6 +40,7 @@ mod types;
 pub use api::*;
 pub use config::TxnConfig;
 pub use producer::Producer;
+pub use records::check_record;
 pub use shard::TxnShard;
 pub use stats::Stats;
 pub use transaction::{Ending, Idle, NEVER, Open, Transaction, TransactionMetadata};

@@ -63,6 +63,14 @@ fn log_value(stage: &TransactionMetadata, version: i16) -> TransactionLogValue {
     log_value
 }
 
+/// Checks that a record of the coordinator's topic can be loaded.
+///
+/// # Errors
+/// Returns the reason why a load would skip it.
+pub fn check_record(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), SkipReason> {
+    decode(key, value).map(drop)
+}
+
 /// Decodes a record. As in Kafka, bytes after the key or the value are ignored.
 pub(crate) fn decode(
     key: Option<&Bytes>,

@@ -2,8 +2,10 @@
 
 mod balance;
 mod health;
-mod nodes;
+pub(super) mod nodes;
+pub(super) mod restart;
 mod roll;
+pub(super) mod safety;
 mod upgrade;
 
 use clap::Subcommand;
@@ -12,6 +14,8 @@ use ottla_protocol::ApiKey;
 use ottla_types::NodeId;
 use serde::Serialize;
 
+pub(super) use self::health::{MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE, abbreviate_list, lags};
+pub(super) use self::upgrade::{format_level, parse_release};
 use super::report_failures;
 use crate::args::{ConnectionArgs, parse_feature_level};
 use crate::connect::create_admin;

@@ -6,7 +6,9 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.atomic.AtomicLong;
@@ -16,11 +18,22 @@ import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaFuture;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.acl.AccessControlEntry;
+import org.apache.kafka.common.acl.AclBinding;
+import org.apache.kafka.common.acl.AclOperation;
+import org.apache.kafka.common.acl.AclPermissionType;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.RetriableException;
+import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.errors.TopicExistsException;
+import org.apache.kafka.common.resource.PatternType;
+import org.apache.kafka.common.resource.ResourcePattern;
+import org.apache.kafka.common.resource.ResourceType;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -33,6 +46,11 @@ final class Steady {
     private final AtomicLong transactions = new AtomicLong();
     private final AtomicLong aborted = new AtomicLong();
     private final AtomicLong adminRounds = new AtomicLong();
+    private final AtomicLong denials = new AtomicLong();
+    /** The longest time between two committed metadata changes since this was last read. */
+    private final AtomicLong controllerGapMs = new AtomicLong();
+    /** The values that the share group has delivered, if there is one. */
+    private volatile Set<String> shared;
     private volatile boolean stopping;
 
     Steady(String bootstrap) {
@@ -42,6 +60,10 @@ final class Steady {
     void register(Map<String, Driver.Command> commands) {
         commands.put("steady.copy", a -> start(a, () -> copy(a.path("from").asText(), a.path("protocol").asText())));
         commands.put("steady.admin", a -> start(a, () -> administer(a.path("topic").asText())));
+        commands.put("steady.share", a -> start(a, () -> share(a.path("from").asText())));
+        commands.put("steady.intrude", a -> start(a, () -> intrude(a)));
+        commands.put("steady.probe", a -> start(a, this::probeController));
+        commands.put("steady.controllerGap", a -> Driver.JSON.valueToTree(controllerGapMs.getAndSet(0)));
         commands.put("steady.state", a -> state());
         commands.put("steady.stop", a -> {
             stopping = true;
@@ -53,7 +75,10 @@ final class Steady {
     }
 
     private JsonNode state() {
-        return Driver.JSON.valueToTree(Map.of("errors", ERRORS, "transactions", transactions, "aborted", aborted, "admin_rounds", adminRounds));
+        Map<String, Object> state = new HashMap<>(Map.of("errors", ERRORS, "transactions", transactions, "aborted", aborted));
+        state.putAll(Map.of("admin_rounds", adminRounds, "denials", denials));
+        state.put("shared", shared == null ? null : shared.size());
+        return Driver.JSON.valueToTree(state);
     }
 
     private JsonNode start(JsonNode arguments, Callable<Void> work) {
@@ -101,7 +126,75 @@ final class Steady {
         return null;
     }
 
+    private Void share(String from) throws Exception {
+        shared = ConcurrentHashMap.newKeySet();
+        try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
+            var change = List.of(new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET));
+            admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, "share"), change)).all().get();
+        }
+        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", "share");
+        try (var consumer = new KafkaShareConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
+            consumer.subscribe(List.of(from));
+            while (!stopping) {
+                consumer.poll(Duration.ofMillis(200)).forEach(record -> shared.add(record.value()));
+            }
+        }
+        return null;
+    }
+
+    /** Keeps changing ACLs, while a user without any, who connects with "config", tries to read and change "topic". */
+    private Void intrude(JsonNode arguments) throws Exception {
+        String topic = arguments.path("topic").asText();
+        var resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
+        try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap));
+                Admin intruder = Admin.create(Driver.config(bootstrap, arguments))) {
+            while (!stopping) {
+                var pattern = new ResourcePattern(ResourceType.TOPIC, topic, PatternType.LITERAL);
+                var acl = new AclBinding(pattern, new AccessControlEntry("User:other", "*", AclOperation.ALL, AclPermissionType.ALLOW));
+                succeeds(admin.createAcls(List.of(acl)).all());
+                if (succeeds(intruder.describeConfigs(List.of(resource)).all()) || succeeds(intruder.deleteTopics(List.of(topic)).all())) {
+                    ERRORS.add("a forbidden request succeeded");
+                }
+                succeeds(admin.deleteAcls(List.of(acl.toFilter())).all());
+                Thread.sleep(500);
+            }
+        }
+        return null;
+    }
+
+    private Void probeController() throws Exception {
+        var resource = new ConfigResource(ConfigResource.Type.TOPIC, "classic");
+        try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap, "retry.backoff.max.ms", 100))) {
+            for (long round = 0, last = System.nanoTime(); !stopping; round++) {
+                var entry = new ConfigEntry("max.message.bytes", String.valueOf(2_000_000 + round));
+                var change = List.of(new AlterConfigOp(entry, AlterConfigOp.OpType.SET));
+                if (succeeds(admin.incrementalAlterConfigs(Map.of(resource, change)).all())) {
+                    long now = System.nanoTime();
+                    controllerGapMs.accumulateAndGet((now - last) / 1_000_000, Math::max);
+                    last = now;
+                }
+                Thread.sleep(200);
+            }
+        }
+        return null;
+    }
+
+    private boolean succeeds(KafkaFuture<?> request) throws Exception {
+        try {
+            request.get();
+            return true;
+        } catch (ExecutionException error) {
+            if (error.getCause() instanceof TopicAuthorizationException) {
+                denials.incrementAndGet();
+            } else if (!(error.getCause() instanceof RetriableException)) {
+                throw error;
+            }
+            return false;
+        }
+    }
+
     private Void administer(String topic) throws Exception {
+        Map<TopicPartition, Long> committed = new HashMap<>();
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
             for (int round = 0; !stopping; round++) {
                 try {
@@ -109,7 +202,12 @@ final class Steady {
                     var change = List.of(new AlterConfigOp(entry, AlterConfigOp.OpType.SET));
                     admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.TOPIC, topic), change)).all().get();
                     admin.describeTopics(List.of(topic)).allTopicNames().get();
-                    admin.listConsumerGroupOffsets("classic").all().get();
+                    admin.listConsumerGroupOffsets("classic").partitionsToOffsetAndMetadata().get().forEach((partition, now) -> {
+                        Long before = now == null ? null : committed.put(partition, now.offset());
+                        if (before != null && now.offset() < before) {
+                            ERRORS.add("the offset of " + partition + " went back from " + before + " to " + now.offset());
+                        }
+                    });
                     // Two replicas, because a broker in controlled shutdown is assigned no new replicas, in Kafka as well.
                     var passing = new NewTopic("passing-" + round, 1, (short) 2).configs(Map.of("min.insync.replicas", "1"));
                     admin.createTopics(List.of(passing)).all().get();

@@ -9,8 +9,8 @@ use ottla_conformance::{ensure_java, run_tool};
 use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
-const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+pub(crate) const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+pub(crate) const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
 /// Returns the path of a test key store in the `tls` crate. Every password is `secret`.
 fn store_path(name: &str) -> String {
@@ -109,7 +109,7 @@ fn kafka_tools_authenticate_over_tls() -> Result<()> {
 
 /// Returns options for a cluster node with authentication between nodes and ACLs for clients. The plaintext listener is
 /// for the administrator.
-fn cluster_node_options(id: &str) -> NodeOptions {
+pub(crate) fn cluster_node_options(id: &str) -> NodeOptions {
     let broker = format!("{PLAIN} username=\"broker\" password=\"b\" user_broker=\"b\";");
     let mut options = NodeOptions::default()
         .with_property("node.id", id)

@@ -1,9 +1,13 @@
-//! Upgrades between releases: data directories of earlier releases, rolling restarts under load, and feature levels.
+//! Upgrades between releases: data directories of earlier releases, rolling restarts under load, feature levels, and
+//! the migration from Kafka.
 
 mod commands;
 mod formats;
 mod golden;
 mod journal;
+mod migration;
+mod migration_guide;
 mod nodes;
+mod operator;
 mod rolling;
 mod workload;

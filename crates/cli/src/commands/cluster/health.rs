@@ -4,6 +4,7 @@
 //! clients can use the cluster from this machine.
 
 mod advisories;
+mod mixed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use ottla_planner::throttle::Configs;
 use ottla_types::{ErrorCode, NodeId};
 use serde::Serialize;
 
+pub(crate) use self::mixed::{MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
 use super::super::partition::{fetch_reassignments, is_healthy};
 use super::super::quorum::{QUORUM_CONFLICT_ADVICE, find_quorum_conflict};
 use super::super::reassignment::snapshot;
@@ -46,6 +48,10 @@ struct ClusterState {
     quorum: Option<Result<QuorumDescription, String>>,
     /// The leader's description of another quorum with this cluster's id.
     quorum_conflict: Option<String>,
+    /// The voters that follow a leader of the other implementation, Kafka or Ottla.
+    standbys: BTreeSet<NodeId>,
+    /// Whether a node runs Ottla, as far as that is known.
+    runs_ottla: BTreeMap<NodeId, bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -105,7 +111,7 @@ impl Render for Health {
     }
 }
 
-pub(super) fn abbreviate_list(names: &[String]) -> String {
+pub(crate) fn abbreviate_list(names: &[String]) -> String {
     let shown = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(MAX_NAMES) {
         0 => shown,
@@ -141,6 +147,7 @@ async fn fetch_advisories(
         return Vec::new();
     };
     let mut found = Vec::from_iter(advisories::check_voters(quorum));
+    found.extend(mixed::check_brokers(&state.runs_ottla));
     match snapshot::fetch_assignments(admin).await {
         Ok(mut cluster) => {
             // An unhealthy cluster should be repaired before it is balanced.
@@ -182,8 +189,12 @@ async fn fetch_state(admin: &Admin, terminal: Terminal) -> Result<ClusterState, 
         }
     }
     state.metadata = metadata;
+    state.runs_ottla = mixed::identify_brokers(admin, &state.brokers).await;
     // Last, because a request that waits for a controller holds up later requests on the same connection.
     add_controller_state(admin, &mut state, terminal).await;
+    if let Some(Ok(quorum)) = &state.quorum {
+        state.standbys = mixed::find_standbys(admin, quorum, &state.runs_ottla).await;
+    }
     Ok(state)
 }
 
@@ -250,7 +261,12 @@ fn findings(state: &ClusterState) -> Vec<Finding> {
     findings.extend(check_stuck_reassignments(state));
     if let Some(Ok(quorum)) = &state.quorum {
         let live = state.brokers.iter().filter(|node| !node.fenced);
-        findings.extend(check_metadata_lag(quorum, &live.map(|node| node.id).collect()));
+        findings.extend(mixed::check_quorum(&state.standbys));
+        findings.extend(check_metadata_lag(
+            quorum,
+            &live.map(|node| node.id).collect(),
+            &state.standbys,
+        ));
     }
     findings
 }
@@ -451,18 +467,26 @@ fn check_stuck_reassignments(state: &ClusterState) -> Option<Finding> {
     })
 }
 
+/// Whether a follower of the metadata log has not caught up for [`MAX_LAG`].
+pub(crate) fn lags(quorum: &QuorumDescription, replica: &QuorumReplica) -> bool {
+    // Take "now" from the leader's clock: the leader reports its current time as its own last fetch time.
+    let now = quorum.voters.iter().chain(&quorum.observers).filter_map(|it| it.last_fetch).max();
+    let max_lag_ms = i64::try_from(MAX_LAG.as_millis()).unwrap_or(i64::MAX);
+    Some(replica.id) != quorum.leader
+        && now.is_some_and(|now| {
+            replica.last_caught_up.is_none_or(|then| max_lag_ms < now.0.saturating_sub(then.0))
+        })
+}
+
 /// Finds controllers that are lagging or down, and brokers that are lagging. Brokers that are down have a separate
 /// finding. Unregistered brokers are ignored: the leader keeps listing them for a few minutes.
-fn check_metadata_lag(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) -> Option<Finding> {
-    let all = || quorum.voters.iter().chain(&quorum.observers);
-    // Take "now" from the leader's clock: the leader reports its current time as its own last fetch time.
-    let now = all().filter_map(|replica| replica.last_fetch).max()?;
-    let is_lagging = |replica: &&QuorumReplica| {
-        let since = |then: ottla_types::Timestamp| now.0.saturating_sub(then.0);
-        let max_lag_ms = i64::try_from(MAX_LAG.as_millis()).unwrap_or(i64::MAX);
-        Some(replica.id) != quorum.leader
-            && replica.last_caught_up.is_none_or(|then| max_lag_ms < since(then))
-    };
+fn check_metadata_lag(
+    quorum: &QuorumDescription,
+    brokers: &BTreeSet<NodeId>,
+    standbys: &BTreeSet<NodeId>,
+) -> Option<Finding> {
+    let is_lagging =
+        |replica: &&QuorumReplica| lags(quorum, replica) && !standbys.contains(&replica.id);
     let voters: Vec<NodeId> =
         quorum.voters.iter().filter(is_lagging).map(|member| member.id).collect();
     // A broker that has become a voter may still be listed as an observer too.
@@ -474,7 +498,7 @@ fn check_metadata_lag(quorum: &QuorumDescription, brokers: &BTreeSet<NodeId>) ->
         return None;
     }
     let tolerated_failures = (quorum.voters.len() - 1) / 2;
-    let remaining = tolerated_failures.saturating_sub(voters.len());
+    let remaining = tolerated_failures.saturating_sub(voters.len() + standbys.len());
     let advice = match voters.len() {
         0 => "These brokers are serving stale metadata; check their logs for the cause.".to_owned(),
         _ => format!(

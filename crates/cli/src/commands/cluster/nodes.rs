@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::{Admin, ClientError, Connection, HostPort};
+use ottla_client::{Admin, Client, ClientError, Connection, ConnectionOptions, HostPort};
 use ottla_types::NodeId;
 
 /// A broker, a controller, or both.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ClusterNode {
-    pub(super) id: NodeId,
-    pub(super) is_broker: bool,
-    pub(super) is_voter: bool,
-    pub(super) is_quorum_leader: bool,
+pub(crate) struct ClusterNode {
+    pub(crate) id: NodeId,
+    pub(crate) is_broker: bool,
+    pub(crate) is_voter: bool,
+    pub(crate) is_quorum_leader: bool,
     /// The client address of a broker, or the controller address of a dedicated controller. `None` if DescribeQuorum
     /// does not report controller addresses, as in old releases.
-    pub(super) address: Option<HostPort>,
+    pub(crate) address: Option<HostPort>,
 }
 
 /// All registered brokers and all voters, sorted by ID.
-pub(super) async fn list_nodes(admin: &Admin) -> Result<Vec<ClusterNode>, ClientError> {
+pub(crate) async fn list_nodes(admin: &Admin) -> Result<Vec<ClusterNode>, ClientError> {
     let quorum = admin.describe_quorum().await?;
     let mut all = BTreeMap::new();
     for id in quorum.voters.iter().map(|voter| voter.id) {
@@ -42,9 +42,20 @@ pub(super) async fn list_nodes(admin: &Admin) -> Result<Vec<ClusterNode>, Client
     Ok(all.into_values().collect())
 }
 
+/// An admin client with the same credentials that bootstraps from the brokers among `nodes`.
+pub(crate) fn admin_for_brokers(admin: &Admin, nodes: &[ClusterNode]) -> Admin {
+    let mut options = admin.client().options().clone();
+    options.bootstrap = nodes
+        .iter()
+        .filter(|node| node.is_broker)
+        .filter_map(|node| node.address.clone())
+        .collect();
+    Admin::new(Client::new(options))
+}
+
 impl ClusterNode {
     /// The node's roles in `process.roles` format.
-    pub(super) fn roles(&self) -> &'static str {
+    pub(crate) fn roles(&self) -> &'static str {
         match (self.is_broker, self.is_voter) {
             (true, true) => "broker,controller",
             (true, false) => "broker",
@@ -54,10 +65,15 @@ impl ClusterNode {
 
     /// Opens a new connection with the client's credentials. This often fails for controllers, which may reject
     /// clients.
-    pub(super) async fn connect(&self, admin: &Admin) -> Result<Connection, String> {
+    pub(crate) async fn connect(&self, admin: &Admin) -> Result<Connection, String> {
+        self.connect_with(&admin.client().options().connection).await
+    }
+
+    pub(crate) async fn connect_with(
+        &self,
+        options: &ConnectionOptions,
+    ) -> Result<Connection, String> {
         let address = self.address.clone().ok_or("the quorum does not report its address")?;
-        Connection::open(address, &admin.client().options().connection)
-            .await
-            .map_err(|error| error.to_string())
+        Connection::open(address, options).await.map_err(|error| error.to_string())
     }
 }

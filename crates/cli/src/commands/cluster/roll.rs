@@ -5,19 +5,19 @@
 //! may therefore return immediately, and a command that does nothing is detected.
 
 mod progress;
-mod safety;
 
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use ottla_client::{Admin, Client, ClientError, Connection, Election};
+use ottla_client::{Admin, ClientError, Connection, Election};
 use ottla_protocol::ApiVersionsRequest;
 use serde::Serialize;
 
 use self::progress::Progress;
-use super::nodes::{ClusterNode, list_nodes};
+use super::nodes::{ClusterNode, admin_for_brokers, list_nodes};
+use super::restart::{Waiter, build_command, run_command};
+use super::safety;
 use crate::exit::{Exit, Failure};
 use crate::output::{TableRow, format_or_dash};
 use crate::terminal::Terminal;
@@ -62,10 +62,8 @@ impl TableRow for RestartRow {
 }
 
 struct RollingRestart {
-    /// How long to wait for a node to stop, start or catch up.
-    timeout_secs: u64,
     admin: Admin,
-    terminal: Terminal,
+    waiter: Waiter,
 }
 
 pub(super) async fn run(
@@ -77,16 +75,16 @@ pub(super) async fn run(
     let mut nodes = nodes_in_restart_order(admin, &progress).await?;
     // Bootstrap from all brokers, because the roll also takes down the bootstrap broker that the user specified.
     let roll = RollingRestart {
-        timeout_secs: args.wait,
         admin: admin_for_brokers(admin, &nodes),
-        terminal,
+        waiter: Waiter { timeout_secs: args.wait, terminal },
     };
     let downtime = safety::expected_downtime(admin, &nodes).await?;
     let Some(command) = &args.command else {
         downtime.iter().for_each(|text| terminal.warn(text));
         terminal.print(&restart_rows(&nodes, &progress))?;
         // Three seconds is long enough for every voter to fetch from the leader.
-        let result = RollingRestart { timeout_secs: 3, ..roll }.wait_in_sync(admin).await;
+        let waiter = Waiter { timeout_secs: 3, terminal };
+        let result = RollingRestart { waiter, ..roll }.wait_in_sync(admin).await;
         result.map_err(|failure| failure.with_hint("It is not safe to restart a node now."))?;
         terminal.info("All nodes are in sync. Pass --command to restart them in this order.");
         return Ok(Exit::Ok);
@@ -151,100 +149,42 @@ fn restart_rows(nodes: &[ClusterNode], progress: &Progress) -> Vec<RestartRow> {
     nodes.iter().map(to_row).collect()
 }
 
-/// An admin client with the same credentials that bootstraps from the brokers among `nodes`.
-fn admin_for_brokers(admin: &Admin, nodes: &[ClusterNode]) -> Admin {
-    let mut options = admin.client().options().clone();
-    options.bootstrap = nodes
-        .iter()
-        .filter(|node| node.is_broker)
-        .filter_map(|node| node.address.clone())
-        .collect();
-    Admin::new(Client::new(options))
-}
-
 impl RollingRestart {
     async fn restart(&self, node: &ClusterNode, command: &str) -> Result<(), Failure> {
         let id = node.id;
         let old_connection = node.connect(&self.admin).await;
         if let Err(reason) = &old_connection {
-            self.terminal.warn(format!(
+            self.waiter.terminal.warn(format!(
                 "cannot monitor node {id} ({reason}); the --command script must itself wait for the node to restart"
             ));
         }
-        run_restart_command(node, command).await?;
+        run_command(node, build_command(node, command)).await?;
         let Ok(old_connection) = old_connection else { return Ok(()) };
         let still_running = || Err(format!("node {id} has not stopped"));
-        self.poll_until_ok(
-            async || if is_open(&old_connection).await { still_running() } else { Ok(()) },
-        )
-        .await?;
-        self.poll_until_ok(async || {
-            node.connect(&self.admin)
-                .await
-                .map(drop)
-                .map_err(|reason| format!("node {id} has not come back up: {reason}"))
-        })
-        .await
+        self.waiter
+            .poll_until_ok(
+                async || if is_open(&old_connection).await { still_running() } else { Ok(()) },
+            )
+            .await?;
+        self.waiter
+            .poll_until_ok(async || {
+                node.connect(&self.admin)
+                    .await
+                    .map(drop)
+                    .map_err(|reason| format!("node {id} has not come back up: {reason}"))
+            })
+            .await
     }
 
     async fn wait_in_sync(&self, admin: &Admin) -> Result<(), Failure> {
         let mut since = None;
-        self.poll_until_ok(async || safety::check_safe_to_restart(admin, &mut since).await).await
-    }
-
-    /// Polls `check` until it passes or the timeout expires, printing the reason for the wait every five seconds.
-    async fn poll_until_ok(
-        &self,
-        mut check: impl AsyncFnMut() -> Result<(), String>,
-    ) -> Result<(), Failure> {
-        let (started, mut last_report) = (Instant::now(), Instant::now());
-        while let Err(reason) = check().await {
-            if self.timeout_secs <= started.elapsed().as_secs() {
-                return Err(Failure::new(
-                    Exit::Unhealthy,
-                    format!("timed out after {} s: {reason}", self.timeout_secs),
-                )
-                .with_hint(RESUME_HINT));
-            }
-            if Duration::from_secs(5) <= last_report.elapsed() {
-                self.terminal
-                    .info(format!("      waited {} s: {reason}", started.elapsed().as_secs()));
-                last_report = Instant::now();
-            }
-            // Each check fetches the metadata of all partitions, so back off during long waits.
-            tokio::time::sleep(
-                (started.elapsed() / 10).clamp(Duration::from_millis(100), Duration::from_secs(3)),
-            )
-            .await;
-        }
-        Ok(())
+        self.waiter
+            .poll_until_ok(async || safety::check_safe_to_restart(admin, &mut since).await)
+            .await
     }
 }
-
-const RESUME_HINT: &str =
-    "No further nodes were restarted. Fix the problem, then run the same command to resume.";
 
 /// Whether the node still responds on this connection. The request also keeps the connection from idling out.
 async fn is_open(connection: &Connection) -> bool {
     connection.send_capped(&ApiVersionsRequest::default(), 0, Duration::from_secs(30)).await.is_ok()
-}
-
-/// Runs the restart command. Node details come from the cluster, so they are passed as environment variables and never
-/// interpolated into the command.
-async fn run_restart_command(node: &ClusterNode, command: &str) -> Result<(), Failure> {
-    let mut shell = Command::new("sh");
-    shell.args(["-c", command]).stdout(std::io::stderr());
-    shell.env("OTTLA_NODE_ID", node.id.to_string()).env("OTTLA_NODE_ROLES", node.roles());
-    shell.env("OTTLA_NODE_HOST", node.address.as_ref().map_or("", |address| address.host.as_str()));
-    let status = tokio::task::spawn_blocking(move || shell.status())
-        .await
-        .map_err(std::io::Error::other)??;
-    if status.success() {
-        return Ok(());
-    }
-    Err(Failure::new(
-        Exit::Failed,
-        format!("the restart command for node {} failed with {status}", node.id),
-    )
-    .with_hint(RESUME_HINT))
 }

@@ -4,8 +4,8 @@ use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClientError, QuorumDescription, TopicPartition};
 use ottla_types::Timestamp;
 
-use super::super::health::{abbreviate_list, fetch_min_isr};
-use super::super::nodes::ClusterNode;
+use super::health::{abbreviate_list, fetch_min_isr};
+use super::nodes::ClusterNode;
 use crate::commands::partition::{fetch_reassignments, is_healthy};
 
 /// Describes what becomes unavailable during a restart even when all replicas are in sync.
@@ -52,6 +52,12 @@ pub(super) async fn check_safe_to_restart(
     if let Some(broker) = brokers.iter().find(|broker| broker.fenced) {
         return Err(format!("broker {} is fenced", broker.id));
     }
+    check_partitions(admin).await
+}
+
+/// Fails with the reason unless all replicas are in sync.
+pub(crate) async fn check_partitions(admin: &Admin) -> Result<(), String> {
+    let to_message = |error: ClientError| error.to_string();
     let in_progress = fetch_reassignments(admin).await.unwrap_or_default();
     let mut out_of_sync = Vec::new();
     for topic in admin.client().metadata(None, false).await.map_err(to_message)?.topics {
@@ -74,7 +80,10 @@ pub(super) async fn check_safe_to_restart(
 
 /// Checks that every voter has caught up at or after `since`. Checking only for a recent catch-up time would also
 /// accept a controller that has just stopped.
-fn check_quorum(quorum: &QuorumDescription, since: &mut Option<Timestamp>) -> Result<(), String> {
+pub(crate) fn check_quorum(
+    quorum: &QuorumDescription,
+    since: &mut Option<Timestamp>,
+) -> Result<(), String> {
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
     let now = leader.and_then(|leader| leader.last_fetch).ok_or("the quorum has no leader")?;
     // Lower `since` if necessary, because a new leader's clock may be behind the old leader's.

@@ -51,7 +51,7 @@ pub(crate) struct ConfirmArgs {
     yes: bool,
 }
 
-fn parse_release(text: &str) -> Result<MetadataVersion, String> {
+pub(crate) fn parse_release(text: &str) -> Result<MetadataVersion, String> {
     let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::MAXIMUM);
     let found = MetadataVersion::parse(text).filter(|version| *version <= newest);
     found.ok_or_else(|| {
@@ -91,7 +91,7 @@ struct UpgradeStatus {
     changes: Vec<LevelChange>,
 }
 
-fn format_level(feature: &str, level: i16) -> String {
+pub(crate) fn format_level(feature: &str, level: i16) -> String {
     let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
     version.map_or_else(|| level.to_string(), |version| version.to_string())
 }

@@ -34,7 +34,7 @@ fn ottla_brokers_and_controllers_roll_under_load() -> Result<()> {
     )
 }
 
-/// Kafka's controller is not rolled, because Kafka and Ottla controllers cannot share a quorum.
+/// Kafka's controller is not rolled; `ottla migrate` does that.
 #[test]
 fn kafka_brokers_roll_to_ottla_under_load() -> Result<()> {
     ensure_java!();

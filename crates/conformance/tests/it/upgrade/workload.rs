@@ -12,26 +12,48 @@ use super::nodes::{TIMEOUT, UpgradeCluster};
 /// 1.
 pub(super) const OUTPUTS: [&str; 3] = ["classic", "consumer", "counts"];
 
-pub(super) struct Workload(pub(super) Driver);
+/// The driver, and the output topics that its clients write.
+pub(super) struct Workload(pub(super) Driver, Vec<&'static str>);
 
 impl Workload {
     /// Starts the clients and returns once all of them are making progress.
     pub(super) fn start(nodes: &UpgradeCluster, per_second: u32) -> Result<Self> {
+        Self::start_with(nodes, per_second, &["consumer"])
+    }
+
+    /// Like [`Self::start`], with classic groups and these others: `consumer`, `share` and `streams`.
+    pub(super) fn start_with(
+        nodes: &UpgradeCluster,
+        per_second: u32,
+        groups: &[&str],
+    ) -> Result<Self> {
         for topic in OUTPUTS.into_iter().chain(["numbers"]) {
             nodes.ottla(&format!("topic create {topic} --partitions 3 --config retention.ms=-1 --config segment.ms=4000"))?;
         }
         let mut driver = Driver::start(&nodes.bootstrap_servers())?;
-        let streams = json!({"application.id": "count", "state.dir": nodes.dir.path().join("state"), "commit.interval.ms": 500});
+        let protocol = if groups.contains(&"streams") { "streams" } else { "classic" };
+        let streams = json!({"application.id": "count", "group.protocol": protocol, "state.dir": nodes.dir.path().join("state"), "commit.interval.ms": 500});
+        let mut outputs = Vec::from(OUTPUTS);
+        match groups.contains(&"consumer") {
+            true => {
+                drop(driver.call(
+                    &json!({"do": "steady.copy", "from": "numbers", "protocol": "consumer"}),
+                )?)
+            }
+            false => outputs.retain(|topic| *topic != "consumer"),
+        }
+        if groups.contains(&"share") {
+            driver.call(&json!({"do": "steady.share", "from": "numbers"}))?;
+        }
         for command in [
             json!({"do": "steady.copy", "from": "numbers", "protocol": "classic"}),
-            json!({"do": "steady.copy", "from": "numbers", "protocol": "consumer"}),
             json!({"do": "countWords", "from": "numbers", "to": "counts", "config": streams}),
             json!({"do": "steady.admin", "topic": "numbers"}),
             json!({"do": "load.start", "load": "numbers", "topic": "numbers", "partitions": 3, "per_second": per_second, "size": 8}),
         ] {
             driver.call(&command)?;
         }
-        let mut workload = Self(driver);
+        let mut workload = Self(driver, outputs);
         workload.wait_for_progress(nodes)?;
         Ok(workload)
     }
@@ -50,7 +72,8 @@ impl Workload {
     /// Waits until every group has committed offsets for everything sent so far.
     pub(super) fn wait_for_progress(&mut self, nodes: &UpgradeCluster) -> Result<()> {
         let sent = self.state()?["sent"].as_u64().context("sent")?.max(1);
-        for group in ["classic", "consumer", "count"] {
+        for output in self.1.clone() {
+            let group = if output == "counts" { "count" } else { output };
             let committed = || {
                 let described =
                     nodes.ottla_json(&format!("group describe {group}")).unwrap_or_default();
@@ -78,7 +101,7 @@ impl Workload {
         );
         let mut expected: Vec<_> = (0..sent).map(|number| format!("{number}=1")).collect();
         expected.sort();
-        for topic in OUTPUTS {
+        for topic in self.1.clone() {
             let mut read = Vec::new();
             wait_until(topic, TIMEOUT, || {
                 read = committed_records(nodes, topic, "%k=%v").unwrap_or_default();
@@ -90,6 +113,12 @@ impl Workload {
                 read.len()
             );
         }
+        let has_all_shared = || {
+            self.state().is_ok_and(|state| {
+                state["others"]["shared"].as_u64().is_none_or(|count| count == sent)
+            })
+        };
+        wait_until("the share group to get every record", TIMEOUT, has_all_shared)?;
         self.0.call(&json!({"do": "closeStreams"}))?;
         let others = self.0.call(&json!({"do": "steady.stop"}))?;
         ensure!(others["admin_rounds"] != 0, "{others}");

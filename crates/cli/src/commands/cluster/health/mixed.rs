@@ -1,0 +1,104 @@
+//! Recognizes a cluster in which some nodes run Kafka and others Ottla, as during a migration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_cli_support::pluralize;
+use ottla_client::{Admin, ConfigResource, Connection, Node, QuorumDescription, ResourceType};
+use ottla_types::NodeId;
+
+use super::{Finding, Severity, lags, to_strings};
+
+pub(crate) const MIXED_BROKERS_ADVICE: &str = "A record acknowledged with acks=all is on every in-sync replica, but \
+    only Ottla's replicas fsync it first; on Kafka's it may still be in the page cache.";
+pub(crate) const MIXED_QUORUM_ADVICE: &str = "Only the controllers that run the same software as the leader commit \
+    metadata, so the quorum tolerates fewer failures. Finish with `ottla migrate run` or `ottla migrate back`.";
+
+/// The key of the API between Ottla's controllers.
+const OTTLA_CONTROLLER_API: i16 = 20_000;
+/// How long a node may delay the report. One that does not respond in time stays unidentified.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether each live broker runs Ottla. Leaves out those whose configs this client may not read.
+pub(super) async fn identify_brokers(admin: &Admin, brokers: &[Node]) -> BTreeMap<NodeId, bool> {
+    let identify = async |id: NodeId| {
+        let resource = ConfigResource::new(ResourceType::Broker, id.to_string());
+        let configs = admin.describe_configs(&resource, Some(&["ottla.durability"]), false);
+        let configs = tokio::time::timeout(TIMEOUT, configs).await.ok()?.ok()?;
+        // Kafka returns no value for a key that it does not know, even if the key is set.
+        Some((id, configs.iter().any(|config| config.value.is_some())))
+    };
+    let live = brokers.iter().filter(|broker| !broker.fenced);
+    join_all(live.map(|broker| identify(broker.id))).await.into_iter().flatten().collect()
+}
+
+/// The voters that run other software than the leader. Contacts dedicated controllers only if a voter is lagging.
+pub(super) async fn find_standbys(
+    admin: &Admin,
+    quorum: &QuorumDescription,
+    brokers: &BTreeMap<NodeId, bool>,
+) -> BTreeSet<NodeId> {
+    let runs_ottla = async |id: NodeId| match brokers.get(&id) {
+        Some(known) => Some(*known),
+        None => identify_controller(admin, quorum, id).await,
+    };
+    let mut standbys = BTreeSet::new();
+    let Some(leader) = quorum.leader else { return standbys };
+    for voter in quorum.voters.iter().filter(|it| brokers.contains_key(&it.id) || lags(quorum, it))
+    {
+        // An Ottla leader lists a voter that runs Kafka as an observer too.
+        let is_observer = quorum.observers.iter().any(|it| it.id == voter.id && !lags(quorum, it));
+        let is_standby = match runs_ottla(voter.id).await {
+            Some(own) => runs_ottla(leader).await.is_some_and(|leader| leader != own),
+            None => is_observer,
+        };
+        standbys.extend(is_standby.then_some(voter.id));
+    }
+    standbys
+}
+
+async fn identify_controller(
+    admin: &Admin,
+    quorum: &QuorumDescription,
+    id: NodeId,
+) -> Option<bool> {
+    let (.., address) = quorum.endpoints.iter().find(|it| it.0 == id)?;
+    // ApiVersions needs no authentication.
+    let mut options = admin.client().options().connection.clone();
+    options.login = None;
+    let connection = tokio::time::timeout(TIMEOUT, Connection::open(address.clone(), &options))
+        .await
+        .ok()?
+        .ok()?;
+    let offers = |key| connection.api_versions().api_keys.iter().any(|api| api.api_key == key);
+    // Earlier releases of Ottla offer neither API.
+    Some(offers(OTTLA_CONTROLLER_API) || !offers(ottla_protocol::ApiKey::Vote.key()))
+}
+
+pub(super) fn check_brokers(runs_ottla: &BTreeMap<NodeId, bool>) -> Option<Finding> {
+    let kafka = to_strings(runs_ottla.iter().filter(|it| !it.1).map(|it| it.0));
+    (!kafka.is_empty() && kafka.len() < runs_ottla.len()).then(|| Finding {
+        problem: "mixed_brokers",
+        severity: Severity::Warning,
+        detail: format!(
+            "mixed cluster of Kafka and Ottla, with {} on Kafka",
+            pluralize(kafka.len(), "broker")
+        ),
+        advice: MIXED_BROKERS_ADVICE.to_owned(),
+        affected: kafka,
+    })
+}
+
+pub(super) fn check_quorum(standbys: &BTreeSet<NodeId>) -> Option<Finding> {
+    (!standbys.is_empty()).then(|| Finding {
+        problem: "mixed_quorum",
+        severity: Severity::Warning,
+        detail: format!(
+            "mixed quorum of Kafka and Ottla, with {} on standby",
+            pluralize(standbys.len(), "controller")
+        ),
+        advice: MIXED_QUORUM_ADVICE.to_owned(),
+        affected: to_strings(standbys),
+    })
+}

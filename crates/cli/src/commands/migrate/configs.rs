@@ -1,0 +1,174 @@
+//! Finds the configs that one side of a migration has and the other lacks.
+
+use ottla_config::{Input, NoLookup, Notice, load, table, validate_topic_config};
+
+use super::inventory::{Configs, TopicReport};
+use super::obstacles::{Kind, Obstacles, Severity};
+
+const REJECTED: Kind = (
+    "config_rejected",
+    Severity::Blocker,
+    "Ottla would refuse to start. Change the config, or stop using the plug-in: Ottla cannot load Java classes.",
+);
+const PLUGIN_IGNORED: Kind = (
+    "plugin_ignored",
+    Severity::Warning,
+    "Ottla starts without it. Make sure that nothing depends on it; scrape /metrics instead of using a reporter.",
+);
+const NO_EFFECT: Kind = (
+    "config_without_effect",
+    Severity::Warning,
+    "`ottla config explain KEY` gives the reason. They can stay in the file.",
+);
+const HIDDEN: Kind = (
+    "config_hidden",
+    Severity::Warning,
+    "Run `ottla config check server.properties` on each node, with Kafka's environment. It also checks JAAS files.",
+);
+const SUPER_USERS_ADVICE: &str = "Ottla's controllers accept each other's messages before they have loaded the ACLs, \
+    so their principal must be in super.users. Otherwise they cannot elect a leader.";
+const NO_SUPER_USERS: Kind = ("no_super_users", Severity::Blocker, SUPER_USERS_ADVICE);
+const CHECK_SUPER_USERS: Kind = ("super_users_unchecked", Severity::Warning, SUPER_USERS_ADVICE);
+const TOPIC_IGNORED: Kind = (
+    "topic_config_ignored",
+    Severity::Warning,
+    "Ottla ignores it. Delete or change it with `kafka-configs.sh`.",
+);
+const BUILT_IN_STORE: Kind = (
+    "built_in_remote_store",
+    Severity::Blocker,
+    "Kafka needs Aiven's plugin to read the bucket. Replace ottla.tier.url with the plugin's configs on every broker.",
+);
+const REVOCATION: Kind = (
+    "certificate_revocation",
+    Severity::Blocker,
+    "Kafka would accept revoked certificates. Enable revocation checks in its JVM, then remove the config.",
+);
+const RESTORED_TOPIC: Kind = (
+    "restored_topic",
+    Severity::Blocker,
+    "Copy the records that you need to a new topic, and delete the restored one.",
+);
+const NOT_IN_KAFKA: Kind =
+    ("config_not_in_kafka", Severity::Warning, "They stop having an effect.");
+const TOPIC_NOT_IN_KAFKA: Kind = (
+    "topic_config_not_in_kafka",
+    Severity::Warning,
+    "It stops having an effect, and some Kafka releases reject changes to such a topic's configs. Delete it first.",
+);
+
+/// Plug-in keys that Ottla accepts with any value, and the simple names of the classes that it has built in.
+const IGNORED_PLUGINS: [(&str, &str); 5] = [
+    ("metric.reporters", "JmxReporter"),
+    ("kafka.metrics.reporters", ""),
+    ("replica.selector.class", "RackAwareReplicaSelector"),
+    ("group.share.assignors", "simple"),
+    ("group.share.persister.class.name", "DefaultStatePersister"),
+];
+
+/// Loads a Kafka node's configs as Ottla would at startup.
+pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles) {
+    let hidden = Vec::from_iter(configs.iter().filter(|it| it.1.is_none()).map(|it| it.0.as_str()));
+    let visible = configs.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+    let file = Some((format!("node {id}"), String::new()));
+    let (problems, notices) =
+        match load(&Input { file, overrides: visible.collect(), ..Input::default() }, &NoLookup) {
+            Ok(loaded) => (Vec::new(), loaded.notices),
+            Err(rejected) => (rejected.problems, rejected.notices),
+        };
+    let mut is_incomplete = false;
+    for text in problems.iter().map(|problem| problem.error.to_string()) {
+        if may_lack_hidden_value(&text, &hidden) {
+            is_incomplete = true;
+        } else {
+            found.add_for_node(REJECTED, text, id);
+        }
+    }
+    let unchecked = Vec::from_iter(hidden.into_iter().filter(|key| !key.starts_with("ottla.")));
+    if is_incomplete || !unchecked.is_empty() {
+        let names =
+            if unchecked.is_empty() { "JAAS files".to_owned() } else { unchecked.join(", ") };
+        found.add_for_node(HIDDEN, format!("not checked, because Kafka hides them: {names}"), id);
+    }
+    for (key, built_in) in IGNORED_PLUGINS {
+        let classes = configs.get(key).and_then(Option::as_deref).unwrap_or_default().split(',');
+        let is_custom =
+            |class: &&str| !class.is_empty() && class.rsplit('.').next() != Some(built_in);
+        for class in classes.map(str::trim).filter(is_custom) {
+            found.add_for_node(PLUGIN_IGNORED, format!("Ottla does not load {key}={class}"), id);
+        }
+    }
+    let without_effect = notices.iter().filter_map(|notice| match notice {
+        Notice::Inert { name, .. } | Notice::Unknown { name, .. } => Some(name.as_str()),
+        _ => None,
+    });
+    let names = Vec::from_iter(
+        without_effect.filter(|name| IGNORED_PLUGINS.iter().all(|it| it.0 != *name)),
+    );
+    if !names.is_empty() {
+        found.add_for_node(NO_EFFECT, format!("without effect in Ottla: {}", names.join(", ")), id);
+    }
+}
+
+pub(super) fn check_kafka_controller(id: u32, configs: &Configs, found: &mut Obstacles) {
+    if configs
+        .get("authorizer.class.name")
+        .and_then(Option::as_deref)
+        .is_some_and(|it| !it.is_empty())
+    {
+        let (kind, detail) = match configs.contains_key("super.users") {
+            true => (
+                CHECK_SUPER_USERS,
+                "make sure that super.users includes the controllers' principal",
+            ),
+            false => (NO_SUPER_USERS, "there is an authorizer, but super.users is not set"),
+        };
+        found.add_for_node(kind, detail.to_owned(), id);
+    }
+}
+
+/// Whether an error may only be about a value that DescribeConfigs does not return, or about a JAAS file.
+fn may_lack_hidden_value(error: &str, hidden: &[&str]) -> bool {
+    let is_mentioned = |key: &&str| error.contains(table::listener_base(key).unwrap_or(key));
+    hidden.iter().any(is_mentioned)
+        || ["jaas", "JAAS", "rsm.config."].iter().any(|it| error.contains(it))
+}
+
+pub(super) fn check_kafka_topic(topic: &TopicReport, found: &mut Obstacles) {
+    for (key, value) in &topic.overrides {
+        if let Some(Err(error)) = value.as_ref().map(|value| validate_topic_config(key, value)) {
+            found.add(TOPIC_IGNORED, error.to_string(), Some(topic.name.clone()));
+        }
+    }
+}
+
+pub(super) fn check_ottla_node(id: u32, configs: &Configs, found: &mut Obstacles) {
+    let mut ignored = Vec::new();
+    for (key, value) in configs {
+        let base = table::listener_base(key).unwrap_or(key);
+        let is_off = value.as_deref().is_some_and(|it| ["", "false", "none"].contains(&it.trim()));
+        match base {
+            _ if is_off || !base.starts_with("ottla.") || base == "ottla.version" => {}
+            "ottla.tier.url" => found.add_for_node(BUILT_IN_STORE, format!("{key} is set"), id),
+            "ottla.ssl.crl.location" | "ottla.ssl.crl.fetch.enable" => {
+                found.add_for_node(REVOCATION, format!("{key} is set"), id);
+            }
+            _ => ignored.push(key.as_str()),
+        }
+    }
+    if !ignored.is_empty() {
+        found.add_for_node(NOT_IN_KAFKA, format!("Kafka ignores {}", ignored.join(", ")), id);
+    }
+}
+
+pub(super) fn check_ottla_topic(topic: &TopicReport, found: &mut Obstacles) {
+    for key in topic.overrides.keys().filter(|key| key.starts_with("ottla.")) {
+        let (kind, detail) = match key.as_str() {
+            "ottla.tier.source" => {
+                (RESTORED_TOPIC, "Kafka cannot serve restored or read-only topics".to_owned())
+            }
+            _ => (TOPIC_NOT_IN_KAFKA, format!("Kafka ignores the topic config {key}")),
+        };
+        found.add(kind, detail, Some(topic.name.clone()));
+    }
+}

@@ -1,0 +1,321 @@
+//! Asks the nodes what they run and how they are configured. Only the list of nodes needs a controller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+
+use futures_util::future::join_all;
+use ottla_cli_support::pluralize;
+use ottla_client::{
+    Admin, ClientError, Connection, ConnectionOptions, ResourceType, TopicMetadata,
+};
+use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use ottla_protocol::describe_configs_response::DescribeConfigsResult;
+use ottla_protocol::metadata_request::MetadataRequestTopic;
+use ottla_protocol::{DescribeLogDirsRequest, MetadataRequest};
+use ottla_types::ErrorCode;
+use serde::{Deserialize, Serialize};
+
+use crate::args::ConnectionArgs;
+use crate::commands::cluster::nodes::{ClusterNode, list_nodes};
+use crate::connect::{build_client_options, create_admin};
+use crate::exit::{Exit, Failure};
+use crate::terminal::Terminal;
+
+/// DescribeConfigs' code for the source of a default value.
+const DEFAULT_SOURCE: i8 = 5;
+/// Its code for a topic's own value.
+const TOPIC_SOURCE: i8 = 1;
+const TOPICS_PER_REQUEST: usize = 200;
+
+/// What a node runs.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Software {
+    Kafka,
+    Ottla,
+}
+
+impl Software {
+    /// The value of `OTTLA_TARGET`.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Kafka => "kafka",
+            Self::Ottla => "ottla",
+        }
+    }
+}
+
+impl fmt::Display for Software {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Kafka => "Kafka",
+            Self::Ottla => "Ottla",
+        })
+    }
+}
+
+/// The lowest and highest level of each feature.
+pub(super) type FeatureRanges = BTreeMap<String, (i16, i16)>;
+/// Configs by key; `None` if the node hides the value.
+pub(super) type Configs = BTreeMap<String, Option<String>>;
+
+/// What a node reports about itself.
+#[derive(Clone, Debug)]
+pub(super) struct NodeReport {
+    pub(super) software: Software,
+    pub(super) supported: FeatureRanges,
+    pub(super) finalized: BTreeMap<String, i16>,
+    /// The static and dynamic configs that are set.
+    pub(super) configs: Configs,
+}
+
+/// A node and its report, or the reason why it gave none.
+#[derive(Clone, Debug)]
+pub(super) struct SurveyedNode {
+    pub(super) node: ClusterNode,
+    pub(super) report: Result<NodeReport, String>,
+}
+
+impl SurveyedNode {
+    pub(super) fn runs(&self, software: Software) -> bool {
+        self.report.as_ref().is_ok_and(|report| report.software == software)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct TopicReport {
+    pub(super) name: String,
+    /// Whether a partition stops accepting `acks=all` writes while one of its replicas is down.
+    pub(super) lacks_spare_replica: bool,
+    /// The topic's own configs.
+    pub(super) overrides: Configs,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Inventory {
+    pub(super) nodes: Vec<SurveyedNode>,
+    pub(super) topics: Vec<TopicReport>,
+}
+
+impl Inventory {
+    /// The nodes that run `software`, by id.
+    pub(super) fn reports(&self, software: Software) -> impl Iterator<Item = (u32, &NodeReport)> {
+        let all = self.nodes.iter().filter(move |it| it.runs(software));
+        all.filter_map(|it| Some((it.node.id.0, it.report.as_ref().ok()?)))
+    }
+
+    /// The highest finalized level that any node knows of, for each feature.
+    pub(super) fn finalized(&self) -> BTreeMap<&str, i16> {
+        let mut levels = BTreeMap::new();
+        let reports = self.nodes.iter().filter_map(|it| it.report.as_ref().ok());
+        for (name, level) in reports.flat_map(|report| &report.finalized) {
+            let highest = levels.entry(name.as_str()).or_insert(*level);
+            *highest = (*highest).max(*level);
+        }
+        levels
+    }
+
+    /// The levels that all Kafka nodes support; `None` if no node runs Kafka.
+    pub(super) fn kafka_features(&self) -> Option<FeatureRanges> {
+        let all = self.reports(Software::Kafka).map(|(_, report)| report.supported.clone());
+        all.reduce(|common, other| {
+            let intersect = |(name, (min, max)): (String, (i16, i16))| {
+                let (other_min, other_max) = *other.get(&name)?;
+                Some((name, (min.max(other_min), max.min(other_max))))
+            };
+            common.into_iter().filter_map(intersect).collect()
+        })
+    }
+
+    /// The nodes that do not run `target`, in the order of their replacement. The quorum leader is the last voter, so
+    /// that the leadership changes only once.
+    pub(super) fn steps(&self, target: Software) -> Vec<&ClusterNode> {
+        let mut nodes =
+            Vec::from_iter(self.nodes.iter().filter(|it| !it.runs(target)).map(|it| &it.node));
+        let is_later = |node: &ClusterNode| node.is_voter == (target == Software::Ottla);
+        nodes.sort_by_key(|node| (is_later(node), node.is_quorum_leader, node.id));
+        nodes
+    }
+}
+
+/// Connects to brokers with the command's client configs, and to dedicated controllers with their own.
+pub(super) struct Surveyor {
+    pub(super) admin: Admin,
+    controller_options: ConnectionOptions,
+}
+
+impl Surveyor {
+    pub(super) fn new(
+        connection: &ConnectionArgs,
+        controller_config: Option<&Path>,
+        terminal: Terminal,
+    ) -> Result<Self, Failure> {
+        let own = controller_config.map(|path| connection.with_config_file(path, terminal));
+        let controller_options =
+            build_client_options(own.transpose()?.as_ref().unwrap_or(connection))?.connection;
+        Ok(Self { admin: create_admin(connection)?, controller_options })
+    }
+
+    /// All brokers and voters. Needs an active controller.
+    pub(super) async fn list_nodes(&self) -> Result<Vec<ClusterNode>, Failure> {
+        list_nodes(&self.admin).await.map_err(|error| match error {
+            ClientError::Unsupported { .. } => Failure::new(
+                Exit::Conflict,
+                "the cluster does not run in KRaft mode, or hides its quorum",
+            )
+            .with_hint(
+                "Migrate from ZooKeeper to KRaft with Kafka 3.9 first, or use MirrorMaker 2.",
+            ),
+            other => other.into(),
+        })
+    }
+
+    pub(super) async fn connect(&self, node: &ClusterNode) -> Result<Connection, String> {
+        match node.is_broker {
+            true => node.connect(&self.admin).await,
+            false => node.connect_with(&self.controller_options).await,
+        }
+    }
+
+    pub(super) async fn query_node(&self, node: &ClusterNode) -> Result<NodeReport, String> {
+        let connection = self.connect(node).await?;
+        let resources = vec![config_resource(ResourceType::Broker, &node.id.to_string())];
+        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let response = connection.send(&request).await.map_err(|error| error.to_string())?;
+        let result = response.results.first().ok_or("its DescribeConfigs response is empty")?;
+        check_result(result)?;
+        // Kafka returns no value for a key that it does not know, even if the key is set.
+        let is_ottla = result
+            .configs
+            .iter()
+            .any(|it| it.name.as_str() == "ottla.durability" && it.value.is_some());
+        let versions = connection.api_versions();
+        let supported = versions.supported_features.iter();
+        let finalized = versions.finalized_features.iter();
+        Ok(NodeReport {
+            software: if is_ottla { Software::Ottla } else { Software::Kafka },
+            supported: supported
+                .map(|it| (it.name.to_string(), (it.min_version, it.max_version)))
+                .collect(),
+            finalized: finalized.map(|it| (it.name.to_string(), it.max_version_level)).collect(),
+            configs: select_configs(result, |source| source != DEFAULT_SOURCE),
+        })
+    }
+
+    /// An inventory without topics.
+    pub(super) async fn query_nodes(&self, nodes: &[ClusterNode]) -> Inventory {
+        let query = async |node: &ClusterNode| SurveyedNode {
+            node: node.clone(),
+            report: self.query_node(node).await,
+        };
+        Inventory { nodes: join_all(nodes.iter().map(query)).await, topics: Vec::new() }
+    }
+
+    pub(super) async fn query_all(&self, nodes: &[ClusterNode]) -> Result<Inventory, Failure> {
+        let mut inventory = self.query_nodes(nodes).await;
+        // Kafka hides the `ottla.*` configs of a topic.
+        let brokers = inventory.nodes.iter().filter(|it| it.node.is_broker && it.report.is_ok());
+        let Some(broker) = brokers.max_by_key(|it| it.runs(Software::Ottla)) else {
+            return Ok(inventory);
+        };
+        let failed = |reason: String| {
+            Failure::new(Exit::Failed, format!("failed to read the topics' configs: {reason}"))
+        };
+        let connection = self.connect(&broker.node).await.map_err(failed)?;
+        let topics = self.admin.client().metadata(None, false).await?.topics;
+        self.check_no_topic_is_hidden(&inventory, &topics, &connection).await?;
+        for chunk in topics.chunks(TOPICS_PER_REQUEST) {
+            let resources =
+                chunk.iter().map(|it| config_resource(ResourceType::Topic, &it.name)).collect();
+            let response = connection
+                .send(&DescribeConfigsRequest { resources, ..Default::default() })
+                .await?;
+            for topic in chunk {
+                let result =
+                    response.results.iter().find(|it| it.resource_name.as_str() == topic.name);
+                let result =
+                    result.ok_or_else(|| failed(format!("no response for {}", topic.name)))?;
+                if result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+                    continue;
+                }
+                check_result(result).map_err(failed)?;
+                let min_isr =
+                    result.configs.iter().find(|it| it.name.as_str() == "min.insync.replicas");
+                let min_isr = min_isr.and_then(|it| it.value.as_deref()?.parse().ok()).unwrap_or(1);
+                inventory.topics.push(TopicReport {
+                    name: topic.name.clone(),
+                    lacks_spare_replica: topic
+                        .partitions
+                        .iter()
+                        .any(|it| it.replicas.len() <= min_isr),
+                    overrides: select_configs(result, |source| source == TOPIC_SOURCE),
+                });
+            }
+        }
+        Ok(inventory)
+    }
+
+    /// Metadata omits the topics that the principal may not describe, whose replicas would then never be waited for.
+    async fn check_no_topic_is_hidden(
+        &self,
+        inventory: &Inventory,
+        listed: &[TopicMetadata],
+        connection: &Connection,
+    ) -> Result<(), Failure> {
+        let mut unlisted = BTreeSet::new();
+        for broker in inventory.nodes.iter().filter(|it| it.node.is_broker && it.report.is_ok()) {
+            let request = DescribeLogDirsRequest { topics: None };
+            let failed = |reason| {
+                Failure::new(Exit::Connection, format!("broker {}: {reason}", broker.node.id))
+            };
+            let response = self.connect(&broker.node).await.map_err(failed)?.send(&request).await?;
+            if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+                return Err(Failure::new(
+                    Exit::Denied,
+                    "this principal may not describe the cluster",
+                ));
+            }
+            unlisted.extend(
+                response.results.iter().flat_map(|dir| &dir.topics).map(|it| it.name.to_string()),
+            );
+        }
+        for topic in listed {
+            unlisted.remove(&topic.name);
+        }
+        // Some of them may just have been created or deleted.
+        let by_name = |name: &String| MetadataRequestTopic {
+            name: Some(name.as_str().into()),
+            ..Default::default()
+        };
+        let topics = Some(unlisted.iter().map(by_name).collect());
+        let request =
+            MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+        let response = connection.send(&request).await?;
+        let is_denied = |code: i16| code == ErrorCode::TopicAuthorizationFailed.code();
+        match response.topics.iter().filter(|it| is_denied(it.error_code)).count() {
+            0 => Ok(()),
+            count => Err(Failure::new(Exit::Denied, format!("this principal may not describe {}", pluralize(count, "topic")))
+                .with_hint("Allow it Describe and DescribeConfigs on all topics, so that their replicas can be checked.")),
+        }
+    }
+}
+
+fn config_resource(kind: ResourceType, name: &str) -> DescribeConfigsResource {
+    let (resource_type, resource_name) = (kind.code(), name.into());
+    DescribeConfigsResource { resource_type, resource_name, configuration_keys: None }
+}
+
+fn check_result(result: &DescribeConfigsResult) -> Result<(), String> {
+    match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code => {
+            Err(format!("DescribeConfigs of {} returned {code}", result.resource_name.as_str()))
+        }
+    }
+}
+
+fn select_configs(result: &DescribeConfigsResult, is_selected: impl Fn(i8) -> bool) -> Configs {
+    let selected = result.configs.iter().filter(|it| is_selected(it.config_source));
+    selected.map(|it| (it.name.to_string(), it.value.as_deref().map(str::to_owned))).collect()
+}

@@ -1,0 +1,238 @@
+//! What stands in the way of a migration in either direction, as a pure function of the inventory.
+
+use ottla_cli_support::pluralize;
+use ottla_metadata::features::{self, Feature, METADATA_VERSION, MetadataVersion};
+use serde::Serialize;
+
+use super::configs;
+use super::inventory::{FeatureRanges, Inventory, Software};
+use crate::commands::cluster::{abbreviate_list, format_level};
+use crate::output::Text;
+
+/// The `metadata.version` of Kafka 3.9, the oldest release that was tested.
+const OLDEST_RELEASE_LEVEL: i16 = 21;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Severity {
+    /// No node is replaced.
+    Blocker,
+    /// No node is replaced without `--allow-downtime`.
+    Downtime,
+    Warning,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Obstacle {
+    pub(super) problem: &'static str,
+    pub(super) severity: Severity,
+    pub(super) detail: String,
+    pub(super) advice: &'static str,
+    /// The nodes or topics.
+    pub(super) affected: Vec<String>,
+}
+
+impl Obstacle {
+    pub(super) fn render(&self, text: &mut Text) {
+        let severity = match self.severity {
+            Severity::Blocker => "BLOCKER ",
+            Severity::Downtime => "DOWNTIME",
+            Severity::Warning => "warning ",
+        };
+        text.line(format!("{severity} {}", self.summary()));
+        text.line(format!("         {}", self.advice));
+    }
+
+    pub(super) fn summary(&self) -> String {
+        match self.affected.as_slice() {
+            [] => self.detail.clone(),
+            names => format!("{} ({})", self.detail, abbreviate_list(names)),
+        }
+    }
+}
+
+/// The problem's name, its severity and the advice.
+pub(super) type Kind = (&'static str, Severity, &'static str);
+
+/// Obstacles, in which those with the same text are merged.
+#[derive(Default)]
+pub(super) struct Obstacles(Vec<Obstacle>);
+
+impl Obstacles {
+    pub(super) fn add(
+        &mut self,
+        (problem, severity, advice): Kind,
+        detail: String,
+        affected: Option<String>,
+    ) {
+        match self.0.iter_mut().find(|it| it.problem == problem && it.detail == detail) {
+            Some(known) => known.affected.extend(affected),
+            None => {
+                self.0.push(Obstacle {
+                    problem,
+                    severity,
+                    detail,
+                    advice,
+                    affected: Vec::from_iter(affected),
+                });
+            }
+        }
+    }
+
+    pub(super) fn add_for_node(&mut self, kind: Kind, detail: String, node: u32) {
+        self.add(kind, detail, Some(format!("node {node}")));
+    }
+
+    fn into_sorted(mut self) -> Vec<Obstacle> {
+        self.0.sort_by_key(|it| it.severity);
+        self.0
+    }
+}
+
+const UNREACHABLE: Kind = (
+    "node_unreachable",
+    Severity::Blocker,
+    "Start the node, and allow this client to describe the cluster's configs. A dedicated controller may need \
+     --controller-config. To replace a node that does not start, pass --node.",
+);
+const EVEN_VOTERS: Kind = (
+    "even_voters",
+    Severity::Blocker,
+    "Halfway, neither Kafka nor Ottla would have a majority. Add or remove a controller first.",
+);
+const SINGLE_VOTER: Kind =
+    ("single_voter", Severity::Downtime, "Add two controllers, or pass --allow-downtime.");
+const NO_SPARE_REPLICA: Kind = (
+    "no_spare_replica",
+    Severity::Downtime,
+    "Raise the replication factor above min.insync.replicas, or pass --allow-downtime.",
+);
+const OLD_RELEASE: Kind =
+    ("kafka_too_old", Severity::Blocker, "Upgrade to Kafka 3.9 or later first.");
+const OLD_METADATA: Kind = (
+    "metadata_version_too_old",
+    Severity::Blocker,
+    "Raise it with `kafka-features.sh upgrade`. That cannot be undone.",
+);
+const NEW_FEATURE: Kind = (
+    "feature_unsupported",
+    Severity::Blocker,
+    "Use a newer release of Ottla, or lower the level with `kafka-features.sh downgrade`.",
+);
+const FEATURE_NOT_IN_KAFKA: Kind = (
+    "feature_not_in_kafka",
+    Severity::Blocker,
+    "Lower the level with `ottla cluster features --downgrade`, or install a newer Kafka and pass its --kafka-version.",
+);
+const UNKNOWN_RELEASE: Kind = (
+    "kafka_version_unknown",
+    Severity::Blocker,
+    "Pass --kafka-version, or the --state file that `ottla migrate run` wrote.",
+);
+
+/// The obstacles on the way to Ottla, most severe first.
+pub(super) fn to_ottla(inventory: &Inventory) -> Vec<Obstacle> {
+    let mut found = check_restarts(inventory, Software::Ottla);
+    for (id, report) in inventory.reports(Software::Kafka) {
+        if report.supported.get(METADATA_VERSION).is_none_or(|it| it.1 < OLDEST_RELEASE_LEVEL) {
+            found.add_for_node(OLD_RELEASE, "Kafka is older than 3.9".to_owned(), id);
+        }
+        configs::check_kafka_node(id, &report.configs, &mut found);
+        if inventory.nodes.iter().any(|it| it.node.id.0 == id && it.node.is_voter) {
+            configs::check_kafka_controller(id, &report.configs, &mut found);
+        }
+    }
+    for (feature, level) in inventory.finalized() {
+        let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
+        if let Some(version) = version.filter(|it| !it.supports_directory_assignment()) {
+            found.add(
+                OLD_METADATA,
+                format!("{feature} is {version}, but must be at least 3.7-IV2"),
+                None,
+            );
+        } else if features::check_supported(feature, level).is_err() {
+            found.add(NEW_FEATURE, format!("Ottla does not support {feature}={level}"), None);
+        }
+    }
+    inventory.topics.iter().for_each(|topic| configs::check_kafka_topic(topic, &mut found));
+    found.into_sorted()
+}
+
+/// The obstacles on the way to a Kafka that supports `kafka`, most severe first.
+pub(super) fn to_kafka(inventory: &Inventory, kafka: Option<&FeatureRanges>) -> Vec<Obstacle> {
+    let mut found = check_restarts(inventory, Software::Kafka);
+    match kafka {
+        None => found.add(
+            UNKNOWN_RELEASE,
+            "the Kafka release to go back to is unknown".to_owned(),
+            None,
+        ),
+        Some(kafka) => {
+            for (feature, level) in inventory.finalized() {
+                let (min, max) = kafka.get(feature).copied().unwrap_or_default();
+                if !(min..=max).contains(&level) {
+                    let (level, max) = (format_level(feature, level), format_level(feature, max));
+                    let detail = format!("{feature} is {level}, but Kafka supports at most {max}");
+                    found.add(FEATURE_NOT_IN_KAFKA, detail, None);
+                }
+            }
+        }
+    }
+    for (id, report) in inventory.reports(Software::Ottla) {
+        configs::check_ottla_node(id, &report.configs, &mut found);
+    }
+    inventory.topics.iter().for_each(|topic| configs::check_ottla_topic(topic, &mut found));
+    found.into_sorted()
+}
+
+/// The levels that a Kafka release enables by default, and all lower ones.
+pub(super) fn features_of_release(release: MetadataVersion) -> FeatureRanges {
+    let others =
+        Feature::ALL.iter().map(|feature| (feature.name(), feature.default_level(release)));
+    let all = others.chain([(METADATA_VERSION, release.level())]);
+    all.map(|(name, max)| (name.to_owned(), (0, max))).collect()
+}
+
+fn check_restarts(inventory: &Inventory, target: Software) -> Obstacles {
+    let mut found = Obstacles::default();
+    for surveyed in &inventory.nodes {
+        if let Err(reason) = &surveyed.report {
+            found.add_for_node(
+                UNREACHABLE,
+                format!("cannot query a node: {reason}"),
+                surveyed.node.id.0,
+            );
+        }
+    }
+    let steps = inventory.steps(target);
+    let voters = inventory.nodes.iter().filter(|it| it.node.is_voter).count();
+    if steps.iter().any(|node| node.is_voter) {
+        let detail = format!("the quorum has {}", pluralize(voters, "voter"));
+        match voters {
+            1 => found.add(
+                SINGLE_VOTER,
+                format!("{detail}, so there is no controller while it restarts"),
+                None,
+            ),
+            even if even.is_multiple_of(2) => found.add(EVEN_VOTERS, detail, None),
+            _ => {}
+        }
+    }
+    if steps.iter().any(|node| node.is_broker) {
+        for topic in inventory.topics.iter().filter(|topic| topic.lacks_spare_replica) {
+            let detail = "topics reject acks=all writes while one of their brokers restarts";
+            found.add(NO_SPARE_REPLICA, detail.to_owned(), Some(topic.name.clone()));
+        }
+    }
+    found
+}
+
+impl Obstacle {
+    /// Whether it only says that this node is down.
+    pub(super) fn is_outage_of(&self, node: u32) -> bool {
+        self.problem == UNREACHABLE.0 && self.affected == [format!("node {node}")]
+    }
+}
+
+#[cfg(test)]
+mod tests;

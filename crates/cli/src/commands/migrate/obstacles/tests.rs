@@ -1,0 +1,144 @@
+//! The obstacles and steps for made-up inventories.
+
+use ottla_types::NodeId;
+
+use super::super::inventory::{NodeReport, SurveyedNode, TopicReport};
+use super::super::plan::steps;
+use super::*;
+use crate::commands::cluster::nodes::ClusterNode;
+
+const BASE: &str = "process.roles=broker node.id=1 controller.quorum.voters=9@c:9093 controller.listener.names=C \
+    listeners=B://:9092 inter.broker.listener.name=B listener.security.protocol.map=B:PLAINTEXT,C:PLAINTEXT";
+
+/// `text` has `key=value` pairs, and keys whose value is hidden.
+fn configs(text: &str) -> super::super::inventory::Configs {
+    let entry = |word: &str| match word.split_once('=') {
+        Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
+        None => (word.to_owned(), None),
+    };
+    text.split_whitespace().map(entry).collect()
+}
+
+fn release(name: &str) -> FeatureRanges {
+    features_of_release(MetadataVersion::parse(name).unwrap())
+}
+
+/// One node per letter: b for a broker, c for a controller, x for both; upper case for the quorum leader.
+fn cluster(shape: &str, software: Software, extra: &str) -> Inventory {
+    let node = |(id, letter): (u32, char)| SurveyedNode {
+        node: ClusterNode {
+            id: NodeId(id),
+            is_broker: "bxX".contains(letter),
+            is_voter: letter != 'b',
+            is_quorum_leader: letter.is_uppercase(),
+            address: None,
+        },
+        report: Ok(NodeReport {
+            software,
+            supported: release("4.3"),
+            finalized: [(METADATA_VERSION.to_owned(), 30)].into(),
+            configs: configs(&format!("{BASE} {extra}")),
+        }),
+    };
+    Inventory { nodes: (1..).zip(shape.chars()).map(node).collect(), topics: Vec::new() }
+}
+
+fn problems(obstacles: &[Obstacle]) -> Vec<&'static str> {
+    obstacles.iter().map(|it| it.problem).collect()
+}
+
+fn report(inventory: &mut Inventory) -> &mut NodeReport {
+    inventory.nodes[0].report.as_mut().unwrap()
+}
+
+#[test]
+fn way_back_mirrors_the_way_there_and_the_leader_is_the_last_voter() {
+    let order =
+        |from, to| Vec::from_iter(steps(&cluster("cCcbb", from, ""), to).iter().map(|it| it.node));
+    assert_eq!(order(Software::Kafka, Software::Ottla), [4, 5, 1, 3, 2]);
+    assert_eq!(order(Software::Ottla, Software::Kafka), [1, 3, 2, 4, 5]);
+    assert_eq!(order(Software::Ottla, Software::Ottla), [0; 0]);
+}
+
+#[test]
+fn quorum_size_is_checked_only_while_a_voter_is_left_to_replace() {
+    let check = |shape, software| problems(&to_ottla(&cluster(shape, software, "")));
+    assert_eq!(check("Xxx", Software::Kafka), [""; 0]);
+    assert_eq!(check("Xxxx", Software::Kafka), ["even_voters"]);
+    assert_eq!(check("Cbbb", Software::Kafka), ["single_voter"]);
+    assert_eq!(check("Xxxx", Software::Ottla), [""; 0]);
+}
+
+#[test]
+fn java_plugins_are_named_also_if_kafka_hides_other_values() {
+    let secured = "listener.security.protocol.map=B:SASL_SSL,C:SSL ssl.keystore.location=/k ssl.keystore.password \
+        sasl.enabled.mechanisms=PLAIN sasl.mechanism.inter.broker.protocol=PLAIN listener.name.b.plain.sasl.jaas.config";
+    assert_eq!(problems(&to_ottla(&cluster("Xxx", Software::Kafka, secured))), ["config_hidden"]);
+    for (key, problem) in [
+        ("authorizer.class.name", "config_rejected"),
+        ("principal.builder.class", "config_rejected"),
+        ("create.topic.policy.class.name", "config_rejected"),
+        ("alter.config.policy.class.name", "config_rejected"),
+        ("client.quota.callback.class", "config_rejected"),
+        ("group.consumer.assignors", "config_rejected"),
+        ("listener.name.b.plain.sasl.server.callback.handler.class", "config_rejected"),
+        ("sasl.login.callback.handler.class", "config_rejected"),
+        ("ssl.engine.factory.class", "config_rejected"),
+        ("metric.reporters", "plugin_ignored"),
+        ("replica.selector.class", "plugin_ignored"),
+    ] {
+        let found =
+            to_ottla(&cluster("Xxx", Software::Kafka, &format!("{secured} {key}=com.acme.Plugin")));
+        let named = found.iter().find(|it| it.problem == problem && it.detail.contains(key));
+        assert_eq!(named.map(|it| it.affected.len()), Some(3), "{key}: {found:?}");
+    }
+}
+
+#[test]
+fn authorizer_needs_super_users_on_the_controllers() {
+    let authorizer =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let found = to_ottla(&cluster("Cccb", Software::Kafka, authorizer));
+    assert_eq!((problems(&found), found[0].affected.len()), (vec!["no_super_users"], 3));
+    let found = to_ottla(&cluster("Cccb", Software::Kafka, &format!("{authorizer} super.users")));
+    assert_eq!(problems(&found), ["config_hidden", "super_users_unchecked"]);
+}
+
+#[test]
+fn releases_and_feature_levels_outside_the_supported_range_block() {
+    let mut inventory = cluster("Xxx", Software::Kafka, "");
+    report(&mut inventory).supported = release("3.8");
+    report(&mut inventory).finalized.insert("acme.version".to_owned(), 1);
+    assert_eq!(problems(&to_ottla(&inventory)), ["kafka_too_old", "feature_unsupported"]);
+    let mut inventory = cluster("X", Software::Kafka, "");
+    report(&mut inventory).finalized.insert(METADATA_VERSION.to_owned(), 14);
+    assert_eq!(problems(&to_ottla(&inventory)), ["metadata_version_too_old", "single_voter"]);
+}
+
+#[test]
+fn way_back_is_blocked_by_what_kafka_lacks() {
+    let check = |inventory: &Inventory, name| problems(&to_kafka(inventory, Some(&release(name))));
+    let mut inventory =
+        cluster("Xxx", Software::Ottla, "ottla.version=0.1.2 ottla.http.listener=none");
+    assert_eq!(check(&inventory, "4.3"), [""; 0]);
+    assert_eq!(check(&inventory, "4.2"), ["feature_not_in_kafka"]);
+    assert_eq!(problems(&to_kafka(&inventory, None)), ["kafka_version_unknown"]);
+    let overrides = configs("ottla.tier.source=x ottla.durability=os");
+    inventory.topics.push(TopicReport {
+        name: "t".to_owned(),
+        lacks_spare_replica: true,
+        overrides,
+    });
+    assert_eq!(
+        check(&inventory, "4.3"),
+        ["restored_topic", "no_spare_replica", "topic_config_not_in_kafka"]
+    );
+    for (config, problem) in [
+        ("ottla.tier.url=s3://bucket", "built_in_remote_store"),
+        ("ottla.tier.url", "built_in_remote_store"),
+        ("listener.name.b.ottla.ssl.crl.location=/crl", "certificate_revocation"),
+        ("ottla.balancer.enable=true", "config_not_in_kafka"),
+    ] {
+        assert_eq!(check(&cluster("Xxx", Software::Ottla, config), "4.3"), [problem]);
+    }
+}

@@ -1,0 +1,177 @@
+//! `ottla migrate rehearse`: reads a node's files with the decoders that a start uses, and changes nothing.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use ottla_cli_support::coordinator_records::{RecordCheck, record_checker};
+use ottla_cli_support::{MetadataFiles, pluralize};
+use ottla_metadata::features::check_supported;
+use ottla_record::{Batch, DecompressLimits, Record};
+use serde::Serialize;
+
+use crate::commands::log::{list_files, walk_segment};
+use crate::exit::{Exit, Failure};
+use crate::output::{Render, Text};
+use crate::terminal::Terminal;
+
+const METADATA_DIRECTORY: &str = "__cluster_metadata-0";
+/// The position of the message format version, in batches of every format.
+const MAGIC_POSITION: usize = 16;
+
+#[derive(Default, Serialize)]
+struct Rehearsal {
+    /// The end offset of the metadata log.
+    metadata_end_offset: Option<u64>,
+    topics: usize,
+    internal_partitions: usize,
+    internal_records: u64,
+    /// The segments of other topics, of which only the message format is checked.
+    other_segments: usize,
+}
+
+impl Render for Rehearsal {
+    fn text(&self, text: &mut Text) {
+        if let Some(end) = self.metadata_end_offset {
+            text.field(
+                "metadata log",
+                format!("read up to offset {end}; {}", pluralize(self.topics, "topic")),
+            );
+        }
+        let partitions = pluralize(self.internal_partitions, "partition");
+        text.field("internal topics", format!("{} records in {partitions}", self.internal_records));
+        text.field(
+            "other topics",
+            format!("{} in message format 2", pluralize(self.other_segments, "segment")),
+        );
+        text.line("Ottla understands all of it.");
+    }
+}
+
+pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, Failure> {
+    let (mut rehearsal, mut partitions) = (Rehearsal::default(), Vec::new());
+    for directory in directories {
+        let entries = std::fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let failed =
+            |error| Failure::new(Exit::NotFound, format!("{}: {error}", directory.display()));
+        partitions
+            .extend(entries.map_err(failed)?.iter().map(|it| it.path()).filter(|it| it.is_dir()));
+    }
+    partitions.sort();
+    let progress =
+        terminal.progress_bar(partitions.len() as u64, "{bar:30} {pos}/{len} partitions");
+    for path in progress.wrap_iter(partitions.iter()) {
+        let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
+        // Deleted, stray and future replicas have a suffix after the partition number.
+        match name.rsplit_once('-').filter(|(_, index)| index.parse::<u32>().is_ok()) {
+            Some(_) if name == METADATA_DIRECTORY => rehearsal.read_metadata(path)?,
+            Some((topic, _)) => rehearsal.read_partition(topic, path, terminal)?,
+            None => {}
+        }
+    }
+    progress.finish_and_clear();
+    if rehearsal.metadata_end_offset.is_none() {
+        return Err(Failure::new(
+            Exit::NotFound,
+            format!("none of the directories contains {METADATA_DIRECTORY}"),
+        )
+        .with_hint("Pass every directory of the node's log.dirs and metadata.log.dir."));
+    }
+    terminal.print(&rehearsal).map(|()| Exit::Ok)
+}
+
+fn not_understood(path: &Path, reason: impl std::fmt::Display) -> Failure {
+    Failure::new(Exit::Unhealthy, format!("{}: {reason}", path.display())).with_hint(
+        "Do not migrate this node yet. If the directory is in use, repeat this with a copy taken while the node was stopped.",
+    )
+}
+
+impl Rehearsal {
+    fn read_metadata(&mut self, path: &Path) -> Result<(), Failure> {
+        let image =
+            MetadataFiles::read(path, None).map_err(|it| not_understood(&it.path, it.error))?.image;
+        for (feature, level) in image.features() {
+            check_supported(feature, *level).map_err(|error| not_understood(path, error))?;
+        }
+        (self.metadata_end_offset, self.topics) = (Some(image.end().0), image.topics().len());
+        Ok(())
+    }
+
+    fn read_partition(
+        &mut self,
+        topic: &str,
+        path: &Path,
+        terminal: Terminal,
+    ) -> Result<(), Failure> {
+        let mut segments = list_files(path)?;
+        segments.retain(|it| it.extension().is_some_and(|extension| extension == "log"));
+        segments.iter().try_for_each(|it| check_message_format(it))?;
+        let check = record_checker(topic)
+            .or_else(|| (topic == ottla_tier::METADATA_TOPIC).then_some(check_tier_record));
+        let Some(check) = check else {
+            self.other_segments += segments.len();
+            return Ok(());
+        };
+        self.internal_partitions += 1;
+        for segment in &segments {
+            let mut result = Ok(());
+            let corruption = walk_segment(segment, |position, batch, is_valid| {
+                if result.is_ok() {
+                    let checked = is_valid.then(|| self.check_batch(batch, check));
+                    result = checked
+                        .unwrap_or_else(|| Err(format!("the batch at byte {position} is corrupt")));
+                }
+            })?;
+            result.map_err(|reason| not_understood(segment, reason))?;
+            match corruption {
+                Some(reason)
+                    if Some(segment) == segments.last() && reason.contains("incomplete batch") =>
+                {
+                    terminal.warn(format!(
+                        "{}: {reason}; a start would truncate it",
+                        segment.display()
+                    ));
+                }
+                Some(reason) => return Err(not_understood(segment, reason)),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn check_batch(&mut self, batch: &Batch, check: RecordCheck) -> Result<(), String> {
+        if batch.header().attributes.is_control() {
+            return Ok(());
+        }
+        let in_batch =
+            |error| format!("the batch at offset {}: {error}", batch.header().base_offset);
+        for record in batch.records(&DecompressLimits::default()).map_err(in_batch)? {
+            let record = record.map_err(in_batch)?;
+            check(&record)
+                .map_err(|reason| format!("the record at offset {}: {reason}", record.offset))?;
+            self.internal_records += 1;
+        }
+        Ok(())
+    }
+}
+
+fn check_tier_record(record: &Record) -> Result<(), String> {
+    let event = ottla_tier::Event::decode(record.value.clone().unwrap_or_default());
+    event.map(drop).map_err(|error| error.to_string())
+}
+
+/// Checks a segment's first batch, which has its oldest format.
+fn check_message_format(segment: &Path) -> Result<(), Failure> {
+    let mut start = Vec::new();
+    let read = File::open(segment)
+        .and_then(|file| file.take(MAGIC_POSITION as u64 + 1).read_to_end(&mut start));
+    read.map_err(|error| not_understood(segment, error))?;
+    // Zeros are preallocated space.
+    match start.get(MAGIC_POSITION).filter(|_| start.iter().any(|byte| *byte != 0)) {
+        Some(old @ (0 | 1)) => Err(Failure {
+            hint: Some("Wait until retention has deleted the segment, or copy the topic's records to a new topic.".to_owned()),
+            ..not_understood(segment, format!("Ottla cannot read message format {old}"))
+        }),
+        _ => Ok(()),
+    }
+}

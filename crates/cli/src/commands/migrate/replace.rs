@@ -1,0 +1,291 @@
+//! `ottla migrate run` and `ottla migrate back`: replace one node at a time.
+
+use std::collections::BTreeSet;
+
+use ottla_cli_support::pluralize;
+use ottla_client::{Admin, Election, QuorumDescription};
+use ottla_protocol::DescribeClusterRequest;
+use ottla_types::NodeId;
+
+use super::hook::Hook;
+use super::inventory::{Inventory, Software, Surveyor};
+use super::obstacles::{self, Severity};
+use super::state::{PendingStep, State};
+use super::{ReplaceArgs, plan, status};
+use crate::commands::cluster::lags;
+use crate::commands::cluster::nodes::{ClusterNode, admin_for_brokers};
+use crate::commands::cluster::restart::Waiter;
+use crate::commands::cluster::safety::{check_partitions, check_quorum};
+use crate::exit::{Exit, Failure};
+use crate::output::Text;
+use crate::terminal::Terminal;
+
+/// DescribeCluster's endpoint type for controllers.
+const CONTROLLER_ENDPOINTS: i8 = 2;
+
+struct Migration<'a> {
+    args: &'a ReplaceArgs,
+    target: Software,
+    surveyor: Surveyor,
+    state: State,
+    hook: Hook,
+    waiter: Waiter,
+    terminal: Terminal,
+}
+
+pub(super) async fn run(
+    args: &ReplaceArgs,
+    target: Software,
+    surveyor: Surveyor,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let (path, waiter) = (&args.state.state, Waiter { timeout_secs: args.wait, terminal });
+    let hook = Hook::lock(&args.command, path, waiter).await?;
+    let state = State::read(path, surveyor.admin.describe_cluster().await?.id)?;
+    let mut migration = Migration { args, target, surveyor, state, hook, waiter, terminal };
+    let inventory = migration.replace_nodes().await?;
+    status::print(inventory, &migration.state, &args.state, terminal).map(|()| Exit::Ok)
+}
+
+impl Migration<'_> {
+    /// Returns the inventory after the last step.
+    async fn replace_nodes(&mut self) -> Result<Inventory, Failure> {
+        let (nodes, urgent) = self.list_nodes().await?;
+        if let Some(id) = self.args.node.filter(|id| nodes.iter().all(|it| it.id.0 != *id)) {
+            return Err(Failure::new(
+                Exit::NotFound,
+                format!("node {id} is neither a broker nor a voter"),
+            ));
+        }
+        // The migration also takes down the broker that the user has named.
+        self.surveyor.admin = admin_for_brokers(&self.surveyor.admin, &nodes);
+        let mut inventory = self.surveyor.query_all(&nodes).await?;
+        self.state.record(&inventory);
+        let down = urgent.filter(|id| inventory.steps(self.target).iter().any(|it| it.id.0 == *id));
+        let total = self.confirm(&inventory, down)?;
+        for number in 1..=total {
+            let node = match nodes.iter().find(|it| number == 1 && Some(it.id.0) == down) {
+                Some(node) => node.clone(),
+                None => {
+                    inventory = self.wait_until_settled(&nodes).await?;
+                    let mut steps = inventory.steps(self.target).into_iter();
+                    let next = steps.find(|it| self.args.node.is_none_or(|id| id == it.id.0));
+                    let Some(next) = next else { break };
+                    next.clone()
+                }
+            };
+            let (id, roles, target) = (node.id, node.roles(), self.target);
+            self.terminal
+                .info(format!("[{number}/{total}] starting {target} on node {id} ({roles})"));
+            self.replace(&node).await?;
+        }
+        if 0 < total || self.state.pending.is_some() {
+            self.wait_until_settled(&nodes).await?;
+            if let Err(error) = self.surveyor.admin.elect_leaders(Election::Preferred, None).await {
+                let retry = "run `ottla partition elect` to retry";
+                self.terminal.warn(format!("preferred leader election failed; {retry}: {error}"));
+            }
+        }
+        let inventory = self.surveyor.query_all(&self.surveyor.list_nodes().await?).await?;
+        match inventory.steps(self.target).first() {
+            Some(left) if self.args.count.is_none() && self.args.node.is_none() => {
+                Err(Failure::new(
+                    Exit::Unhealthy,
+                    format!("node {} does not run {} yet", left.id, self.target),
+                )
+                .with_hint("It has joined or failed meanwhile. Run the same command again."))
+            }
+            _ => Ok(inventory),
+        }
+    }
+
+    /// Lists the nodes, and the one to replace without waiting, because the cluster cannot settle as it is. That is the node
+    /// of an interrupted step or of `--node`, if it is down, or if it is a voter and the quorum has no leader.
+    async fn list_nodes(&self) -> Result<(Vec<ClusterNode>, Option<u32>), Failure> {
+        let pending = self.state.pending.map(|step| step.node);
+        let (chosen, stored) = (self.args.node.or(pending), self.state.nodes());
+        let find = |nodes: &[ClusterNode]| nodes.iter().find(|it| Some(it.id.0) == chosen).cloned();
+        if let Some(node) = find(&stored).filter(|_| chosen == pending)
+            && self.surveyor.connect(&node).await.is_err()
+        {
+            return Ok((stored, chosen));
+        }
+        let nodes = match self.surveyor.list_nodes().await {
+            Err(failure)
+                if failure.exit == Exit::Connection
+                    && find(&stored).is_some_and(|it| it.is_voter) =>
+            {
+                return Ok((stored, chosen));
+            }
+            // Kafka 3.9 does not list a fenced broker, and so a combined node would pass for a controller.
+            Ok(listed) => match find(&stored)
+                .filter(|it| it.is_broker && find(&listed).is_none_or(|now| !now.is_broker))
+            {
+                Some(_) => stored,
+                None => listed,
+            },
+            Err(failure) => return Err(failure),
+        };
+        let is_down = match find(&nodes) {
+            Some(node) => {
+                self.surveyor.connect(&node).await.is_err()
+                    && self.is_missed_by_cluster(&node).await?
+            }
+            None => false,
+        };
+        Ok((nodes, chosen.filter(|_| is_down)))
+    }
+
+    /// Whether the cluster has lost contact with a node too; a firewall may keep only this process from reaching it.
+    async fn is_missed_by_cluster(&self, node: &ClusterNode) -> Result<bool, Failure> {
+        let admin = &self.surveyor.admin;
+        if node.is_broker {
+            return Ok(admin
+                .describe_cluster()
+                .await?
+                .brokers
+                .iter()
+                .all(|it| it.id != node.id || it.fenced));
+        }
+        let quorum = admin.describe_quorum().await?;
+        Ok(quorum
+            .voters
+            .iter()
+            .chain(&quorum.observers)
+            .filter(|it| it.id == node.id)
+            .all(|it| lags(&quorum, it)))
+    }
+
+    /// Checks for obstacles and asks for confirmation. Returns the number of nodes to replace.
+    fn confirm(&self, inventory: &Inventory, down: Option<u32>) -> Result<usize, Failure> {
+        let mut steps = plan::steps(inventory, self.target);
+        steps.retain(|step| self.args.node.is_none_or(|id| id == step.node));
+        // An interrupted step counts, so that repeating the command does not add a second canary.
+        let has_finished = |step: PendingStep| {
+            step.target == self.target && steps.iter().all(|it| it.node != step.node)
+        };
+        let finished = usize::from(self.state.pending.is_some_and(has_finished));
+        steps.truncate(self.args.count.map_or(usize::MAX, |count| count as usize - finished));
+        if steps.is_empty() {
+            return Ok(0);
+        }
+        let mut obstacles = match self.target {
+            Software::Ottla => obstacles::to_ottla(inventory),
+            Software::Kafka => {
+                obstacles::to_kafka(inventory, self.state.kafka_features(&self.args.state).as_ref())
+            }
+        };
+        obstacles.retain(|it| down.is_none_or(|id| !it.is_outage_of(id)));
+        let allowed = if self.args.allow_downtime { Severity::Downtime } else { Severity::Warning };
+        if let Some(first) = obstacles.first().filter(|it| it.severity < allowed) {
+            let others = obstacles.iter().skip(1).filter(|it| it.severity < allowed);
+            others.for_each(|it| self.terminal.warn(format!("{}. {}", it.summary(), it.advice)));
+            let message = format!("cannot migrate to {}: {}", self.target, first.summary());
+            return Err(Failure::new(Exit::Conflict, message).with_hint(first.advice));
+        }
+        obstacles.iter().for_each(|it| self.terminal.warn(it.summary()));
+        if !self.args.yes && self.args.node.is_none() && down.is_none() {
+            let mut text = Text::default();
+            text.table(&plan::steps_table(&steps));
+            self.terminal.info(text.into_string());
+        }
+        let question = format!("Restart {} with {}?", pluralize(steps.len(), "node"), self.target);
+        self.terminal.confirm(self.args.yes, &question).map(|()| steps.len())
+    }
+
+    async fn replace(&mut self, node: &ClusterNode) -> Result<(), Failure> {
+        let (id, target) = (node.id, self.target);
+        self.state.pending = Some(PendingStep { node: id.0, target });
+        self.state.write(&self.args.state.state)?;
+        self.hook.run(node, target).await?;
+        let runs_target = async || match self.surveyor.query_node(node).await {
+            Ok(report) if report.software == target => Ok(()),
+            Ok(report) => Err(format!("node {id} still runs {}", report.software)),
+            Err(reason) => Err(format!("node {id} has not come back up: {reason}")),
+        };
+        self.waiter.poll_until_ok(runs_target).await
+    }
+
+    /// Waits until any node may be restarted, and completes the pending step. Returns the inventory of the nodes.
+    async fn wait_until_settled(&mut self, nodes: &[ClusterNode]) -> Result<Inventory, Failure> {
+        // Other brokers may still list a restarted one as in sync from before its restart, so it is asked too.
+        let pending = self.state.pending.map(|step| step.node);
+        let restarted = nodes.iter().find(|it| it.is_broker && Some(it.id.0) == pending);
+        let restarted =
+            restarted.map(|it| admin_for_brokers(&self.surveyor.admin, std::slice::from_ref(it)));
+        let (mut since, mut inventory) = (None, Inventory::default());
+        let is_settled = async || {
+            let (admin, surveyor) = (&self.surveyor.admin, &self.surveyor);
+            let mut quorum = admin.describe_quorum().await.map_err(|error| error.to_string())?;
+            inventory = surveyor.query_nodes(nodes).await;
+            for it in &mut inventory.nodes {
+                it.node.is_quorum_leader = quorum.leader == Some(it.node.id);
+                it.report
+                    .as_ref()
+                    .map_err(|reason| format!("node {} is down: {reason}", it.node.id))?;
+            }
+            check_same_voters(&quorum, nodes)?;
+            check_followers(surveyor, &inventory, &mut quorum).await?;
+            check_quorum(&quorum, &mut since)?;
+            for admin in restarted.iter().chain([admin]) {
+                check_brokers(admin, nodes).await?;
+            }
+            Ok(())
+        };
+        self.waiter.poll_until_ok(is_settled).await?;
+        self.state.record(&inventory);
+        self.state.pending = None;
+        self.state.write(&self.args.state.state).map(|()| inventory)
+    }
+}
+
+/// The order of the steps and the obstacles were derived from these voters.
+fn check_same_voters(quorum: &QuorumDescription, nodes: &[ClusterNode]) -> Result<(), String> {
+    let planned = BTreeSet::from_iter(nodes.iter().filter(|it| it.is_voter).map(|it| it.id));
+    let is_same = planned == quorum.voters.iter().map(|it| it.id).collect();
+    is_same.then_some(()).ok_or_else(|| {
+        "the voters have changed; interrupt this command and run it again".to_owned()
+    })
+}
+
+/// A leader reports the voters that run the other software as lagging. Checks those, and removes them from `quorum`.
+async fn check_followers(
+    surveyor: &Surveyor,
+    inventory: &Inventory,
+    quorum: &mut QuorumDescription,
+) -> Result<(), String> {
+    let runs_kafka =
+        |id: NodeId| inventory.nodes.iter().any(|it| it.node.id == id && it.runs(Software::Kafka));
+    if !quorum.leader.is_some_and(runs_kafka) {
+        for voter in quorum.voters.iter_mut().filter(|it| runs_kafka(it.id)) {
+            let observer = quorum.observers.iter().find(|it| it.id == voter.id);
+            voter.last_caught_up = observer.and_then(|it| it.last_caught_up);
+        }
+        return Ok(());
+    }
+    quorum.voters.retain(|it| runs_kafka(it.id));
+    // A broker is unfenced only once it has caught up, and a standby names the leader only then.
+    for standby in
+        inventory.nodes.iter().filter(|it| !it.node.is_broker && it.runs(Software::Ottla))
+    {
+        let request =
+            DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
+        let response = surveyor.connect(&standby.node).await?.send(&request).await;
+        if NodeId::from_wire(response.map_err(|error| error.to_string())?.controller_id)
+            != quorum.leader
+        {
+            return Err(format!("controller {} has not caught up", standby.node.id));
+        }
+    }
+    Ok(())
+}
+
+async fn check_brokers(admin: &Admin, nodes: &[ClusterNode]) -> Result<(), String> {
+    let brokers = admin.describe_cluster().await.map_err(|error| error.to_string())?.brokers;
+    // Kafka 3.9 does not list fenced brokers.
+    let is_live = |id| brokers.iter().any(|it| it.id == id && !it.fenced);
+    match nodes.iter().find(|it| it.is_broker && !is_live(it.id)) {
+        Some(fenced) => Err(format!("broker {} is fenced", fenced.id)),
+        None => check_partitions(admin).await,
+    }
+}

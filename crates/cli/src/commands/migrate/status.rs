@@ -1,0 +1,123 @@
+//! `ottla migrate status`: what each node runs, and whether the cluster can go back to Kafka.
+
+use ottla_cli_support::pluralize;
+use serde::Serialize;
+
+use super::StateArgs;
+use super::inventory::{Inventory, Software, SurveyedNode, Surveyor};
+use super::obstacles::{self, Obstacle, Severity};
+use super::state::{PendingStep, State};
+use crate::commands::cluster::{MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
+use crate::exit::{Exit, Failure};
+use crate::output::{Render, Text, format_or_dash};
+use crate::table::Table;
+use crate::terminal::Terminal;
+
+#[derive(Serialize)]
+struct NodeRow {
+    id: u32,
+    roles: &'static str,
+    software: Option<Software>,
+    /// `leader`, `voter`, or `standby` for a voter that only follows a leader of the other software.
+    quorum_role: Option<&'static str>,
+    error: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Status {
+    nodes: Vec<NodeRow>,
+    pending: Option<PendingStep>,
+    mixed_brokers: bool,
+    mixed_quorum: bool,
+    /// What keeps the cluster from going back to Kafka.
+    back_blockers: Vec<Obstacle>,
+}
+
+impl Render for Status {
+    fn text(&self, text: &mut Text) {
+        let mut table = Table::new(&["node", "roles", "runs", "quorum"]);
+        for NodeRow { id, roles, software, quorum_role, .. } in &self.nodes {
+            let software = software.map_or_else(|| "no response".to_owned(), |it| it.to_string());
+            table.row([
+                id.to_string(),
+                (*roles).to_owned(),
+                software,
+                format_or_dash(*quorum_role),
+            ]);
+        }
+        text.table(&table);
+        text.blank_line();
+        let on_ottla = self.nodes.iter().filter(|it| it.software == Some(Software::Ottla)).count();
+        text.line(format!("Ottla runs on {on_ottla} of {}.", pluralize(self.nodes.len(), "node")));
+        if let Some(PendingStep { node, target }) = self.pending {
+            text.line(format!("Starting {target} on node {node} has not finished."));
+        }
+        for (applies, advice) in
+            [(self.mixed_brokers, MIXED_BROKERS_ADVICE), (self.mixed_quorum, MIXED_QUORUM_ADVICE)]
+        {
+            if applies {
+                text.line(advice);
+            }
+        }
+        match self.back_blockers.is_empty() {
+            true if on_ottla == 0 => {}
+            true => text.line("`ottla migrate back` can return the cluster to Kafka."),
+            false => text.line("`ottla migrate back` would refuse:"),
+        }
+        self.back_blockers.iter().for_each(|it| it.render(text));
+    }
+}
+
+pub(super) async fn run(
+    args: &StateArgs,
+    surveyor: &Surveyor,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let mut state = State::read(&args.state, surveyor.admin.describe_cluster().await?.id)?;
+    let nodes = match surveyor.list_nodes().await {
+        Err(failure) if failure.exit == Exit::Connection && !state.nodes().is_empty() => {
+            terminal.warn(format!("there is no active controller: {}", failure.message));
+            state.nodes()
+        }
+        listed => listed?,
+    };
+    let inventory = surveyor.query_all(&nodes).await?;
+    state.record(&inventory);
+    print(inventory, &state, args, terminal).map(|()| Exit::Ok)
+}
+
+pub(super) fn print(
+    inventory: Inventory,
+    state: &State,
+    args: &StateArgs,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    let mut back_blockers = obstacles::to_kafka(&inventory, state.kafka_features(args).as_ref());
+    back_blockers.retain(|it| {
+        it.severity == Severity::Blocker && !inventory.steps(Software::Kafka).is_empty()
+    });
+    let software = |it: &SurveyedNode| it.report.as_ref().ok().map(|report| report.software);
+    let leader = inventory.nodes.iter().find(|it| it.node.is_quorum_leader).and_then(software);
+    let is_mixed = |has_role: fn(&SurveyedNode) -> bool| {
+        let runs = |software| inventory.nodes.iter().any(|it| has_role(it) && it.runs(software));
+        runs(Software::Kafka) && runs(Software::Ottla)
+    };
+    let row = |it: &SurveyedNode| NodeRow {
+        id: it.node.id.0,
+        roles: it.node.roles(),
+        software: software(it),
+        quorum_role: it.node.is_voter.then(|| match leader.zip(software(it)) {
+            _ if it.node.is_quorum_leader => "leader",
+            Some((leader, own)) if leader != own => "standby",
+            _ => "voter",
+        }),
+        error: it.report.as_ref().err().cloned(),
+    };
+    terminal.print(&Status {
+        nodes: inventory.nodes.iter().map(row).collect(),
+        pending: state.pending,
+        mixed_brokers: is_mixed(|it| it.node.is_broker),
+        mixed_quorum: is_mixed(|it| it.node.is_voter),
+        back_blockers,
+    })
+}

@@ -1,0 +1,220 @@
+//! `ottla migrate` under load, in secured clusters with two log directories per broker. By default, one cluster is taken over
+//! and handed back once, while the tool and its hook are killed. `cargo xtask migrate` runs both clusters for several
+//! rounds, with each kind of fault, and checks [`MAX_PAUSE_MS`].
+#![allow(clippy::print_stderr, reason = "a long run reports its progress")]
+
+use anyhow::{Context, Result, ensure};
+use ottla_conformance::ensure_java;
+use ottla_testkit::{NodeKind, Process, wait_until};
+use serde_json::{Value, json};
+
+use super::nodes::{NodeProgram, TIMEOUT, UpgradeCluster, options};
+use super::operator::Operator;
+use super::workload::Workload;
+use crate::tls_and_sasl::{PLAIN, SCRAM, client_settings, cluster_node_options};
+
+/// The limit for a pause of writes, and for the time without a controller on the way to Ottla.
+const MAX_PAUSE_MS: u64 = 3_000;
+const HOOK: &str = "sh node.sh stop && sh node.sh $OTTLA_TARGET";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    None,
+    /// In each step, either the tool is killed while its hook runs, or the hook fails and leaves the node down.
+    Tool,
+    /// After each step, a node is killed and started again.
+    Node,
+}
+
+#[test]
+fn secured_cluster_migrates_and_goes_back_under_load() -> Result<()> {
+    ensure_java!();
+    // Combined nodes get a dynamic quorum, and dedicated controllers a static one.
+    let dedicated_controllers =
+        std::env::var("OTTLA_CONTROLLERS").map_or(Ok(0), |it| it.parse())?;
+    check_migration(prepare(dedicated_controllers)?)
+}
+
+fn prepare(dedicated_controllers: u32) -> Result<UpgradeCluster> {
+    let mut secured = cluster_node_options("1");
+    secured.properties.retain(|(key, _)| key != "node.id");
+    secured.properties.extend(options().properties);
+    secured = secured.with_property("share.coordinator.state.topic.replication.factor", "3");
+    secured = secured.with_property("share.coordinator.state.topic.num.partitions", "3");
+    secured.format_arguments =
+        ["--add-scram", "SCRAM-SHA-256=[name=ada,password=hush]"].map(str::to_owned).into();
+    if 0 < dedicated_controllers {
+        // The test waits for a dedicated controller with a request that it cannot encrypt.
+        let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,SECURE:SASL_SSL";
+        secured = secured.with_property("listener.security.protocol.map", protocols);
+    }
+    let mut nodes = UpgradeCluster::prepare(dedicated_controllers, &secured)?;
+    let login = format!("{PLAIN} username=\"broker\" password=\"b\";");
+    let settings = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}\n"
+    );
+    std::fs::write(nodes.dir.path().join("controller.properties"), settings)?;
+    let addresses =
+        Vec::from_iter(nodes.all.iter().map(|node| node.controller_address().to_owned()));
+    let voters = (1..).zip(&addresses).zip("BCD".chars());
+    let voters = Vec::from_iter(
+        voters.map(|((id, at), letter)| format!("{id}@{at}:AAAAAAAAAAEAAAAAAAAA{letter}A")),
+    );
+    for node in nodes.all.iter_mut().skip(dedicated_controllers as usize) {
+        let data = node.data_dir().display().to_string();
+        node.set_property("log.dirs", &format!("{data},{data}2"))?;
+        if dedicated_controllers == 0 {
+            node.set_property("controller.quorum.voters", "")?;
+            node.set_property("controller.quorum.bootstrap.servers", &addresses.join(","))?;
+            let listeners = format!(
+                "PLAINTEXT://{},CONTROLLER://{},SECURE://{}",
+                node.bootstrap(),
+                node.controller_address(),
+                node.listener("SECURE")?
+            );
+            if std::env::var_os("OTTLA_UPGRADE_FROM").is_none() {
+                node.set_property("advertised.listeners", &listeners)?;
+            }
+            node.add_format_arguments(&["--initial-controllers", &voters.join(",")]);
+        }
+    }
+    Ok(nodes)
+}
+
+fn check_migration(nodes: UpgradeCluster) -> Result<()> {
+    let rounds: Option<usize> =
+        std::env::var("OTTLA_UPGRADE_ROUNDS").ok().map(|it| it.parse()).transpose()?;
+    let faults = match rounds {
+        None => vec![Fault::Tool],
+        Some(rounds) => [vec![Fault::None; rounds], vec![Fault::Tool, Fault::Node]].concat(),
+    };
+    let mut operator =
+        Operator::new(nodes, std::env::var_os("OTTLA_UPGRADE_FROM").map(Into::into))?;
+    operator.nodes.start(&NodeProgram(NodeKind::Kafka, operator.kafka.clone()))?;
+    let mut workload = start_workload(&operator.nodes)?;
+    for fault in faults {
+        for target in [NodeKind::Ottla, NodeKind::Kafka] {
+            for step in 1..=operator.nodes.all.len() {
+                replace_one_node(&mut operator, target, fault, step)?;
+                assert_eq!(operator.kinds().iter().filter(|kind| **kind == target).count(), step);
+                if fault == Fault::Node {
+                    crash_a_node(&mut operator, step)?;
+                }
+                check_health_report(&operator)?;
+                workload
+                    .wait_for_progress(&operator.nodes)
+                    .with_context(|| operator.nodes.log_tails())?;
+            }
+            let pause = workload.state()?["longest_gap_ms"].as_u64().context("gap")?;
+            let leaderless =
+                workload.0.call(&json!({"do": "steady.controllerGap"}))?.as_u64().context("gap")?;
+            eprintln!(
+                "to {target:?}, fault {fault:?}: no metadata change for {leaderless} ms; longest write pause so far {pause} ms"
+            );
+            if rounds.is_some() && fault == Fault::None {
+                ensure!(pause <= MAX_PAUSE_MS, "a partition accepted no writes for {pause} ms");
+                ensure!(
+                    target == NodeKind::Kafka || leaderless <= MAX_PAUSE_MS,
+                    "no controller for {leaderless} ms"
+                );
+            }
+        }
+    }
+    let state = workload.finish(&operator.nodes)?;
+    eprintln!("{state}");
+    ensure!(state["others"]["denials"] != 0, "{state}");
+    Ok(())
+}
+
+/// Starts every kind of group that the cluster's features allow, and a user who may do nothing.
+fn start_workload(nodes: &UpgradeCluster) -> Result<Workload> {
+    let features = nodes.ottla_json("cluster features")?;
+    let is_enabled = |name: &str| {
+        let mut all = features.as_array().into_iter().flatten();
+        all.any(|it| it["feature"] == name && it["level"].as_u64().is_some_and(|level| 0 < level))
+    };
+    let kinds =
+        [("consumer", "group.version"), ("share", "share.version"), ("streams", "streams.version")];
+    let groups = Vec::from_iter(kinds.iter().filter(|it| is_enabled(it.1)).map(|it| it.0));
+    ensure!(groups.len() == 3 || std::env::var_os("OTTLA_UPGRADE_FROM").is_some(), "{features}");
+    let mut workload = Workload::start_with(nodes, 100, &groups)?;
+    let settings = client_settings(
+        "",
+        "SCRAM-SHA-256",
+        &format!("{SCRAM} username=\"ada\" password=\"hush\";"),
+    );
+    let mut config = Value::from_iter(settings.lines().filter_map(|line| line.split_once('=')));
+    let brokers = nodes.all.iter().filter_map(|node| node.listener("SECURE").ok());
+    config["bootstrap.servers"] = Vec::from_iter(brokers).join(",").into();
+    workload.0.call(&json!({"do": "steady.intrude", "topic": "numbers", "config": config}))?;
+    workload.0.call(&json!({"do": "steady.probe"}))?;
+    Ok(workload)
+}
+
+fn start_tool(operator: &Operator, target: NodeKind) -> Result<Process> {
+    let direction = if target == NodeKind::Ottla { "run" } else { "back" };
+    let options = "--count 1 --yes --wait 100 --controller-config controller.properties --command";
+    let mut command = operator.nodes.command(&format!("migrate {direction} {options}"))?;
+    Process::start(command.arg(HOOK), &operator.nodes.dir.path().join("log"))
+}
+
+fn replace_one_node(
+    operator: &mut Operator,
+    target: NodeKind,
+    fault: Fault,
+    step: usize,
+) -> Result<()> {
+    let mut tool = start_tool(operator, target)?;
+    let mut is_fault_due = fault == Fault::Tool;
+    while let Some(request) = operator.next_request(&mut tool)? {
+        let is_interrupted = request.1.is_some() && std::mem::take(&mut is_fault_due);
+        if is_interrupted && step.is_multiple_of(2) {
+            operator.respond(1)?;
+            ensure!(!tool.wait(TIMEOUT)?.success(), "{}", tool.output_tail());
+            tool = start_tool(operator, target)?;
+            continue;
+        }
+        if is_interrupted {
+            tool.kill9()?;
+            tool = start_tool(operator, target)?;
+        }
+        operator.execute(request).and_then(|()| operator.respond(0))?;
+    }
+    let status = tool.exit_status().context("the exit status")?;
+    ensure!(status.success(), "{}{}", tool.output_tail(), operator.nodes.log_tails());
+    Ok(())
+}
+
+/// Kills the quorum leader after odd steps, and another node after even ones.
+fn crash_a_node(operator: &mut Operator, step: usize) -> Result<()> {
+    let leader =
+        operator.nodes.ottla_json("quorum status")?["leader"].as_u64().context("leader")?;
+    let offset = if step.is_multiple_of(2) { step - 1 } else { 0 };
+    let id = (usize::try_from(leader)? - 1 + offset) % operator.nodes.all.len() + 1;
+    operator.nodes.all[id - 1].kill9()?;
+    operator.execute((id, Some(operator.nodes.all[id - 1].kind())))
+}
+
+/// Waits until `cluster health` reports exactly what is mixed, and nothing else.
+fn check_health_report(operator: &Operator) -> Result<()> {
+    let kinds = operator.kinds();
+    let is_mixed =
+        |kinds: &[NodeKind]| kinds.contains(&NodeKind::Kafka) && kinds.contains(&NodeKind::Ottla);
+    let expected = Vec::from_iter(is_mixed(&kinds[..3]).then_some("mixed_quorum"));
+    let mut health = Value::Null;
+    let waited = wait_until("the health report", TIMEOUT, || {
+        let output = operator.nodes.try_ottla("cluster health --json");
+        health =
+            output.ok().and_then(|it| serde_json::from_str(&it.stdout).ok()).unwrap_or_default();
+        let problems = |list: &str| {
+            Some(Vec::from_iter(
+                health[list].as_array()?.iter().filter_map(|it| it["problem"].as_str()),
+            ))
+        };
+        problems("findings").as_ref() == Some(&expected)
+            && problems("advisories").is_some_and(|it| {
+                it.contains(&"mixed_brokers") == is_mixed(&kinds[kinds.len() - 3..])
+            })
+    });
+    waited.with_context(|| format!("{kinds:?}: {health}{}", operator.nodes.log_tails()))
+}

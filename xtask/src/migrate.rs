@@ -1,0 +1,33 @@
+//! `cargo xtask migrate`: the long form of the tests in `crates/conformance/tests/it/upgrade/migration.rs`.
+
+use anyhow::Result;
+
+use crate::{peers, process, workspace};
+
+/// Options of `cargo xtask migrate`.
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Start with this Apache Kafka release instead of the default one, such as 3.9.1.
+    #[arg(long, value_name = "VERSION")]
+    kafka: Option<String>,
+    /// Number of migrations there and back per cluster, before the two with kills.
+    #[arg(long, default_value_t = 3)]
+    rounds: u32,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+    let workspace = workspace::load()?;
+    peers::require(&workspace, "java")?;
+    let cargo = |arguments: &[&str]| process::cargo(&workspace.root, arguments);
+    let mut tests = cargo(&["test", "--workspace", "--test", "it", "--", "upgrade::migration::"]);
+    tests.args(["--nocapture"]);
+    if let Some(version) = &arguments.kafka {
+        tests.env("OTTLA_UPGRADE_FROM", peers::fetch_kafka_release(&workspace, version)?);
+    }
+    // Building a server test gives the binary the same features as the other tests, so nothing is compiled twice.
+    process::run(&mut cargo(&["build", "--workspace", "--test", "node"]))?;
+    tests.env("OTTLA_BIN", workspace.target.join("debug/ottla"));
+    tests.env("OTTLA_PEERS", workspace::peers_dir(&workspace));
+    tests.env("OTTLA_UPGRADE_ROUNDS", arguments.rounds.to_string());
+    ["0", "3"].into_iter().try_for_each(|count| process::run(tests.env("OTTLA_CONTROLLERS", count)))
+}
