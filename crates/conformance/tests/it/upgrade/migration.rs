@@ -1,6 +1,6 @@
 //! `ottla migrate` under load, in secured clusters with two log directories per broker. By default, one cluster is taken over
 //! and handed back once, while the tool and its hook are killed. `cargo xtask migrate` runs both clusters for several
-//! rounds, with each kind of fault, and checks [`MAX_PAUSE_MS`].
+//! rounds, with each kind of fault, and checks [`MAX_PAUSE_MS`]. `OTTLA_ONLY=kill` runs one round that kills nodes.
 #![allow(clippy::print_stderr, reason = "a long run reports its progress")]
 
 use anyhow::{Context, Result, ensure};
@@ -85,6 +85,7 @@ fn check_migration(nodes: UpgradeCluster) -> Result<()> {
     let rounds: Option<usize> =
         std::env::var("OTTLA_UPGRADE_ROUNDS").ok().map(|it| it.parse()).transpose()?;
     let faults = match rounds {
+        None if std::env::var("OTTLA_ONLY").is_ok_and(|it| it == "kill") => vec![Fault::Node],
         None => vec![Fault::Tool],
         Some(rounds) => [vec![Fault::None; rounds], vec![Fault::Tool, Fault::Node]].concat(),
     };
@@ -188,7 +189,7 @@ fn replace_one_node(
 /// Kills the quorum leader after odd steps, and another node after even ones.
 fn crash_a_node(operator: &mut Operator, step: usize) -> Result<()> {
     let leader =
-        operator.nodes.ottla_json("quorum status")?["leader"].as_u64().context("leader")?;
+        operator.nodes.ottla_json("quorum describe")?["leader"].as_u64().context("leader")?;
     let offset = if step.is_multiple_of(2) { step - 1 } else { 0 };
     let id = (usize::try_from(leader)? - 1 + offset) % operator.nodes.all.len() + 1;
     operator.nodes.all[id - 1].kill9()?;
