@@ -65,7 +65,7 @@ pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, F
         // Deleted, stray and future replicas have a suffix after the partition number.
         match name.rsplit_once('-').filter(|(_, index)| index.parse::<u32>().is_ok()) {
             Some(_) if name == METADATA_DIRECTORY => rehearsal.read_metadata(path)?,
-            Some((topic, _)) => rehearsal.read_partition(topic, path, terminal)?,
+            Some((topic, _)) => rehearsal.read_partition(topic, path)?,
             None => {}
         }
     }
@@ -97,12 +97,7 @@ impl Rehearsal {
         Ok(())
     }
 
-    fn read_partition(
-        &mut self,
-        topic: &str,
-        path: &Path,
-        terminal: Terminal,
-    ) -> Result<(), Failure> {
+    fn read_partition(&mut self, topic: &str, path: &Path) -> Result<(), Failure> {
         let mut segments = list_files(path)?;
         segments.retain(|it| it.extension().is_some_and(|extension| extension == "log"));
         segments.iter().try_for_each(|it| check_message_format(it))?;
@@ -123,18 +118,8 @@ impl Rehearsal {
                 }
             })?;
             result.map_err(|reason| not_understood(segment, reason))?;
-            match corruption {
-                Some(reason)
-                    if Some(segment) == segments.last() && reason.contains("incomplete batch") =>
-                {
-                    terminal.warn(format!(
-                        "{}: {reason}; a start would truncate it",
-                        segment.display()
-                    ));
-                }
-                Some(reason) => return Err(not_understood(segment, reason)),
-                None => {}
-            }
+            // Also an incomplete last batch, because a corrupt length looks the same.
+            corruption.map_or(Ok(()), |reason| Err(not_understood(segment, reason)))?;
         }
         Ok(())
     }

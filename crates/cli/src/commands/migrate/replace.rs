@@ -23,6 +23,9 @@ use crate::terminal::Terminal;
 /// DescribeCluster's endpoint type for controllers.
 const CONTROLLER_ENDPOINTS: i8 = 2;
 
+/// Twice Kafka's default `broker.session.timeout.ms`.
+const CRASH_DETECTION_SECONDS: u32 = 18;
+
 struct Migration<'a> {
     args: &'a ReplaceArgs,
     target: Software,
@@ -128,12 +131,22 @@ impl Migration<'_> {
         };
         let is_down = match find(&nodes) {
             Some(node) => {
-                self.surveyor.connect(&node).await.is_err()
-                    && self.is_missed_by_cluster(&node).await?
+                self.surveyor.connect(&node).await.is_err() && self.is_missed_soon(&node).await?
             }
             None => false,
         };
         Ok((nodes, chosen.filter(|_| is_down)))
+    }
+
+    /// The cluster notices a crash only after a session timeout.
+    async fn is_missed_soon(&self, node: &ClusterNode) -> Result<bool, Failure> {
+        for _ in 0..CRASH_DETECTION_SECONDS {
+            if self.is_missed_by_cluster(node).await? {
+                return Ok(true);
+            }
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
+        Ok(false)
     }
 
     /// Whether the cluster has lost contact with a node too; a firewall may keep only this process from reaching it.
@@ -179,11 +192,18 @@ impl Migration<'_> {
         let allowed = if self.args.allow_downtime { Severity::Downtime } else { Severity::Warning };
         if let Some(first) = obstacles.first().filter(|it| it.severity < allowed) {
             let others = obstacles.iter().skip(1).filter(|it| it.severity < allowed);
-            others.for_each(|it| self.terminal.warn(format!("{}. {}", it.summary(), it.advice)));
+            others.for_each(|it| {
+                self.terminal.warn(format!("also blocking: {}. {}", it.summary(), it.advice))
+            });
             let message = format!("cannot migrate to {}: {}", self.target, first.summary());
             return Err(Failure::new(Exit::Conflict, message).with_hint(first.advice));
         }
         obstacles.iter().for_each(|it| self.terminal.warn(it.summary()));
+        if let Some(id) = down.filter(|_| self.target == Software::Kafka) {
+            self.terminal.warn(format!(
+                "if Ottla has crashed on node {id}, Kafka may refuse its directories until Ottla has been started and shut down cleanly"
+            ));
+        }
         if !self.args.yes && self.args.node.is_none() && down.is_none() {
             let mut text = Text::default();
             text.table(&plan::steps_table(&steps));
@@ -200,7 +220,10 @@ impl Migration<'_> {
         self.hook.run(node, target).await?;
         let runs_target = async || match self.surveyor.query_node(node).await {
             Ok(report) if report.software == target => Ok(()),
-            Ok(report) => Err(format!("node {id} still runs {}", report.software)),
+            Ok(report) => Err(format!(
+                "node {id} still runs {}; the command must start $OTTLA_TARGET",
+                report.software
+            )),
             Err(reason) => Err(format!("node {id} has not come back up: {reason}")),
         };
         self.waiter.poll_until_ok(runs_target).await

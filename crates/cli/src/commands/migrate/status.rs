@@ -96,6 +96,8 @@ pub(super) fn print(
     back_blockers.retain(|it| {
         it.severity == Severity::Blocker && !inventory.steps(Software::Kafka).is_empty()
     });
+    // `back` first starts the node of an interrupted step.
+    back_blockers.retain(|it| state.pending.is_none_or(|step| !it.is_outage_of(step.node)));
     let software = |it: &SurveyedNode| it.report.as_ref().ok().map(|report| report.software);
     let leader = inventory.nodes.iter().find(|it| it.node.is_quorum_leader).and_then(software);
     let is_mixed = |has_role: fn(&SurveyedNode) -> bool| {
