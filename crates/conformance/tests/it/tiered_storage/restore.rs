@@ -243,7 +243,9 @@ fn read_only_topic_follows_its_source_until_it_is_made_writable() -> Result<()> 
     })?;
     ottla(source.bootstrap(), "topic alter orders -c retention.ms=987654321")?;
     let has_config = |path: &std::path::PathBuf| {
-        std::fs::read_to_string(path).is_ok_and(|it| it.contains("987654321"))
+        // The temporary file of an upload does not count.
+        path.extension().is_some_and(|it| it == "jsonl")
+            && std::fs::read_to_string(path).is_ok_and(|it| it.contains("987654321"))
     };
     wait_until("the config in the backup", TIMEOUT, || {
         files_below(&bucket.path().join("ottla-backups")).iter().any(has_config)

@@ -148,10 +148,10 @@ fn unsupported_feature_level_is_reported_at_startup() -> Result<()> {
 #[test]
 fn messages_of_a_newer_controller_are_rejected() -> Result<()> {
     let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
-    // A request header without a body: length 10, API key 20000, version 2, correlation id 1, empty client id.
+    // A request header without a body: length 10, API key 20000, version 3, correlation id 1, empty client id.
     RawClient::connect(node.controller_address())?
-        .send_bytes(&[0, 0, 0, 10, 0x4e, 0x20, 0, 2, 0, 0, 0, 1, 0, 0], TIMEOUT);
-    let message = "a controller sent a Raft message of version 2, but this release supports only versions up to 1";
+        .send_bytes(&[0, 0, 0, 10, 0x4e, 0x20, 0, 3, 0, 0, 0, 1, 0, 0], TIMEOUT);
+    let message = "a controller sent a Raft message of version 3, but this release supports only versions up to 2";
     wait_until(message, TIMEOUT, || node.output_tail().contains(message))
         .with_context(|| node.output_tail())
 }
