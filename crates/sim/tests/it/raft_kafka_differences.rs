@@ -101,7 +101,8 @@ fn acknowledged_batches_survive_restart_of_all_voters() -> Result {
 
 #[test]
 fn leader_exit_triggers_election_before_fetch_timeout() -> Result {
-    let mut world = cluster(3, VoterMode::Static);
+    // In this seed, the vote is not split; the next test bounds how often it is.
+    let mut world = seeded_cluster(12, 3, VoterMode::Static);
     let old = wait_for_leader(&mut world);
     world.run(2_000, None)?;
     // A false report that a running leader has exited has no effect.
