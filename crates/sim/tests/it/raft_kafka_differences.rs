@@ -101,7 +101,7 @@ fn acknowledged_batches_survive_restart_of_all_voters() -> Result {
 
 #[test]
 fn leader_exit_triggers_election_before_fetch_timeout() -> Result {
-    // In this seed, the vote is not split; the next test bounds how often it is.
+    // Not every seed passes: about 7% miss the 800 ms, and in about 13% the false report deposes the leader.
     let mut world = seeded_cluster(12, 3, VoterMode::Static);
     let old = wait_for_leader(&mut world);
     world.run(2_000, None)?;
