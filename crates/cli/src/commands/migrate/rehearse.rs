@@ -90,6 +90,11 @@ impl Rehearsal {
     fn read_metadata(&mut self, path: &Path) -> Result<(), Failure> {
         let image =
             MetadataFiles::read(path, None).map_err(|it| not_understood(&it.path, it.error))?.image;
+        // Loading the image ignores an incomplete last batch, but a corrupt length looks the same.
+        for segment in list_segments(path)? {
+            let corruption = walk_segment(&segment, |_, _, _| {})?;
+            corruption.map_or(Ok(()), |reason| Err(not_understood(&segment, reason)))?;
+        }
         for (feature, level) in image.features() {
             check_supported(feature, *level).map_err(|error| not_understood(path, error))?;
         }
@@ -98,8 +103,7 @@ impl Rehearsal {
     }
 
     fn read_partition(&mut self, topic: &str, path: &Path) -> Result<(), Failure> {
-        let mut segments = list_files(path)?;
-        segments.retain(|it| it.extension().is_some_and(|extension| extension == "log"));
+        let segments = list_segments(path)?;
         segments.iter().try_for_each(|it| check_message_format(it))?;
         let check = record_checker(topic)
             .or_else(|| (topic == ottla_tier::METADATA_TOPIC).then_some(check_tier_record));
@@ -138,6 +142,12 @@ impl Rehearsal {
         }
         Ok(())
     }
+}
+
+fn list_segments(partition: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let mut segments = list_files(partition)?;
+    segments.retain(|it| it.extension().is_some_and(|extension| extension == "log"));
+    Ok(segments)
 }
 
 fn check_tier_record(record: &Record) -> Result<(), String> {
