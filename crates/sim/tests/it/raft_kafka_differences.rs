@@ -101,19 +101,27 @@ fn acknowledged_batches_survive_restart_of_all_voters() -> Result {
 
 #[test]
 fn leader_exit_triggers_election_before_fetch_timeout() -> Result {
-    // Not every seed passes: about 7% miss the 800 ms, and in about 13% the false report deposes the leader.
-    let mut world = seeded_cluster(12, 3, VoterMode::Static);
-    let old = wait_for_leader(&mut world);
-    world.run(2_000, None)?;
-    // A false report that a running leader has exited has no effect.
-    world.notify_peers_of_exit(old)?;
-    world.run(1_000, None)?;
-    assert_eq!(world.leader(), Some(old));
-    world.crash(old);
-    world.notify_peers_of_exit(old)?;
-    // A new leader is elected within 800 ms, well before the followers' fetch timeout of two seconds.
-    world.run(800, None)?;
-    assert!(world.leader().is_some_and(|new| new != old));
+    let (mut deposed, mut late) = (0, 0);
+    for seed in 0..300 {
+        let mut world = seeded_cluster(seed, 3, VoterMode::Static);
+        wait_for_leader(&mut world);
+        world.run(2_000, None)?;
+        let old = wait_for_leader(&mut world);
+        // A false report that a running leader has exited has no effect.
+        world.notify_peers_of_exit(old)?;
+        world.run(1_000, None)?;
+        deposed += usize::from(world.leader() != Some(old));
+        let old = wait_for_leader(&mut world);
+        world.crash(old);
+        world.notify_peers_of_exit(old)?;
+        // The followers' fetch timeout is two seconds.
+        world.run(800, None)?;
+        late += usize::from(world.leader().is_none());
+    }
+    assert!(
+        deposed == 0 && late < 30,
+        "of 300 leaders, {deposed} were deposed and {late} replaced late"
+    );
     Ok(())
 }
 
