@@ -14,7 +14,9 @@ use ottla_protocol::ApiKey;
 use ottla_types::NodeId;
 use serde::Serialize;
 
-pub(super) use self::health::{MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE, abbreviate_list, lags};
+pub(super) use self::health::{
+    LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE, abbreviate_list, lags,
+};
 pub(super) use self::upgrade::{format_level, parse_release};
 use super::report_failures;
 use crate::args::{ConnectionArgs, parse_feature_level};

@@ -34,6 +34,7 @@ mod listeners;
 mod log_files;
 mod log_sizes;
 mod many_partitions;
+mod migrate;
 mod outage;
 mod partition_directories;
 mod produce;

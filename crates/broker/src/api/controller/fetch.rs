@@ -28,7 +28,7 @@ use ottla_protocol::fetch_snapshot_response::{
 use ottla_quorum::{ReplicaKey, SnapshotId};
 use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, Offset, Uuid};
 
-use super::{authorize_cluster, leader_fields};
+use super::{authorize_raft_client, leader_fields};
 use crate::api::fetch::replica_id;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
@@ -40,8 +40,8 @@ pub(crate) fn fetch(
 ) -> Reply<FetchResponse> {
     let error_response =
         |code: ErrorCode| FetchResponse { error_code: code.code(), ..Default::default() };
-    if let Err(error) = authorize_cluster(ctx) {
-        return Reply::Now(error_response(error.code));
+    if let Err(code) = authorize_raft_client(ctx) {
+        return Reply::Now(error_response(code));
     }
     let other_cluster =
         request.cluster_id.as_ref().is_some_and(|id| id.as_str() != parts.node.cluster_id());
@@ -273,8 +273,8 @@ pub(crate) fn fetch_snapshot(
 ) -> Reply<FetchSnapshotResponse> {
     let error_response =
         |code: ErrorCode| FetchSnapshotResponse { error_code: code.code(), ..Default::default() };
-    if let Err(error) = authorize_cluster(ctx) {
-        return Reply::Now(error_response(error.code));
+    if let Err(code) = authorize_raft_client(ctx) {
+        return Reply::Now(error_response(code));
     }
     let other_cluster =
         request.cluster_id.as_ref().is_some_and(|id| id.as_str() != node.cluster_id());

@@ -16,7 +16,7 @@ use ottla_protocol::{
 use ottla_quorum::ReplicaKey;
 use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Uuid};
 
-use super::authorize_cluster;
+use super::authorize_raft_client;
 use crate::request::{Reply, RequestContext};
 
 type Parts<'a> = (&'a Arc<NodeContext>, &'a QuorumHandle);
@@ -121,10 +121,8 @@ fn handle(
     cluster_id: Option<Str>,
     parsed: Option<(KraftRequest, Option<ReplicaKey>)>,
 ) -> impl Future<Output = Result<KraftResponse, ErrorCode>> + use<> {
-    let checked = match authorize_cluster(ctx) {
-        // An authorization error is fatal to Kafka.
-        Err(_) if ctx.permissions.is_waiting_for_acls() => Err(ErrorCode::BrokerNotAvailable),
-        Err(error) => Err(error.code),
+    let checked = match authorize_raft_client(ctx) {
+        Err(code) => Err(code),
         Ok(()) if cluster_id.is_some_and(|id| id.as_str() != node.cluster_id()) => {
             Err(ErrorCode::InconsistentClusterId)
         }

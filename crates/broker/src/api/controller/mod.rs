@@ -35,6 +35,18 @@ pub(crate) fn authorize_cluster(ctx: &RequestContext) -> Outcome {
     ctx.check_cluster().map_err(ApiError::from)
 }
 
+/// Like [`authorize_cluster`], for the requests of Kafka's raft client. It exits on an authorization error, so it gets one
+/// that it retries until the ACLs are loaded.
+fn authorize_raft_client(ctx: &RequestContext) -> Result<(), ErrorCode> {
+    authorize_cluster(ctx).map_err(|error| {
+        if ctx.permissions.is_waiting_for_acls() {
+            ErrorCode::BrokerNotAvailable
+        } else {
+            error.code
+        }
+    })
+}
+
 /// Checks that the client may perform `operation` on the cluster, regardless of the API's row in the permission table.
 pub(crate) fn authorize_cluster_operation(ctx: &RequestContext, operation: Operation) -> Outcome {
     match ctx.permissions.allows_on_cluster(operation) {

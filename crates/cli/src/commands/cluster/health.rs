@@ -19,7 +19,7 @@ use ottla_planner::throttle::Configs;
 use ottla_types::{ErrorCode, NodeId};
 use serde::Serialize;
 
-pub(crate) use self::mixed::{MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
+pub(crate) use self::mixed::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
 use super::super::partition::{fetch_reassignments, is_healthy};
 use super::super::quorum::{QUORUM_CONFLICT_ADVICE, find_quorum_conflict};
 use super::super::reassignment::snapshot;
@@ -246,7 +246,12 @@ pub(super) async fn fetch_min_isr(admin: &Admin, topic: &str) -> Result<usize, C
 /// The findings, most severe first.
 fn findings(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(state.quorum.as_ref().and_then(check_active_controller));
+    if let Some(mut finding) = state.quorum.as_ref().and_then(check_active_controller) {
+        if mixed::check_brokers(&state.runs_ottla).is_some() {
+            finding.advice = format!("{LEADERLESS_ADVICE} {}", finding.advice);
+        }
+        findings.push(finding);
+    }
     findings.extend(state.quorum_conflict.clone().map(|detail| Finding {
         problem: "quorum_conflict",
         severity: Severity::Failed,

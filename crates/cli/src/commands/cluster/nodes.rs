@@ -42,6 +42,19 @@ pub(crate) async fn list_nodes(admin: &Admin) -> Result<Vec<ClusterNode>, Client
     Ok(all.into_values().collect())
 }
 
+/// The configs by which a node is recognized as Ottla; no other Kafka API exposes a node's software.
+pub(crate) const SOFTWARE_KEYS: [&str; 2] = ["ottla.version", "ottla.durability"];
+
+/// The Ottla release of a node with these configs, or `None` for Kafka. Kafka returns no value for a key that it does not
+/// know, even if the key is set.
+pub(crate) fn ottla_release<'a>(
+    configs: impl Iterator<Item = (&'a str, Option<&'a str>)> + Clone,
+) -> Option<&'a str> {
+    let [version, durability] = SOFTWARE_KEYS.map(|key| configs.clone().find(|it| it.0 == key)?.1);
+    // The first release has no `ottla.version`.
+    version.or(durability.map(|_| "0.1.0"))
+}
+
 /// An admin client with the same credentials that bootstraps from the brokers among `nodes`.
 pub(crate) fn admin_for_brokers(admin: &Admin, nodes: &[ClusterNode]) -> Admin {
     let mut options = admin.client().options().clone();

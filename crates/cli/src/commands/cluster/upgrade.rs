@@ -11,7 +11,7 @@ use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use serde::Serialize;
 
-use super::nodes::{ClusterNode, list_nodes};
+use super::nodes::{ClusterNode, SOFTWARE_KEYS, list_nodes, ottla_release};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_list, format_or_dash};
 use crate::table::Table;
@@ -210,22 +210,17 @@ async fn query_node(admin: &Admin, member: &ClusterNode) -> NodeStatus {
     status
 }
 
-/// The node's software name and version, read from its configs because no other Kafka API exposes a broker's version.
-/// `None` if the client is not allowed to read them.
+/// The node's software name and version; `None` if the client is not allowed to read its configs.
 async fn fetch_software_version(connection: &Connection, member: &ClusterNode) -> Option<String> {
     let resources = vec![DescribeConfigsResource {
         resource_type: ResourceType::Broker.code(),
         resource_name: member.id.to_string().into(),
-        configuration_keys: Some(vec!["ottla.version".into(), "ottla.durability".into()]),
+        configuration_keys: Some(SOFTWARE_KEYS.map(Into::into).into()),
     }];
     let response =
         connection.send(&DescribeConfigsRequest { resources, ..Default::default() }).await.ok()?;
     let configs = &response.results.first().filter(|result| result.error_code == 0)?.configs;
-    // A Kafka broker returns no value for `ottla.*` keys, even if they are set, because it does not know them.
-    let value =
-        |name: &str| configs.iter().find(|config| config.name.as_str() == name)?.value.as_deref();
-    // Ottla 0.1.0 has no `ottla.version`, so it is recognised by `ottla.durability`.
-    let version = value("ottla.version").or_else(|| value("ottla.durability").map(|_| "0.1.0"));
+    let version = ottla_release(configs.iter().map(|it| (it.name.as_str(), it.value.as_deref())));
     Some(version.map_or_else(|| "Apache Kafka".to_owned(), |version| format!("Ottla {version}")))
 }
 

@@ -29,6 +29,12 @@ const SUPER_USERS_ADVICE: &str = "Ottla's controllers accept each other's messag
     so their principal must be in super.users. Otherwise they cannot elect a leader.";
 const NO_SUPER_USERS: Kind = ("no_super_users", Severity::Blocker, SUPER_USERS_ADVICE);
 const CHECK_SUPER_USERS: Kind = ("super_users_unchecked", Severity::Warning, SUPER_USERS_ADVICE);
+const TIER_PRINCIPAL: Kind = (
+    "tier_principal_unchecked",
+    Severity::Warning,
+    "Ottla uses the inter-broker listener and principal for it, not the rlmm.config client configs. Make that principal a \
+     super user, or allow it Describe, Read and Write on the topic.",
+);
 const TOPIC_IGNORED: Kind = (
     "topic_config_ignored",
     Severity::Warning,
@@ -90,6 +96,11 @@ pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles
             if unchecked.is_empty() { "JAAS files".to_owned() } else { unchecked.join(", ") };
         found.add_for_node(HIDDEN, format!("not checked, because Kafka hides them: {names}"), id);
     }
+    if has_authorizer(configs) && configs.contains_key("remote.log.metadata.manager.listener.name")
+    {
+        let detail = format!("make sure that the brokers may use {}", ottla_tier::METADATA_TOPIC);
+        found.add_for_node(TIER_PRINCIPAL, detail, id);
+    }
     for (key, built_in) in IGNORED_PLUGINS {
         let classes = configs.get(key).and_then(Option::as_deref).unwrap_or_default().split(',');
         let is_custom =
@@ -110,12 +121,12 @@ pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles
     }
 }
 
+fn has_authorizer(configs: &Configs) -> bool {
+    configs.get("authorizer.class.name").and_then(Option::as_deref).is_some_and(|it| !it.is_empty())
+}
+
 pub(super) fn check_kafka_controller(id: u32, configs: &Configs, found: &mut Obstacles) {
-    if configs
-        .get("authorizer.class.name")
-        .and_then(Option::as_deref)
-        .is_some_and(|it| !it.is_empty())
-    {
+    if has_authorizer(configs) {
         let (kind, detail) = match configs.contains_key("super.users") {
             true => (
                 CHECK_SUPER_USERS,
@@ -130,7 +141,9 @@ pub(super) fn check_kafka_controller(id: u32, configs: &Configs, found: &mut Obs
 /// Whether an error may only be about a value that DescribeConfigs does not return, or about a JAAS file.
 fn may_lack_hidden_value(error: &str, hidden: &[&str]) -> bool {
     let is_mentioned = |key: &&str| error.contains(table::listener_base(key).unwrap_or(key));
+    let has_hidden_store = hidden.iter().any(|key| key.ends_with("storage.backend.class"));
     hidden.iter().any(is_mentioned)
+        || has_hidden_store && error.contains("no store is configured")
         || ["jaas", "JAAS", "rsm.config."].iter().any(|it| error.contains(it))
 }
 

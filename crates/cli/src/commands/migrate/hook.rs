@@ -22,17 +22,19 @@ impl Hook {
         let path = state.with_added_extension("lock");
         let lock = File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let lock = lock.map_err(|error| state_error(state, error))?;
+        let mut locked = Ok(());
         let try_lock = async || match lock.try_lock() {
-            Ok(()) => Ok(()),
             Err(TryLockError::WouldBlock) => Err(format!(
                 "another migration, or the command that it started, has locked {}",
                 path.display()
             )),
-            Err(TryLockError::Error(error)) => {
-                Err(format!("cannot lock {}: {error}", path.display()))
+            result => {
+                locked = result;
+                Ok(())
             }
         };
         waiter.poll_until_ok(try_lock).await?;
+        locked.map_err(|error| state_error(state, error))?;
         Ok(Self { command: command.to_owned(), lock })
     }
 

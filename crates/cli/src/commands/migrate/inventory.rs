@@ -17,7 +17,7 @@ use ottla_types::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::args::ConnectionArgs;
-use crate::commands::cluster::nodes::{ClusterNode, list_nodes};
+use crate::commands::cluster::nodes::{ClusterNode, list_nodes, ottla_release};
 use crate::connect::{build_client_options, create_admin};
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
@@ -185,11 +185,8 @@ impl Surveyor {
         let response = connection.send(&request).await.map_err(|error| error.to_string())?;
         let result = response.results.first().ok_or("its DescribeConfigs response is empty")?;
         check_result(result)?;
-        // Kafka returns no value for a key that it does not know, even if the key is set.
-        let is_ottla = result
-            .configs
-            .iter()
-            .any(|it| it.name.as_str() == "ottla.durability" && it.value.is_some());
+        let configs = result.configs.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
+        let is_ottla = ottla_release(configs).is_some();
         let versions = connection.api_versions();
         let supported = versions.supported_features.iter();
         let finalized = versions.finalized_features.iter();

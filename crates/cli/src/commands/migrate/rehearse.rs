@@ -58,6 +58,14 @@ pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, F
             .extend(entries.map_err(failed)?.iter().map(|it| it.path()).filter(|it| it.is_dir()));
     }
     partitions.sort();
+    partitions.dedup();
+    let mut metadata_logs = partitions.iter().filter(|it| it.ends_with(METADATA_DIRECTORY));
+    if let Some((first, second)) = metadata_logs.next().zip(metadata_logs.next()) {
+        let message =
+            format!("both {} and {} are metadata logs", first.display(), second.display());
+        return Err(Failure::new(Exit::Usage, message)
+            .with_hint("Pass the directories of one node at a time."));
+    }
     let progress =
         terminal.progress_bar(partitions.len() as u64, "{bar:30} {pos}/{len} partitions");
     for path in progress.wrap_iter(partitions.iter()) {

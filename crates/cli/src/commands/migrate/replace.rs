@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_cli_support::pluralize;
+use ottla_cli_support::{Signals, pluralize};
 use ottla_client::{Admin, Election, QuorumDescription};
 use ottla_protocol::DescribeClusterRequest;
 use ottla_types::NodeId;
@@ -66,6 +66,7 @@ impl Migration<'_> {
         self.state.record(&inventory);
         let down = urgent.filter(|id| inventory.steps(self.target).iter().any(|it| it.id.0 == *id));
         let total = self.confirm(&inventory, down)?;
+        exit_on_signal(self.terminal)?;
         for number in 1..=total {
             let node = match nodes.iter().find(|it| number == 1 && Some(it.id.0) == down) {
                 Some(node) => node.clone(),
@@ -201,7 +202,7 @@ impl Migration<'_> {
         obstacles.iter().for_each(|it| self.terminal.warn(it.summary()));
         if let Some(id) = down.filter(|_| self.target == Software::Kafka) {
             self.terminal.warn(format!(
-                "if Ottla has crashed on node {id}, Kafka may refuse its directories until Ottla has been started and shut down cleanly"
+                "if Ottla has crashed on node {id}, Kafka refuses its directories until Ottla has been started and shut down cleanly"
             ));
         }
         if !self.args.yes && self.args.node.is_none() && down.is_none() {
@@ -237,9 +238,14 @@ impl Migration<'_> {
         let restarted =
             restarted.map(|it| admin_for_brokers(&self.surveyor.admin, std::slice::from_ref(it)));
         let (mut since, mut inventory) = (None, Inventory::default());
+        let mut have_voters_changed = false;
         let is_settled = async || {
             let (admin, surveyor) = (&self.surveyor.admin, &self.surveyor);
             let mut quorum = admin.describe_quorum().await.map_err(|error| error.to_string())?;
+            have_voters_changed = !has_same_voters(&quorum, nodes);
+            if have_voters_changed {
+                return Ok(());
+            }
             inventory = surveyor.query_nodes(nodes).await;
             for it in &mut inventory.nodes {
                 it.node.is_quorum_leader = quorum.leader == Some(it.node.id);
@@ -247,7 +253,6 @@ impl Migration<'_> {
                     .as_ref()
                     .map_err(|reason| format!("node {} is down: {reason}", it.node.id))?;
             }
-            check_same_voters(&quorum, nodes)?;
             check_followers(surveyor, &inventory, &mut quorum).await?;
             check_quorum(&quorum, &mut since)?;
             for admin in restarted.iter().chain([admin]) {
@@ -256,19 +261,32 @@ impl Migration<'_> {
             Ok(())
         };
         self.waiter.poll_until_ok(is_settled).await?;
+        if have_voters_changed {
+            return Err(Failure::new(Exit::Conflict, "the quorum's voters have changed")
+                .with_hint("No further nodes were restarted. Run the same command again."));
+        }
         self.state.record(&inventory);
         self.state.pending = None;
         self.state.write(&self.args.state.state).map(|()| inventory)
     }
 }
 
-/// The order of the steps and the obstacles were derived from these voters.
-fn check_same_voters(quorum: &QuorumDescription, nodes: &[ClusterNode]) -> Result<(), String> {
+/// Says how to resume before the process exits. It does not wait for a running hook.
+fn exit_on_signal(terminal: Terminal) -> std::io::Result<()> {
+    let mut signals = Signals::new()?;
+    tokio::spawn(async move {
+        let code = signals.next().await;
+        terminal
+            .warn("interrupted; a running hook continues. Run the same command again to resume.");
+        std::process::exit(code.into());
+    });
+    Ok(())
+}
+
+/// The order of the steps and the obstacles were derived from the voters among `nodes`.
+fn has_same_voters(quorum: &QuorumDescription, nodes: &[ClusterNode]) -> bool {
     let planned = BTreeSet::from_iter(nodes.iter().filter(|it| it.is_voter).map(|it| it.id));
-    let is_same = planned == quorum.voters.iter().map(|it| it.id).collect();
-    is_same.then_some(()).ok_or_else(|| {
-        "the voters have changed; interrupt this command and run it again".to_owned()
-    })
+    planned == quorum.voters.iter().map(|it| it.id).collect()
 }
 
 /// A leader reports the voters that run the other software as lagging. Checks those, and removes them from `quorum`.

@@ -1,5 +1,7 @@
 //! `ottla migrate status`: what each node runs, and whether the cluster can go back to Kafka.
 
+use std::time::Duration;
+
 use ottla_cli_support::pluralize;
 use serde::Serialize;
 
@@ -7,11 +9,14 @@ use super::StateArgs;
 use super::inventory::{Inventory, Software, SurveyedNode, Surveyor};
 use super::obstacles::{self, Obstacle, Severity};
 use super::state::{PendingStep, State};
-use crate::commands::cluster::{MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
+use crate::commands::cluster::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
+
+/// How long to wait for a controller before the nodes are taken from the state file.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Serialize)]
 struct NodeRow {
@@ -27,6 +32,7 @@ struct NodeRow {
 struct Status {
     nodes: Vec<NodeRow>,
     pending: Option<PendingStep>,
+    has_controller: bool,
     mixed_brokers: bool,
     mixed_quorum: bool,
     /// What keeps the cluster from going back to Kafka.
@@ -52,6 +58,9 @@ impl Render for Status {
         if let Some(PendingStep { node, target }) = self.pending {
             text.line(format!("Starting {target} on node {node} has not finished."));
         }
+        if !self.has_controller {
+            text.line(format!("There is no active controller. {LEADERLESS_ADVICE}"));
+        }
         for (applies, advice) in
             [(self.mixed_brokers, MIXED_BROKERS_ADVICE), (self.mixed_quorum, MIXED_QUORUM_ADVICE)]
         {
@@ -74,12 +83,12 @@ pub(super) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let mut state = State::read(&args.state, surveyor.admin.describe_cluster().await?.id)?;
-    let nodes = match surveyor.list_nodes().await {
-        Err(failure) if failure.exit == Exit::Connection && !state.nodes().is_empty() => {
-            terminal.warn(format!("there is no active controller: {}", failure.message));
-            state.nodes()
-        }
-        listed => listed?,
+    let stored = state.nodes();
+    let timeout = if stored.is_empty() { Duration::MAX } else { CONTROLLER_TIMEOUT };
+    let nodes = match tokio::time::timeout(timeout, surveyor.list_nodes()).await {
+        Ok(Err(failure)) if failure.exit == Exit::Connection && !stored.is_empty() => stored,
+        Ok(listed) => listed?,
+        Err(_) => stored,
     };
     let inventory = surveyor.query_all(&nodes).await?;
     state.record(&inventory);
@@ -118,6 +127,7 @@ pub(super) fn print(
     terminal.print(&Status {
         nodes: inventory.nodes.iter().map(row).collect(),
         pending: state.pending,
+        has_controller: inventory.nodes.iter().any(|it| it.node.is_quorum_leader),
         mixed_brokers: is_mixed(|it| it.node.is_broker),
         mixed_quorum: is_mixed(|it| it.node.is_voter),
         back_blockers,

@@ -9,11 +9,15 @@ use ottla_client::{Admin, ConfigResource, Connection, Node, QuorumDescription, R
 use ottla_types::NodeId;
 
 use super::{Finding, Severity, lags, to_strings};
+use crate::commands::cluster::nodes::{SOFTWARE_KEYS, ottla_release};
 
 pub(crate) const MIXED_BROKERS_ADVICE: &str = "A record acknowledged with acks=all is on every in-sync replica, but \
     only Ottla's replicas fsync it first; on Kafka's it may still be in the page cache.";
 pub(crate) const MIXED_QUORUM_ADVICE: &str = "Only the controllers that run the same software as the leader commit \
     metadata, so the quorum tolerates fewer failures. Finish with `ottla migrate run` or `ottla migrate back`.";
+
+pub(crate) const LEADERLESS_ADVICE: &str = "During a migration, a majority of all voters must be running the same \
+    software, Kafka or Ottla. Start each stopped controller as it was, or resume `ottla migrate run` or `back`.";
 
 /// The key of the API between Ottla's controllers.
 const OTTLA_CONTROLLER_API: i16 = 20_000;
@@ -24,10 +28,11 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn identify_brokers(admin: &Admin, brokers: &[Node]) -> BTreeMap<NodeId, bool> {
     let identify = async |id: NodeId| {
         let resource = ConfigResource::new(ResourceType::Broker, id.to_string());
-        let configs = admin.describe_configs(&resource, Some(&["ottla.durability"]), false);
+        let configs = admin.describe_configs(&resource, Some(&SOFTWARE_KEYS), false);
         let configs = tokio::time::timeout(TIMEOUT, configs).await.ok()?.ok()?;
-        // Kafka returns no value for a key that it does not know, even if the key is set.
-        Some((id, configs.iter().any(|config| config.value.is_some())))
+        let release =
+            ottla_release(configs.iter().map(|it| (it.name.as_str(), it.value.as_deref())));
+        Some((id, release.is_some()))
     };
     let live = brokers.iter().filter(|broker| !broker.fenced);
     join_all(live.map(|broker| identify(broker.id))).await.into_iter().flatten().collect()

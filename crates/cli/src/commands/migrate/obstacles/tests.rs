@@ -105,6 +105,24 @@ fn authorizer_needs_super_users_on_the_controllers() {
 }
 
 #[test]
+fn tiered_storage_blocks_only_without_the_configs_of_aivens_plugin() {
+    let tiered =
+        "remote.log.storage.system.enable=true remote.log.metadata.manager.listener.name=B";
+    let check = |extra: &str| {
+        problems(&to_ottla(&cluster("bbb", Software::Kafka, &format!("{tiered} {extra}"))))
+    };
+    let aiven = "remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager \
+        rsm.config.storage.backend.class rsm.config.chunk.size";
+    let authorizer =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    assert!(!check(aiven).contains(&"config_rejected") && check(aiven).contains(&"config_hidden"));
+    assert!(check(&format!("{aiven} {authorizer}")).contains(&"tier_principal_unchecked"));
+    let other =
+        "remote.log.storage.manager.class.name=com.acme.Store rsm.config.storage.backend.class";
+    assert!(check(other).contains(&"config_rejected") && check("").contains(&"config_rejected"));
+}
+
+#[test]
 fn releases_and_feature_levels_outside_the_supported_range_block() {
     let mut inventory = cluster("Xxx", Software::Kafka, "");
     report(&mut inventory).supported = release("3.8");
