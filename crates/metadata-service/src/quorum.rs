@@ -187,6 +187,8 @@ struct QuorumDriver {
     /// The registered controllers' incarnations when the voters were last probed.
     incarnations: Vec<IncarnationId>,
     is_marked_as_voter: bool,
+    /// Whether Kafka is kept from starting on the metadata log, until the write-ahead log has been exported.
+    has_kafka_guard: bool,
     becomes_standby: bool,
 }
 
@@ -202,6 +204,10 @@ impl QuorumDriver {
         let peers =
             Peers::new(&node, &controllers, metrics.clone(), commands.clone(), runtime.clone());
         Self {
+            has_kafka_guard: or_exit(
+                "reading the metadata directory",
+                parts.disk.has_kafka_guard(),
+            ),
             quorum,
             controller: parts.controller,
             disk: parts.disk,

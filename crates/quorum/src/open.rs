@@ -5,7 +5,7 @@
 //! * **Adopt**: `quorum-state` or the metadata log is newer than Ottla's state file, so a Java controller has written
 //!   to the directory in the meantime. Ottla's write-ahead log is then obsolete. An empty one starts at the end of the
 //!   metadata log, in the highest term found in any file. Only a sole voter may adopt a directory, because other Ottla
-//!   voters would have a different log.
+//!   voters would have a different log; each of several voters starts as a [standby](crate::Standby) instead.
 //!
 //! This module does no I/O.
 
@@ -129,8 +129,8 @@ pub enum OpenError {
     },
     /// Another implementation has written to the directory, and this node is not the only voter.
     #[error(
-        "the metadata log was last written by another implementation, or quorum files were lost ({evidence}); only a \
-         single-voter quorum can take over such a directory"
+        "the metadata log was last written by another implementation, or quorum files were lost ({evidence}); raft \
+         cannot resume from it in a quorum with several voters"
     )]
     Adopt {
         /// The evidence for the other implementation's writes.

@@ -6,6 +6,7 @@ mod formats;
 mod golden;
 mod journal;
 mod migration;
+mod migration_crash;
 mod migration_guide;
 mod nodes;
 mod operator;

@@ -72,6 +72,16 @@ impl QuorumDriver {
 
     /// Probes the other voters if necessary, and decides whether to become a standby.
     pub(super) fn poll_handover(&mut self) {
+        self.probe_voters();
+        // A voter that has not responded since this process started may run Kafka, if one did before.
+        let needs_guard = self.survey.has_kafka_voter()
+            || self.has_kafka_guard && !self.survey.has_only_ottla_voters();
+        if std::mem::replace(&mut self.has_kafka_guard, needs_guard) != needs_guard {
+            exit_on_error("recording a mixed quorum", self.disk.set_kafka_guard(needs_guard));
+        }
+    }
+
+    fn probe_voters(&mut self) {
         let (quorum, is_leaderless) = (&self.quorum, self.quorum.leader().is_none());
         let (own, voters) = (self.config.own, quorum.voters());
         if voters.is_empty() || voters.is_only_voter(own) {
@@ -154,8 +164,8 @@ impl QuorumDriver {
         }
     }
 
-    /// Ends the role. Kafka may be the next program on this directory, so while any voter runs Kafka, a shutdown leaves
-    /// the files of a standby.
+    /// Ends the role. Kafka may be the next program on this directory, so while any voter may run Kafka, a shutdown
+    /// leaves the files of a standby.
     pub(super) fn into_next_role(mut self) -> (ControllerParts, Option<ControllerRole>) {
         // A leader that gives way to Kafka gets no `LostLeadership` output.
         if let Some(controller) = self.controller.as_mut().filter(|_| !self.stopping) {
@@ -163,11 +173,12 @@ impl QuorumDriver {
             self.propose_decisions();
         }
         let (mut control, is_stopping) = (self.quorum.control().clone(), self.stopping);
+        let is_mixed = self.has_kafka_guard;
         let mut parts = self.into_parts();
         if !is_stopping {
             return (parts, Some(ControllerRole::Standby(control)));
         }
-        if parts.survey.has_kafka_voter() {
+        if is_mixed {
             let now = parts.node.clock.wall();
             let exported =
                 parts.disk.become_standby(&mut control, &parts.config.static_voters, now);

@@ -375,6 +375,7 @@ impl StandbyDriver {
     fn open_raft(&mut self, state: &StateFile) -> Quorum {
         let (now, parts) = (self.parts.node.clock.mono_and_wall(), &mut self.parts);
         let opened = parts.disk.sync_log(now.wall).and_then(|()| {
+            parts.disk.set_kafka_guard(true)?;
             let mut contents = parts.disk.contents(&self.control)?;
             contents.state = Some(state.encode());
             Ok(Quorum::open(parts.config.clone(), &contents, now)?)

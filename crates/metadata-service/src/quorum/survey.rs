@@ -43,8 +43,8 @@ struct Probes {
     is_requested: bool,
     last_end: MonoTime,
     link: Option<Link>,
-    /// Whether the voter ran Kafka when it last responded.
-    is_kafka: bool,
+    /// Whether the voter ran Kafka when it last responded; `None` until it has.
+    is_kafka: Option<bool>,
 }
 
 pub(super) struct Survey {
@@ -76,11 +76,16 @@ impl Survey {
     }
 
     pub(super) fn is_kafka(&self, node: NodeId) -> bool {
-        self.probes.get(&node).is_some_and(|it| it.is_kafka)
+        self.probes.get(&node).is_some_and(|it| it.is_kafka == Some(true))
     }
 
     pub(super) fn has_kafka_voter(&self) -> bool {
-        self.probes.values().any(|it| it.is_kafka)
+        self.probes.values().any(|it| it.is_kafka == Some(true))
+    }
+
+    /// Whether all other voters ran Ottla when they last responded.
+    pub(super) fn has_only_ottla_voters(&self) -> bool {
+        self.probes.values().all(|it| it.is_kafka == Some(false))
     }
 
     /// When [`Self::poll`] starts the next probe.
@@ -104,7 +109,7 @@ impl Survey {
     pub(super) fn record(&mut self, node: NodeId, state: PeerState) {
         let Some(probes) = self.probes.get_mut(&node) else { return };
         if state != PeerState::Unreachable {
-            probes.is_kafka = state == PeerState::Kafka;
+            probes.is_kafka = Some(state == PeerState::Kafka);
         }
         self.states.insert(node, state);
     }

@@ -100,7 +100,7 @@ fn only_a_sole_voter_adopts_a_java_directory() {
         "start",
         "\
 start
-  refused: the metadata log was last written by another implementation, or quorum files were lost (there is no ottla-quorum.state); only a single-voter quorum can take over such a directory
+  refused: the metadata log was last written by another implementation, or quorum files were lost (there is no ottla-quorum.state); raft cannot resume from it in a quorum with several voters
 ",
     );
 }

@@ -104,6 +104,17 @@ fn added_voter_that_lost_its_log_does_not_vote() {
 }
 
 #[test]
+fn message_of_another_raft_log_is_rejected() {
+    let mut quorum = follower();
+    let mut bytes = PeerMessage { commit: 4, ..append_request_after(4) }.encode_to_vec();
+    prost::encoding::uint64::encode(17, &(1 << 22), &mut bytes);
+    let error = quorum.handle(time_at_millis(1), Input::Message(bytes.into())).unwrap_err();
+    assert!(error.to_string().contains("raft log"), "{error}");
+    drain(&mut quorum);
+    assert_eq!(quorum.high_watermark(), Offset(2));
+}
+
+#[test]
 fn wrong_cluster_sender_receiver_or_term_is_rejected() {
     let cluster_id = "other".to_owned();
     assert_rejected(

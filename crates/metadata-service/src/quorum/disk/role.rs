@@ -21,6 +21,10 @@ const VOTER: &[u8] = b"voter\n";
 /// The metadata log may end with uncommitted batches, and any raft files are obsolete once they are exported.
 const STANDBY: &[u8] = b"standby\n";
 
+/// An empty file in the metadata log's directory. Kafka takes it for a snapshot, fails to parse the first 20 characters as an
+/// offset, and exits with them in its error. It exists while Kafka could win an election without the write-ahead log's records.
+const GUARD_FILE: &str = "ottla-must-run-first.checkpoint";
+
 /// Whether a controller starts as a standby. `error` is the reason why raft cannot resume from `contents`, if any.
 ///
 /// # Errors
@@ -44,6 +48,23 @@ impl MetadataDisk {
     /// Records that this node is a Raft voter. Its raft files must be on disk.
     pub(in crate::quorum) fn mark_as_voter(&self) -> Result<(), MetadataDiskError> {
         self.write_role(VOTER)
+    }
+
+    /// Whether Kafka is kept from starting on this directory.
+    pub(in crate::quorum) fn has_kafka_guard(&self) -> Result<bool, MetadataDiskError> {
+        let read = || read_small_file(&self.storage, &self.directory.join(GUARD_FILE));
+        Ok(self.space.retry_until_shortage_ends(read)?.is_some())
+    }
+
+    pub(in crate::quorum) fn set_kafka_guard(&self, is_set: bool) -> Result<(), MetadataDiskError> {
+        let path = self.directory.join(GUARD_FILE);
+        if is_set { self.replace_file(&path, &Bytes::new()) } else { self.remove_durably(&path) }
+    }
+
+    fn remove_durably(&self, path: &Path) -> Result<(), MetadataDiskError> {
+        if_exists(self.storage.remove_file(path)).map_err(|source| io_error(path, source))?;
+        let parent = path.parent().unwrap_or(&self.root);
+        self.storage.sync_dir(parent).map_err(|source| io_error(parent, source))
     }
 
     fn write_role(&self, role: &'static [u8]) -> Result<(), MetadataDiskError> {
@@ -88,9 +109,9 @@ impl MetadataDisk {
         self.wal = None;
         // A write-ahead log without its state file would be taken for corruption.
         for path in [WAL_FILE, STATE_FILE].map(|name| self.root.join(name)) {
-            if_exists(self.storage.remove_file(&path)).map_err(|source| io_error(&path, source))?;
-            self.storage.sync_dir(&self.root).map_err(|source| io_error(&self.root, source))?;
+            self.remove_durably(&path)?;
         }
+        self.set_kafka_guard(false)?;
         Ok(export.election)
     }
 

@@ -1,0 +1,58 @@
+//! Kafka must not gain a majority with a controller whose latest records are only in Ottla's write-ahead log.
+
+use anyhow::{Context, Result, ensure};
+use ottla_conformance::ensure_java;
+use ottla_testkit::{Node, NodeKind, NodeOptions, run_ottla_at, wait_for};
+use serde_json::Value;
+
+use super::nodes::TIMEOUT;
+
+/// Waits until a leader has committed a record at `offset` or later, and returns its high watermark.
+fn wait_for_commit(node: &Node, offset: u64) -> Result<u64> {
+    let high_watermark = || {
+        let arguments = ["quorum", "describe", "--json", "--timeout", "2"];
+        let text = run_ottla_at(node.controller_address(), &arguments, "").ok()?;
+        serde_json::from_str::<Value>(&text).ok()?["high_watermark"]
+            .as_u64()
+            .filter(|it| offset < *it)
+    };
+    wait_for("a commit", TIMEOUT, high_watermark).with_context(|| node.output_tail())
+}
+
+#[test]
+fn kafka_refuses_a_crashed_voter_until_ottla_has_shut_down_cleanly() -> Result<()> {
+    ensure_java!();
+    let options = NodeOptions::default().with_property("process.roles", "controller");
+    let mut nodes = Node::prepare_quorum(3, &options)?;
+    let [first, second, third] = nodes.as_mut_slice() else { unreachable!() };
+    for node in [&mut *first, &mut *second] {
+        node.format(NodeKind::Ottla)?;
+        node.start_as(NodeKind::Kafka)?;
+    }
+    third.format(NodeKind::Ottla)?;
+    third.start_as(NodeKind::Ottla)?;
+    let committed = wait_for_commit(first, 0)?;
+    second.stop()?;
+    second.start_as(NodeKind::Ottla)?;
+    let committed = wait_for_commit(second, committed)?;
+    first.kill9()?;
+    let committed = wait_for_commit(second, committed)?;
+    second.kill9()?;
+    let error = second.start_as(NodeKind::Kafka).err().context("Kafka has started")?;
+    ensure!(format!("{error:#}").contains("ottla-must-run-first"), "{error:#}");
+    // This process never sees the voter that runs Kafka, and must export all the same.
+    second.start_as(NodeKind::Ottla)?;
+    let committed = wait_for_commit(second, committed)?;
+    second.stop()?;
+    third.kill9()?;
+    second.start_as(NodeKind::Kafka)?;
+    ensure!(committed <= metadata_log_end(second)?, "the metadata log ends before {committed}");
+    first.start_as(NodeKind::Kafka)?;
+    wait_for_commit(second, committed).map(drop)
+}
+
+fn metadata_log_end(node: &Node) -> Result<u64> {
+    let directory = node.data_dir().display().to_string();
+    let text = run_ottla_at(node.bootstrap(), &["migrate", "rehearse", "--json", &directory], "")?;
+    serde_json::from_str::<Value>(&text)?["metadata_end_offset"].as_u64().context(text)
+}
