@@ -16,6 +16,7 @@ use serde::Serialize;
 
 pub(super) use self::health::{
     LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE, abbreviate_list, lags,
+    list_standbys,
 };
 pub(super) use self::upgrade::{format_level, parse_release};
 use super::report_failures;

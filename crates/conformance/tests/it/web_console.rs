@@ -59,8 +59,11 @@ fn users_can_do_only_what_they_are_authorized_to() -> Result<()> {
 }
 
 #[test]
-fn main_views_work_against_kafka() -> Result<()> {
+fn main_views_work_against_kafka_and_show_a_canary() -> Result<()> {
     ensure_java!();
     let kafka = Node::start(NodeKind::Kafka, NodeOptions::default())?;
-    run_test_file("kafka", &[("KAFKA_BOOTSTRAP", kafka.bootstrap())])
+    run_test_file("kafka", &[("KAFKA_BOOTSTRAP", kafka.bootstrap())])?;
+    let options = NodeOptions::default().with_property("node.id", "2");
+    let canary = Node::start_broker(NodeKind::Ottla, &kafka, options)?;
+    run_test_file("mixed", &[("OTTLA_BOOTSTRAP", canary.bootstrap())])
 }

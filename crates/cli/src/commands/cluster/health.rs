@@ -19,7 +19,9 @@ use ottla_planner::throttle::Configs;
 use ottla_types::{ErrorCode, NodeId};
 use serde::Serialize;
 
-pub(crate) use self::mixed::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
+pub(crate) use self::mixed::{
+    LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE, list_standbys,
+};
 use super::super::partition::{fetch_reassignments, is_healthy};
 use super::super::quorum::{QUORUM_CONFLICT_ADVICE, find_quorum_conflict};
 use super::super::reassignment::snapshot;
@@ -147,15 +149,17 @@ async fn fetch_advisories(
         return Vec::new();
     };
     let mut found = Vec::from_iter(advisories::check_voters(quorum));
-    found.extend(mixed::check_brokers(&state.runs_ottla));
+    let mixed = mixed::check_brokers(&state.runs_ottla);
+    // An unhealthy cluster should be repaired before it is balanced, and a canary should not get a full share.
+    let checks_balance = is_healthy && mixed.is_none();
+    found.extend(mixed);
     match snapshot::fetch_assignments(admin).await {
         Ok(mut cluster) => {
-            // An unhealthy cluster should be repaired before it is balanced.
-            if is_healthy {
+            if checks_balance {
                 snapshot::add_all_disks(admin, &mut cluster).await;
             }
             let has_balancer = snapshot::balancer_config(&state.defaults).is_enabled;
-            found.extend(advisories::check_brokers(&cluster, is_healthy, has_balancer));
+            found.extend(advisories::check_brokers(&cluster, checks_balance, has_balancer));
         }
         Err(error) => terminal.warn(format!("cannot check broker modes and balance: {error}")),
     }

@@ -11,6 +11,7 @@ use ottla_types::Timestamp;
 
 use super::node::LocalNode;
 use super::{Report, Verdict, describe_port_owner, endpoint, leaders};
+use crate::commands::cluster::{MIXED_QUORUM_ADVICE, list_standbys};
 use crate::commands::quorum::{QUORUM_CONFLICT_ADVICE, find_quorum_conflict};
 
 /// Adds findings about the cluster, stopping at the first failure that later checks depend on. Returns whether a broker
@@ -222,6 +223,16 @@ async fn check_quorum(admin: &Admin, report: &mut Report) {
         pluralize(observers, "observer")
     );
     report.add("metadata quorum", Verdict::Ok, detail);
+    match list_standbys(admin, &quorum).await {
+        Ok(standbys) if standbys.is_empty() => {}
+        Ok(_) => report.add_with_advice(
+            "metadata quorum",
+            Verdict::Warning,
+            "it is a mixed quorum of Kafka and Ottla",
+            MIXED_QUORUM_ADVICE,
+        ),
+        Err(error) => report.add_error("metadata quorum", &error),
+    }
     match find_quorum_conflict(admin).await {
         Ok(None) => {}
         Ok(Some(conflict)) => report.add_with_advice(

@@ -3,12 +3,16 @@
 use std::fs::{File, TryLockError};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use super::inventory::Software;
 use super::state::state_error;
 use crate::commands::cluster::nodes::ClusterNode;
 use crate::commands::cluster::restart::{Waiter, build_command, run_command};
 use crate::exit::Failure;
+use crate::terminal::Terminal;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Hook {
     command: String,
@@ -24,10 +28,9 @@ impl Hook {
         let lock = lock.map_err(|error| state_error(state, error))?;
         let mut locked = Ok(());
         let try_lock = async || match lock.try_lock() {
-            Err(TryLockError::WouldBlock) => Err(format!(
-                "another migration, or the command that it started, has locked {}",
-                path.display()
-            )),
+            Err(TryLockError::WouldBlock) => {
+                Err(format!("another migration, or its hook, has locked {}", path.display()))
+            }
             result => {
                 locked = result;
                 Ok(())
@@ -38,10 +41,24 @@ impl Hook {
         Ok(Self { command: command.to_owned(), lock })
     }
 
-    pub(super) async fn run(&self, node: &ClusterNode, target: Software) -> Result<(), Failure> {
+    pub(super) async fn run(
+        &self,
+        node: &ClusterNode,
+        target: Software,
+        terminal: Terminal,
+    ) -> Result<(), Failure> {
         let mut shell = build_command(node, &self.command);
         // In its own process group, Ctrl-C does not end the command between stopping and starting the node.
         shell.env("OTTLA_TARGET", target.name()).stdin(self.lock.try_clone()?).process_group(0);
-        run_command(node, shell).await
+        let (mut command, started) = (std::pin::pin!(run_command(node, shell)), Instant::now());
+        loop {
+            if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut command).await {
+                return result;
+            }
+            terminal.info(format!(
+                "      waited {} s: the hook is still running",
+                started.elapsed().as_secs()
+            ));
+        }
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_cli_support::pluralize;
 use ottla_client::{
-    Admin, ClientError, Connection, ConnectionOptions, ResourceType, TopicMetadata,
+    Admin, Client, ClientError, Connection, ConnectionOptions, ResourceType, TopicMetadata,
 };
 use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::describe_configs_response::DescribeConfigsResult;
@@ -17,6 +18,7 @@ use ottla_types::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::args::ConnectionArgs;
+use crate::commands::cluster::LEADERLESS_ADVICE;
 use crate::commands::cluster::nodes::{ClusterNode, list_nodes, ottla_release};
 use crate::connect::{build_client_options, create_admin};
 use crate::exit::{Exit, Failure};
@@ -27,6 +29,8 @@ const DEFAULT_SOURCE: i8 = 5;
 /// Its code for a topic's own value.
 const TOPIC_SOURCE: i8 = 1;
 const TOPICS_PER_REQUEST: usize = 200;
+/// Longer than an election takes.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a node runs.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
@@ -159,7 +163,9 @@ impl Surveyor {
 
     /// All brokers and voters. Needs an active controller.
     pub(super) async fn list_nodes(&self) -> Result<Vec<ClusterNode>, Failure> {
-        list_nodes(&self.admin).await.map_err(|error| match error {
+        // On its own connection, because a request that waits for a controller holds up later ones.
+        let admin = Admin::new(Client::new(self.admin.client().options().clone()));
+        list_nodes(&admin).await.map_err(|error| match error {
             ClientError::Unsupported { .. } => Failure::new(
                 Exit::Conflict,
                 "the cluster does not run in KRaft mode, or hides its quorum",
@@ -167,8 +173,25 @@ impl Surveyor {
             .with_hint(
                 "Migrate from ZooKeeper to KRaft with Kafka 3.9 first, or use MirrorMaker 2.",
             ),
+            other @ ClientError::TimedOut { .. } => {
+                Failure::from(other).with_hint(LEADERLESS_ADVICE)
+            }
             other => other.into(),
         })
+    }
+
+    /// Like [`Self::list_nodes`], for a caller that has `stored` to fall back on. `None` if there is no active controller.
+    pub(super) async fn try_list_nodes(
+        &self,
+        stored: &[ClusterNode],
+    ) -> Result<Option<Vec<ClusterNode>>, Failure> {
+        if stored.is_empty() {
+            return self.list_nodes().await.map(Some);
+        }
+        match tokio::time::timeout(CONTROLLER_TIMEOUT, self.list_nodes()).await {
+            Ok(Err(failure)) if failure.exit == Exit::Connection => Ok(None),
+            listed => listed.ok().transpose(),
+        }
     }
 
     pub(super) async fn connect(&self, node: &ClusterNode) -> Result<Connection, String> {

@@ -100,12 +100,16 @@ const EVEN_VOTERS: Kind = (
     Severity::Blocker,
     "Halfway, neither Kafka nor Ottla would have a majority. Add or remove a controller first.",
 );
-const SINGLE_VOTER: Kind =
-    ("single_voter", Severity::Downtime, "Add two controllers, or pass --allow-downtime.");
+const SINGLE_VOTER: Kind = (
+    "single_voter",
+    Severity::Downtime,
+    "Add two controllers, or pass --allow-downtime to `run` or `back`.",
+);
 const NO_SPARE_REPLICA: Kind = (
     "no_spare_replica",
     Severity::Downtime,
-    "Raise the replication factor above min.insync.replicas, or pass --allow-downtime.",
+    "Raise the replication factor above min.insync.replicas, with `ottla partition move TOPIC --replication-factor 3`, or \
+     pass --allow-downtime to `run` or `back`.",
 );
 const OLD_RELEASE: Kind =
     ("kafka_too_old", Severity::Blocker, "Upgrade to Kafka 3.9 or later first.");
@@ -122,7 +126,8 @@ const NEW_FEATURE: Kind = (
 const FEATURE_NOT_IN_KAFKA: Kind = (
     "feature_not_in_kafka",
     Severity::Blocker,
-    "Lower the level with `ottla cluster features --downgrade`, or install a newer Kafka and pass its --kafka-version.",
+    "Install a newer Kafka and pass its --kafka-version, or lower the level with `ottla cluster features --downgrade`; \
+     metadata.version usually cannot be lowered.",
 );
 const UNKNOWN_RELEASE: Kind = (
     "kafka_version_unknown",
@@ -220,7 +225,7 @@ fn check_restarts(inventory: &Inventory, target: Software) -> Obstacles {
     }
     if steps.iter().any(|node| node.is_broker) {
         for topic in inventory.topics.iter().filter(|topic| topic.lacks_spare_replica) {
-            let detail = "topics reject acks=all writes while one of their brokers restarts";
+            let detail = "topics reject acks=all writes, or are offline, while one of their brokers restarts";
             found.add(NO_SPARE_REPLICA, detail.to_owned(), Some(topic.name.clone()));
         }
     }

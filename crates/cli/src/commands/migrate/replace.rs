@@ -12,10 +12,10 @@ use super::inventory::{Inventory, Software, Surveyor};
 use super::obstacles::{self, Severity};
 use super::state::{PendingStep, State};
 use super::{ReplaceArgs, plan, status};
-use crate::commands::cluster::lags;
 use crate::commands::cluster::nodes::{ClusterNode, admin_for_brokers};
 use crate::commands::cluster::restart::Waiter;
 use crate::commands::cluster::safety::{check_partitions, check_quorum};
+use crate::commands::cluster::{LEADERLESS_ADVICE, lags};
 use crate::exit::{Exit, Failure};
 use crate::output::Text;
 use crate::terminal::Terminal;
@@ -63,6 +63,8 @@ impl Migration<'_> {
         // The migration also takes down the broker that the user has named.
         self.surveyor.admin = admin_for_brokers(&self.surveyor.admin, &nodes);
         let mut inventory = self.surveyor.query_all(&nodes).await?;
+        self.state.warn_if_missing(&self.args.state.state, &inventory, self.terminal);
+        self.state.record_release(&self.args.state);
         self.state.record(&inventory);
         let down = urgent.filter(|id| inventory.steps(self.target).iter().any(|it| it.id.0 == *id));
         let total = self.confirm(&inventory, down)?;
@@ -114,21 +116,19 @@ impl Migration<'_> {
         {
             return Ok((stored, chosen));
         }
-        let nodes = match self.surveyor.list_nodes().await {
-            Err(failure)
-                if failure.exit == Exit::Connection
-                    && find(&stored).is_some_and(|it| it.is_voter) =>
-            {
-                return Ok((stored, chosen));
+        let nodes = match self.surveyor.try_list_nodes(&stored).await? {
+            None if find(&stored).is_some_and(|it| it.is_voter) => return Ok((stored, chosen)),
+            None => {
+                let failure = Failure::new(Exit::Connection, "there is no active controller");
+                return Err(failure.with_hint(LEADERLESS_ADVICE));
             }
             // Kafka 3.9 does not list a fenced broker, and so a combined node would pass for a controller.
-            Ok(listed) => match find(&stored)
+            Some(listed) => match find(&stored)
                 .filter(|it| it.is_broker && find(&listed).is_none_or(|now| !now.is_broker))
             {
                 Some(_) => stored,
                 None => listed,
             },
-            Err(failure) => return Err(failure),
         };
         let is_down = match find(&nodes) {
             Some(node) => {
@@ -218,16 +218,26 @@ impl Migration<'_> {
         let (id, target) = (node.id, self.target);
         self.state.pending = Some(PendingStep { node: id.0, target });
         self.state.write(&self.args.state.state)?;
-        self.hook.run(node, target).await?;
+        self.hook.run(node, target, self.terminal).await?;
         let runs_target = async || match self.surveyor.query_node(node).await {
             Ok(report) if report.software == target => Ok(()),
             Ok(report) => Err(format!(
-                "node {id} still runs {}; the command must start $OTTLA_TARGET",
+                "node {id} still runs {}; the hook must start $OTTLA_TARGET",
                 report.software
             )),
             Err(reason) => Err(format!("node {id} has not come back up: {reason}")),
         };
-        self.waiter.poll_until_ok(runs_target).await
+        let hint = match target {
+            Software::Ottla => {
+                "See the node's log. Fix the problem, then run the same command to resume."
+                    .to_owned()
+            }
+            Software::Kafka => format!(
+                "See the node's log. If Kafka refuses the directories because Ottla has crashed, first use `ottla migrate \
+                 run --node {id}`. Then run the same command to resume."
+            ),
+        };
+        self.waiter.poll_until_ok(runs_target).await.map_err(|failure| failure.with_hint(hint))
     }
 
     /// Waits until any node may be restarted, and completes the pending step. Returns the inventory of the nodes.

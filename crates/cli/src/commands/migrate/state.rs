@@ -8,10 +8,11 @@ use ottla_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::StateArgs;
-use super::inventory::{FeatureRanges, Inventory, Software};
+use super::inventory::{FeatureRanges, Inventory, Software, SurveyedNode};
 use super::obstacles::features_of_release;
 use crate::commands::cluster::nodes::ClusterNode;
 use crate::exit::{Exit, Failure};
+use crate::terminal::Terminal;
 
 const VERSION: u32 = 1;
 
@@ -33,6 +34,8 @@ struct StoredNode {
     broker: bool,
     voter: bool,
     address: Option<(String, u16)>,
+    /// What it ran when it last responded.
+    software: Option<Software>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
@@ -92,16 +95,37 @@ impl State {
         self.nodes.iter().map(restore).collect()
     }
 
+    pub(super) fn last_software(&self, id: NodeId) -> Option<Software> {
+        self.nodes.iter().find(|it| it.id == id.0)?.software
+    }
+
+    /// Warns if the state file is missing although the migration seems to have begun. Call it before [`Self::record`].
+    pub(super) fn warn_if_missing(&self, path: &Path, inventory: &Inventory, terminal: Terminal) {
+        if self.nodes.is_empty() && !inventory.steps(Software::Kafka).is_empty() {
+            let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+            terminal.warn(format!(
+                "there is no state file {}; if a migration has begun, pass its --state",
+                path.display()
+            ));
+        }
+    }
+
     /// Records the nodes, and what Kafka supports if any of them runs it.
     pub(super) fn record(&mut self, inventory: &Inventory) {
-        let store = |node: &ClusterNode| StoredNode {
+        let store = |SurveyedNode { node, report }: &SurveyedNode| StoredNode {
+            software: report.as_ref().map_or(self.last_software(node.id), |it| Some(it.software)),
             id: node.id.0,
             broker: node.is_broker,
             voter: node.is_voter,
             address: node.address.as_ref().map(|it| (it.host.clone(), it.port)),
         };
-        self.nodes = inventory.nodes.iter().map(|it| store(&it.node)).collect();
+        self.nodes = inventory.nodes.iter().map(store).collect();
         self.kafka_features = inventory.kafka_features().or_else(|| self.kafka_features.take());
+    }
+
+    /// Keeps `--kafka-version`, so that a later command does not need it.
+    pub(super) fn record_release(&mut self, args: &StateArgs) {
+        self.kafka_features = self.kafka_features(args);
     }
 
     /// The feature levels of the Kafka release to go back to.

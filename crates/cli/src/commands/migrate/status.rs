@@ -1,7 +1,5 @@
 //! `ottla migrate status`: what each node runs, and whether the cluster can go back to Kafka.
 
-use std::time::Duration;
-
 use ottla_cli_support::pluralize;
 use serde::Serialize;
 
@@ -15,14 +13,13 @@ use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
-/// How long to wait for a controller before the nodes are taken from the state file.
-const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
-
 #[derive(Serialize)]
 struct NodeRow {
     id: u32,
     roles: &'static str,
     software: Option<Software>,
+    /// What it ran when it last responded.
+    last_software: Option<Software>,
     /// `leader`, `voter`, or `standby` for a voter that only follows a leader of the other software.
     quorum_role: Option<&'static str>,
     error: Option<String>,
@@ -42,8 +39,12 @@ struct Status {
 impl Render for Status {
     fn text(&self, text: &mut Text) {
         let mut table = Table::new(&["node", "roles", "runs", "quorum"]);
-        for NodeRow { id, roles, software, quorum_role, .. } in &self.nodes {
-            let software = software.map_or_else(|| "no response".to_owned(), |it| it.to_string());
+        for NodeRow { id, roles, software, last_software, quorum_role, .. } in &self.nodes {
+            let software = match (software, last_software) {
+                (Some(software), _) => software.to_string(),
+                (None, Some(last)) => format!("no response; was {last}"),
+                (None, None) => "no response".to_owned(),
+            };
             table.row([
                 id.to_string(),
                 (*roles).to_owned(),
@@ -56,7 +57,8 @@ impl Render for Status {
         let on_ottla = self.nodes.iter().filter(|it| it.software == Some(Software::Ottla)).count();
         text.line(format!("Ottla runs on {on_ottla} of {}.", pluralize(self.nodes.len(), "node")));
         if let Some(PendingStep { node, target }) = self.pending {
-            text.line(format!("Starting {target} on node {node} has not finished."));
+            let command = if target == Software::Ottla { "run" } else { "back" };
+            text.line(format!("Starting {target} on node {node} has not finished; `ottla migrate {command}` resumes it."));
         }
         if !self.has_controller {
             text.line(format!("There is no active controller. {LEADERLESS_ADVICE}"));
@@ -84,13 +86,9 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let mut state = State::read(&args.state, surveyor.admin.describe_cluster().await?.id)?;
     let stored = state.nodes();
-    let timeout = if stored.is_empty() { Duration::MAX } else { CONTROLLER_TIMEOUT };
-    let nodes = match tokio::time::timeout(timeout, surveyor.list_nodes()).await {
-        Ok(Err(failure)) if failure.exit == Exit::Connection && !stored.is_empty() => stored,
-        Ok(listed) => listed?,
-        Err(_) => stored,
-    };
+    let nodes = surveyor.try_list_nodes(&stored).await?.unwrap_or(stored);
     let inventory = surveyor.query_all(&nodes).await?;
+    state.warn_if_missing(&args.state, &inventory, terminal);
     state.record(&inventory);
     print(inventory, &state, args, terminal).map(|()| Exit::Ok)
 }
@@ -117,6 +115,7 @@ pub(super) fn print(
         id: it.node.id.0,
         roles: it.node.roles(),
         software: software(it),
+        last_software: state.last_software(it.node.id),
         quorum_role: it.node.is_voter.then(|| match leader.zip(software(it)) {
             _ if it.node.is_quorum_leader => "leader",
             Some((leader, own)) if leader != own => "standby",

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
-use ottla_testkit::{NodeKind, Process, ottla_binary, run_with_timeout};
+use ottla_testkit::{NodeKind, Process, ottla_binary, run_with_timeout, wait_until};
 
 use super::nodes::{NodeProgram, TIMEOUT, UpgradeCluster, options};
 use super::operator::Operator;
@@ -56,6 +56,18 @@ fn guide_takes_kafka_to_ottla_and_back() -> Result<()> {
         shell.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH")?));
         let mut typed = Process::start(&mut shell, &dir.join(format!("log-{}", transcript.len())))?;
         while let Some(request) = operator.next_request(&mut typed)? {
+            // The second controller is down, and the first is a standby.
+            if started.len() == 4 && request.1.is_some() {
+                let mut status = String::new();
+                wait_until("Kafka's leader to resign", TIMEOUT, || {
+                    status =
+                        operator.nodes.ottla("migrate status").unwrap_or_else(|it| it.to_string());
+                    ["no response; was Kafka", "no active controller"]
+                        .iter()
+                        .all(|it| status.contains(it))
+                })
+                .with_context(|| status.clone())?;
+            }
             operator.execute(request).and_then(|()| operator.respond(0))?;
             started.extend(request.1.map(|kind| (request.0, kind)));
         }

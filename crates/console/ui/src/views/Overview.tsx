@@ -47,10 +47,11 @@ const FINDINGS_MAX = 5;
 
 function toFinding({ severity, detail, advice, affected }: HealthFinding): Finding {
   const more = affected.length > 8 ? ` and ${count(affected.length - 8)} more` : "";
+  const label = affected.every((it) => /^\d+$/.test(it)) ? "Affected nodes" : "Affected";
   return {
     severity,
     title: detail,
-    detail: affected.length > 0 ? `Affected: ${affected.slice(0, 8).join(", ")}${more}` : "",
+    detail: affected.length > 0 ? `${label}: ${affected.slice(0, 8).join(", ")}${more}` : "",
     advice,
   };
 }
@@ -82,6 +83,13 @@ export function Overview(): JSX.Element {
   const [clientFindings, unchecked] = useClientFindings();
   const result = health.error ? undefined : health.data?.result;
   const isFailed = result?.findings.some((it) => it.severity === "failed");
+  // During a migration, these list the brokers that run Kafka, and the standby controllers.
+  const mixedBrokers = result?.advisories.find((it) => it.problem === "mixed_brokers");
+  const mixedQuorum = result?.findings.find((it) => it.problem === "mixed_quorum");
+  const advisories = result?.advisories.filter((it) => it !== mixedBrokers) ?? [];
+  const notes: Finding[] = mixedBrokers
+    ? [{ ...toFinding(mixedBrokers), severity: "note", detail: "Traffic and clients cover only Ottla's brokers." }]
+    : [];
   const badge = result && (
     <Badge tone={isFailed ? "failed" : result.healthy ? "good" : "warning"}>
       {isFailed
@@ -94,11 +102,19 @@ export function Overview(): JSX.Element {
     </Badge>
   );
   return (
-    <Page title="Overview" badges={badge} actions={<Open dialog={<CreateTopic />}>Create topic</Open>}>
+    <Page
+      title="Overview"
+      badges={
+        <>
+          {badge} {(mixedBrokers || mixedQuorum) && <Badge>Kafka and Ottla</Badge>}
+        </>
+      }
+      actions={<Open dialog={<CreateTopic />}>Create topic</Open>}
+    >
       <Await loaded={health}>
         {({ result, warnings }) => (
           <>
-            <Findings findings={[...result.findings.map(toFinding), ...clientFindings]} />
+            <Findings findings={[...result.findings.map(toFinding), ...clientFindings, ...notes]} />
             {(warnings[0] || unchecked[0]) && (
               <Notice>
                 {unchecked[0] && <p>Not fully checked: {unchecked.join(", ")}. Their pages say why.</p>}
@@ -140,11 +156,11 @@ export function Overview(): JSX.Element {
       </Await>
       {ottla === true && <TrafficPlots />}
       {ottla === false && <RecordRatePlot />}
-      <Brokers />
-      <QuorumTable />
-      {result?.advisories[0] && (
+      <Brokers onKafka={mixedBrokers?.affected} />
+      <QuorumTable standbys={mixedQuorum?.affected ?? []} />
+      {advisories[0] && (
         <Section title="Advice">
-          <Findings findings={result.advisories.map((it) => ({ ...toFinding(it), severity: "note" }))} />
+          <Findings findings={advisories.map((it) => ({ ...toFinding(it), severity: "note" }))} />
         </Section>
       )}
     </Page>
@@ -276,7 +292,7 @@ function DiskUsage({ disk }: { disk: Disk }): JSX.Element {
   );
 }
 
-function Brokers(): JSX.Element {
+function Brokers({ onKafka }: { onKafka: string[] | undefined }): JSX.Element {
   const brokers = useLoad("brokers", (signal) => query<Broker[]>(["broker", "list"], signal), 5);
   const { data } = useLoad("disks", (signal) => call<{ disks: Disk[]; errors: Failure[] }>("disks", {}, signal), 15);
   const disksOf = (broker: Broker): JSX.Element[] | undefined =>
@@ -309,6 +325,11 @@ function Brokers(): JSX.Element {
                   </>
                 ),
               },
+              onKafka !== undefined && {
+                title: "Runs",
+                kind: "short",
+                cell: (it) => (it.fenced ? NONE : onKafka.includes(`${it.id}`) ? "Kafka" : "Ottla"),
+              },
               { title: "Address", kind: "short", cell: (it) => <span class="mono">{it.address}</span> },
               rows.some((it) => it.rack) && { title: "Rack", sort: (it) => it.rack, cell: (it) => it.rack ?? NONE },
               { title: "Leaders", amount: (it) => it.leaders },
@@ -323,7 +344,7 @@ function Brokers(): JSX.Element {
   );
 }
 
-function QuorumTable(): JSX.Element {
+function QuorumTable({ standbys }: { standbys: string[] }): JSX.Element {
   const loaded = useLoad("quorum", (signal) => query<Quorum>(["quorum", "describe"], signal), 5);
   const summary = loaded.data && (
     <span class="muted">
@@ -336,7 +357,12 @@ function QuorumTable(): JSX.Element {
         {({ replicas }) => (
           <Table
             label="KRaft quorum"
-            rows={replicas}
+            rows={replicas.map((it) =>
+              // The leader does not track a standby as a voter.
+              it.role === "follower" && standbys.includes(`${it.id}`)
+                ? { ...it, role: "standby", log_end_offset: null, lag: null }
+                : it,
+            )}
             rowKey={(it) => `${it.id} ${it.directory}`}
             empty={<Empty title="The quorum has no members" />}
             columns={[

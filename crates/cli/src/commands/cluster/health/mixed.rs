@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, ConfigResource, Connection, Node, QuorumDescription, ResourceType};
+use ottla_client::{
+    Admin, ClientError, ConfigResource, Connection, Node, QuorumDescription, ResourceType,
+};
 use ottla_types::NodeId;
 
 use super::{Finding, Severity, lags, to_strings};
@@ -13,11 +15,11 @@ use crate::commands::cluster::nodes::{SOFTWARE_KEYS, ottla_release};
 
 pub(crate) const MIXED_BROKERS_ADVICE: &str = "A record acknowledged with acks=all is on every in-sync replica, but \
     only Ottla's replicas fsync it first; on Kafka's it may still be in the page cache.";
-pub(crate) const MIXED_QUORUM_ADVICE: &str = "Only the controllers that run the same software as the leader commit \
-    metadata, so the quorum tolerates fewer failures. Finish with `ottla migrate run` or `ottla migrate back`.";
-
+pub(crate) const MIXED_QUORUM_ADVICE: &str = "A standby does not vote, so the quorum tolerates fewer failures; of three \
+    controllers, only the standby may stop. Finish with `ottla migrate run` or `ottla migrate back`.";
 pub(crate) const LEADERLESS_ADVICE: &str = "During a migration, a majority of all voters must be running the same \
-    software, Kafka or Ottla. Start each stopped controller as it was, or resume `ottla migrate run` or `back`.";
+    software. Start each stopped controller as it was; `ottla migrate status` says how that was. To start it as Ottla \
+    instead, use `ottla migrate run --node ID`.";
 
 /// The key of the API between Ottla's controllers.
 const OTTLA_CONTROLLER_API: i16 = 20_000;
@@ -61,6 +63,18 @@ pub(super) async fn find_standbys(
         standbys.extend(is_standby.then_some(voter.id));
     }
     standbys
+}
+
+/// Like [`find_standbys`], for a caller that has not identified the brokers. Sends no request unless a voter is lagging.
+pub(crate) async fn list_standbys(
+    admin: &Admin,
+    quorum: &QuorumDescription,
+) -> Result<BTreeSet<NodeId>, ClientError> {
+    if !quorum.voters.iter().any(|it| lags(quorum, it)) {
+        return Ok(BTreeSet::new());
+    }
+    let brokers = identify_brokers(admin, &admin.describe_cluster().await?.brokers).await;
+    Ok(find_standbys(admin, quorum, &brokers).await)
 }
 
 async fn identify_controller(
