@@ -22,7 +22,7 @@ use ottla_quorum::{
     ReplicaKey, SnapshotId, Standby, Voter,
 };
 use ottla_record::{BatchBuilder, Compression};
-use ottla_types::{ErrorOrigin, IncarnationId, LeaderEpoch, MonoTime, Timestamp};
+use ottla_types::{ErrorOrigin, IncarnationId, LeaderEpoch, MonoTime, Offset, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::peers::Peers;
@@ -139,6 +139,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         (node.clock, PeerClient { node: node.clone(), controllers: controllers.clone() });
     let parts = ControllerParts {
         survey: Survey::new(client, config.clone(), commands.clone()),
+        committed_by_raft: Offset::ZERO,
         status: handle.status.clone(),
         commands: commands.clone(),
         metrics: handle.metrics.clone(),
@@ -240,7 +241,9 @@ impl QuorumDriver {
     fn into_parts(self) -> ControllerParts {
         let Self { config, controller, disk, bootstrap, node, controllers, publisher, .. } = self;
         let Self { status, command_sender: commands, metrics, busy, runtime, survey, .. } = self;
+        let is_committed = !self.quorum.is_start_uncommitted();
         ControllerParts {
+            committed_by_raft: if is_committed { disk.image.end() } else { Offset::ZERO },
             config,
             controller,
             disk,
@@ -595,6 +598,7 @@ fn build_status(
         voters: quorum.voters().clone(),
         changing_voters: false,
         is_mixed: false,
+        caught_up_until: None,
         quorum: quorum.stats(),
         controller: controller.map(Controller::stats).unwrap_or_default(),
         last_timestamp: disk.last_timestamp(),

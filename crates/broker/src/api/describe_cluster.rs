@@ -70,6 +70,8 @@ fn describe(
         ListenerKind::Broker => brokers(node, ctx, request.include_fenced_brokers),
         ListenerKind::Controller => controllers(node, quorum, ctx),
     };
+    // `ottla migrate` takes a controller id as proof that a standby can take over.
+    let controller = controller.filter(|_| !quorum.is_lagging_standby(node.clock.now()));
     let authorized = match request.include_cluster_authorized_operations {
         true => ctx.cluster_operations(),
         false => i32::MIN,

@@ -42,6 +42,8 @@ pub struct QuorumStatus {
     pub active: bool,
     /// Whether this node is a standby, or another voter runs Kafka.
     pub(crate) is_mixed: bool,
+    /// On a standby, until when it counts as caught up. It expires, because a blocked thread cannot update it.
+    pub(crate) caught_up_until: Option<MonoTime>,
     /// Offset after the last committed record.
     pub high_watermark: Offset,
     /// Finalized `kraft.version`.
@@ -277,6 +279,12 @@ impl QuorumHandle {
     /// idle or waiting for free space.
     pub(crate) fn busy_period(&self) -> Option<u64> {
         self.busy.busy_period().filter(|_| self.space.stalled_by().is_none())
+    }
+
+    /// Whether this node is a standby that has not caught up with the leader, or has stalled since.
+    pub fn is_lagging_standby(&self, now: MonoTime) -> bool {
+        let until = self.status.load().caught_up_until;
+        until.is_some_and(|until| until <= now || self.space.stalled_by().is_some())
     }
 
     /// The leader, if it is known.

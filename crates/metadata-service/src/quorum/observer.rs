@@ -326,6 +326,7 @@ fn build_status(observer: &Observer, args: &ObserverArgs) -> QuorumStatus {
         has_epoch_start: args.disk.image.epoch() == observer.epoch(),
         active: false,
         is_mixed: false,
+        caught_up_until: None,
         high_watermark: args.disk.image.end(),
         kraft_version: args.control.kraft_version,
         voters: args.voters().clone(),

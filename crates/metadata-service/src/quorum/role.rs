@@ -10,7 +10,7 @@ use ottla_node_context::{ControllerView, NodeContext};
 use ottla_quorum::{
     ControlState, Inquiry, InquiryKind, InquiryResponse, PeerState, Quorum, QuorumConfig,
 };
-use ottla_types::{ErrorCode, LeaderEpoch};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 use tokio::runtime::Handle;
 
 use super::handle::{BusyFlag, Command, HandoverCommand, KraftRequest, KraftResponse};
@@ -43,6 +43,8 @@ pub(super) struct ControllerParts {
     pub(super) busy: BusyFlag,
     pub(super) runtime: Handle,
     pub(super) survey: Survey,
+    /// The offset before which this process, as a Raft voter, knew the log to be committed.
+    pub(super) committed_by_raft: Offset,
 }
 
 /// Returns whether the metadata log was closed cleanly.

@@ -24,6 +24,8 @@ use super::{QuorumStatus, exit_on_error, or_exit, snapshots};
 
 /// The pause after a request that failed or reached no leader.
 const BACKOFF: Duration = Duration::from_millis(50);
+/// Several times the longest wait between two updates of the status.
+const STATUS_LIFETIME: Duration = Duration::from_secs(2);
 /// The minimum interval between two warnings about failed requests.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -309,7 +311,17 @@ impl StandbyDriver {
                 self.control =
                     or_exit("truncating the metadata log", disk.truncate(agreed, now.wall));
                 exit_on_error("syncing the metadata log", disk.sync_log(now.wall));
-                tracing::info!(end = %disk.image.end(), "truncated uncommitted batches from the metadata log");
+                let (end, committed) = (disk.image.end(), self.parts.committed_by_raft);
+                if end < committed {
+                    tracing::error!(
+                        %end,
+                        %committed,
+                        "committed metadata is lost, because Kafka was started on most controllers without \
+                         `ottla migrate back`; repeat the last changes of topics, configs and ACLs"
+                    );
+                } else {
+                    tracing::info!(%end, "truncated uncommitted batches from the metadata log");
+                }
                 self.uncommitted = [disk.image.clone()].into();
             }
             Err(error) if error.blame() == ErrorOrigin::Client => self.retry_elsewhere(&error),
@@ -388,7 +400,11 @@ impl StandbyDriver {
     }
 
     fn publish_status(&self) {
-        let status = standby_status(&self.standby, self.voters(), &self.control, &self.parts.disk);
+        let mut status =
+            standby_status(&self.standby, self.voters(), &self.control, &self.parts.disk);
+        if status.leader.is_some() {
+            status.caught_up_until = Some(self.parts.node.clock.now().after(STATUS_LIFETIME));
+        }
         self.parts.controllers.set_leader_and_voters(self.standby.leader(), &status.voters);
         self.parts.status.store(Arc::new(status));
     }
@@ -412,6 +428,7 @@ pub(super) fn standby_status(
         has_epoch_start: disk.image.epoch() == epoch,
         active: false,
         is_mixed: true,
+        caught_up_until: Some(MonoTime::ZERO),
         high_watermark: standby.committed(),
         kraft_version: control.kraft_version,
         voters: voters.clone(),

@@ -14,7 +14,7 @@ use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeC
 use ottla_protocol::describe_configs_response::DescribeConfigsResult;
 use ottla_protocol::metadata_request::MetadataRequestTopic;
 use ottla_protocol::{DescribeLogDirsRequest, MetadataRequest};
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::args::ConnectionArgs;
@@ -100,6 +100,8 @@ pub(super) struct TopicReport {
 pub(super) struct Inventory {
     pub(super) nodes: Vec<SurveyedNode>,
     pub(super) topics: Vec<TopicReport>,
+    /// The free space of each broker's fullest log directory.
+    pub(super) free_bytes: BTreeMap<NodeId, u64>,
 }
 
 impl Inventory {
@@ -229,7 +231,7 @@ impl Surveyor {
             node: node.clone(),
             report: self.query_node(node).await,
         };
-        Inventory { nodes: join_all(nodes.iter().map(query)).await, topics: Vec::new() }
+        Inventory { nodes: join_all(nodes.iter().map(query)).await, ..Inventory::default() }
     }
 
     pub(super) async fn query_all(&self, nodes: &[ClusterNode]) -> Result<Inventory, Failure> {
@@ -244,7 +246,8 @@ impl Surveyor {
         };
         let connection = self.connect(&broker.node).await.map_err(failed)?;
         let topics = self.admin.client().metadata(None, false).await?.topics;
-        self.check_no_topic_is_hidden(&inventory, &topics, &connection).await?;
+        let hosted = self.query_log_dirs(&mut inventory).await?;
+        check_no_topic_is_hidden(hosted, &topics, &connection).await?;
         for chunk in topics.chunks(TOPICS_PER_REQUEST) {
             let resources =
                 chunk.iter().map(|it| config_resource(ResourceType::Topic, &it.name)).collect();
@@ -276,14 +279,9 @@ impl Surveyor {
         Ok(inventory)
     }
 
-    /// Metadata omits the topics that the principal may not describe, whose replicas would then never be waited for.
-    async fn check_no_topic_is_hidden(
-        &self,
-        inventory: &Inventory,
-        listed: &[TopicMetadata],
-        connection: &Connection,
-    ) -> Result<(), Failure> {
-        let mut unlisted = BTreeSet::new();
+    /// Adds the brokers' free space to `inventory`, and returns the topics that they host.
+    async fn query_log_dirs(&self, inventory: &mut Inventory) -> Result<BTreeSet<String>, Failure> {
+        let mut hosted = BTreeSet::new();
         for broker in inventory.nodes.iter().filter(|it| it.node.is_broker && it.report.is_ok()) {
             let request = DescribeLogDirsRequest { topics: None };
             let failed = |reason| {
@@ -296,29 +294,42 @@ impl Surveyor {
                     "this principal may not describe the cluster",
                 ));
             }
-            unlisted.extend(
+            let free =
+                response.results.iter().filter_map(|dir| u64::try_from(dir.usable_bytes).ok());
+            inventory.free_bytes.extend(free.min().map(|bytes| (broker.node.id, bytes)));
+            hosted.extend(
                 response.results.iter().flat_map(|dir| &dir.topics).map(|it| it.name.to_string()),
             );
         }
-        for topic in listed {
-            unlisted.remove(&topic.name);
-        }
-        // Some of them may just have been created or deleted.
-        let by_name = |name: &String| MetadataRequestTopic {
-            name: Some(name.as_str().into()),
-            ..Default::default()
-        };
-        let topics = Some(unlisted.iter().map(by_name).collect());
-        let request =
-            MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
-        let response = connection.send(&request).await?;
-        let is_denied = |code: i16| code == ErrorCode::TopicAuthorizationFailed.code();
-        match response.topics.iter().filter(|it| is_denied(it.error_code)).count() {
+        Ok(hosted)
+    }
+}
+
+/// Metadata omits the topics that the principal may not describe, whose replicas would then never be waited for.
+async fn check_no_topic_is_hidden(
+    hosted: BTreeSet<String>,
+    listed: &[TopicMetadata],
+    connection: &Connection,
+) -> Result<(), Failure> {
+    let mut unlisted = hosted;
+    for topic in listed {
+        unlisted.remove(&topic.name);
+    }
+    // Some of them may just have been created or deleted.
+    let by_name = |name: &String| MetadataRequestTopic {
+        name: Some(name.as_str().into()),
+        ..Default::default()
+    };
+    let topics = Some(unlisted.iter().map(by_name).collect());
+    let request =
+        MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    let response = connection.send(&request).await?;
+    let is_denied = |code: i16| code == ErrorCode::TopicAuthorizationFailed.code();
+    match response.topics.iter().filter(|it| is_denied(it.error_code)).count() {
             0 => Ok(()),
             count => Err(Failure::new(Exit::Denied, format!("this principal may not describe {}", pluralize(count, "topic")))
                 .with_hint("Allow it Describe and DescribeConfigs on all topics, so that their replicas can be checked.")),
         }
-    }
 }
 
 fn config_resource(kind: ResourceType, name: &str) -> DescribeConfigsResource {

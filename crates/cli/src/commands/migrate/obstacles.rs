@@ -7,10 +7,12 @@ use serde::Serialize;
 use super::configs;
 use super::inventory::{FeatureRanges, Inventory, Software};
 use crate::commands::cluster::{abbreviate_list, format_level};
-use crate::output::Text;
+use crate::output::{Text, format_bytes};
 
 /// The `metadata.version` of Kafka 3.9, the oldest release that was tested.
 const OLDEST_RELEASE_LEVEL: i16 = 21;
+/// Enough for the indexes that Kafka rebuilds at startup, or for Ottla's reserved space.
+const MIN_FREE_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -111,6 +113,11 @@ const NO_SPARE_REPLICA: Kind = (
     "Raise the replication factor above min.insync.replicas, with `ottla partition move TOPIC --replication-factor 3`, or \
      pass --allow-downtime to `run` or `back`.",
 );
+const DISK_FULL: Kind = (
+    "disk_full",
+    Severity::Blocker,
+    "Free space first. On a full disk, Kafka erases a log that it fails to recover, and Ottla cannot reserve space.",
+);
 const OLD_RELEASE: Kind =
     ("kafka_too_old", Severity::Blocker, "Upgrade to Kafka 3.9 or later first.");
 const OLD_METADATA: Kind = (
@@ -210,6 +217,13 @@ fn check_restarts(inventory: &Inventory, target: Software) -> Obstacles {
         }
     }
     let steps = inventory.steps(target);
+    for node in &steps {
+        if inventory.free_bytes.get(&node.id).is_some_and(|free| *free < MIN_FREE_BYTES) {
+            let detail =
+                format!("a log directory has less than {} free", format_bytes(MIN_FREE_BYTES));
+            found.add_for_node(DISK_FULL, detail, node.id.0);
+        }
+    }
     let voters = inventory.nodes.iter().filter(|it| it.node.is_voter).count();
     if steps.iter().any(|node| node.is_voter) {
         let detail = format!("the quorum has {}", pluralize(voters, "voter"));

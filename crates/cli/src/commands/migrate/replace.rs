@@ -20,7 +20,8 @@ use crate::exit::{Exit, Failure};
 use crate::output::Text;
 use crate::terminal::Terminal;
 
-/// DescribeCluster's endpoint type for controllers.
+/// DescribeCluster's endpoint types.
+const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 
 /// Twice Kafka's default `broker.session.timeout.ms`.
@@ -202,7 +203,7 @@ impl Migration<'_> {
         obstacles.iter().for_each(|it| self.terminal.warn(it.summary()));
         if let Some(id) = down.filter(|_| self.target == Software::Kafka) {
             self.terminal.warn(format!(
-                "if Ottla has crashed on node {id}, Kafka refuses its directories until Ottla has been started and shut down cleanly"
+                "if Ottla has crashed on node {id}, Kafka may refuse its directories until Ottla has been started and shut down cleanly"
             ));
         }
         if !self.args.yes && self.args.node.is_none() && down.is_none() {
@@ -315,17 +316,16 @@ async fn check_followers(
         return Ok(());
     }
     quorum.voters.retain(|it| runs_kafka(it.id));
-    // A broker is unfenced only once it has caught up, and a standby names the leader only then.
-    for standby in
-        inventory.nodes.iter().filter(|it| !it.node.is_broker && it.runs(Software::Ottla))
+    // A standby names a controller only while it is caught up; a broker's listener names any broker as that.
+    for standby in inventory.nodes.iter().filter(|it| it.node.is_voter && it.runs(Software::Ottla))
     {
-        let request =
-            DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
-        let response = surveyor.connect(&standby.node).await?.send(&request).await;
-        if NodeId::from_wire(response.map_err(|error| error.to_string())?.controller_id)
-            != quorum.leader
-        {
-            return Err(format!("controller {} has not caught up", standby.node.id));
+        let node = &standby.node;
+        let endpoint_type = if node.is_broker { BROKER_ENDPOINTS } else { CONTROLLER_ENDPOINTS };
+        let request = DescribeClusterRequest { endpoint_type, ..Default::default() };
+        let response = surveyor.connect(node).await?.send(&request).await;
+        let named = NodeId::from_wire(response.map_err(|error| error.to_string())?.controller_id);
+        if named.is_none() || !node.is_broker && named != quorum.leader {
+            return Err(format!("controller {} has not caught up; see its log", node.id));
         }
     }
     Ok(())

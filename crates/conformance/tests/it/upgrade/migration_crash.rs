@@ -1,8 +1,12 @@
-//! Kafka must not gain a majority with a controller whose latest records are only in Ottla's write-ahead log.
+//! A stalled or crashed Ottla controller in a mixed quorum. Kafka must not gain a majority with a controller whose latest
+//! records are only in Ottla's write-ahead log.
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::ensure_java;
-use ottla_testkit::{Node, NodeKind, NodeOptions, run_ottla_at, wait_for};
+use ottla_conformance::{RawClient, ensure_java};
+use ottla_protocol::{ApiKey, DescribeClusterRequest, DescribeClusterResponse};
+use ottla_testkit::{
+    DiskCall, HungDisk, Node, NodeKind, NodeOptions, run_ottla_at, wait_for, wait_until,
+};
 use serde_json::Value;
 
 use super::nodes::TIMEOUT;
@@ -32,6 +36,7 @@ fn kafka_refuses_a_crashed_voter_until_ottla_has_shut_down_cleanly() -> Result<(
     third.format(NodeKind::Ottla)?;
     third.start_as(NodeKind::Ottla)?;
     let committed = wait_for_commit(first, 0)?;
+    check_stalled_standby_names_no_controller(third)?;
     second.stop()?;
     second.start_as(NodeKind::Ottla)?;
     let committed = wait_for_commit(second, committed)?;
@@ -49,6 +54,24 @@ fn kafka_refuses_a_crashed_voter_until_ottla_has_shut_down_cleanly() -> Result<(
     ensure!(committed <= metadata_log_end(second)?, "the metadata log ends before {committed}");
     first.start_as(NodeKind::Kafka)?;
     wait_for_commit(second, committed).map(drop)
+}
+
+/// `ottla migrate` would otherwise stop a Kafka voter that the standby cannot replace.
+fn check_stalled_standby_names_no_controller(standby: &Node) -> Result<()> {
+    let names_controller = || -> Result<bool> {
+        let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
+        let response: DescribeClusterResponse = RawClient::connect(standby.controller_address())?
+            .call(ApiKey::DescribeCluster, 1, &request)?;
+        Ok(0 <= response.controller_id)
+    };
+    let wait = |what, expected: bool| {
+        wait_until(what, TIMEOUT, || names_controller().ok() == Some(expected))
+    };
+    wait("the standby to catch up", true)?;
+    let hang = HungDisk::start(standby.pid()?, &standby.data_dir(), &DiskCall::ALL)?;
+    wait("the standby to report its stall", false)?;
+    hang.end()?;
+    wait("the standby to recover", true)
 }
 
 fn metadata_log_end(node: &Node) -> Result<u64> {

@@ -40,7 +40,7 @@ fn cluster(shape: &str, software: Software, extra: &str) -> Inventory {
             configs: configs(&format!("{BASE} {extra}")),
         }),
     };
-    Inventory { nodes: (1..).zip(shape.chars()).map(node).collect(), topics: Vec::new() }
+    Inventory { nodes: (1..).zip(shape.chars()).map(node).collect(), ..Inventory::default() }
 }
 
 fn problems(obstacles: &[Obstacle]) -> Vec<&'static str> {
@@ -67,6 +67,18 @@ fn quorum_size_is_checked_only_while_a_voter_is_left_to_replace() {
     assert_eq!(check("Xxxx", Software::Kafka), ["even_voters"]);
     assert_eq!(check("Cbbb", Software::Kafka), ["single_voter"]);
     assert_eq!(check("Xxxx", Software::Ottla), [""; 0]);
+}
+
+#[test]
+fn full_disk_blocks_in_both_directions_until_its_node_is_replaced() {
+    for (software, there, back) in [(Software::Kafka, 1, 0), (Software::Ottla, 0, 1)] {
+        let mut inventory = cluster("Xxx", software, "");
+        inventory.free_bytes = [(NodeId(1), MIN_FREE_BYTES), (NodeId(2), 0)].into();
+        let count = |found: Vec<Obstacle>| {
+            found.iter().filter(|it| it.problem == "disk_full" && it.affected == ["node 2"]).count()
+        };
+        assert_eq!((count(to_ottla(&inventory)), count(to_kafka(&inventory, None))), (there, back));
+    }
 }
 
 #[test]
