@@ -10,14 +10,17 @@ pub(crate) struct Arguments {
     /// Start with this Apache Kafka release instead of the default one, such as 3.9.1.
     #[arg(long, value_name = "VERSION")]
     kafka: Option<String>,
-    /// Number of migrations there and back per cluster, before the two with kills.
-    #[arg(long, default_value_t = 3)]
-    rounds: u32,
+    /// The clusters, by their number of dedicated controllers; 0 stands for three combined nodes.
+    #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "0,3", value_parser = ["0", "3", "5"])]
+    controllers: Vec<String>,
+    /// The rounds to Ottla and back, by their fault: none, a killed tool or a killed node.
+    #[arg(long, value_name = "FAULT,...", value_delimiter = ',', default_value = "none,none,none,tool,node", value_parser = ["none", "tool", "node"])]
+    rounds: Vec<String>,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
-    peers::require(&workspace, "java")?;
+    ["java", "aiven"].into_iter().try_for_each(|peer| peers::require(&workspace, peer))?;
     let cargo = |arguments: &[&str]| process::cargo(&workspace.root, arguments);
     let mut tests = cargo(&["test", "--workspace", "--test", "it", "--", "upgrade::migration::"]);
     tests.args(["--nocapture"]);
@@ -28,6 +31,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     process::run(&mut cargo(&["build", "--workspace", "--test", "node"]))?;
     tests.env("OTTLA_BIN", workspace.target.join("debug/ottla"));
     tests.env("OTTLA_PEERS", workspace::peers_dir(&workspace));
-    tests.env("OTTLA_UPGRADE_ROUNDS", arguments.rounds.to_string());
-    ["0", "3"].into_iter().try_for_each(|count| process::run(tests.env("OTTLA_CONTROLLERS", count)))
+    tests.env("OTTLA_FAULTS", arguments.rounds.join(","));
+    arguments
+        .controllers
+        .iter()
+        .try_for_each(|count| process::run(tests.env("OTTLA_CONTROLLERS", count)))
 }

@@ -11,6 +11,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicLong;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -30,6 +31,7 @@ final class Load {
     void register(Map<String, Driver.Command> commands) {
         commands.put("load.start", this::start);
         commands.put("load.state", a -> senders.get(a.path("load").asText()).state());
+        commands.put("load.takeGap", a -> Driver.JSON.valueToTree(senders.get(a.path("load").asText()).longestGapMs.getAndSet(0)));
         commands.put("load.stop", a -> senders.get(a.path("load").asText()).finish());
         commands.put("load.verify", this::verify);
     }
@@ -63,8 +65,8 @@ final class Load {
         private volatile long sent;
         private volatile long lastAcknowledgedAt;
         private final Map<Integer, Long> lastOfPartition = new HashMap<>();
-        /** Longest time between two acknowledgements of one partition. */
-        private volatile long longestGapMs;
+        /** Longest time between two acknowledgements of one partition, since "load.takeGap". */
+        private final AtomicLong longestGapMs = new AtomicLong();
 
         Sender(JsonNode arguments, Map<String, Object> config) {
             producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
@@ -95,7 +97,7 @@ final class Load {
                     acknowledged.put(partition + " " + value, metadata.offset());
                     lastAcknowledgedAt = System.currentTimeMillis();
                     Long before = lastOfPartition.put(partition, lastAcknowledgedAt);
-                    longestGapMs = Math.max(longestGapMs, before == null ? 0 : lastAcknowledgedAt - before);
+                    longestGapMs.accumulateAndGet(before == null ? 0 : lastAcknowledgedAt - before, Math::max);
                 } else {
                     failures.merge(error.getClass().getSimpleName(), 1L, Long::sum);
                 }
@@ -105,7 +107,7 @@ final class Load {
         JsonNode state() {
             ObjectNode state = Driver.JSON.createObjectNode()
                     .put("sent", sent)
-                    .put("longest_gap_ms", longestGapMs)
+                    .put("longest_gap_ms", longestGapMs.get())
                     .put("acknowledged", acknowledged.size())
                     .put("last_acknowledged_at", lastAcknowledgedAt);
             ObjectNode reasons = state.putObject("failures");

@@ -31,6 +31,7 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.errors.TopicExistsException;
+import org.apache.kafka.common.errors.UnknownServerException;
 import org.apache.kafka.common.resource.PatternType;
 import org.apache.kafka.common.resource.ResourcePattern;
 import org.apache.kafka.common.resource.ResourceType;
@@ -47,6 +48,8 @@ final class Steady {
     private final AtomicLong aborted = new AtomicLong();
     private final AtomicLong adminRounds = new AtomicLong();
     private final AtomicLong denials = new AtomicLong();
+    /** The admin requests that failed with UNKNOWN_SERVER_ERROR, which the test must account for. */
+    private final AtomicLong unknownErrors = new AtomicLong();
     /** The longest time between two committed metadata changes since this was last read. */
     private final AtomicLong controllerGapMs = new AtomicLong();
     /** The values that the share group has delivered, if there is one. */
@@ -58,11 +61,11 @@ final class Steady {
     }
 
     void register(Map<String, Driver.Command> commands) {
-        commands.put("steady.copy", a -> start(a, () -> copy(a.path("from").asText(), a.path("protocol").asText())));
-        commands.put("steady.admin", a -> start(a, () -> administer(a.path("topic").asText())));
-        commands.put("steady.share", a -> start(a, () -> share(a.path("from").asText())));
+        commands.put("steady.copy", a -> start(a, () -> copy(a)));
+        commands.put("steady.admin", a -> start(a, () -> administer(a)));
+        commands.put("steady.share", a -> start(a, () -> share(a)));
         commands.put("steady.intrude", a -> start(a, () -> intrude(a)));
-        commands.put("steady.probe", a -> start(a, this::probeController));
+        commands.put("steady.probe", a -> start(a, () -> probeController(a)));
         commands.put("steady.controllerGap", a -> Driver.JSON.valueToTree(controllerGapMs.getAndSet(0)));
         commands.put("steady.state", a -> state());
         commands.put("steady.stop", a -> {
@@ -76,7 +79,7 @@ final class Steady {
 
     private JsonNode state() {
         Map<String, Object> state = new HashMap<>(Map.of("errors", ERRORS, "transactions", transactions, "aborted", aborted));
-        state.putAll(Map.of("admin_rounds", adminRounds, "denials", denials));
+        state.putAll(Map.of("admin_rounds", adminRounds, "denials", denials, "unknown_errors", unknownErrors));
         state.put("shared", shared == null ? null : shared.size());
         return Driver.JSON.valueToTree(state);
     }
@@ -86,7 +89,7 @@ final class Steady {
             try {
                 work.call();
             } catch (Exception error) {
-                ERRORS.add(arguments + ": " + error + ", caused by " + error.getCause());
+                ERRORS.add(arguments.path("do").asText() + ": " + error + ", caused by " + error.getCause());
             }
         });
         threads.add(thread);
@@ -94,11 +97,19 @@ final class Steady {
         return state();
     }
 
+    private Map<String, Object> config(JsonNode arguments, Map<String, Object> more) {
+        Map<String, Object> config = Driver.config(bootstrap, arguments);
+        config.putAll(more);
+        return config;
+    }
+
     /** Copies values into keys, exactly once. The group protocol doubles as group id, transactional id and target topic. */
-    private Void copy(String from, String name) throws InterruptedException {
-        Map<String, Object> reading = new HashMap<>(Map.of("bootstrap.servers", bootstrap, "group.id", name, "group.protocol", name));
+    private Void copy(JsonNode arguments) throws InterruptedException {
+        String from = arguments.path("from").asText();
+        String name = arguments.path("protocol").asText();
+        Map<String, Object> reading = config(arguments, Map.of("group.id", name, "group.protocol", name));
         reading.putAll(Map.of("enable.auto.commit", false, "auto.offset.reset", "earliest", "isolation.level", "read_committed"));
-        Map<String, Object> writing = Map.of("bootstrap.servers", bootstrap, "transactional.id", name);
+        Map<String, Object> writing = config(arguments, Map.of("transactional.id", name));
         try (var consumer = new KafkaConsumer<>(reading, new StringDeserializer(), new StringDeserializer());
                 var producer = new KafkaProducer<>(writing, new StringSerializer(), new StringSerializer())) {
             producer.initTransactions();
@@ -126,15 +137,15 @@ final class Steady {
         return null;
     }
 
-    private Void share(String from) throws Exception {
+    private Void share(JsonNode arguments) throws Exception {
         shared = ConcurrentHashMap.newKeySet();
-        try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
+        try (Admin admin = Admin.create(Driver.config(bootstrap, arguments))) {
             var change = List.of(new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET));
             admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, "share"), change)).all().get();
         }
-        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", "share");
+        Map<String, Object> config = config(arguments, Map.of("group.id", "share"));
         try (var consumer = new KafkaShareConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
-            consumer.subscribe(List.of(from));
+            consumer.subscribe(List.of(arguments.path("from").asText()));
             while (!stopping) {
                 consumer.poll(Duration.ofMillis(200)).forEach(record -> shared.add(record.value()));
             }
@@ -142,12 +153,12 @@ final class Steady {
         return null;
     }
 
-    /** Keeps changing ACLs, while a user without any, who connects with "config", tries to read and change "topic". */
+    /** Keeps changing ACLs, while a user without any, who connects with the "config" of "intruder", tries to read and change "topic". */
     private Void intrude(JsonNode arguments) throws Exception {
         String topic = arguments.path("topic").asText();
         var resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
-        try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap));
-                Admin intruder = Admin.create(Driver.config(bootstrap, arguments))) {
+        try (Admin admin = Admin.create(Driver.config(bootstrap, arguments));
+                Admin intruder = Admin.create(Driver.config(bootstrap, arguments.path("intruder")))) {
             while (!stopping) {
                 var pattern = new ResourcePattern(ResourceType.TOPIC, topic, PatternType.LITERAL);
                 var acl = new AclBinding(pattern, new AccessControlEntry("User:other", "*", AclOperation.ALL, AclPermissionType.ALLOW));
@@ -162,9 +173,9 @@ final class Steady {
         return null;
     }
 
-    private Void probeController() throws Exception {
+    private Void probeController(JsonNode arguments) throws Exception {
         var resource = new ConfigResource(ConfigResource.Type.TOPIC, "classic");
-        try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap, "retry.backoff.max.ms", 100))) {
+        try (Admin admin = Admin.create(config(arguments, Map.of("retry.backoff.max.ms", 100)))) {
             for (long round = 0, last = System.nanoTime(); !stopping; round++) {
                 var entry = new ConfigEntry("max.message.bytes", String.valueOf(2_000_000 + round));
                 var change = List.of(new AlterConfigOp(entry, AlterConfigOp.OpType.SET));
@@ -186,16 +197,25 @@ final class Steady {
         } catch (ExecutionException error) {
             if (error.getCause() instanceof TopicAuthorizationException) {
                 denials.incrementAndGet();
-            } else if (!(error.getCause() instanceof RetriableException)) {
+            } else if (!isTransient(error)) {
                 throw error;
             }
             return false;
         }
     }
 
-    private Void administer(String topic) throws Exception {
+    private boolean isTransient(ExecutionException error) {
+        if (error.getCause() instanceof UnknownServerException) {
+            unknownErrors.incrementAndGet();
+            return true;
+        }
+        return error.getCause() instanceof RetriableException;
+    }
+
+    private Void administer(JsonNode arguments) throws Exception {
+        String topic = arguments.path("topic").asText();
         Map<TopicPartition, Long> committed = new HashMap<>();
-        try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
+        try (Admin admin = Admin.create(Driver.config(bootstrap, arguments))) {
             for (int round = 0; !stopping; round++) {
                 try {
                     var entry = new ConfigEntry("max.message.bytes", String.valueOf(2_000_000 + round));
@@ -215,7 +235,7 @@ final class Steady {
                     adminRounds.incrementAndGet();
                 } catch (ExecutionException error) {
                     // If the response is lost, the client retries CreateTopics and finds that its own topic already exists.
-                    if (!(error.getCause() instanceof RetriableException || error.getCause() instanceof TopicExistsException)) {
+                    if (!(isTransient(error) || error.getCause() instanceof TopicExistsException)) {
                         throw error;
                     }
                 }

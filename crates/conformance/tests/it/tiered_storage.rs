@@ -1,7 +1,7 @@
 //! Tiered storage as Kafka's clients see it: on a directory, on MinIO, and beside Kafka with Aiven's plugin.
 
 mod corruption;
-mod kafka;
+pub(crate) mod kafka;
 mod minio;
 mod restore;
 mod single_node;

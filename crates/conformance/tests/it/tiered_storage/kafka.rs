@@ -10,7 +10,7 @@ use ottla_testkit::{
 use super::{TIMEOUT, TieredTopic, files_below, ottla, prompt_options, tier};
 
 /// Returns `None` if the test must be skipped.
-fn plugin_options(bucket: &TempDir, test: &str) -> Option<NodeOptions> {
+pub(crate) fn plugin_options(bucket: &TempDir, test: &str) -> Option<NodeOptions> {
     let jars = peers_dir().join("aiven/libs");
     if !jars.exists() {
         report_skip(test, "aiven", "the plugin is not installed");

@@ -129,7 +129,7 @@ fn record_golden_directories(binary: PathBuf, to: &Path) -> Result<()> {
     nodes.ottla("topic create mixed")?;
     let config = json!({"transactional.id": "mixed", "transaction.timeout.ms": 900_000});
     let mut step = |step, value| {
-        workload.0.call(&json!({"do": "producer", "name": "mixed", "topic": "mixed", "config": config, "step": step, "value": value}))
+        workload.call(json!({"do": "producer", "name": "mixed", "topic": "mixed", "config": config, "step": step, "value": value}))
     };
     step("init", "")?;
     for end in ["abort", "commit", "send"] {

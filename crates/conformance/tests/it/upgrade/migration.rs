@@ -1,19 +1,21 @@
-//! `ottla migrate` under load, in secured clusters with two log directories per broker. By default, one cluster is taken over
-//! and handed back once, while the tool and its hook are killed. `cargo xtask migrate` runs both clusters for several
-//! rounds, with each kind of fault, and checks [`MAX_PAUSE_MS`]. `OTTLA_ONLY=kill` runs one round that kills nodes.
+//! `ottla migrate` under load, in secured clusters with tiered storage and two log directories per broker. By default, three
+//! combined nodes are taken over and handed back once, while the tool and its hook are killed. `cargo xtask migrate` runs
+//! other clusters too, for several rounds, with each kind of fault.
 #![allow(clippy::print_stderr, reason = "a long run reports its progress")]
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use ottla_conformance::ensure_java;
-use ottla_testkit::{NodeKind, Process, wait_until};
+use ottla_testkit::{NodeKind, NodeOptions, Process, TempDir, wait_until};
 use serde_json::{Value, json};
 
 use super::nodes::{NodeProgram, TIMEOUT, UpgradeCluster, options};
 use super::operator::Operator;
-use super::workload::Workload;
+use super::workload::{Workload, committed_records};
+use crate::tiered_storage::kafka::plugin_options;
 use crate::tls_and_sasl::{PLAIN, SCRAM, client_settings, cluster_node_options};
 
-/// The limit for a pause of writes, and for the time without a controller on the way to Ottla.
+/// The limit for a pause of writes, and for the time without a controller on the way to Ottla, in a round
+/// without faults.
 const MAX_PAUSE_MS: u64 = 3_000;
 const HOOK: &str = "sh node.sh stop && sh node.sh $OTTLA_TARGET";
 
@@ -32,17 +34,45 @@ fn secured_cluster_migrates_and_goes_back_under_load() -> Result<()> {
     // Combined nodes get a dynamic quorum, and dedicated controllers a static one.
     let dedicated_controllers =
         std::env::var("OTTLA_CONTROLLERS").map_or(Ok(0), |it| it.parse())?;
-    check_migration(prepare(dedicated_controllers)?)
+    let parse = |name| match name {
+        "none" => Ok(Fault::None),
+        "tool" => Ok(Fault::Tool),
+        "node" => Ok(Fault::Node),
+        other => bail!("unknown fault {other}"),
+    };
+    let faults = std::env::var("OTTLA_FAULTS").unwrap_or_else(|_| "tool".to_owned());
+    let faults = faults.split(',').map(parse).collect::<Result<Vec<_>>>()?;
+    let bucket = TempDir::new("bucket")?;
+    // Version 1.0.0 of the plugin needs a class that Kafka 4.4 has moved.
+    let has_plugin = !std::env::var("OTTLA_UPGRADE_FROM").is_ok_and(|it| it.contains("kafka-4.4"));
+    let tiering = plugin_options(&bucket, "the migration of a tiered topic").filter(|_| has_plugin);
+    let is_tiered = tiering.is_some();
+    check_migration(
+        prepare(dedicated_controllers, tiering.unwrap_or_default())?,
+        &faults,
+        is_tiered,
+    )
 }
 
-fn prepare(dedicated_controllers: u32) -> Result<UpgradeCluster> {
+fn prepare(dedicated_controllers: u32, tiering: NodeOptions) -> Result<UpgradeCluster> {
     let mut secured = cluster_node_options("1");
     secured.properties.retain(|(key, _)| key != "node.id");
-    secured.properties.extend(options().properties);
-    secured = secured.with_property("share.coordinator.state.topic.replication.factor", "3");
-    secured = secured.with_property("share.coordinator.state.topic.num.partitions", "3");
-    secured.format_arguments =
-        ["--add-scram", "SCRAM-SHA-256=[name=ada,password=hush]"].map(str::to_owned).into();
+    secured.properties.extend([options().properties, tiering.properties].concat());
+    for (key, value) in [
+        ("share.coordinator.state.topic.replication.factor", "3"),
+        ("share.coordinator.state.topic.num.partitions", "3"),
+        ("rlmm.config.remote.log.metadata.topic.replication.factor", "3"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "3"),
+        ("remote.log.manager.task.interval.ms", "2000"),
+        ("log.retention.check.interval.ms", "2000"),
+        ("log.cleaner.backoff.ms", "2000"),
+    ] {
+        secured = secured.with_property(key, value);
+    }
+    for user in ["app", "intruder"] {
+        let credential = format!("SCRAM-SHA-256=[name={user},password=hush]");
+        secured.format_arguments.extend(["--add-scram".to_owned(), credential]);
+    }
     if 0 < dedicated_controllers {
         // The test waits for a dedicated controller with a request that it cannot encrypt.
         let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,SECURE:SASL_SSL";
@@ -81,19 +111,20 @@ fn prepare(dedicated_controllers: u32) -> Result<UpgradeCluster> {
     Ok(nodes)
 }
 
-fn check_migration(nodes: UpgradeCluster) -> Result<()> {
-    let rounds: Option<usize> =
-        std::env::var("OTTLA_UPGRADE_ROUNDS").ok().map(|it| it.parse()).transpose()?;
-    let faults = match rounds {
-        None if std::env::var("OTTLA_ONLY").is_ok_and(|it| it == "kill") => vec![Fault::Node],
-        None => vec![Fault::Tool],
-        Some(rounds) => [vec![Fault::None; rounds], vec![Fault::Tool, Fault::Node]].concat(),
-    };
+fn check_migration(nodes: UpgradeCluster, faults: &[Fault], is_tiered: bool) -> Result<()> {
     let mut operator =
         Operator::new(nodes, std::env::var_os("OTTLA_UPGRADE_FROM").map(Into::into))?;
     operator.nodes.start(&NodeProgram(NodeKind::Kafka, operator.kafka.clone()))?;
     let mut workload = start_workload(&operator.nodes)?;
-    for fault in faults {
+    if is_tiered {
+        operator.nodes.ottla(
+            "topic alter numbers -c remote.storage.enable=true -c local.retention.ms=20000",
+        )?;
+    }
+    // The first writes wait for the start of all clients.
+    take_pauses(&mut workload)?;
+    let mut long_pauses = Vec::new();
+    for &fault in faults {
         for target in [NodeKind::Ottla, NodeKind::Kafka] {
             for step in 1..=operator.nodes.all.len() {
                 replace_one_node(&mut operator, target, fault, step)?;
@@ -106,28 +137,50 @@ fn check_migration(nodes: UpgradeCluster) -> Result<()> {
                     .wait_for_progress(&operator.nodes)
                     .with_context(|| operator.nodes.log_tails())?;
             }
-            let pause = workload.state()?["longest_gap_ms"].as_u64().context("gap")?;
-            let leaderless =
-                workload.0.call(&json!({"do": "steady.controllerGap"}))?.as_u64().context("gap")?;
-            eprintln!(
-                "to {target:?}, fault {fault:?}: no metadata change for {leaderless} ms; longest write pause so far {pause} ms"
+            let (writes, metadata) = take_pauses(&mut workload)?;
+            let result = format!(
+                "to {target:?}, fault {fault:?}: no write for {writes} ms, no metadata change for {metadata} ms"
             );
-            if rounds.is_some() && fault == Fault::None {
-                ensure!(pause <= MAX_PAUSE_MS, "a partition accepted no writes for {pause} ms");
-                ensure!(
-                    target == NodeKind::Kafka || leaderless <= MAX_PAUSE_MS,
-                    "no controller for {leaderless} ms"
-                );
-            }
+            eprintln!("{result}");
+            let longest = if target == NodeKind::Ottla { writes.max(metadata) } else { writes };
+            long_pauses.extend((fault == Fault::None && MAX_PAUSE_MS < longest).then_some(result));
         }
+    }
+    check_compacted_topic(&operator.nodes, &mut workload)?;
+    if is_tiered {
+        let tiers = operator.nodes.ottla_json("tier status numbers")?;
+        let is_remote =
+            |it: &Value| it["start_offset"] == 0 && Some(0) < it["local_start_offset"].as_u64();
+        ensure!((0..3).all(|partition| is_remote(&tiers[partition])), "{tiers}");
     }
     let state = workload.finish(&operator.nodes)?;
     eprintln!("{state}");
     ensure!(state["others"]["denials"] != 0, "{state}");
+    ensure!(long_pauses.is_empty(), "pauses above {MAX_PAUSE_MS} ms: {long_pauses:#?}");
     Ok(())
 }
 
-/// Starts every kind of group that the cluster's features allow, and a user who may do nothing.
+/// The longest time without a write and without a metadata change since the last call, in milliseconds.
+fn take_pauses(workload: &mut Workload) -> Result<(u64, u64)> {
+    let writes = workload.call(json!({"do": "load.takeGap", "load": "numbers"}))?;
+    let metadata = workload.call(json!({"do": "steady.controllerGap"}))?;
+    writes.as_u64().zip(metadata.as_u64()).context("the pauses")
+}
+
+/// All records have the same key, so each partition must keep its last one.
+fn check_compacted_topic(nodes: &UpgradeCluster, workload: &mut Workload) -> Result<()> {
+    let state = workload.call(json!({"do": "load.stop", "load": "compacted"}))?;
+    ensure!(state["failures"] == json!({}), "{state}");
+    let sent = state["sent"].as_u64().context("sent")?;
+    let found = workload.call(json!({"do": "load.verify", "load": "compacted"}))?;
+    let is_intact = ["duplicated", "reordered", "misplaced"].iter().all(|key| found[key] == 0);
+    ensure!(is_intact && found["found"].as_u64() < Some(sent), "{found}");
+    let values = committed_records(nodes, "compacted", "%v")?;
+    ensure!((sent - 3..sent).all(|last| values.contains(&last.to_string())), "{sent}: {values:?}");
+    Ok(())
+}
+
+/// Starts every kind of group that the cluster's features allow, as a user with ACLs, and a user who may do nothing.
 fn start_workload(nodes: &UpgradeCluster) -> Result<Workload> {
     let features = nodes.ottla_json("cluster features")?;
     let is_enabled = |name: &str| {
@@ -138,17 +191,25 @@ fn start_workload(nodes: &UpgradeCluster) -> Result<Workload> {
         [("consumer", "group.version"), ("share", "share.version"), ("streams", "streams.version")];
     let groups = Vec::from_iter(kinds.iter().filter(|it| is_enabled(it.1)).map(|it| it.0));
     ensure!(groups.len() == 3 || std::env::var_os("OTTLA_UPGRADE_FROM").is_some(), "{features}");
-    let mut workload = Workload::start_with(nodes, 100, &groups)?;
-    let settings = client_settings(
-        "",
-        "SCRAM-SHA-256",
-        &format!("{SCRAM} username=\"ada\" password=\"hush\";"),
-    );
-    let mut config = Value::from_iter(settings.lines().filter_map(|line| line.split_once('=')));
-    let brokers = nodes.all.iter().filter_map(|node| node.listener("SECURE").ok());
-    config["bootstrap.servers"] = Vec::from_iter(brokers).join(",").into();
-    workload.0.call(&json!({"do": "steady.intrude", "topic": "numbers", "config": config}))?;
-    workload.0.call(&json!({"do": "steady.probe"}))?;
+    for resource in ["--topic *", "--group *", "--transactional-id *", "--cluster"] {
+        nodes.ottla(&format!("acl grant app all {resource}"))?;
+    }
+    nodes.ottla(
+        "topic create compacted --partitions 3 -c cleanup.policy=compact -c segment.ms=4000",
+    )?;
+    let client_of = |user: &str| {
+        let login = format!("{SCRAM} username=\"{user}\" password=\"hush\";");
+        let settings = client_settings("", "SCRAM-SHA-256", &login);
+        let mut config = Value::from_iter(settings.lines().filter_map(|line| line.split_once('=')));
+        let brokers = nodes.all.iter().filter_map(|node| node.listener("SECURE").ok());
+        config["bootstrap.servers"] = Vec::from_iter(brokers).join(",").into();
+        config
+    };
+    let mut workload = Workload::start_with(nodes, 100, &groups, client_of("app"))?;
+    let intruder = json!({"config": client_of("intruder")});
+    workload.call(json!({"do": "steady.intrude", "topic": "numbers", "intruder": intruder}))?;
+    workload.call(json!({"do": "steady.probe"}))?;
+    workload.call(json!({"do": "load.start", "load": "compacted", "topic": "compacted", "partitions": 3, "per_second": 15}))?;
     Ok(workload)
 }
 
@@ -201,7 +262,8 @@ fn check_health_report(operator: &Operator) -> Result<()> {
     let kinds = operator.kinds();
     let is_mixed =
         |kinds: &[NodeKind]| kinds.contains(&NodeKind::Kafka) && kinds.contains(&NodeKind::Ottla);
-    let expected = Vec::from_iter(is_mixed(&kinds[..3]).then_some("mixed_quorum"));
+    let voters = &kinds[..kinds.len().max(6) - 3];
+    let expected = Vec::from_iter(is_mixed(voters).then_some("mixed_quorum"));
     let mut health = Value::Null;
     let waited = wait_until("the health report", TIMEOUT, || {
         let output = operator.nodes.try_ottla("cluster health --json");

@@ -45,10 +45,9 @@ impl UpgradeCluster {
         if dedicated_controllers == 0 {
             return Ok(Self { all: Node::prepare_quorum(3, options)?, dir });
         }
-        let mut all = Node::prepare_quorum(
-            dedicated_controllers,
-            &options.clone().with_property("process.roles", "controller"),
-        )?;
+        let mut controller = options.clone().with_property("process.roles", "controller");
+        controller.listeners.clear();
+        let mut all = Node::prepare_quorum(dedicated_controllers, &controller)?;
         let voters: Vec<_> = (1..)
             .zip(&all)
             .map(|(id, node)| format!("{id}@{}", node.controller_address()))

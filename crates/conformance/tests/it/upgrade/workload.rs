@@ -12,38 +12,42 @@ use super::nodes::{TIMEOUT, UpgradeCluster};
 /// 1.
 pub(super) const OUTPUTS: [&str; 3] = ["classic", "consumer", "counts"];
 
-/// The driver, and the output topics that its clients write.
-pub(super) struct Workload(pub(super) Driver, Vec<&'static str>);
+pub(super) struct Workload {
+    driver: Driver,
+    /// The output topics that the clients write.
+    outputs: Vec<&'static str>,
+    /// The configs that all clients have in common.
+    client: Value,
+}
 
 impl Workload {
     /// Starts the clients and returns once all of them are making progress.
     pub(super) fn start(nodes: &UpgradeCluster, per_second: u32) -> Result<Self> {
-        Self::start_with(nodes, per_second, &["consumer"])
+        Self::start_with(nodes, per_second, &["consumer"], json!({}))
     }
 
-    /// Like [`Self::start`], with classic groups and these others: `consumer`, `share` and `streams`.
+    /// Like [`Self::start`], with these client configs, classic groups and these others: `consumer`, `share` and `streams`.
     pub(super) fn start_with(
         nodes: &UpgradeCluster,
         per_second: u32,
         groups: &[&str],
+        client: Value,
     ) -> Result<Self> {
         for topic in OUTPUTS.into_iter().chain(["numbers"]) {
             nodes.ottla(&format!("topic create {topic} --partitions 3 --config retention.ms=-1 --config segment.ms=4000"))?;
         }
-        let mut driver = Driver::start(&nodes.bootstrap_servers())?;
+        let driver = Driver::start(&nodes.bootstrap_servers())?;
+        let mut workload = Self { driver, outputs: OUTPUTS.into(), client };
         let protocol = if groups.contains(&"streams") { "streams" } else { "classic" };
         let streams = json!({"application.id": "count", "group.protocol": protocol, "state.dir": nodes.dir.path().join("state"), "commit.interval.ms": 500});
-        let mut outputs = Vec::from(OUTPUTS);
-        match groups.contains(&"consumer") {
-            true => {
-                drop(driver.call(
-                    &json!({"do": "steady.copy", "from": "numbers", "protocol": "consumer"}),
-                )?)
-            }
-            false => outputs.retain(|topic| *topic != "consumer"),
+        if groups.contains(&"consumer") {
+            workload
+                .call(json!({"do": "steady.copy", "from": "numbers", "protocol": "consumer"}))?;
+        } else {
+            workload.outputs.retain(|topic| *topic != "consumer");
         }
         if groups.contains(&"share") {
-            driver.call(&json!({"do": "steady.share", "from": "numbers"}))?;
+            workload.call(json!({"do": "steady.share", "from": "numbers"}))?;
         }
         for command in [
             json!({"do": "steady.copy", "from": "numbers", "protocol": "classic"}),
@@ -51,17 +55,24 @@ impl Workload {
             json!({"do": "steady.admin", "topic": "numbers"}),
             json!({"do": "load.start", "load": "numbers", "topic": "numbers", "partitions": 3, "per_second": per_second, "size": 8}),
         ] {
-            driver.call(&command)?;
+            workload.call(command)?;
         }
-        let mut workload = Self(driver, outputs);
         workload.wait_for_progress(nodes)?;
         Ok(workload)
     }
 
+    /// Executes a driver command, with the common client configs.
+    pub(super) fn call(&mut self, mut command: Value) -> Result<Value> {
+        for (key, value) in self.client.as_object().into_iter().flatten() {
+            command["config"][key] = value.clone();
+        }
+        self.driver.call(&command)
+    }
+
     /// Returns the producer's counts and its longest gap between writes. Fails if any client has hit an error.
     pub(super) fn state(&mut self) -> Result<Value> {
-        let mut state = self.0.call(&json!({"do": "load.state", "load": "numbers"}))?;
-        state["others"] = self.0.call(&json!({"do": "steady.state"}))?;
+        let mut state = self.call(json!({"do": "load.state", "load": "numbers"}))?;
+        state["others"] = self.call(json!({"do": "steady.state"}))?;
         ensure!(
             state["failures"] == json!({}) && state["others"]["errors"] == json!([]),
             "{state}"
@@ -72,7 +83,7 @@ impl Workload {
     /// Waits until every group has committed offsets for everything sent so far.
     pub(super) fn wait_for_progress(&mut self, nodes: &UpgradeCluster) -> Result<()> {
         let sent = self.state()?["sent"].as_u64().context("sent")?.max(1);
-        for output in self.1.clone() {
+        for output in self.outputs.clone() {
             let group = if output == "counts" { "count" } else { output };
             let committed = || {
                 let described =
@@ -90,18 +101,18 @@ impl Workload {
 
     /// Stops all clients, and checks that each number arrived exactly once in every output topic.
     pub(super) fn finish(&mut self, nodes: &UpgradeCluster) -> Result<Value> {
-        let sent = self.0.call(&json!({"do": "load.stop", "load": "numbers"}))?["sent"]
+        let sent = self.call(json!({"do": "load.stop", "load": "numbers"}))?["sent"]
             .as_u64()
             .context("sent")?;
         self.wait_for_progress(nodes)?;
-        let found = self.0.call(&json!({"do": "load.verify", "load": "numbers"}))?;
+        let found = self.call(json!({"do": "load.verify", "load": "numbers"}))?;
         assert_eq!(
             found,
             json!({"acknowledged": sent, "found": sent, "lost": 0, "duplicated": 0, "reordered": 0, "misplaced": 0})
         );
         let mut expected: Vec<_> = (0..sent).map(|number| format!("{number}=1")).collect();
         expected.sort();
-        for topic in self.1.clone() {
+        for topic in self.outputs.clone() {
             let mut read = Vec::new();
             wait_until(topic, TIMEOUT, || {
                 read = committed_records(nodes, topic, "%k=%v").unwrap_or_default();
@@ -119,9 +130,16 @@ impl Workload {
             })
         };
         wait_until("the share group to get every record", TIMEOUT, has_all_shared)?;
-        self.0.call(&json!({"do": "closeStreams"}))?;
-        let others = self.0.call(&json!({"do": "steady.stop"}))?;
+        self.call(json!({"do": "closeStreams"}))?;
+        let others = self.call(json!({"do": "steady.stop"}))?;
         ensure!(others["admin_rounds"] != 0, "{others}");
+        // A Kafka controller that leads before it has loaded its ACLs throws this exception, which has no error code.
+        let mut explained = 0;
+        for node in &nodes.all {
+            let log = std::fs::read_to_string(node.dir().join("log"))?;
+            explained += log.matches("errors.AuthorizerNotReadyException").count() as u64;
+        }
+        ensure!(others["unknown_errors"].as_u64() <= Some(explained), "{others}");
         self.state()
     }
 }
