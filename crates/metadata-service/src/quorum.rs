@@ -238,28 +238,6 @@ impl QuorumDriver {
         }
     }
 
-    fn into_parts(self) -> ControllerParts {
-        let Self { config, controller, disk, bootstrap, node, controllers, publisher, .. } = self;
-        let Self { status, command_sender: commands, metrics, busy, runtime, survey, .. } = self;
-        let is_committed = !self.quorum.is_start_uncommitted();
-        ControllerParts {
-            committed_by_raft: if is_committed { disk.image.end() } else { Offset::ZERO },
-            config,
-            controller,
-            disk,
-            bootstrap,
-            node,
-            controllers,
-            publisher,
-            status,
-            commands,
-            metrics,
-            busy,
-            runtime,
-            survey,
-        }
-    }
-
     fn run(mut self, inbox: &Receiver<Command>) -> (ControllerParts, Option<ControllerRole>) {
         self.watch_brokers();
         self.drain_outputs();

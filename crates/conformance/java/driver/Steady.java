@@ -55,6 +55,7 @@ final class Steady {
     /** The values that the share group has delivered, if there is one. */
     private volatile Set<String> shared;
     private volatile boolean stopping;
+    private volatile boolean churnsTopics = true;
 
     Steady(String bootstrap) {
         this.bootstrap = bootstrap;
@@ -67,6 +68,7 @@ final class Steady {
         commands.put("steady.intrude", a -> start(a, () -> intrude(a)));
         commands.put("steady.probe", a -> start(a, () -> probeController(a)));
         commands.put("steady.controllerGap", a -> Driver.JSON.valueToTree(controllerGapMs.getAndSet(0)));
+        commands.put("steady.churnTopics", a -> Driver.JSON.valueToTree(churnsTopics = a.path("enabled").asBoolean()));
         commands.put("steady.state", a -> state());
         commands.put("steady.stop", a -> {
             stopping = true;
@@ -228,10 +230,12 @@ final class Steady {
                             ERRORS.add("the offset of " + partition + " went back from " + before + " to " + now.offset());
                         }
                     });
-                    // Two replicas, because a broker in controlled shutdown is assigned no new replicas, in Kafka as well.
-                    var passing = new NewTopic("passing-" + round, 1, (short) 2).configs(Map.of("min.insync.replicas", "1"));
-                    admin.createTopics(List.of(passing)).all().get();
-                    admin.deleteTopics(List.of("passing-" + round)).all().get();
+                    if (churnsTopics) {
+                        // Two replicas, because a broker in controlled shutdown is assigned no new replicas, in Kafka as well.
+                        var passing = new NewTopic("passing-" + round, 1, (short) 2).configs(Map.of("min.insync.replicas", "1"));
+                        admin.createTopics(List.of(passing)).all().get();
+                        admin.deleteTopics(List.of("passing-" + round)).all().get();
+                    }
                     adminRounds.incrementAndGet();
                 } catch (ExecutionException error) {
                     // If the response is lost, the client retries CreateTopics and finds that its own topic already exists.

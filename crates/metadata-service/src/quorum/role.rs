@@ -166,6 +166,28 @@ impl QuorumDriver {
         }
     }
 
+    fn into_parts(self) -> ControllerParts {
+        let Self { config, controller, disk, bootstrap, node, controllers, publisher, .. } = self;
+        let Self { status, command_sender: commands, metrics, busy, runtime, survey, .. } = self;
+        let is_committed = !self.quorum.is_start_uncommitted();
+        ControllerParts {
+            committed_by_raft: if is_committed { disk.image.end() } else { Offset::ZERO },
+            config,
+            controller,
+            disk,
+            bootstrap,
+            node,
+            controllers,
+            publisher,
+            status,
+            commands,
+            metrics,
+            busy,
+            runtime,
+            survey,
+        }
+    }
+
     /// Ends the role. Kafka may be the next program on this directory, so while any voter may run Kafka, a shutdown
     /// leaves the files of a standby.
     pub(super) fn into_next_role(mut self) -> (ControllerParts, Option<ControllerRole>) {

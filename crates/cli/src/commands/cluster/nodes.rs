@@ -52,7 +52,7 @@ pub(crate) fn ottla_release<'a>(
 ) -> Option<&'a str> {
     let [version, durability] = SOFTWARE_KEYS.map(|key| configs.clone().find(|it| it.0 == key)?.1);
     // The first release has no `ottla.version`.
-    version.or(durability.map(|_| "0.1.0"))
+    version.or_else(|| durability.map(|_| "0.1.0"))
 }
 
 /// An admin client with the same credentials that bootstraps from the brokers among `nodes`.

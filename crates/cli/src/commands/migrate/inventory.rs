@@ -280,7 +280,10 @@ impl Surveyor {
     }
 
     /// Adds the brokers' free space to `inventory`, and returns the topics that they host.
-    async fn query_log_dirs(&self, inventory: &mut Inventory) -> Result<BTreeSet<String>, Failure> {
+    pub(super) async fn query_log_dirs(
+        &self,
+        inventory: &mut Inventory,
+    ) -> Result<BTreeSet<String>, Failure> {
         let mut hosted = BTreeSet::new();
         for broker in inventory.nodes.iter().filter(|it| it.node.is_broker && it.report.is_ok()) {
             let request = DescribeLogDirsRequest { topics: None };

@@ -2,6 +2,7 @@
 
 use ottla_cli_support::pluralize;
 use ottla_metadata::features::{self, Feature, METADATA_VERSION, MetadataVersion};
+use ottla_types::NodeId;
 use serde::Serialize;
 
 use super::configs;
@@ -217,13 +218,7 @@ fn check_restarts(inventory: &Inventory, target: Software) -> Obstacles {
         }
     }
     let steps = inventory.steps(target);
-    for node in &steps {
-        if inventory.free_bytes.get(&node.id).is_some_and(|free| *free < MIN_FREE_BYTES) {
-            let detail =
-                format!("a log directory has less than {} free", format_bytes(MIN_FREE_BYTES));
-            found.add_for_node(DISK_FULL, detail, node.id.0);
-        }
-    }
+    steps.iter().for_each(|node| check_free_space(inventory, node.id, &mut found));
     let voters = inventory.nodes.iter().filter(|it| it.node.is_voter).count();
     if steps.iter().any(|node| node.is_voter) {
         let detail = format!("the quorum has {}", pluralize(voters, "voter"));
@@ -246,7 +241,25 @@ fn check_restarts(inventory: &Inventory, target: Software) -> Obstacles {
     found
 }
 
+fn check_free_space(inventory: &Inventory, node: NodeId, found: &mut Obstacles) {
+    if inventory.free_bytes.get(&node).is_some_and(|free| *free < MIN_FREE_BYTES) {
+        let detail = format!("a log directory has less than {} free", format_bytes(MIN_FREE_BYTES));
+        found.add_for_node(DISK_FULL, detail, node.0);
+    }
+}
+
+/// The obstacle, if a log directory of this node has too little free space for a restart.
+pub(super) fn full_disk(inventory: &Inventory, node: NodeId) -> Option<Obstacle> {
+    let mut found = Obstacles::default();
+    check_free_space(inventory, node, &mut found);
+    found.0.pop()
+}
+
 impl Obstacle {
+    pub(super) fn is_full_disk(&self) -> bool {
+        self.problem == DISK_FULL.0
+    }
+
     /// Whether it only says that this node is down.
     pub(super) fn is_outage_of(&self, node: u32) -> bool {
         self.problem == UNREACHABLE.0 && self.affected == [format!("node {node}")]

@@ -9,7 +9,7 @@ use ottla_types::NodeId;
 
 use super::hook::Hook;
 use super::inventory::{Inventory, Software, Surveyor};
-use super::obstacles::{self, Severity};
+use super::obstacles::{self, Obstacle, Severity};
 use super::state::{PendingStep, State};
 use super::{ReplaceArgs, plan, status};
 use crate::commands::cluster::nodes::{ClusterNode, admin_for_brokers};
@@ -72,13 +72,15 @@ impl Migration<'_> {
         exit_on_signal(self.terminal)?;
         for number in 1..=total {
             let node = match nodes.iter().find(|it| number == 1 && Some(it.id.0) == down) {
-                Some(node) => node.clone(),
-                None => {
+                Some(node) if self.is_still_urgent(node).await => node.clone(),
+                _ => {
                     inventory = self.wait_until_settled(&nodes).await?;
                     let mut steps = inventory.steps(self.target).into_iter();
                     let next = steps.find(|it| self.args.node.is_none_or(|id| id == it.id.0));
                     let Some(next) = next else { break };
-                    next.clone()
+                    let next = next.clone();
+                    self.check_free_space(&mut inventory, next.id).await?;
+                    next
                 }
             };
             let (id, roles, target) = (node.id, node.roles(), self.target);
@@ -140,6 +142,27 @@ impl Migration<'_> {
         Ok((nodes, chosen.filter(|_| is_down)))
     }
 
+    /// A node that responds is restarted without the checks only if there is no controller within the full timeout.
+    async fn is_still_urgent(&self, node: &ClusterNode) -> bool {
+        self.surveyor.connect(node).await.is_err()
+            || self.surveyor.list_nodes().await.is_err_and(|it| it.exit == Exit::Connection)
+    }
+
+    /// A disk may have filled up since the start of the command.
+    async fn check_free_space(
+        &self,
+        inventory: &mut Inventory,
+        next: NodeId,
+    ) -> Result<(), Failure> {
+        self.surveyor.query_log_dirs(inventory).await?;
+        obstacles::full_disk(inventory, next).map_or(Ok(()), |it| Err(self.refusal(&it)))
+    }
+
+    fn refusal(&self, obstacle: &Obstacle) -> Failure {
+        let message = format!("cannot migrate to {}: {}", self.target, obstacle.summary());
+        Failure::new(Exit::Conflict, message).with_hint(obstacle.advice)
+    }
+
     /// The cluster notices a crash only after a session timeout.
     async fn is_missed_soon(&self, node: &ClusterNode) -> Result<bool, Failure> {
         for _ in 0..CRASH_DETECTION_SECONDS {
@@ -190,15 +213,15 @@ impl Migration<'_> {
                 obstacles::to_kafka(inventory, self.state.kafka_features(&self.args.state).as_ref())
             }
         };
-        obstacles.retain(|it| down.is_none_or(|id| !it.is_outage_of(id)));
+        // Freeing space on another node may need the controller that is down.
+        obstacles.retain(|it| down.is_none_or(|id| !it.is_outage_of(id) && !it.is_full_disk()));
         let allowed = if self.args.allow_downtime { Severity::Downtime } else { Severity::Warning };
         if let Some(first) = obstacles.first().filter(|it| it.severity < allowed) {
             let others = obstacles.iter().skip(1).filter(|it| it.severity < allowed);
             others.for_each(|it| {
                 self.terminal.warn(format!("also blocking: {}. {}", it.summary(), it.advice))
             });
-            let message = format!("cannot migrate to {}: {}", self.target, first.summary());
-            return Err(Failure::new(Exit::Conflict, message).with_hint(first.advice));
+            return Err(self.refusal(first));
         }
         obstacles.iter().for_each(|it| self.terminal.warn(it.summary()));
         if let Some(id) = down.filter(|_| self.target == Software::Kafka) {

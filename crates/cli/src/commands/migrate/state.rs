@@ -113,7 +113,9 @@ impl State {
     /// Records the nodes, and what Kafka supports if any of them runs it.
     pub(super) fn record(&mut self, inventory: &Inventory) {
         let store = |SurveyedNode { node, report }: &SurveyedNode| StoredNode {
-            software: report.as_ref().map_or(self.last_software(node.id), |it| Some(it.software)),
+            software: report
+                .as_ref()
+                .map_or_else(|_| self.last_software(node.id), |it| Some(it.software)),
             id: node.id.0,
             broker: node.is_broker,
             voter: node.is_voter,

@@ -125,6 +125,9 @@ fn check_migration(nodes: UpgradeCluster, faults: &[Fault], is_tiered: bool) -> 
     take_pauses(&mut workload)?;
     let mut long_pauses = Vec::new();
     for &fault in faults {
+        // If a topic's deletion coincides with a leader election, Kafka's share coordinator blocks its broker's metadata
+        // updates for 5 s (`ShareCoordinatorService.handleTopicsDeletion`).
+        workload.call(json!({"do": "steady.churnTopics", "enabled": fault != Fault::None}))?;
         for target in [NodeKind::Ottla, NodeKind::Kafka] {
             for step in 1..=operator.nodes.all.len() {
                 replace_one_node(&mut operator, target, fault, step)?;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_cli_support::pluralize;
 use ottla_client::{
-    Admin, ClientError, ConfigResource, Connection, Node, QuorumDescription, ResourceType,
+    Admin, ClientError, ConfigResource, Connection, Node, QuorumDescription, QuorumReplica,
+    ResourceType,
 };
 use ottla_types::NodeId;
 
@@ -54,8 +55,14 @@ pub(super) async fn find_standbys(
     let Some(leader) = quorum.leader else { return standbys };
     for voter in quorum.voters.iter().filter(|it| brokers.contains_key(&it.id) || lags(quorum, it))
     {
-        // An Ottla leader lists a voter that runs Kafka as an observer too.
-        let is_observer = quorum.observers.iter().any(|it| it.id == voter.id && !lags(quorum, it));
+        // An Ottla leader lists a voter that runs Kafka as an observer too. One with another directory has a new disk.
+        let is_same = |it: &&QuorumReplica| {
+            it.id == voter.id
+                && (it.directory == voter.directory
+                    || it.directory.is_zero()
+                    || voter.directory.is_zero())
+        };
+        let is_observer = quorum.observers.iter().filter(is_same).any(|it| !lags(quorum, it));
         let is_standby = match runs_ottla(voter.id).await {
             Some(own) => runs_ottla(leader).await.is_some_and(|leader| leader != own),
             None => is_observer,

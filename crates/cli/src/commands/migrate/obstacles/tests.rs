@@ -1,7 +1,5 @@
 //! The obstacles and steps for made-up inventories.
 
-use ottla_types::NodeId;
-
 use super::super::inventory::{NodeReport, SurveyedNode, TopicReport};
 use super::super::plan::steps;
 use super::*;
