@@ -247,11 +247,14 @@ pub(crate) fn build(workspace: &Workspace, packages: &[&str]) -> Result<BuildArt
     Ok(artifacts)
 }
 
-/// Splits a test program into its modules, based on its `--list` output. Each application is a separate part.
+/// Splits a test program into its modules, based on its `--list` output. Each application is a separate part, and
+/// so is each module of the migration, which would bring `upgrade` close to [`PROGRAM_TIMEOUT`].
 fn split_by_module(program: &TestProgram, list: &str) -> Vec<TestProgram> {
     let mut modules: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for test in list.lines().filter_map(|line| line.strip_suffix(": test")) {
-        let depth = if test.starts_with("applications::") { 2 } else { 1 };
+        let is_nested =
+            ["applications::", "upgrade::migration"].iter().any(|it| test.starts_with(it));
+        let depth = if is_nested { 2 } else { 1 };
         let end = test.match_indices("::").nth(depth - 1).map_or(test.len(), |(at, _)| at);
         let module = &test[..end];
         modules.entry(module).or_default().push(test.to_string());
@@ -440,13 +443,16 @@ mod tests {
             dir: "/r/crates/log".into(),
             tests: Vec::new(),
         };
-        let list =
-            "crash::model::a: test\nmodel::b: test\ncrash::c: test\n\n3 tests, 0 benchmarks\n";
+        let list = "crash::model::a: test\nmodel::b: test\ncrash::c: test\nupgrade::migration::d: test\n\n4 tests, 0 benchmarks\n";
         let parts: Vec<_> = split_by_module(&program, list)
             .into_iter()
             .map(|p| (p.name, p.tests.join(" ")))
             .collect();
-        let expected = [("log crash", "crash::model::a crash::c"), ("log model", "model::b")];
+        let expected = [
+            ("log crash", "crash::model::a crash::c"),
+            ("log model", "model::b"),
+            ("log upgrade::migration", "upgrade::migration::d"),
+        ];
         assert_eq!(parts, expected.map(|(name, tests)| (name.to_string(), tests.to_string())));
     }
 }
