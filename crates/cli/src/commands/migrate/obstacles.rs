@@ -96,7 +96,8 @@ const UNREACHABLE: Kind = (
     "node_unreachable",
     Severity::Blocker,
     "Start the node, and allow this client to describe the cluster's configs. A dedicated controller may need \
-     --controller-config. To replace a node that does not start, pass --node.",
+     --controller-config. To replace a node that does not start, pass --node; a voter goes back to Kafka only while the \
+     other voters run.",
 );
 const EVEN_VOTERS: Kind = (
     "even_voters",
@@ -255,11 +256,36 @@ pub(super) fn full_disk(inventory: &Inventory, node: NodeId) -> Option<Obstacle>
     found.0.pop()
 }
 
-impl Obstacle {
-    pub(super) fn is_full_disk(&self) -> bool {
-        self.problem == DISK_FULL.0
+/// Lowers the obstacles that must not delay the replacement of `node`, without which the cluster cannot settle.
+/// `is_only_step` says that the command replaces no other node.
+pub(super) fn lower_for_repair(
+    found: &mut Vec<Obstacle>,
+    inventory: &Inventory,
+    node: NodeId,
+    target: Software,
+    is_only_step: bool,
+) {
+    let down = Vec::from_iter(inventory.nodes.iter().filter(|it| it.report.is_err()));
+    let down_voters = down.iter().filter(|it| it.node.is_voter).count();
+    // Starting a node that is down stops nothing. But Kafka on several crashed voters could form a majority that lacks the
+    // commits in their write-ahead logs.
+    let allows_outages = down.iter().find(|it| it.node.id == node).is_some_and(|own| {
+        is_only_step && (target == Software::Ottla || !own.node.is_voter || down_voters == 1)
+    });
+    // Freeing space on another node may need the controller that is down.
+    let allows_full_disks = full_disk(inventory, node).is_none();
+    found.retain(|it| !it.is_outage_of(node.0));
+    for it in found.iter_mut() {
+        if it.problem == UNREACHABLE.0 && allows_outages
+            || it.problem == DISK_FULL.0 && allows_full_disks
+        {
+            it.severity = Severity::Warning;
+        }
     }
+    found.sort_by_key(|it| it.severity);
+}
 
+impl Obstacle {
     /// Whether it only says that this node is down.
     pub(super) fn is_outage_of(&self, node: u32) -> bool {
         self.problem == UNREACHABLE.0 && self.affected == [format!("node {node}")]

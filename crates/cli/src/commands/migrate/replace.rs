@@ -71,13 +71,17 @@ impl Migration<'_> {
         let total = self.confirm(&inventory, down)?;
         exit_on_signal(self.terminal)?;
         for number in 1..=total {
-            let node = match nodes.iter().find(|it| number == 1 && Some(it.id.0) == down) {
+            let urgent = nodes.iter().find(|it| number == 1 && Some(it.id.0) == down);
+            let node = match urgent {
                 Some(node) if self.is_still_urgent(node).await => node.clone(),
                 _ => {
-                    inventory = self.wait_until_settled(&nodes).await?;
+                    let settled = self.wait_until_settled(&nodes).await;
+                    inventory = settled.map_err(|failure| self.explain_wait(failure))?;
+                    // An urgent node that has come up meanwhile keeps its step, so that `--count` adds no other node.
+                    let chosen = urgent.map(|it| it.id.0).or(self.args.node);
                     let mut steps = inventory.steps(self.target).into_iter();
-                    let next = steps.find(|it| self.args.node.is_none_or(|id| id == it.id.0));
-                    let Some(next) = next else { break };
+                    let next = steps.find(|it| chosen.is_none_or(|id| id == it.id.0));
+                    let Some(next) = next else { if urgent.is_some() { continue } else { break } };
                     let next = next.clone();
                     self.check_free_space(&mut inventory, next.id).await?;
                     next
@@ -148,6 +152,17 @@ impl Migration<'_> {
             || self.surveyor.list_nodes().await.is_err_and(|it| it.exit == Exit::Connection)
     }
 
+    /// A node that never catches up is a likely reason to go back, but it also blocks the wait before its own step.
+    fn explain_wait(&self, failure: Failure) -> Failure {
+        if self.target == Software::Ottla || failure.exit != Exit::Unhealthy {
+            return failure;
+        }
+        failure.with_hint(
+            "No further nodes were restarted. Fix the problem, then run the same command again. To replace an Ottla node that \
+             does not catch up, shut it down, and pass --node.",
+        )
+    }
+
     /// A disk may have filled up since the start of the command.
     async fn check_free_space(
         &self,
@@ -213,8 +228,15 @@ impl Migration<'_> {
                 obstacles::to_kafka(inventory, self.state.kafka_features(&self.args.state).as_ref())
             }
         };
-        // Freeing space on another node may need the controller that is down.
-        obstacles.retain(|it| down.is_none_or(|id| !it.is_outage_of(id) && !it.is_full_disk()));
+        if let Some(id) = down.map(NodeId) {
+            obstacles::lower_for_repair(
+                &mut obstacles,
+                inventory,
+                id,
+                self.target,
+                steps.len() == 1,
+            );
+        }
         let allowed = if self.args.allow_downtime { Severity::Downtime } else { Severity::Warning };
         if let Some(first) = obstacles.first().filter(|it| it.severity < allowed) {
             let others = obstacles.iter().skip(1).filter(|it| it.severity < allowed);
@@ -226,7 +248,8 @@ impl Migration<'_> {
         obstacles.iter().for_each(|it| self.terminal.warn(it.summary()));
         if let Some(id) = down.filter(|_| self.target == Software::Kafka) {
             self.terminal.warn(format!(
-                "if Ottla has crashed on node {id}, Kafka may refuse its directories until Ottla has been started and shut down cleanly"
+                "make sure that the disks of node {id} are not full; and if Ottla has crashed there, Kafka may refuse its \
+                 directories until Ottla has been started and shut down cleanly"
             ));
         }
         if !self.args.yes && self.args.node.is_none() && down.is_none() {

@@ -68,6 +68,33 @@ fn quorum_size_is_checked_only_while_a_voter_is_left_to_replace() {
 }
 
 #[test]
+fn repair_of_a_node_waits_only_for_what_makes_it_unsafe() {
+    use Software::{Kafka, Ottla};
+    // The nodes that are down, the one with a full disk, the node to repair, its target, and whether it is the only step.
+    for (down, full, node, target, is_only_step, expected) in [
+        (&[2][..], None, 2, Kafka, false, None),
+        (&[2], Some(4), 2, Kafka, false, None),
+        (&[], Some(2), 2, Kafka, true, Some("disk_full")),
+        (&[], Some(2), 2, Ottla, true, Some("disk_full")),
+        (&[4, 5], None, 4, Kafka, true, None),
+        (&[4, 5], None, 4, Kafka, false, Some("node_unreachable")),
+        (&[2, 4], None, 2, Kafka, true, None),
+        (&[2, 3], None, 2, Kafka, true, Some("node_unreachable")),
+        (&[2, 3], None, 2, Ottla, true, None),
+        (&[3], None, 2, Ottla, true, Some("node_unreachable")),
+    ] {
+        let mut inventory = cluster("Xxxbb", if target == Kafka { Ottla } else { Kafka }, "");
+        down.iter().for_each(|id: &usize| inventory.nodes[id - 1].report = Err("down".to_owned()));
+        inventory.free_bytes.extend(full.map(|id| (NodeId(id), 0)));
+        let mut found = check_restarts(&inventory, target).into_sorted();
+        lower_for_repair(&mut found, &inventory, NodeId(node), target, is_only_step);
+        let blocker = found.first().filter(|it| it.severity == Severity::Blocker);
+        assert_eq!(blocker.map(|it| it.problem), expected, "{down:?} {full:?} {node} {target}");
+        assert_eq!(problems(&found).contains(&"disk_full"), full.is_some());
+    }
+}
+
+#[test]
 fn full_disk_blocks_in_both_directions_until_its_node_is_replaced() {
     for (software, there, back) in [(Software::Kafka, 1, 0), (Software::Ottla, 0, 1)] {
         let mut inventory = cluster("Xxx", software, "");
