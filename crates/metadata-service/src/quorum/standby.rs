@@ -313,12 +313,13 @@ impl StandbyDriver {
                 exit_on_error("syncing the metadata log", disk.sync_log(now.wall));
                 let (end, committed) = (disk.image.end(), self.parts.committed_by_raft);
                 if end < committed {
-                    tracing::error!(
-                        %end,
-                        %committed,
-                        "committed metadata is lost, because Kafka was started on most controllers without \
-                         `ottla migrate back`; repeat the last changes of topics, configs and ACLs"
-                    );
+                    // This node may have applied the lost records, which only a restart undoes.
+                    self.has_failed = true;
+                    self.parts.node.report_fatal(format!(
+                        "committed metadata from offset {end} to {committed} is lost, because Kafka was started on most \
+                         controllers without `ottla migrate back`; start this node again, and repeat the last changes of \
+                         topics, configs and ACLs"
+                    ));
                 } else {
                     tracing::info!(%end, "truncated uncommitted batches from the metadata log");
                 }

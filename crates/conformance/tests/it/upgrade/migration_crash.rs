@@ -56,22 +56,60 @@ fn kafka_refuses_a_crashed_voter_until_ottla_has_shut_down_cleanly() -> Result<(
     wait_for_commit(second, committed).map(drop)
 }
 
+#[test]
+fn controller_exits_once_if_kafka_has_lost_committed_records() -> Result<()> {
+    ensure_java!();
+    let options = NodeOptions::default().with_property("process.roles", "controller");
+    let mut nodes = Node::prepare_quorum(3, &options)?;
+    for node in &mut nodes {
+        node.format(NodeKind::Ottla)?;
+        node.start_as(NodeKind::Ottla)?;
+    }
+    let segment =
+        |node: &Node| node.data_dir().join("__cluster_metadata-0/00000000000000000000.log");
+    let size = |node: &Node| segment(node).metadata().map_or(0, |it| it.len());
+    wait_until("a commit", TIMEOUT, || nodes.iter().all(|node| 0 < size(node)))?;
+    let kept = size(&nodes[0]).max(size(&nodes[1]));
+    wait_until("another commit", TIMEOUT, || nodes.iter().all(|node| kept < size(node)))?;
+    let (majority, [third]) = nodes.split_at_mut(2) else { unreachable!() };
+    // A follower's metadata log lacks the last commits, if they were only in its write-ahead log.
+    for node in &mut *majority {
+        node.kill9()?;
+        std::fs::File::options().write(true).open(segment(node))?.set_len(kept)?;
+    }
+    // Kafka would fetch the missing records from a leader.
+    third.kill9()?;
+    third.start_as(NodeKind::Ottla)?;
+    for node in majority {
+        node.start_as(NodeKind::Kafka)?;
+    }
+    wait_until("the controller to exit", TIMEOUT, || {
+        third.process().is_ok_and(|it| it.exit_status().is_some())
+    })
+    .with_context(|| third.output_tail())?;
+    ensure!(third.output_tail().contains("is lost, because Kafka"), "{}", third.output_tail());
+    third.kill9()?;
+    third.start_as(NodeKind::Ottla)?;
+    wait_for_standby(third, "the standby to catch up", true)
+}
+
 /// `ottla migrate` would otherwise stop a Kafka voter that the standby cannot replace.
 fn check_stalled_standby_names_no_controller(standby: &Node) -> Result<()> {
+    wait_for_standby(standby, "the standby to catch up", true)?;
+    let hang = HungDisk::start(standby.pid()?, &standby.data_dir(), &DiskCall::ALL)?;
+    wait_for_standby(standby, "the standby to report its stall", false)?;
+    hang.end()?;
+    wait_for_standby(standby, "the standby to recover", true)
+}
+
+fn wait_for_standby(standby: &Node, what: &str, is_caught_up: bool) -> Result<()> {
     let names_controller = || -> Result<bool> {
         let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
         let response: DescribeClusterResponse = RawClient::connect(standby.controller_address())?
             .call(ApiKey::DescribeCluster, 1, &request)?;
         Ok(0 <= response.controller_id)
     };
-    let wait = |what, expected: bool| {
-        wait_until(what, TIMEOUT, || names_controller().ok() == Some(expected))
-    };
-    wait("the standby to catch up", true)?;
-    let hang = HungDisk::start(standby.pid()?, &standby.data_dir(), &DiskCall::ALL)?;
-    wait("the standby to report its stall", false)?;
-    hang.end()?;
-    wait("the standby to recover", true)
+    wait_until(what, TIMEOUT, || names_controller().ok() == Some(is_caught_up))
 }
 
 fn metadata_log_end(node: &Node) -> Result<u64> {
