@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
 use ottla_testkit::{
     Node, NodeKind, NodeOptions, ottla_binary, peers_dir, report_skip, run_with_timeout,
@@ -59,11 +59,23 @@ fn users_can_do_only_what_they_are_authorized_to() -> Result<()> {
 }
 
 #[test]
-fn main_views_work_against_kafka_and_show_a_canary() -> Result<()> {
+fn main_views_work_against_kafka() -> Result<()> {
     ensure_java!();
     let kafka = Node::start(NodeKind::Kafka, NodeOptions::default())?;
-    run_test_file("kafka", &[("KAFKA_BOOTSTRAP", kafka.bootstrap())])?;
-    let options = NodeOptions::default().with_property("node.id", "2");
-    let canary = Node::start_broker(NodeKind::Ottla, &kafka, options)?;
-    run_test_file("mixed", &[("OTTLA_BOOTSTRAP", canary.bootstrap())])
+    run_test_file("kafka", &[("KAFKA_BOOTSTRAP", kafka.bootstrap())])
+}
+
+#[test]
+fn overview_shows_a_mixed_cluster() -> Result<()> {
+    ensure_java!();
+    let mut nodes = Node::prepare_quorum(3, &NodeOptions::default())?;
+    nodes.iter().try_for_each(|node| node.format(NodeKind::Ottla))?;
+    // Neither node responds without the other.
+    std::thread::scope(|scope| {
+        let start = |node| scope.spawn(|| Node::start_as(node, NodeKind::Ottla));
+        let threads = Vec::from_iter(nodes[1..].iter_mut().map(start));
+        threads.into_iter().try_for_each(|it| it.join().ok().context("a panic")?.map(drop))
+    })?;
+    nodes[0].start_as(NodeKind::Kafka)?;
+    run_test_file("mixed", &[("OTTLA_BOOTSTRAP", nodes[1].bootstrap())])
 }

@@ -4,9 +4,11 @@ use std::net::{TcpListener, TcpStream};
 
 use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
+use ottla_protocol::{ApiKey, FetchRequest, FetchResponse};
 use ottla_testkit::{
     Node, NodeKind, NodeOptions, TempDir, free_port, responds_to_api_versions, wait_until,
 };
+use ottla_types::ErrorCode;
 
 use super::certificates::{can_connect_over_tls, store_path};
 use super::*;
@@ -193,6 +195,26 @@ fn a_controller_listener_that_does_not_start_early_waits_for_the_acls() -> Resul
     ensure!(!responds(), "the listener opened without a quorum");
     nodes[1].start_as(NodeKind::under_test())?;
     wait_until("the listener to open", TIMEOUT, responds)
+}
+
+/// Kafka's raft client exits on an authorization error.
+#[test]
+fn ottla_controller_without_acls_gives_a_fetch_a_retriable_error() -> Result<()> {
+    let options =
+        NodeOptions::default().with_property("process.roles", "controller").with_property(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        );
+    let mut nodes = Node::prepare_quorum(2, &options)?;
+    nodes[0].format(NodeKind::Ottla)?;
+    nodes[0].start_as(NodeKind::Ottla)?;
+    let response: FetchResponse = RawClient::connect(nodes[0].controller_address())?.call(
+        ApiKey::Fetch,
+        17,
+        &FetchRequest::default(),
+    )?;
+    assert_eq!(response.error_code, ErrorCode::BrokerNotAvailable.code());
+    Ok(())
 }
 
 #[test]

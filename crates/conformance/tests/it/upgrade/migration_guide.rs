@@ -56,6 +56,13 @@ fn guide_takes_kafka_to_ottla_and_back() -> Result<()> {
         shell.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH")?));
         let mut typed = Process::start(&mut shell, &dir.join(format!("log-{}", transcript.len())))?;
         while let Some(request) = operator.next_request(&mut typed)? {
+            if started.len() == 4 && request.1.is_none() {
+                let doctor = || operator.nodes.try_ottla("doctor").map(|it| it.stdout);
+                wait_until("the doctor's warning", TIMEOUT, || {
+                    doctor().is_ok_and(|it| it.contains("it is a mixed quorum"))
+                })
+                .with_context(|| format!("{:?}", doctor()))?;
+            }
             // The second controller is down, and the first is a standby.
             if started.len() == 4 && request.1.is_some() {
                 let mut status = String::new();
