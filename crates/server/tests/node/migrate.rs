@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Node, NodeOptions, Process, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, Process, wait_until};
 
 use crate::support::{
     check_failure, command, formatted_node, run_json, run_ok, run_ottla, running_node,
@@ -102,4 +102,33 @@ fn hook_outlives_an_interrupted_command_and_holds_the_lock() -> Result<()> {
     fails_with("locked", &["--command", "true"], "has locked")?;
     std::fs::write(node.dir().join("go"), "")?;
     wait_until("the hook to finish", TIMEOUT, || node.dir().join("finished").exists())
+}
+
+#[test]
+fn brokers_that_are_down_together_are_replaced_one_by_one() -> Result<()> {
+    let controller = running_node(NodeOptions::default())?;
+    let mut brokers = Vec::new();
+    for id in ["2", "3"] {
+        let options = NodeOptions::default().with_property("node.id", id);
+        let mut broker = Node::start_broker(NodeKind::Ottla, &controller, options)?;
+        broker.stop()?;
+        brokers.push((id, broker));
+    }
+    for ((id, broker), expected) in
+        brokers.iter_mut().zip(["node 3 was down too", "on 3 of 3 nodes"])
+    {
+        let hook = ["--command", "touch hook-$OTTLA_NODE_ID"];
+        let arguments = ["-b", controller.bootstrap(), "migrate", "run", "--yes", "--node", id];
+        let mut run = command(&[&arguments[..], &hook].concat());
+        let mut run = Process::start(run.current_dir(controller.dir()), &broker.dir().join("run"))?;
+        wait_until("the hook", TIMEOUT, || controller.dir().join(format!("hook-{id}")).exists())
+            .with_context(|| run.output())?;
+        broker.start_as(NodeKind::Ottla)?;
+        ensure!(
+            run.wait(TIMEOUT)?.success() && run.output().contains(expected),
+            "{}",
+            run.output()
+        );
+    }
+    Ok(())
 }

@@ -8,7 +8,7 @@ use ottla_protocol::DescribeClusterRequest;
 use ottla_types::NodeId;
 
 use super::hook::Hook;
-use super::inventory::{Inventory, Software, Surveyor};
+use super::inventory::{Inventory, Software, SurveyedNode, Surveyor};
 use super::obstacles::{self, Obstacle, Severity};
 use super::state::{PendingStep, State};
 use super::{ReplaceArgs, plan, status};
@@ -92,6 +92,10 @@ impl Migration<'_> {
                 .info(format!("[{number}/{total}] starting {target} on node {id} ({roles})"));
             self.replace(&node).await?;
         }
+        let is_also_down = |it: &&SurveyedNode| it.report.is_err() && Some(it.node.id.0) != down;
+        if let Some(other) = inventory.nodes.iter().find(is_also_down).filter(|_| 0 < total) {
+            return self.finish_without_settling(&nodes, other.node.id).await;
+        }
         if 0 < total || self.state.pending.is_some() {
             self.wait_until_settled(&nodes).await?;
             if let Err(error) = self.surveyor.admin.elect_leaders(Election::Preferred, None).await {
@@ -110,6 +114,24 @@ impl Migration<'_> {
             }
             _ => Ok(inventory),
         }
+    }
+
+    /// Completes the step of one of several nodes that were down, because the cluster cannot settle without the others.
+    async fn finish_without_settling(
+        &mut self,
+        nodes: &[ClusterNode],
+        other: NodeId,
+    ) -> Result<Inventory, Failure> {
+        let inventory = self.surveyor.query_all(nodes).await?;
+        self.complete_step(&inventory)?;
+        self.terminal.warn(format!("node {other} was down too; start it, or pass --node {other}"));
+        Ok(inventory)
+    }
+
+    fn complete_step(&mut self, inventory: &Inventory) -> Result<(), Failure> {
+        self.state.record(inventory);
+        self.state.pending = None;
+        self.state.write(&self.args.state.state)
     }
 
     /// Lists the nodes, and the one to replace without waiting, because the cluster cannot settle as it is. That is the node
@@ -280,8 +302,8 @@ impl Migration<'_> {
                     .to_owned()
             }
             Software::Kafka => format!(
-                "See the node's log. If Kafka refuses the directories because Ottla has crashed, first use `ottla migrate \
-                 run --node {id}`. Then run the same command to resume."
+                "See the node's log, and check the free space of its log.dirs and metadata.log.dir. If Kafka refuses the \
+                 directories because Ottla has crashed, first use `ottla migrate run --node {id}`. Then run the same command to resume."
             ),
         };
         self.waiter.poll_until_ok(runs_target).await.map_err(|failure| failure.with_hint(hint))
@@ -322,9 +344,7 @@ impl Migration<'_> {
             return Err(Failure::new(Exit::Conflict, "the quorum's voters have changed")
                 .with_hint("No further nodes were restarted. Run the same command again."));
         }
-        self.state.record(&inventory);
-        self.state.pending = None;
-        self.state.write(&self.args.state.state).map(|()| inventory)
+        self.complete_step(&inventory).map(|()| inventory)
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) const MIXED_QUORUM_ADVICE: &str = "A standby does not vote, so the qu
     controllers, only the standby may stop. Finish with `ottla migrate run` or `ottla migrate back`.";
 pub(crate) const LEADERLESS_ADVICE: &str = "During a migration, a majority of all voters must be running the same \
     software. Start each stopped controller as it was; `ottla migrate status` says how that was. To start it as Ottla \
-    instead, use `ottla migrate run --node ID`.";
+    instead, use `ottla migrate run --node ID`. Both need the migration's state file.";
 
 /// The key of the API between Ottla's controllers.
 const OTTLA_CONTROLLER_API: i16 = 20_000;
