@@ -17,6 +17,8 @@ use crate::tls_and_sasl::{PLAIN, SCRAM, client_settings, cluster_node_options};
 /// The limit for a pause of writes, and for the time without a controller on the way to Ottla, in a round
 /// without faults.
 const MAX_PAUSE_MS: u64 = 3_000;
+/// Every record passes through five applications. At 100 per second, the pauses on 2 cores are mostly waits for a CPU.
+const RECORDS_PER_SECOND: u32 = 30;
 const HOOK: &str = "sh node.sh stop && sh node.sh $OTTLA_TARGET";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +125,9 @@ fn check_migration(nodes: UpgradeCluster, faults: &[Fault], is_tiered: bool) -> 
     }
     // The first writes wait for the start of all clients.
     take_pauses(&mut workload)?;
+    if faults.contains(&Fault::None) {
+        restart_kafka_brokers(&mut operator, &mut workload)?;
+    }
     let mut long_pauses = Vec::new();
     for &fault in faults {
         // If a topic's deletion coincides with a leader election, Kafka's share coordinator blocks its broker's metadata
@@ -160,6 +165,24 @@ fn check_migration(nodes: UpgradeCluster, faults: &[Fault], is_tiered: bool) -> 
     eprintln!("{state}");
     ensure!(state["others"]["denials"] != 0, "{state}");
     ensure!(long_pauses.is_empty(), "pauses above {MAX_PAUSE_MS} ms: {long_pauses:#?}");
+    Ok(())
+}
+
+/// Reports the pauses that Kafka has without Ottla, when each broker is restarted and gets its partitions back.
+fn restart_kafka_brokers(operator: &mut Operator, workload: &mut Workload) -> Result<()> {
+    workload.call(json!({"do": "steady.churnTopics", "enabled": false}))?;
+    let last = operator.nodes.all.len();
+    for id in last - 2..=last {
+        operator.execute((id, None))?;
+        operator.execute((id, Some(NodeKind::Kafka)))?;
+        check_health_report(operator)?;
+        operator.nodes.ottla("partition elect")?;
+        workload.wait_for_progress(&operator.nodes)?;
+    }
+    let (writes, metadata) = take_pauses(workload)?;
+    eprintln!(
+        "to Kafka from Kafka: no write for {writes} ms, no metadata change for {metadata} ms"
+    );
     Ok(())
 }
 
@@ -208,7 +231,7 @@ fn start_workload(nodes: &UpgradeCluster) -> Result<Workload> {
         config["bootstrap.servers"] = Vec::from_iter(brokers).join(",").into();
         config
     };
-    let mut workload = Workload::start_with(nodes, 100, &groups, client_of("app"))?;
+    let mut workload = Workload::start_with(nodes, RECORDS_PER_SECOND, &groups, client_of("app"))?;
     let intruder = json!({"config": client_of("intruder")});
     workload.call(json!({"do": "steady.intrude", "topic": "numbers", "intruder": intruder}))?;
     workload.call(json!({"do": "steady.probe"}))?;
