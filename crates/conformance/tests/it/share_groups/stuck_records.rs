@@ -28,7 +28,10 @@ impl Fixture {
             .map(String::from),
         );
         let cluster = Cluster::start(3, &Vec::from_iter(settings.iter().map(String::as_str)))?;
-        run_kafka_script(&cluster, "features", "upgrade --feature share.version=2")?;
+        // As in Kafka, an upgrade is rejected until every controller has registered, which may be after it is ready.
+        let upgrade =
+            || run_kafka_script(&cluster, "features", "upgrade --feature share.version=2");
+        wait_until("the upgrade", TIMEOUT, || upgrade().is_ok()).or_else(|_| upgrade())?;
         run_kafka_script(
             &cluster,
             "topics",
