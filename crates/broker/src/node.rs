@@ -13,7 +13,7 @@ use ottla_node_context::{BrokerPhase, Clock, ListenerSecurityError, NodeContext,
 use ottla_partitions::{HousekeepingTask, MoverThread, OpenedDirectory};
 use ottla_telemetry::{self as telemetry, BoundHttpPort, HttpError, HttpServer};
 use ottla_tiering::{OpenError as TieringError, RemoteStore};
-use ottla_types::IncarnationId;
+use ottla_types::{BoxFuture, IncarnationId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -200,6 +200,11 @@ impl Node {
     /// # Errors
     /// Fails if the node cannot start; nothing is left running.
     pub async fn start(options: StartOptions) -> Result<Self, StartError> {
+        Self::start_components(options)
+    }
+
+    /// Not `async`, so that it is compiled here instead of in each crate that starts a node.
+    fn start_components(options: StartOptions) -> Result<Self, StartError> {
         let clock = Clock::start();
         let Loaded { settings, config, .. } = options.loaded;
         let FoundDirectories { mut usable, failed } = storage::find_directories(&config)?;
@@ -407,7 +412,12 @@ impl Node {
 
     /// Shuts down: performs a controlled shutdown, completes in-flight requests, syncs and closes the logs, and writes
     /// the clean-shutdown markers. Returns false if one of these writes failed; the log has the cause.
-    pub async fn shutdown(self, timeout: Duration) -> bool {
+    pub fn shutdown(self, timeout: Duration) -> BoxFuture<'static, bool> {
+        Box::pin(self.stop_components(timeout))
+    }
+
+    /// An `async move` block would not capture the fields that it does not use, and so stop the control plane too early.
+    async fn stop_components(self, timeout: Duration) -> bool {
         let NodeComponents { node, controllers, quorum, replicas, coordinators, .. } =
             &**self.parts;
         let epoch = node.registration.epoch();

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser};
 use ottla_client::Admin;
-use ottla_types::Secret;
+use ottla_types::{LocalBoxFuture, Secret};
 use serde::Serialize;
 
 use crate::args::ConnectionArgs;
@@ -185,37 +185,54 @@ impl EmbeddedCommand {
     }
 
     /// Runs the command. `password` is what `ottla user` would read from standard input.
-    pub async fn run(self, admin: Admin, password: Option<Secret>, output: SharedOutput) -> Exit {
-        let (connection, terminal) = (&ConnectionArgs::with_admin(admin), Terminal::embedded());
-        let run = async {
-            let result = match self.command {
-                ClientCommand::Acl(it) => Box::pin(acl::run(it, connection, terminal)).await,
-                ClientCommand::Broker(it) => Box::pin(broker::run(it, connection, terminal)).await,
-                ClientCommand::Cluster(it) => {
-                    Box::pin(cluster::run(it, connection, terminal)).await
-                }
-                ClientCommand::Config(it) => {
-                    let no_check =
-                        |_: &_| Err(Failure::usage("a node's files cannot be checked here"));
-                    Box::pin(config::run(it, connection, terminal, no_check)).await
-                }
-                ClientCommand::Group(it) => Box::pin(group::run(it, connection, terminal)).await,
-                ClientCommand::Partition(it) => {
-                    Box::pin(partition::run(it, connection, terminal)).await
-                }
-                ClientCommand::Quorum(it) => Box::pin(quorum::run(it, connection, terminal)).await,
-                ClientCommand::Quota(it) => Box::pin(quota::run(it, connection, terminal)).await,
-                ClientCommand::Tier(it) => Box::pin(tier::run(it, connection, terminal)).await,
-                ClientCommand::Topic(it) => Box::pin(topic::run(it, connection, terminal)).await,
-                ClientCommand::Txn(it) => Box::pin(txn::run(it, connection, terminal)).await,
-                ClientCommand::User(it) => Box::pin(user::run(it, connection, terminal)).await,
+    pub fn run(
+        self,
+        admin: Admin,
+        password: Option<Secret>,
+        output: SharedOutput,
+    ) -> LocalBoxFuture<'static, Exit> {
+        Box::pin(async move {
+            let (connection, terminal) = (&ConnectionArgs::with_admin(admin), Terminal::embedded());
+            let run = async {
+                let result = match self.command {
+                    ClientCommand::Acl(it) => Box::pin(acl::run(it, connection, terminal)).await,
+                    ClientCommand::Broker(it) => {
+                        Box::pin(broker::run(it, connection, terminal)).await
+                    }
+                    ClientCommand::Cluster(it) => {
+                        Box::pin(cluster::run(it, connection, terminal)).await
+                    }
+                    ClientCommand::Config(it) => {
+                        let no_check =
+                            |_: &_| Err(Failure::usage("a node's files cannot be checked here"));
+                        Box::pin(config::run(it, connection, terminal, no_check)).await
+                    }
+                    ClientCommand::Group(it) => {
+                        Box::pin(group::run(it, connection, terminal)).await
+                    }
+                    ClientCommand::Partition(it) => {
+                        Box::pin(partition::run(it, connection, terminal)).await
+                    }
+                    ClientCommand::Quorum(it) => {
+                        Box::pin(quorum::run(it, connection, terminal)).await
+                    }
+                    ClientCommand::Quota(it) => {
+                        Box::pin(quota::run(it, connection, terminal)).await
+                    }
+                    ClientCommand::Tier(it) => Box::pin(tier::run(it, connection, terminal)).await,
+                    ClientCommand::Topic(it) => {
+                        Box::pin(topic::run(it, connection, terminal)).await
+                    }
+                    ClientCommand::Txn(it) => Box::pin(txn::run(it, connection, terminal)).await,
+                    ClientCommand::User(it) => Box::pin(user::run(it, connection, terminal)).await,
+                };
+                result.unwrap_or_else(|failure| {
+                    terminal.report_failure(&failure);
+                    failure.exit
+                })
             };
-            result.unwrap_or_else(|failure| {
-                terminal.report_failure(&failure);
-                failure.exit
-            })
-        };
-        STREAMS.scope((output, password), run).await
+            STREAMS.scope((output, password), run).await
+        })
     }
 }
 

@@ -21,6 +21,7 @@ use crate::commands::quota::QuotaCommand;
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::terminal::Terminal;
+use ottla_types::LocalBoxFuture;
 
 /// Commands that the `ottla` binary executes itself, because they need broker code that this crate does not link.
 #[derive(Clone, Debug)]
@@ -219,15 +220,17 @@ fn restore_properties(arguments: &[OsString], properties: &mut Vec<String>) {
 }
 
 /// Runs a command for which [`Cli::binary_command`] is `None`; reports its failure on stderr.
-pub async fn run(cli: Cli, check_startup: StartupCheck) -> Exit {
-    let terminal = cli.terminal();
-    match dispatch(cli, terminal, check_startup).await {
-        Ok(exit) => exit,
-        Err(failure) => {
-            terminal.report_failure(&failure);
-            failure.exit
+pub fn run(cli: Cli, check_startup: StartupCheck) -> LocalBoxFuture<'static, Exit> {
+    Box::pin(async move {
+        let terminal = cli.terminal();
+        match dispatch(cli, terminal, check_startup).await {
+            Ok(exit) => exit,
+            Err(failure) => {
+                terminal.report_failure(&failure);
+                failure.exit
+            }
         }
-    }
+    })
 }
 
 async fn dispatch(

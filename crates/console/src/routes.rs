@@ -9,6 +9,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::any;
 use ottla_config::ConsoleMode;
+use ottla_types::BoxFuture;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -64,8 +65,8 @@ pub fn routes(settings: Settings) -> Router {
 ///
 /// # Errors
 /// Fails if the listener does.
-pub async fn serve(listener: TcpListener, settings: Settings) -> io::Result<()> {
-    axum::serve(listener, routes(settings)).await
+pub fn serve(listener: TcpListener, settings: Settings) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(async move { axum::serve(listener, routes(settings)).await })
 }
 
 async fn handle(State(console): State<Arc<Console>>, request: Request) -> Response {

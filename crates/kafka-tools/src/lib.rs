@@ -28,6 +28,8 @@ mod tools;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
+use ottla_types::LocalBoxFuture;
+
 use early_exit::{EarlyExit, ToolResult};
 use joptsimple::{OptionSpec, Options};
 use output::{print_error, print_line};
@@ -195,19 +197,27 @@ impl Tool {
     }
 
     /// Runs the tool and returns its exit code. `arguments` excludes the program name.
-    pub async fn run(self, arguments: Vec<OsString>, disk: &dyn StorageFormatter) -> u8 {
-        let arguments: Vec<String> =
-            arguments.into_iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
-        let (options, result) = tools::run(self, &arguments, disk).await;
-        report_exit(options, result)
+    pub fn run(
+        self,
+        arguments: Vec<OsString>,
+        disk: &dyn StorageFormatter,
+    ) -> LocalBoxFuture<'_, u8> {
+        Box::pin(async move {
+            let arguments: Vec<String> =
+                arguments.into_iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
+            let (options, result) = tools::run(self, &arguments, disk).await;
+            report_exit(options, result)
+        })
     }
 }
 
 impl PerfTool {
     /// Runs the tool and returns its exit code. Unlike [`Tool::run`], it needs no [`StorageFormatter`].
-    pub async fn run(self, arguments: &[String]) -> u8 {
-        let (options, result) = tools::run_perf_tool(self, arguments).await;
-        report_exit(options, result)
+    pub fn run(self, arguments: &[String]) -> LocalBoxFuture<'_, u8> {
+        Box::pin(async move {
+            let (options, result) = tools::run_perf_tool(self, arguments).await;
+            report_exit(options, result)
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::{Admin, AlterOp, Client, ClientError, ClientOptions, OffsetSpec, Settings};
+use ottla_types::LocalBoxFuture;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
@@ -90,6 +91,25 @@ impl RunOptions {
 /// # Errors
 /// Fails if the load cannot start. Later failures are reported in the summary.
 pub async fn run(
+    plan: Plan,
+    options: RunOptions,
+    interrupt: impl Future<Output = ()>,
+    mut on_event: impl FnMut(Event<'_>),
+) -> Result<Summary, LoadError> {
+    run_boxed(plan, options, Box::pin(interrupt), &mut on_event).await
+}
+
+/// Keeps the load generator in this crate, which is optimized for speed, while its callers are not.
+fn run_boxed<'a>(
+    plan: Plan,
+    options: RunOptions,
+    interrupt: LocalBoxFuture<'a, ()>,
+    on_event: &'a mut dyn FnMut(Event<'_>),
+) -> LocalBoxFuture<'a, Result<Summary, LoadError>> {
+    Box::pin(run_plan(plan, options, interrupt, on_event))
+}
+
+async fn run_plan(
     plan: Plan,
     options: RunOptions,
     interrupt: impl Future<Output = ()>,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ottla_client::{ClientError, Connection};
 use ottla_protocol::api_versions_response::ApiVersion;
 use ottla_protocol::{AllocateProducerIdsRequest, EnvelopeRequest};
-use ottla_types::{ErrorCode, NodeId};
+use ottla_types::{BoxFuture, ErrorCode, NodeId};
 
 use crate::{ControllerView, Downgrade, Link, LinkTimeouts, NodeContext, send_downgraded};
 
@@ -145,27 +145,32 @@ impl Forwarder {
     }
 
     /// Returns the quorum leader and a connection to it.
-    async fn connect_to_leader(&self) -> Result<(NodeId, Connection), ForwardError> {
-        let Inner { node, controllers, link, api_versions, .. } = &*self.0;
-        let leader = tokio::time::timeout(LEADER_WAIT_TIMEOUT, controllers.wait_for_leader()).await;
-        let leader = leader.map_err(|_| ForwardError::NoController)?;
-        let address = controllers.address(node, leader).ok_or(ForwardError::NoController)?;
-        let mut link = link.lock().await;
-        let is_open = link.is_open_to(&address);
-        let network = node.config.load().network.clone();
-        let timeouts =
-            LinkTimeouts { connect: network.setup_timeout, request: network.controller_timeout };
-        let outgoing = node.outgoing.load_full();
-        let opened = tokio::select! {
-            opened = link.connect(&address, timeouts, &outgoing.controllers) => opened,
-            () = controllers.wait_for_other_leader(leader) => return Err(ForwardError::NoController),
-        };
-        let connection = opened.inspect_err(|_| controllers.forget_address(leader))?;
-        if !is_open {
-            api_versions.store(Some(Arc::new(connection.api_versions().api_keys.clone())));
-        }
-        *self.0.leader.lock() = Some(leader);
-        Ok((leader, connection))
+    fn connect_to_leader(&self) -> BoxFuture<'_, Result<(NodeId, Connection), ForwardError>> {
+        Box::pin(async move {
+            let Inner { node, controllers, link, api_versions, .. } = &*self.0;
+            let leader =
+                tokio::time::timeout(LEADER_WAIT_TIMEOUT, controllers.wait_for_leader()).await;
+            let leader = leader.map_err(|_| ForwardError::NoController)?;
+            let address = controllers.address(node, leader).ok_or(ForwardError::NoController)?;
+            let mut link = link.lock().await;
+            let is_open = link.is_open_to(&address);
+            let network = node.config.load().network.clone();
+            let timeouts = LinkTimeouts {
+                connect: network.setup_timeout,
+                request: network.controller_timeout,
+            };
+            let outgoing = node.outgoing.load_full();
+            let opened = tokio::select! {
+                opened = link.connect(&address, timeouts, &outgoing.controllers) => opened,
+                () = controllers.wait_for_other_leader(leader) => return Err(ForwardError::NoController),
+            };
+            let connection = opened.inspect_err(|_| controllers.forget_address(leader))?;
+            if !is_open {
+                api_versions.store(Some(Arc::new(connection.api_versions().api_keys.clone())));
+            }
+            *self.0.leader.lock() = Some(leader);
+            Ok((leader, connection))
+        })
     }
 
     /// Waits briefly for this broker to apply the committed metadata, so that a client's next request to it sees the

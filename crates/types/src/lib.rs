@@ -13,6 +13,7 @@ mod causes;
 mod coordinator;
 mod error_code;
 mod error_origin;
+mod future;
 mod hash;
 mod number;
 mod secret;
@@ -26,6 +27,7 @@ pub use causes::format_with_causes;
 pub use coordinator::{AppendFailure, AppendId, Now, Token};
 pub use error_code::ErrorCode;
 pub use error_origin::ErrorOrigin;
+pub use future::{BoxFuture, LocalBoxFuture};
 pub use hash::{java_string_hash, murmur2};
 pub use number::{
     BrokerEpoch, Generation, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex,
