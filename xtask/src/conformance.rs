@@ -1,12 +1,12 @@
 //! `cargo xtask conformance` and `cargo xtask fuzz`: runs of configurable length with third-party clients and malformed
 //! input.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, ensure};
 
-use crate::peers::{self, Peer, PeerStatus};
-use crate::summary::Summary;
-use crate::test::{self, BuildArtifacts, TestProgram};
-use crate::workspace::{self, Workspace};
+use crate::build::Variant;
+use crate::test::suites::{self, SUITES};
+use crate::test::{MissingPeers, Session, TestCase};
+use crate::{peers, workspace};
 
 /// Options of `cargo xtask conformance`.
 #[derive(clap::Args)]
@@ -14,7 +14,7 @@ pub(crate) struct Arguments {
     /// Run only this peer's tests: `java`, `kcat`, a language from the client matrix, or an application.
     #[arg(long)]
     peer: Option<String>,
-    /// Run only test programs whose name contains this, for example `groups`. `applications` fetches and runs
+    /// Run only test modules whose name contains this, for example `groups`. `applications` fetches and runs
     /// Azurite, Debezium, Flink, Quix Streams, SeaweedFS, Spark and Spring, which are otherwise left out.
     #[arg(long)]
     only: Option<String>,
@@ -47,29 +47,44 @@ pub(crate) struct FuzzArguments {
 }
 
 /// The environment variable that selects the broker under test.
-const TARGET_VARIABLE: &str = "OTTLA_CONFORMANCE_TARGET";
+pub(crate) const TARGET_VARIABLE: &str = "OTTLA_CONFORMANCE_TARGET";
 
 type Environment = Vec<(&'static str, String)>;
-
-/// Returns the environment variable that makes the tests run against three nodes.
-pub(crate) fn cluster_env_var() -> (&'static str, String) {
-    (TARGET_VARIABLE, "cluster".to_string())
-}
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let applications = selected_applications(arguments);
     if !applications.is_empty() {
         return run_applications(arguments, &applications);
     }
+
+    let workspace = workspace::load()?;
     if let Some(name) = &arguments.peer {
-        peers::require(&workspace::load()?, name)?;
+        peers::require(&workspace, name)?;
     }
-    let setup = TestSetup::new(&["conformance"])?;
-    let mut summary = Summary::default();
-    setup.run(&mut summary, &environment(arguments), "", |p| {
-        p.package == "conformance" && !p.is_application() && is_selected(arguments, &p.name)
+
+    let mut session = Session::new(&workspace);
+    if !peers::is_ci() {
+        session.missing_peers = MissingPeers::Skip;
+    }
+    let suites = SUITES.iter().filter(|suite| {
+        suite.patterns.iter().any(|pattern| {
+            suites::matches("conformance", pattern) && is_selected(arguments, pattern)
+        })
     });
-    setup.print_and_check_summary(&summary)
+    session.fetch_peers(suites.flat_map(|suite| suite.peers).copied().collect())?;
+
+    run_selected(session, &["conformance"], &environment(arguments), |case| {
+        !suites::is_application(&case.id) && is_selected(arguments, selectable_module(case))
+    })
+}
+
+/// The name that `--only` and `--peer` match: the top module, except that the migration's modules stand alone.
+fn selectable_module(case: &TestCase) -> &str {
+    if case.id.starts_with("conformance upgrade::migration") {
+        case.module()
+    } else {
+        case.top_module()
+    }
 }
 
 /// Returns the peers of the applications that `--only applications` or `--peer` asks for.
@@ -79,7 +94,7 @@ fn selected_applications(arguments: &Arguments) -> Vec<&'static str> {
         // A fragment such as `--only s` must not start large downloads.
         let is_named = |only: &str| only == *name || only.starts_with("applications");
         peer.map_or_else(|| only.is_some_and(is_named), |peer| peer == *name)
-            && only.is_none_or(|only| test::application_program(name).contains(only))
+            && only.is_none_or(|only| suites::application_pattern(name).contains(only))
     };
     peers::application_names().filter(is_requested).collect()
 }
@@ -89,14 +104,12 @@ fn run_applications(arguments: &Arguments, names: &[&str]) -> Result<()> {
     let workspace = workspace::load()?;
     let broker = arguments.against_kafka.then_some(&"java");
     names.iter().chain(broker).try_for_each(|name| peers::require(&workspace, name))?;
-    let artifacts = test::build(&workspace, &["conformance"])?;
-    let (mut summary, environment) = (Summary::default(), environment(arguments));
-    for program in names.iter().map(|name| test::application_program(name)) {
-        let is_chosen = |it: &TestProgram| it.name == program;
-        test::run_programs(&workspace, &artifacts, &mut summary, &environment, "", is_chosen);
-    }
-    println!("\n{}", summary.render());
-    check_summary(&summary)
+
+    let mut session = Session::new(&workspace);
+    session.jobs = 1;
+    run_selected(session, &["conformance"], &environment(arguments), |case| {
+        names.iter().any(|name| suites::matches(&suites::application_pattern(name), &case.id))
+    })
 }
 
 /// Fuzzes a node over a socket, and every decoder directly.
@@ -108,25 +121,18 @@ pub(crate) fn fuzz(arguments: &FuzzArguments) -> Result<()> {
     if let Some(seed) = arguments.seed {
         environment.push(("OTTLA_SEED", seed.to_string()));
     }
-    let setup = TestSetup::new(&[
-        "conformance",
-        "protocol",
-        "record",
-        "log",
-        "metadata",
-        "group",
-        "txn",
-        "share",
-    ])?;
-    let mut summary = Summary::default();
-    if 0 < arguments.frames {
-        setup.run(&mut summary, &environment, "", |p| p.name.ends_with(" hostile"));
-    }
-    if 0 < arguments.cases {
-        // Run only the tests with `corrupt` in their name; the others interpret `OTTLA_CASES` differently.
-        setup.run(&mut summary, &environment, "corrupt", |p| p.name.ends_with(" generated"));
-    }
-    setup.print_and_check_summary(&summary)
+
+    let workspace = workspace::load()?;
+    let crates = ["conformance", "protocol", "record", "log", "metadata", "group", "txn", "share"];
+    let mut session = Session::new(&workspace);
+    session.variant = Variant::Optimized;
+    run_selected(session, &crates, &environment, |case| {
+        // The other generated tests interpret `OTTLA_CASES` differently.
+        let is_decoder_test =
+            case.top_module().ends_with(" generated") && case.id.contains("corrupt");
+        let is_node_test = case.top_module() == "conformance hostile";
+        (is_decoder_test && arguments.cases > 0) || (is_node_test && arguments.frames > 0)
+    })
 }
 
 fn environment(arguments: &Arguments) -> Environment {
@@ -134,7 +140,7 @@ fn environment(arguments: &Arguments) -> Environment {
     match (arguments.against_kafka, arguments.cluster) {
         (true, true) => environment.push((TARGET_VARIABLE, "kafka-cluster".to_string())),
         (true, false) => environment.push((TARGET_VARIABLE, "kafka".to_string())),
-        (false, true) => environment.push(cluster_env_var()),
+        (false, true) => environment.push((TARGET_VARIABLE, "cluster".to_string())),
         (false, false) => {}
     }
     if let Some(kills) = arguments.kills {
@@ -162,55 +168,29 @@ fn is_selected(arguments: &Arguments, program: &str) -> bool {
     matches_peer && arguments.only.as_ref().is_none_or(|only| program.contains(only.as_str()))
 }
 
-/// The status of the peers, and the compiled test programs and server.
-struct TestSetup {
-    workspace: Workspace,
-    statuses: Vec<(&'static Peer, PeerStatus)>,
-    artifacts: BuildArtifacts,
-}
+fn run_selected(
+    mut session: Session<'_>,
+    crates: &[&str],
+    environment: &Environment,
+    is_chosen: impl Fn(&TestCase) -> bool,
+) -> Result<()> {
+    let packages = crates.iter().map(|name| session.workspace.package(name));
+    let packages = packages.collect::<Result<Vec<_>>>()?;
 
-impl TestSetup {
-    fn new(packages: &[&str]) -> Result<Self> {
-        let workspace = workspace::load()?;
-        let statuses = peers::prepare_all(&workspace);
-        // A missing peer is skipped; a checksum mismatch is an error.
-        peers::check_statuses(&statuses, false)
-            .with_context(|| peers::format_status_table(&statuses))?;
-        let artifacts = test::build(&workspace, packages)?;
-        Ok(Self { workspace, statuses, artifacts })
-    }
+    let result = session.run_tests(&packages, |mut case| {
+        if !is_chosen(&case) {
+            return Vec::new();
+        }
+        case.step = case.top_module().to_owned();
+        case.environment.extend(environment.iter().map(|(name, value)| (*name, value.into())));
+        vec![case]
+    });
 
-    fn run(
-        &self,
-        summary: &mut Summary,
-        environment: &Environment,
-        test_filter: &str,
-        is_chosen: impl Fn(&TestProgram) -> bool,
-    ) {
-        let mut environment = environment.clone();
-        environment.push(peers::unreachable_env_var(&self.statuses));
-        test::run_programs(
-            &self.workspace,
-            &self.artifacts,
-            summary,
-            &environment,
-            test_filter,
-            is_chosen,
-        );
-    }
-
-    fn print_and_check_summary(&self, summary: &Summary) -> Result<()> {
-        println!("\n{}\n\n{}", peers::format_status_table(&self.statuses), summary.render());
-        check_summary(summary)
-    }
-}
-
-fn check_summary(summary: &Summary) -> Result<()> {
-    match summary.totals() {
-        (0, 0) => bail!("no test program matches the selection"),
-        (_, 0) => Ok(()),
-        (_, failed) => bail!("{failed} tests failed"),
-    }
+    let result = result.and_then(|()| {
+        ensure!(session.summary.has_tests(), "no test matches the selection");
+        Ok(())
+    });
+    session.finish(result)
 }
 
 #[cfg(test)]

@@ -29,7 +29,14 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ),
     (TOOLS, &[&["cli-support"], &["kafka-tools", "load"], &["cli"], &["console", "devcluster"]]),
     ("binary", &[&["server"]]),
-    ("development", &[&["testkit"], &["sim", "storage-sim", "conformance", "xtask"], &["benches"]]),
+    (
+        "development",
+        &[
+            &["testkit"],
+            &["sim", "storage-sim", "conformance", "xtask"],
+            &["benches", "xtask-launcher", "xtask-features"],
+        ],
+    ),
 ];
 
 const CORES: &str = "cores";
@@ -151,12 +158,15 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
 
 /// Checks the workspace and prints its layers.
 pub(crate) fn run() -> Result<()> {
-    let packages = workspace::load()?.packages;
-    let violations =
-        Vec::from_iter(packages.iter().flat_map(check).chain(unused_exceptions(&packages)));
     for (layer, tiers) in LAYERS.iter().rev() {
         println!("{layer:>12}  {}", tiers.concat().join(" "));
     }
+    check_all(&workspace::load()?.packages)
+}
+
+pub(crate) fn check_all(packages: &[Package]) -> Result<()> {
+    let violations =
+        Vec::from_iter(packages.iter().flat_map(check).chain(unused_exceptions(packages)));
     if violations.is_empty() {
         return Ok(());
     }

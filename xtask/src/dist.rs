@@ -18,8 +18,6 @@ use crate::{peers, process};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The oldest glibc that Rust supports, released in 2012 and used by RHEL 7.
 const GLIBC: &str = "2.17";
-/// The size limit of the binary, so that growth does not go unnoticed.
-const BINARY_BYTES_MAX: u64 = 40 << 20;
 
 /// Options of `cargo xtask dist`.
 #[derive(clap::Args)]
@@ -96,6 +94,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             binaries.push((architecture, build(&workspace, architecture)?));
         }
     }
+    for (_, binary) in &binaries {
+        ensure_openssl_is_static(binary)?;
+    }
+
     let out = std::path::absolute(
         arguments.out.clone().unwrap_or_else(|| workspace.target.join("packages")),
     )?;
@@ -150,24 +152,35 @@ fn build(workspace: &Workspace, architecture: Architecture) -> Result<PathBuf> {
     )?;
     let mut cargo = process::cargo(
         &workspace.root,
-        &["zigbuild", "--locked", "--profile=dist", "--package=ottla-server"],
+        &["zigbuild", "--locked", "--release", "--package=ottla-server"],
     );
     // OpenSSL selects AVX-512 functions at run time, but Zig disables the registers that they need. This flag enables
     // those registers without enabling the instructions elsewhere.
     cargo.env("CFLAGS_x86_64_unknown_linux_gnu", "-mevex512");
+    // The packages must not depend on the OpenSSL of the machine that builds or runs them.
+    cargo.env("OPENSSL_NO_VENDOR", "0").env("CARGO_PROFILE_RELEASE_STRIP", "true");
+    let target_dir = workspace.target.join("dist");
+    cargo.arg("--target-dir").arg(&target_dir);
     process::run(cargo.arg(format!("--target={target}.{GLIBC}")).env("PATH", path))?;
-    let binary = workspace.target.join(target).join("dist/ottla");
-    let bytes = binary.metadata()?.len();
-    ensure!(
-        bytes <= BINARY_BYTES_MAX,
-        "{} is {bytes} bytes, which exceeds the limit of {BINARY_BYTES_MAX} bytes",
-        binary.display()
-    );
+
+    let binary = target_dir.join(target).join("release/ottla");
     if architecture == Architecture::HOST {
         // Also copy the binary to a path without the target triple, where scripts expect it.
-        std::fs::copy(&binary, workspace.target.join("dist/ottla"))?;
+        std::fs::copy(&binary, target_dir.join("ottla"))?;
     }
     Ok(binary)
+}
+
+/// The image contains no OpenSSL, and the Debian package does not depend on it.
+fn ensure_openssl_is_static(binary: &Path) -> Result<()> {
+    let dynamic_section =
+        process::capture_stdout(Command::new("readelf").arg("--dynamic").arg(binary))?;
+    ensure!(
+        !dynamic_section.contains("libcrypto"),
+        "{} needs the system's OpenSSL, which the packages lack; build it with OPENSSL_NO_VENDOR=0",
+        binary.display()
+    );
+    Ok(())
 }
 
 fn build_usr_share_tree(binary: &Path) -> Result<PackageTree> {

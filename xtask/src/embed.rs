@@ -42,7 +42,7 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// Returns the equivalent of `--all --check`. It suffices for `cargo xtask test`, which runs the same examples as
+    /// Returns the equivalent of `--all --check`. It suffices for suite `embedding`, which runs the same examples as
     /// doc tests.
     pub(crate) fn check_all_crates() -> Self {
         Self { crates: Vec::new(), all: true, check: true }

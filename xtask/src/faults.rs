@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::process;
-use crate::workspace;
+use crate::{build, process};
 
 const COMBINED_TEST: &str = "combined::combined_faults_break_no_guarantee";
 const FIXED_COUNTS_TEST: &str = "random::random_faults_lose_nothing_and_repeat_nothing";
@@ -109,9 +108,9 @@ pub(crate) fn combined_test_command(binary: &Path, limit: Duration, record: &Pat
 }
 
 fn test_command(test: &str) -> Command {
-    let arguments =
-        ["test", "--workspace", "--test", "faults", "--", "--exact", test, "--nocapture"];
-    process::cargo(&workspace::root(), &arguments)
+    let mut command = build::integration_test_command("ottla-server", "faults");
+    command.args(["--exact", test, "--nocapture"]);
+    command
 }
 
 fn test_and_environment(

@@ -2,8 +2,7 @@
 
 use anyhow::Result;
 
-use crate::process;
-use crate::workspace;
+use crate::{build, process};
 
 /// Options of `cargo xtask healthy`.
 #[derive(clap::Args)]
@@ -18,11 +17,9 @@ pub(crate) struct Arguments {
 
 /// Runs the test, which ends by printing what the clients observed.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let workspace = workspace::load()?;
     let test = "clients::client_churn_causes_no_anomalies";
-    let cargo = ["test", "--workspace", "--test", "faults"];
-    let mut command = process::cargo(&workspace.root, &cargo);
-    command.args(["--", "--exact", test, "--nocapture"]);
+    let mut command = build::integration_test_command("ottla-server", "faults");
+    command.args(["--exact", test, "--nocapture"]);
     command.env("OTTLA_HEALTHY_SECONDS", (arguments.minutes * 60).to_string());
     command.env("OTTLA_CLIENTS", arguments.clients.to_string());
     process::run(&mut command)

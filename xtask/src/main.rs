@@ -13,6 +13,8 @@
 )]
 
 mod bench;
+mod build;
+mod ci;
 mod codegen;
 mod codestat;
 mod conformance;
@@ -22,6 +24,8 @@ mod dag;
 mod dist;
 mod embed;
 mod faults;
+mod features;
+mod git;
 mod healthy;
 mod migrate;
 mod mutants;
@@ -29,7 +33,7 @@ mod nightly;
 mod peers;
 mod power_cuts;
 mod process;
-mod run;
+mod simulator;
 mod source;
 mod summary;
 mod test;
@@ -50,10 +54,16 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Build with a fast-compiling, less optimised profile and run a combined node with its data in ./data.
-    Run(run::Arguments),
-    /// Run every check: formatting, lints, crate layering, project rules, unit tests, third-party clients, embedding.
+    /// Make a development build and run a combined node with its data in ./data.
+    Run {
+        /// Arguments for `ottla server`, for example `--override num.partitions=3`.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Check formatting, lints and project rules, and run the in-process and smoke tests, or the larger suites.
     Test(test::Arguments),
+    /// Run the suites that CI requires after `test`, and others as the time budget allows.
+    Ci(ci::Arguments),
     /// Fetch third-party clients and Apache Kafka by name, at locked versions.
     Peers(peers::Arguments),
     /// Generate Rust code from the schema tables; with --check, only verify that it is up to date.
@@ -127,7 +137,13 @@ fn main() -> std::process::ExitCode {
 
 fn execute(command: Command) -> Result<()> {
     match command {
-        Command::Run(arguments) => run::run(&arguments),
+        Command::Run { arguments } => {
+            // Only reached if this program is started without the launcher, which implements the command.
+            process::run(
+                process::cargo(&std::env::current_dir()?, &["xtask", "run", "--"]).args(arguments),
+            )
+        }
+        Command::Ci(arguments) => ci::run(&arguments),
         Command::Test(arguments) => test::run(&arguments),
         Command::Peers(arguments) => peers::run(&arguments),
         Command::Codegen { check } => codegen::run(check),
@@ -136,10 +152,8 @@ fn execute(command: Command) -> Result<()> {
         Command::Tidy => tidy::run(),
         Command::Embed(arguments) => embed::run(&arguments),
         Command::Conformance(arguments) => conformance::run(&arguments),
-        Command::Sim { arguments } => run::run_simulator("ottla-sim", "dev", &arguments),
-        Command::StorageSim { arguments } => {
-            run::run_simulator("ottla-storage-sim", "simulation", &arguments)
-        }
+        Command::Sim { arguments } => simulator::run("ottla-sim", &arguments),
+        Command::StorageSim { arguments } => simulator::run("ottla-storage-sim", &arguments),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Fuzz(arguments) => conformance::fuzz(&arguments),
         Command::Crash(arguments) => crash::run(&arguments),

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 
+use crate::build::{self, Variant};
 use crate::{peers, process, workspace};
 
 /// Options of `cargo xtask migrate`.
@@ -21,15 +22,12 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     ["java", "aiven"].into_iter().try_for_each(|peer| peers::require(&workspace, peer))?;
-    let cargo = |arguments: &[&str]| process::cargo(&workspace.root, arguments);
-    let mut tests = cargo(&["test", "--workspace", "--test", "it", "--", "upgrade::migration::"]);
-    tests.args(["--nocapture"]);
+    let mut tests = build::integration_test_command("ottla-conformance", "it");
+    tests.args(["upgrade::migration::", "--nocapture"]);
     if let Some(version) = &arguments.kafka {
         tests.env("OTTLA_UPGRADE_FROM", peers::fetch_kafka_release(&workspace, version)?);
     }
-    // Building a server test gives the binary the same features as the other tests, so nothing is compiled twice.
-    process::run(&mut cargo(&["build", "--workspace", "--test", "node"]))?;
-    tests.env("OTTLA_BIN", workspace.target.join("debug/ottla"));
+    tests.env("OTTLA_BIN", build::compile_server(&workspace, Variant::Regular)?);
     tests.env("OTTLA_PEERS", workspace::peers_dir(&workspace));
     tests.env("OTTLA_FAULTS", arguments.rounds.join(","));
     arguments

@@ -203,7 +203,7 @@ fn copy_sources(root: &Path, to: &Path) -> Result<()> {
         std::fs::create_dir_all(to.parent().context("path has no parent directory")?)?;
         // Unchanged files are not rewritten, so that cargo does not recompile them.
         if std::fs::read(&to).ok().as_ref() != Some(&content) {
-            std::fs::write(&to, content)?;
+            std::fs::copy(&from, &to)?;
         }
         copied.insert(to);
     }
@@ -227,6 +227,8 @@ fn test_command(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Co
     let mut command = process::cargo(source_copy, &["test", "--quiet", "--package", suite.package]);
     let program =
         if test == "lib" { &["--lib"][..] } else { &["--test", suite.test_target_name()] };
+    // Optimized, because a mutant is detected by the full number of random cases.
+    command.arg("--profile=simulation");
     command.args(program).env("CARGO_TARGET_DIR", dir.join("target"));
     command
 }

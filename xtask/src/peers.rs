@@ -20,7 +20,7 @@ use crate::workspace::{self, Workspace};
 /// Options of `cargo xtask peers`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Names of the peers to fetch; by default, all that `cargo xtask test` uses.
+    /// Names of the peers to fetch; by default, all that `cargo xtask test --all` uses.
     names: Vec<String>,
     /// Also install missing system packages (apt-get, as root).
     #[arg(long)]
@@ -37,7 +37,7 @@ pub(crate) struct Peer {
     description: &'static str,
     /// Programs that must be on the `PATH`, each with the Debian package that provides it.
     required_programs: &'static [(&'static str, &'static str)],
-    /// If set, an unreachable registry fails CI instead of skipping this peer's tests.
+    /// If set, an unreachable registry fails `cargo xtask peers` in CI.
     required_in_ci: bool,
     fetch: fn(&Workspace) -> Result<(), FetchError>,
 }
@@ -168,8 +168,8 @@ const PEERS: &[Peer] = &[
     },
     Peer {
         name: "xfs",
-        description: "mkfs.xfs 6.1 (Debian 12)",
-        required_programs: &[("apt-get", "apt"), ("dpkg-deb", "dpkg"), ("env", "coreutils")],
+        description: "mkfs.xfs, from the PATH or from Debian",
+        required_programs: &[],
         required_in_ci: false,
         fetch: clients::fetch_xfs_tools,
     },
@@ -263,7 +263,7 @@ fn select(names: &[String]) -> Result<Vec<&'static Peer>> {
     names.iter().map(|name| find(name)).collect()
 }
 
-fn find(name: &str) -> Result<&'static Peer> {
+pub(crate) fn find(name: &str) -> Result<&'static Peer> {
     let all = || PEERS.iter().chain(applications::PEERS);
     all().find(|peer| peer.name == name).with_context(|| {
         let names: Vec<_> = all().map(|peer| peer.name).collect();
@@ -276,7 +276,7 @@ pub(crate) fn application_names() -> impl Iterator<Item = &'static str> {
     applications::PEERS.iter().map(|peer| peer.name)
 }
 
-/// Fetches all peers for a regular test run.
+/// Fetches all peers except the applications.
 pub(crate) fn prepare_all(workspace: &Workspace) -> Vec<(&'static Peer, PeerStatus)> {
     PEERS.iter().map(|p| (p, p.prepare(workspace))).collect()
 }
@@ -287,6 +287,18 @@ pub(crate) fn require(workspace: &Workspace, name: &str) -> Result<()> {
     match peer.prepare(workspace) {
         PeerStatus::Ready => Ok(()),
         other => bail!("peer {name} is unavailable\n{}", format_status_table(&[(peer, other)])),
+    }
+}
+
+/// Fetches one peer, and returns the reason if it is unavailable. A checksum mismatch is an error.
+pub(crate) fn try_fetch(workspace: &Workspace, name: &str) -> Result<Option<String>> {
+    match find(name)?.prepare(workspace) {
+        PeerStatus::Ready => Ok(None),
+        PeerStatus::Missing(reason) => Ok(Some(reason)),
+        PeerStatus::Unreachable(reason) => Ok(Some(format!("registry unreachable: {reason}"))),
+        PeerStatus::ChecksumMismatch(reason) => {
+            bail!("peer {name} does not match its lock file: {reason}")
+        }
     }
 }
 
@@ -334,7 +346,7 @@ pub(crate) fn is_ci() -> bool {
 
 /// Always fails on a checksum mismatch. In CI, also fails if a peer is missing, or if the registry of a peer marked
 /// `required_in_ci` is unreachable. Outside CI, a missing peer is skipped with a message.
-pub(crate) fn check_statuses(statuses: &[(&Peer, PeerStatus)], ci: bool) -> Result<()> {
+fn check_statuses(statuses: &[(&Peer, PeerStatus)], ci: bool) -> Result<()> {
     let fatal: Vec<&str> = statuses
         .iter()
         .filter(|(peer, status)| match status {
@@ -355,16 +367,6 @@ pub(crate) fn check_statuses(statuses: &[(&Peer, PeerStatus)], ci: bool) -> Resu
         };
         bail!("{reason}: {}", fatal.join(", "))
     }
-}
-
-/// Returns `OTTLA_UNREACHABLE` and its value: the optional peers that could not be fetched because their registry was
-/// unreachable. Tests that need these peers may be skipped even in CI.
-pub(crate) fn unreachable_env_var(statuses: &[(&Peer, PeerStatus)]) -> (&'static str, String) {
-    let optional = statuses.iter().filter(|(peer, status)| {
-        matches!(status, PeerStatus::Unreachable(_)) && !peer.required_in_ci
-    });
-    let names: Vec<&str> = optional.map(|(peer, _)| peer.name).collect();
-    ("OTTLA_UNREACHABLE", names.join(","))
 }
 
 /// Formats one line for each peer: its name, whether it is available, and the reason if not.
@@ -467,11 +469,6 @@ mod tests {
             check_statuses(&[(&required_in_ci, PeerStatus::Unreachable("timeout".into()))], true)
                 .is_err()
         );
-        let timed_out = || PeerStatus::Unreachable("timeout".into());
-        let missing = PeerStatus::Missing("no node".into());
-        let statuses =
-            [(&optional, timed_out()), (&optional, missing), (&required_in_ci, timed_out())];
-        assert_eq!(unreachable_env_var(&statuses).1, "p");
         let text = format_status_table(&[(&optional, PeerStatus::Unreachable("timeout".into()))]);
         assert!(text.contains("SKIPPED") && text.contains("timeout"), "{text}");
     }

@@ -3,8 +3,7 @@
 
 use anyhow::Result;
 
-use crate::process;
-use crate::workspace;
+use crate::{build, process, workspace};
 
 /// Options of `cargo xtask power-cuts`.
 #[derive(clap::Args)]
@@ -25,9 +24,8 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     if let Some(cuts) = arguments.nodes {
-        let cargo = ["test", "--workspace", "--test", "faults", "--", "--nocapture", "power::"];
-        let mut command = process::cargo(&workspace.root, &cargo);
-        command.args(["--test-threads", "1"]);
+        let mut command = build::integration_test_command("ottla-server", "faults");
+        command.args(["--nocapture", "power::", "--test-threads", "1"]);
         command.env("OTTLA_NODE_CUTS", cuts.to_string());
         command.env("OTTLA_SEED", arguments.seed.to_string());
         return process::run(&mut command);

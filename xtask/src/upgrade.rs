@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use crate::build::{self, Variant};
 use crate::workspace::{self, Workspace};
 use crate::{peers, process};
 
@@ -32,10 +33,8 @@ pub(crate) struct Arguments {
 /// Runs the tests in `crates/conformance/tests/it/upgrade` against the other release.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
-    let mut tests = process::cargo(
-        &workspace.root,
-        &["test", "--workspace", "--test", "it", "--", "--nocapture", "--test-threads=1"],
-    );
+    let mut tests = build::integration_test_command("ottla-conformance", "it");
+    tests.args(["--nocapture", "--test-threads=1"]);
     peers::require(&workspace, "java")?;
     if let Some(version) = &arguments.from_kafka {
         tests
@@ -66,13 +65,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         }
         tests.env("OTTLA_UPGRADE_FROM", binary);
     }
-    // Building a server test gives the binary the same features as the other tests, so nothing is compiled twice.
-    process::run(&mut process::cargo(
-        &workspace.root,
-        &["build", "--workspace", "--test", "node"],
-    ))?;
     tests
-        .env("OTTLA_BIN", workspace.target.join("debug/ottla"))
+        .env("OTTLA_BIN", build::compile_server(&workspace, Variant::Regular)?)
         .env("OTTLA_PEERS", workspace::peers_dir(&workspace));
     process::run(tests.env("OTTLA_UPGRADE_ROUNDS", arguments.rounds.to_string()))
 }

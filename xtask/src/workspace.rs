@@ -33,6 +33,26 @@ pub(crate) struct Dependency {
     pub(crate) dev: bool,
 }
 
+impl Workspace {
+    /// Finds a member by its short or full name.
+    pub(crate) fn package(&self, name: &str) -> Result<&Package> {
+        let mut packages = self.packages.iter();
+        packages.find(|package| package.short_name == name || package.name == name).with_context(
+            || {
+                let known =
+                    Vec::from_iter(self.packages.iter().map(|package| package.short_name.as_str()));
+                format!("unknown crate {name}; available crates: {}", known.join(", "))
+            },
+        )
+    }
+
+    /// The innermost member that contains this absolute path.
+    pub(crate) fn package_of(&self, path: &Path) -> Option<&Package> {
+        let containing = self.packages.iter().filter(|package| path.starts_with(&package.dir));
+        containing.max_by_key(|package| &package.dir)
+    }
+}
+
 /// Root of the repository: the parent of xtask's own directory.
 pub(crate) fn root() -> PathBuf {
     let xtask_dir = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -8,6 +8,7 @@ use ottla_auth::{
     Acl, Action, Authorizer, Client, Decision, Operation, PatternType, Permission, Principal,
     ResourceType, WILDCARD,
 };
+use ottla_testkit::scaled;
 use ottla_types::Uuid;
 use proptest::prelude::*;
 
@@ -213,7 +214,7 @@ fn assert_same_decision_for_action(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: scaled(200), ..ProptestConfig::default() })]
 
     #[test]
     fn decisions_match_linear_scan(changes in changes(), allows_by_default: bool) {

@@ -21,8 +21,9 @@ static MEMORY: CountingAllocator = CountingAllocator;
 
 const TOPIC: &str = "counted";
 const WARMUP_REQUESTS: u64 = 500;
-const ROUNDS: usize = 10;
-const MEASURED_REQUESTS: u64 = 200;
+const ROUNDS: usize = 50;
+/// Few enough that some rounds fall between the periodic tasks, even on a loaded machine.
+const MEASURED_REQUESTS: u64 = 40;
 const IDLE_PARTITIONS: u32 = 2000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

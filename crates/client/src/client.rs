@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_codec::Str;
 use ottla_protocol::{FindCoordinatorRequest, MetadataRequest, metadata_request};
-use ottla_types::{ErrorCode, HostPort, NodeId, PartitionIndex};
+use ottla_types::{BoxFuture, ErrorCode, HostPort, NodeId, PartitionIndex};
 use tokio::time::Instant;
 
 use crate::connect::ConnectionMode;
@@ -121,32 +121,42 @@ impl Client {
         topics: Option<&[&str]>,
         create_missing: bool,
     ) -> Result<ClusterMetadata, ClientError> {
-        let topic = |name: &&str| metadata_request::MetadataRequestTopic {
-            name: Some(Str::from(*name)),
-            ..Default::default()
-        };
-        let request = MetadataRequest {
-            topics: topics.map(|names| names.iter().map(topic).collect()),
-            allow_auto_topic_creation: create_missing,
-            ..MetadataRequest::default()
-        };
-        let response = self.send_to_any_broker(&request).await?;
-        BrokerError::check(response.error_code, None, || "metadata".to_owned())?;
-        let metadata = ClusterMetadata::from_wire(response);
-        if !metadata.brokers.is_empty() {
-            // A broker that is missing from the response is gone and must no longer be contacted.
-            let exists = |id: &NodeId| metadata.broker(*id).is_some();
-            self.state().addresses.retain(|id, _| exists(id));
-        }
-        self.cache_addresses(&metadata.brokers);
-        let fetched_at = Instant::now();
-        let mut state = self.state();
-        for topic in &metadata.topics {
-            let cached = CachedTopic { topic: Arc::new(topic.clone()), fetched_at };
-            state.topics.insert(topic.name.clone(), cached);
-        }
-        drop(state);
-        Ok(metadata)
+        self.fetch_metadata(topics, create_missing).await
+    }
+
+    fn fetch_metadata<'a>(
+        &'a self,
+        topics: Option<&'a [&'a str]>,
+        create_missing: bool,
+    ) -> BoxFuture<'a, Result<ClusterMetadata, ClientError>> {
+        Box::pin(async move {
+            let topic = |name: &&str| metadata_request::MetadataRequestTopic {
+                name: Some(Str::from(*name)),
+                ..Default::default()
+            };
+            let request = MetadataRequest {
+                topics: topics.map(|names| names.iter().map(topic).collect()),
+                allow_auto_topic_creation: create_missing,
+                ..MetadataRequest::default()
+            };
+            let response = self.send_to_any_broker(&request).await?;
+            BrokerError::check(response.error_code, None, || "metadata".to_owned())?;
+            let metadata = ClusterMetadata::from_wire(response);
+            if !metadata.brokers.is_empty() {
+                // A broker that is missing from the response is gone and must no longer be contacted.
+                let exists = |id: &NodeId| metadata.broker(*id).is_some();
+                self.state().addresses.retain(|id, _| exists(id));
+            }
+            self.cache_addresses(&metadata.brokers);
+            let fetched_at = Instant::now();
+            let mut state = self.state();
+            for topic in &metadata.topics {
+                let cached = CachedTopic { topic: Arc::new(topic.clone()), fetched_at };
+                state.topics.insert(topic.name.clone(), cached);
+            }
+            drop(state);
+            Ok(metadata)
+        })
     }
 
     pub(crate) fn cache_addresses(&self, nodes: &[Node]) {
@@ -208,17 +218,27 @@ impl Client {
         name: &str,
         create: bool,
     ) -> Result<TopicMetadata, ClientError> {
-        let attempt = || async {
-            let metadata = self.metadata(Some(&[name]), create).await?;
-            let found = metadata.topics.into_iter().find(|topic| topic.name == name);
-            let topic = found.ok_or_else(|| unknown_topic_error(name))?;
-            match topic.error {
-                Some(error) => Err(error.into()),
-                None => Ok(topic),
-            }
-        };
-        // Retry UNKNOWN_TOPIC_OR_PARTITION only if this call asked the broker to create the topic.
-        self.retry(&format!("waiting for topic {name}"), create, attempt).await
+        self.fetch_topic(name, create).await
+    }
+
+    fn fetch_topic<'a>(
+        &'a self,
+        name: &'a str,
+        create: bool,
+    ) -> BoxFuture<'a, Result<TopicMetadata, ClientError>> {
+        Box::pin(async move {
+            let attempt = || async {
+                let metadata = self.metadata(Some(&[name]), create).await?;
+                let found = metadata.topics.into_iter().find(|topic| topic.name == name);
+                let topic = found.ok_or_else(|| unknown_topic_error(name))?;
+                match topic.error {
+                    Some(error) => Err(error.into()),
+                    None => Ok(topic),
+                }
+            };
+            // Retry UNKNOWN_TOPIC_OR_PARTITION only if this call asked the broker to create the topic.
+            self.retry(&format!("waiting for topic {name}"), create, attempt).await
+        })
     }
 
     /// Returns a connection to the leader of a partition.
@@ -315,51 +335,53 @@ impl Client {
     }
 
     /// Finds the group or transaction coordinator for `key`; returns its node id and a connection to it.
-    pub(crate) async fn find_and_connect_to_coordinator(
-        &self,
+    pub(crate) fn find_and_connect_to_coordinator<'a>(
+        &'a self,
         coordinator_type: CoordinatorType,
-        key: &str,
+        key: &'a str,
         mode: ConnectionMode,
-    ) -> Result<(NodeId, Connection), ClientError> {
-        let what = || format!("coordinator of {} {key}", coordinator_type.name());
-        let find = || async {
-            let connection = self.connect_to_any_broker().await?;
-            let key_type = coordinator_type as i8;
-            let mut request = FindCoordinatorRequest { key_type, ..Default::default() };
-            // Several keys per request are supported since version 4 (KIP-699).
-            let is_batched = connection.version_of::<FindCoordinatorRequest>(i16::MAX)? >= 4;
-            if is_batched {
-                request.coordinator_keys = vec![Str::from(key)];
-            } else {
-                request.key = Str::from(key);
-            }
-            let response = connection.send(&request).await?;
-            let node = match response.coordinators.first() {
-                Some(found) => {
-                    BrokerError::check(found.error_code, found.error_message.as_deref(), what)?;
-                    found.node_id
+    ) -> BoxFuture<'a, Result<(NodeId, Connection), ClientError>> {
+        Box::pin(async move {
+            let what = || format!("coordinator of {} {key}", coordinator_type.name());
+            let find = || async {
+                let connection = self.connect_to_any_broker().await?;
+                let key_type = coordinator_type as i8;
+                let mut request = FindCoordinatorRequest { key_type, ..Default::default() };
+                // Several keys per request are supported since version 4 (KIP-699).
+                let is_batched = connection.version_of::<FindCoordinatorRequest>(i16::MAX)? >= 4;
+                if is_batched {
+                    request.coordinator_keys = vec![Str::from(key)];
+                } else {
+                    request.key = Str::from(key);
                 }
-                None => {
-                    let message = response.error_message.as_deref();
-                    BrokerError::check(response.error_code, message, what)?;
-                    response.node_id
+                let response = connection.send(&request).await?;
+                let node = match response.coordinators.first() {
+                    Some(found) => {
+                        BrokerError::check(found.error_code, found.error_message.as_deref(), what)?;
+                        found.node_id
+                    }
+                    None => {
+                        let message = response.error_message.as_deref();
+                        BrokerError::check(response.error_code, message, what)?;
+                        response.node_id
+                    }
+                };
+                let unavailable = || BrokerError {
+                    what: what(),
+                    code: ErrorCode::CoordinatorNotAvailable,
+                    message: None,
+                };
+                let id = NodeId::from_wire(node).ok_or_else(unavailable)?;
+                match self.connect_to_node(id, mode).await {
+                    // The coordinator has gone down since the lookup; another broker will take over.
+                    Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
+                        Err(unavailable().into())
+                    }
+                    found => Ok((id, found?)),
                 }
             };
-            let unavailable = || BrokerError {
-                what: what(),
-                code: ErrorCode::CoordinatorNotAvailable,
-                message: None,
-            };
-            let id = NodeId::from_wire(node).ok_or_else(unavailable)?;
-            match self.connect_to_node(id, mode).await {
-                // The coordinator has gone down since the lookup; another broker will take over.
-                Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
-                    Err(unavailable().into())
-                }
-                found => Ok((id, found?)),
-            }
-        };
-        self.retry(&format!("finding the {}", what()), true, find).await
+            self.retry(&format!("finding the {}", what()), true, find).await
+        })
     }
 
     pub(crate) fn wait_registry(&self) -> &WaitRegistry {

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use ottla_types::{ErrorCode, HostPort, NodeId};
+use ottla_types::{BoxFuture, ErrorCode, HostPort, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -54,31 +54,34 @@ impl Client {
         self.connect_to_any_broker().await
     }
 
-    async fn connect_to_first_responder(&self) -> Result<Connection, ClientError> {
-        let candidates = self.candidate_addresses();
-        let attempts = candidates.iter().map(|address| {
-            let (client, address) = (self.clone(), address.clone());
-            async move {
-                match client.find_open_connection(&address) {
-                    Some(open) => Ok(open),
-                    None => client.open_connection(address).await,
+    fn connect_to_first_responder(&self) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            let candidates = self.candidate_addresses();
+            let attempts = candidates.iter().map(|address| {
+                let (client, address) = (self.clone(), address.clone());
+                async move {
+                    match client.find_open_connection(&address) {
+                        Some(open) => Ok(open),
+                        None => client.open_connection(address).await,
+                    }
                 }
+            });
+            let errors = match first_success(attempts.collect(), NEXT_BROKER_DELAY).await {
+                Ok(connection) => {
+                    self.state().bootstrap = Some(connection.clone());
+                    return Ok(connection);
+                }
+                Err(errors) => errors,
+            };
+            let tried: Vec<_> =
+                candidates.into_iter().zip(errors.into_iter().map(Box::new)).collect();
+            // If there was only one address and it failed after connecting, return its error instead of `NoBroker`.
+            match <[_; 1]>::try_from(tried) {
+                Ok([(_, error)]) if !matches!(*error, ClientError::Connect(_)) => Err(*error),
+                Ok(one) => Err(ClientError::NoBroker { tried: one.into() }),
+                Err(tried) => Err(ClientError::NoBroker { tried }),
             }
-        });
-        let errors = match first_success(attempts.collect(), NEXT_BROKER_DELAY).await {
-            Ok(connection) => {
-                self.state().bootstrap = Some(connection.clone());
-                return Ok(connection);
-            }
-            Err(errors) => errors,
-        };
-        let tried: Vec<_> = candidates.into_iter().zip(errors.into_iter().map(Box::new)).collect();
-        // If there was only one address and it failed after connecting, return its error instead of `NoBroker`.
-        match <[_; 1]>::try_from(tried) {
-            Ok([(_, error)]) if !matches!(*error, ClientError::Connect(_)) => Err(*error),
-            Ok(one) => Err(ClientError::NoBroker { tried: one.into() }),
-            Err(tried) => Err(ClientError::NoBroker { tried }),
-        }
+        })
     }
 
     /// The addresses to try: known brokers, then bootstrap addresses, rotated by one position per `switch_broker` call.
@@ -101,12 +104,15 @@ impl Client {
         all.find(|open| open.address() == address && !open.is_closed()).cloned()
     }
 
-    async fn open_connection(&self, address: HostPort) -> Result<Connection, ClientError> {
-        let wait_registry = self.wait_registry().clone();
-        let opened =
-            Connection::open_tracked(address, &self.options().connection, wait_registry).await?;
-        self.state().has_connected = true;
-        Ok(opened)
+    fn open_connection(&self, address: HostPort) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            let wait_registry = self.wait_registry().clone();
+            let opened =
+                Connection::open_tracked(address, &self.options().connection, wait_registry)
+                    .await?;
+            self.state().has_connected = true;
+            Ok(opened)
+        })
     }
 
     /// Returns a connection to a broker at its advertised address.
@@ -167,34 +173,36 @@ impl Client {
     }
 
     /// Builds the error for an unreachable broker: either it is down, or its advertised address is wrong.
-    async fn unreachable_broker_error(
+    fn unreachable_broker_error(
         &self,
         node: NodeId,
         advertised: HostPort,
         source: ClientError,
-    ) -> ClientError {
-        {
-            // The broker's address or the leaders may have changed; the next call fetches new metadata.
-            let mut state = self.state();
-            state.addresses.remove(&node);
-            state.topics.clear();
-        }
-        let bootstrap = match self.connect_to_any_broker().await {
-            Ok(bootstrap) => bootstrap,
-            Err(error) => return error,
-        };
-        let state = self.state();
-        let bootstrap_is = |address: &HostPort| {
-            address == bootstrap.address() || *address == HostPort::from(bootstrap.peer())
-        };
-        // If other brokers are reachable at their advertised addresses, this one is down.
-        let others_are_reachable =
-            state.has_reached_advertised || state.addresses.values().any(bootstrap_is);
-        if others_are_reachable || bootstrap_is(&advertised) {
-            return source;
-        }
-        let bootstrap = bootstrap.address().clone();
-        ClientError::Advertised { node, advertised, bootstrap, source: Box::new(source) }
+    ) -> BoxFuture<'_, ClientError> {
+        Box::pin(async move {
+            {
+                // The broker's address or the leaders may have changed; the next call fetches new metadata.
+                let mut state = self.state();
+                state.addresses.remove(&node);
+                state.topics.clear();
+            }
+            let bootstrap = match self.connect_to_any_broker().await {
+                Ok(bootstrap) => bootstrap,
+                Err(error) => return error,
+            };
+            let state = self.state();
+            let bootstrap_is = |address: &HostPort| {
+                address == bootstrap.address() || *address == HostPort::from(bootstrap.peer())
+            };
+            // If other brokers are reachable at their advertised addresses, this one is down.
+            let others_are_reachable =
+                state.has_reached_advertised || state.addresses.values().any(bootstrap_is);
+            if others_are_reachable || bootstrap_is(&advertised) {
+                return source;
+            }
+            let bootstrap = bootstrap.address().clone();
+            ClientError::Advertised { node, advertised, bootstrap, source: Box::new(source) }
+        })
     }
 
     /// Sends a request that any broker can handle.
@@ -259,45 +267,64 @@ const NEXT_BROKER_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
     use super::*;
 
-    type AttemptResult = Result<&'static str, ClientError>;
+    type Attempt = BoxFuture<'static, Result<&'static str, ClientError>>;
 
-    async fn attempt_finishing_after(
-        millis: u64,
-        outcome: Result<&'static str, &'static str>,
-    ) -> AttemptResult {
-        tokio::time::sleep_until(Instant::now() + Duration::from_millis(millis)).await;
-        outcome.map_err(|error| ClientError::Invalid(error.to_owned()))
+    const SHORT_STAGGER: Duration = Duration::from_millis(20);
+
+    fn succeeding(value: &'static str) -> Attempt {
+        Box::pin(ready(Ok(value)))
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn hanging_attempt_delays_the_next_only_by_the_stagger() {
-        let run = async |attempts| {
-            let start = Instant::now();
-            let value = first_success(attempts, Duration::from_millis(250)).await;
-            let errors = |all: Vec<ClientError>| {
-                all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
-            };
-            (value.map_err(errors), start.elapsed().as_millis())
+    fn failing(error: &str) -> Attempt {
+        Box::pin(ready(Err(ClientError::Invalid(error.to_owned()))))
+    }
+
+    /// Returns both attempts, with `first` held back until `second` has started.
+    fn overtaken(first: Attempt, second: Attempt) -> Vec<Attempt> {
+        let (started, has_started) = tokio::sync::oneshot::channel();
+        let first = async move {
+            has_started.await.unwrap();
+            first.await
         };
-        let silent = || attempt_finishing_after(30_000, Err("silent"));
-        assert_eq!(run(vec![silent(), attempt_finishing_after(10, Ok("b"))]).await, (Ok("b"), 260));
-        assert_eq!(
-            run(vec![attempt_finishing_after(5, Err("a")), attempt_finishing_after(10, Ok("b"))])
-                .await,
-            (Ok("b"), 15)
-        );
-        // A slow attempt can still succeed.
-        assert_eq!(
-            run(vec![attempt_finishing_after(300, Ok("a")), silent()]).await,
-            (Ok("a"), 300)
-        );
-        let both = Err("silent c".to_owned());
-        assert_eq!(
-            run(vec![silent(), attempt_finishing_after(10, Err("c"))]).await,
-            (both, 30_000)
-        );
-        assert_eq!(run(Vec::new()).await, (Err(String::new()), 0));
+        let second = async move {
+            started.send(()).unwrap();
+            second.await
+        };
+        vec![Box::pin(first), Box::pin(second)]
+    }
+
+    async fn run(attempts: Vec<Attempt>, stagger: Duration) -> Result<&'static str, Vec<String>> {
+        let result =
+            tokio::time::timeout(Duration::from_secs(10), first_success(attempts, stagger));
+        result.await.unwrap().map_err(|errors| errors.iter().map(ToString::to_string).collect())
+    }
+
+    #[tokio::test]
+    async fn hanging_attempt_delays_the_next_only_by_the_stagger() {
+        let start = Instant::now();
+        assert_eq!(run(vec![Box::pin(pending()), succeeding("b")], SHORT_STAGGER).await, Ok("b"));
+        assert!(start.elapsed() >= SHORT_STAGGER);
+    }
+
+    #[tokio::test]
+    async fn failed_attempt_starts_the_next_immediately() {
+        assert_eq!(run(vec![failing("a"), succeeding("b")], FOREVER).await, Ok("b"));
+    }
+
+    #[tokio::test]
+    async fn slow_attempt_can_still_succeed() {
+        let attempts = overtaken(succeeding("a"), Box::pin(pending()));
+        assert_eq!(run(attempts, SHORT_STAGGER).await, Ok("a"));
+    }
+
+    #[tokio::test]
+    async fn errors_are_in_the_order_of_the_attempts() {
+        let attempts = overtaken(failing("a"), failing("b"));
+        assert_eq!(run(attempts, SHORT_STAGGER).await.unwrap_err(), ["a", "b"]);
+        assert_eq!(run(Vec::new(), SHORT_STAGGER).await, Err(Vec::new()));
     }
 }

@@ -12,7 +12,7 @@ use ottla_net::{ConnectError, Outbound, OutboundOptions};
 use ottla_protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
 };
-use ottla_types::{ErrorCode, HostPort};
+use ottla_types::{BoxFuture, ErrorCode, HostPort};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -79,38 +79,38 @@ impl Connection {
         wait_registry: WaitRegistry,
     ) -> Result<Self, ClientError> {
         let _wait = wait_registry.register(format!("connecting to {address}"), Instant::now());
-        // Nearly every request future embeds this future. Boxing it keeps them small, and keeps their types within the
-        // compiler's nesting limit.
-        let connect: std::pin::Pin<Box<dyn Future<Output = _> + Send>> =
-            Box::pin(Self::connect(address, options, Some(wait_registry.clone())));
-        connect.await
+        Self::connect(address, options, Some(wait_registry.clone())).await
     }
 
     /// Tries all addresses of the host name, such as the IPv6 and IPv4 addresses of `localhost`. An attempt succeeds
     /// only once the ApiVersions response arrives, because a port forwarder may accept connections and then close them.
-    async fn connect(
+    fn connect(
         address: HostPort,
         options: &ConnectionOptions,
         wait_registry: Option<WaitRegistry>,
-    ) -> Result<Self, ClientError> {
-        let timed_out = || ConnectError::TimedOut {
-            host: address.host.clone(),
-            port: address.port,
-            timeout: options.outbound.connect_timeout,
-        };
-        let addresses = tokio::time::timeout(options.outbound.connect_timeout, resolve(&address));
-        let addresses = addresses.await.map_err(|_| timed_out())??;
-        let attempts = addresses.into_iter().map(|socket| {
-            let (address, options) = (address.clone(), options.clone());
-            Self::connect_to_socket(socket, address, options, wait_registry.clone())
-        });
-        first_success(attempts.collect(), NEXT_ADDRESS_DELAY).await.map_err(|mut errors| {
-            // An error on an established connection is more informative than a failure to connect.
-            let index = errors.iter().position(|error| !matches!(error, ClientError::Connect(_)));
-            match index {
-                Some(index) => errors.swap_remove(index),
-                None => errors.pop().unwrap_or_else(|| timed_out().into()),
-            }
+    ) -> BoxFuture<'_, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let timed_out = || ConnectError::TimedOut {
+                host: address.host.clone(),
+                port: address.port,
+                timeout: options.outbound.connect_timeout,
+            };
+            let addresses =
+                tokio::time::timeout(options.outbound.connect_timeout, resolve(&address));
+            let addresses = addresses.await.map_err(|_| timed_out())??;
+            let attempts = addresses.into_iter().map(|socket| {
+                let (address, options) = (address.clone(), options.clone());
+                Self::connect_to_socket(socket, address, options, wait_registry.clone())
+            });
+            first_success(attempts.collect(), NEXT_ADDRESS_DELAY).await.map_err(|mut errors| {
+                // An error on an established connection is more informative than a failure to connect.
+                let index =
+                    errors.iter().position(|error| !matches!(error, ClientError::Connect(_)));
+                match index {
+                    Some(index) => errors.swap_remove(index),
+                    None => errors.pop().unwrap_or_else(|| timed_out().into()),
+                }
+            })
         })
     }
 

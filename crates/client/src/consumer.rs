@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_record::{DecompressLimits, TimestampType};
-use ottla_types::{LeaderEpoch, NodeId, Offset, PartitionIndex, Timestamp, Uuid};
+use ottla_types::{BoxFuture, LeaderEpoch, NodeId, Offset, PartitionIndex, Timestamp, Uuid};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -444,14 +444,16 @@ impl Consumer {
 }
 
 /// Looks up an offset at the partition's leader.
-pub(crate) async fn look_up_offset(
-    client: &Client,
-    topic: &str,
+pub(crate) fn look_up_offset<'a>(
+    client: &'a Client,
+    topic: &'a str,
     partition: PartitionIndex,
     spec: OffsetSpec,
-) -> Result<Offset, ClientError> {
-    let what = format!("looking up an offset of {topic}-{partition}");
-    client.retry(&what, true, || look_up_offset_once(client, topic, partition, spec)).await
+) -> BoxFuture<'a, Result<Offset, ClientError>> {
+    Box::pin(async move {
+        let what = format!("looking up an offset of {topic}-{partition}");
+        client.retry(&what, true, || look_up_offset_once(client, topic, partition, spec)).await
+    })
 }
 
 /// Like [`look_up_offset`], without retries.

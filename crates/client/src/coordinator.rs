@@ -34,7 +34,7 @@ impl Coordinator {
             &self.key,
             ConnectionMode::Dedicated,
         );
-        let (_, connection) = Box::pin(lookup).await?;
+        let (_, connection) = lookup.await?;
         *self.cached_connection() = Some(connection.clone());
         Ok(connection)
     }

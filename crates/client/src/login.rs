@@ -85,6 +85,9 @@ pub enum LoginError {
         /// The setting's value.
         value: String,
     },
+    /// The settings require TLS or OpenSSL, but this crate was built without its feature `tls`.
+    #[error("{0} requires building ottla-client with its feature `tls`")]
+    TlsDisabled(&'static str),
 }
 
 impl Login {

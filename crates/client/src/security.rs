@@ -1,14 +1,19 @@
 //! A client's TLS and SASL settings, read from Kafka's client properties.
 
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
+
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+#[cfg(feature = "tls")]
 use std::sync::Arc;
 
 use ottla_auth::JaasModule;
-use ottla_net::{CRL_FETCHER, ConnectError, Endpoint, FetchError};
-use ottla_tls::{ClientTls, StoreType, TlsError, TlsSettings};
-use ottla_types::Secret;
+use ottla_net::{ConnectError, Endpoint, FetchError};
+#[cfg(feature = "tls")]
+use ottla_tls::{ClientTls, TlsError};
 
+#[cfg(feature = "tls")]
+use self::tls::{CRL_FETCH_KEY, client_tls, reject_misspelt_crl_keys};
 use crate::connection::ConnectionOptions;
 use crate::login::{Login, LoginError};
 
@@ -17,6 +22,7 @@ use crate::login::{Login, LoginError};
 #[non_exhaustive]
 pub struct Security {
     /// The TLS settings; `None` for plaintext connections.
+    #[cfg(feature = "tls")]
     pub tls: Option<Arc<ClientTls>>,
     /// The SASL authentication settings.
     pub login: Option<Login>,
@@ -36,8 +42,12 @@ pub enum SecurityError {
     #[error(transparent)]
     Login(#[from] LoginError),
     /// The TLS settings are invalid.
+    #[cfg(feature = "tls")]
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The security protocol requires TLS, but this crate was built without its feature `tls`.
+    #[error("security.protocol={0} requires TLS; build ottla-client with its feature `tls`")]
+    TlsDisabled(String),
 }
 
 impl Security {
@@ -49,6 +59,7 @@ impl Security {
         let text = |name: &str| {
             properties.get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
         };
+        #[cfg(feature = "tls")]
         reject_misspelt_crl_keys(properties.keys().map(String::as_str))?;
         let protocol = text("security.protocol").unwrap_or("PLAINTEXT").to_uppercase();
         let (encrypted, uses_sasl) = match protocol.as_str() {
@@ -58,17 +69,27 @@ impl Security {
             "SASL_SSL" => (true, true),
             _ => return Err(SecurityError::Protocol(protocol)),
         };
+        if encrypted && !cfg!(feature = "tls") {
+            return Err(SecurityError::TlsDisabled(protocol));
+        }
+
         let login = uses_sasl.then(|| {
             let require = |name| text(name).ok_or(SecurityError::Missing(name));
             let (mechanism, jaas) = (require("sasl.mechanism")?, require("sasl.jaas.config")?);
             Ok::<_, SecurityError>(Login::from_settings(mechanism, jaas, &text)?)
         });
+        #[cfg(feature = "tls")]
         let tls = encrypted.then(|| client_tls(|name| properties.get(name).map(String::as_str)));
-        Ok(Self { tls: tls.transpose()?, login: login.transpose()? })
+        Ok(Self {
+            #[cfg(feature = "tls")]
+            tls: tls.transpose()?,
+            login: login.transpose()?,
+        })
     }
 
     /// Applies these settings to connection options.
     pub fn apply(&self, options: &mut ConnectionOptions) {
+        #[cfg(feature = "tls")]
         options.outbound.tls.clone_from(&self.tls);
         options.login.clone_from(&self.login);
     }
@@ -88,6 +109,7 @@ pub fn identity_provider(url: &str, module: Option<&JaasModule>) -> Result<Endpo
 ///
 /// # Errors
 /// See [`identity_provider`].
+#[cfg(feature = "tls")]
 pub fn identity_provider_with_crls(
     url: &str,
     module: Option<&JaasModule>,
@@ -107,6 +129,23 @@ pub fn identity_provider_with_crls(
     Ok(endpoint)
 }
 
+/// Like [`identity_provider`]. Without TLS, there is no certificate to check against CRLs.
+///
+/// # Errors
+/// Fails if the URL is invalid or uses `https`.
+#[cfg(not(feature = "tls"))]
+pub fn identity_provider_with_crls(
+    url: &str,
+    _module: Option<&JaasModule>,
+    _fetches_crls: bool,
+) -> Result<Endpoint, LoginError> {
+    let endpoint = Endpoint::parse(url)?;
+    if endpoint.is_encrypted() {
+        return Err(LoginError::TlsDisabled("an identity provider with an https URL"));
+    }
+    Ok(endpoint)
+}
+
 /// Returns text to append to the error message if the TLS handshake with an identity provider failed; otherwise empty.
 pub fn certificate_hint(error: &FetchError) -> &'static str {
     match error {
@@ -118,107 +157,35 @@ pub fn certificate_hint(error: &FetchError) -> &'static str {
     }
 }
 
-pub(crate) const CRL_FETCH_KEY: &str = "ottla.ssl.crl.fetch.enable";
-const CRL_FILE_KEY: &str = "ottla.ssl.crl.location";
-
-/// Rejects unknown keys that look like CRL settings, because ignoring one would silently disable revocation checks.
-fn reject_misspelt_crl_keys<'a>(mut keys: impl Iterator<Item = &'a str>) -> Result<(), TlsError> {
-    // `ssl.crl.` is the prefix of librdkafka's CRL setting, which this client does not read.
-    let is_for_crls = |key: &str| key.contains("ottla.ssl.") || key.starts_with("ssl.crl.");
-    match keys.find(|key| {
-        is_for_crls(key) && ![CRL_FILE_KEY, CRL_FETCH_KEY].iter().any(|it| key.ends_with(it))
-    }) {
-        None => Ok(()),
-        Some(key) => Err(TlsError::Setting(format!(
-            "unknown key {key}; the keys for CRLs are {CRL_FILE_KEY} and {CRL_FETCH_KEY}"
-        ))),
-    }
-}
-
-/// Parses the value of [`CRL_FETCH_KEY`].
-pub(crate) fn parse_crl_fetch_flag(text: Option<&str>) -> Result<bool, TlsError> {
-    let Some(text) = text else { return Ok(false) };
-    let invalid =
-        |_| TlsError::Setting(format!("{CRL_FETCH_KEY} must be true or false, not {text:?}"));
-    text.trim().to_ascii_lowercase().parse().map_err(invalid)
-}
-
-/// Builds the TLS configuration from `ssl.*`. `raw` looks up a setting, and may return a blank value.
-fn client_tls<'a>(raw: impl Fn(&str) -> Option<&'a str>) -> Result<Arc<ClientTls>, TlsError> {
-    let mut settings =
-        tls_settings(&|name| raw(name).map(str::trim).filter(|text| !text.is_empty()))?;
-    let trust_keys = ["ssl.truststore.location", "ssl.truststore.certificates"];
-    if let (None, None) = (&settings.trust_store, &settings.trust_certificates)
-        && let Some(key) = trust_keys.into_iter().find(|key| raw(key).is_some())
-    {
-        return Err(TlsError::Setting(format!(
-            "{key} is empty: set it, or remove it to trust the default CAs"
-        )));
-    }
-    // An empty value disables host name verification.
-    settings.verify_host = raw("ssl.endpoint.identification.algorithm")
-        .is_none_or(|algorithm| !algorithm.trim().is_empty());
-    // A JKS or PKCS12 key store requires a password, which may be empty.
-    if settings.key_store.is_some() && settings.key_store_type != StoreType::Pem {
-        let empty = raw("ssl.keystore.password").map(|_| Secret::default());
-        settings.key_store_password = settings.key_store_password.or(empty);
-    }
-    ClientTls::client(settings).map(Arc::new)
-}
-
-fn tls_settings<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Result<TlsSettings, TlsError> {
-    let secret = |name: &str| text(name).map(Secret::from);
-    let list = |name: &str| -> Vec<String> {
-        let entries = text(name).unwrap_or_default().split(',').map(str::trim);
-        entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
-    };
-    let mut settings = TlsSettings::default();
-    settings.key_store = text("ssl.keystore.location").map(PathBuf::from);
-    settings.key_store_password = secret("ssl.keystore.password");
-    settings.key_password = secret("ssl.key.password");
-    settings.key = secret("ssl.keystore.key");
-    settings.certificate_chain = secret("ssl.keystore.certificate.chain");
-    settings.trust_store = text("ssl.truststore.location").map(PathBuf::from);
-    settings.trust_store_password = secret("ssl.truststore.password");
-    settings.trust_certificates = secret("ssl.truststore.certificates");
-    settings.cipher_suites = list("ssl.cipher.suites");
-    settings.crl_file = text(CRL_FILE_KEY).map(PathBuf::from);
-    settings.crl_fetcher = parse_crl_fetch_flag(text(CRL_FETCH_KEY))?.then_some(CRL_FETCHER);
-    if let Some(kind) = text("ssl.keystore.type") {
-        settings.key_store_type = kind.parse()?;
-    }
-    if let Some(kind) = text("ssl.truststore.type") {
-        settings.trust_store_type = kind.parse()?;
-    }
-    let protocols = list("ssl.enabled.protocols");
-    if !protocols.is_empty() {
-        settings.protocols = protocols;
-    }
-    Ok(settings)
-}
-
 #[cfg(test)]
+#[cfg(not(feature = "tls"))]
 mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_trust_store_value_is_rejected() {
-        let properties = [("security.protocol", "SSL"), ("ssl.truststore.location", " ")];
-        let read = Security::from_properties(&properties.map(|(k, v)| (k.into(), v.into())).into());
-        assert!(read.is_err_and(|error| error.to_string().contains("location is empty")));
-    }
+    fn settings_that_need_tls_are_rejected() {
+        let oauth = [
+            ("security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanism", "OAUTHBEARER"),
+            ("sasl.jaas.config", "OAuthBearerLoginModule required clientId=a clientSecret=b;"),
+            ("sasl.oauthbearer.token.endpoint.url", "http://localhost/token"),
+        ];
+        let parse = |setting| {
+            let settings = oauth.into_iter().chain([setting]);
+            Security::from_properties(
+                &settings.map(|(key, value)| (key.into(), value.into())).collect(),
+            )
+        };
 
-    #[test]
-    fn a_misspelt_crl_key_is_rejected() {
-        let read = |key: &str| Security::from_properties(&[(key.into(), "true".into())].into());
-        for key in [
-            "ottla.ssl.crl.fetch",
-            "ottla.ssl.clr.location",
-            "ssl.crl.location",
-            "listener.name.a.ottla.ssl.crl",
+        parse(("client.id", "a")).unwrap();
+        for setting in [
+            ("security.protocol", "SSL"),
+            ("security.protocol", "sasl_ssl"),
+            ("sasl.oauthbearer.token.endpoint.url", "https://localhost/token"),
+            ("sasl.oauthbearer.assertion.claim.iss", "a"),
         ] {
-            assert!(read(key).is_err_and(|error| error.to_string().contains(key)), "{key}");
+            let error = parse(setting).unwrap_err().to_string();
+            assert!(error.contains("feature `tls`"), "{setting:?}: {error}");
         }
-        assert!(read(CRL_FETCH_KEY).is_ok() && read("ssl.other").is_ok());
     }
 }

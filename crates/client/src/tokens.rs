@@ -23,9 +23,9 @@ use tokio::time::Instant;
 
 use self::credentials::ProviderCredentials;
 use crate::login::LoginError;
-use crate::security::{
-    CRL_FETCH_KEY, certificate_hint, identity_provider_with_crls, parse_crl_fetch_flag,
-};
+#[cfg(feature = "tls")]
+use crate::security::tls::{CRL_FETCH_KEY, parse_crl_fetch_flag};
+use crate::security::{certificate_hint, identity_provider_with_crls};
 
 /// A token source with its cached token. Clones share both.
 #[derive(Clone)]
@@ -93,8 +93,11 @@ impl AccessTokens {
     ) -> Result<Self, LoginError> {
         let url = setting("sasl.oauthbearer.token.endpoint.url")
             .ok_or(LoginError::NotSet("sasl.oauthbearer.token.endpoint.url"))?;
-        let fetches = parse_crl_fetch_flag(setting(CRL_FETCH_KEY));
-        let fetches = fetches.map_err(|error| LoginError::Provider(error.to_string()))?;
+        #[cfg(feature = "tls")]
+        let fetches = parse_crl_fetch_flag(setting(CRL_FETCH_KEY))
+            .map_err(|error| LoginError::Provider(error.to_string()))?;
+        #[cfg(not(feature = "tls"))]
+        let fetches = false;
         let mut endpoint = identity_provider_with_crls(url, Some(module), fetches)?;
         let millis = |name| parse_number(setting, name).map(|ms| ms.map(Duration::from_millis));
         let seconds = |name| parse_number(setting, name).map(|time| time.map(Duration::from_secs));

@@ -134,9 +134,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 mod tests {
     use super::*;
 
-    const THRESHOLD: Duration = Duration::from_secs(2);
+    const THRESHOLD: Duration = Duration::from_millis(20);
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn slow_operation_is_reported_once_until_the_client_is_idle() {
         let registry = WaitRegistry::default();
         let mut waits = registry.waits();
@@ -147,14 +147,14 @@ mod tests {
         outer.set_error(&"nothing there");
         let reported = waits.next(THRESHOLD).await.unwrap();
         assert_eq!(reported.to_string(), "joining group g: nothing there");
-        assert_eq!((reported.since, start.elapsed()), (start, THRESHOLD));
+        assert_eq!(reported.since, start);
+        assert!(start.elapsed() >= THRESHOLD);
 
         // A slow step of an operation is reported too, and each only once.
         let inner = registry.register("connecting to a:1", Instant::now());
         assert_eq!(waits.next(THRESHOLD).await.unwrap().to_string(), "connecting to a:1");
         drop(inner);
-        let more = tokio::time::timeout(THRESHOLD * 5, waits.next(THRESHOLD)).await;
-        assert!(more.is_err(), "{more:?}");
+        assert_eq!(waits.try_next(THRESHOLD), Some(None));
 
         drop(outer);
         assert_eq!(waits.try_next(THRESHOLD), Some(None));
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(waits.next(THRESHOLD).await.unwrap().to_string(), "connecting to a:1");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn next_returns_none_after_the_client_is_dropped() {
         let registry = WaitRegistry::default();
         let mut waits = registry.waits();

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use ottla_testkit::{Java, peers_dir};
+use ottla_testkit::{Java, peer_path};
 use serde_json::Value;
 
 use crate::json_process::JsonProcess;
@@ -84,7 +84,7 @@ fn compiled_classes() -> Result<PathBuf> {
     static COMPILED: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
     let result = COMPILED.get_or_init(|| {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/driver");
-        let classes = peers_dir().join("java/driver");
+        let classes = peer_path("java/driver");
         Java::find()
             .and_then(|java| java.compile(&sources, &classes))
             .map(|()| classes)

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use ottla_testkit::{Java, ProgramOutput, peers_dir};
+use ottla_testkit::{Java, ProgramOutput, peer_path};
 use serde_json::json;
 
 use crate::json_process::JsonProcess;
@@ -21,7 +21,7 @@ impl ToolRunner {
     pub fn start(dir: &Path) -> Result<Self> {
         let java = Java::find()?;
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/tools");
-        let classes: PathBuf = peers_dir().join("java/tools");
+        let classes: PathBuf = peer_path("java/tools");
         java.compile(&sources, &classes)?;
         let java = java.with_flags(&[
             "-XX:TieredStopAtLevel=1",

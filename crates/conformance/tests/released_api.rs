@@ -21,3 +21,4 @@ macro_rules! works {
 
 include!("../released/0.1.0/api.txt");
 include!("../released/0.1.1/api.txt");
+include!("../released/0.1.2/api.txt");

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test code fails by panicking")]
 
 use ottla_history::{Operation, check};
+use ottla_testkit::scaled;
 
 /// Parses a history with one operation per line: `1 acked 0:7@3` means that client 1 sent value 7 to partition 0, where
 /// it got offset 3.
@@ -119,16 +120,17 @@ fn check_scales_to_millions_of_records() {
         deed,
     };
     let location = |at: u64| (PartitionIndex(u32::try_from(at % 8).unwrap()), Offset(at / 8));
-    let sends = (0..1_000_000).map(|at| {
+    let records = scaled(1_000_000);
+    let sends = (0..records).map(|at| {
         let (partition, offset) = location(at);
         let sent = Sent { partition, value: Value(at), offset: Some(offset) };
         operation(1, OperationKind::Send(vec![sent], Outcome::Acked))
     });
-    let polls = (0..1_000_000).map(|at| {
+    let polls = (0..records).map(|at| {
         let (partition, offset) = location(at);
         operation(2, OperationKind::Poll(vec![Read { partition, offset, value: Value(at) }]))
     });
     let report = check(&sends.chain(polls).collect::<Vec<_>>());
     assert!(report.has_only_anomalies(&[]), "{report}");
-    assert_eq!((report.acked, report.read_times[&1]), (1_000_000, 1_000_000));
+    assert_eq!((report.acked, report.read_times[&1]), (scaled(1_000_000), scaled(1_000_000)));
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ottla_metadata::controller::Output;
 use ottla_metadata::*;
+use ottla_testkit::scaled;
 use ottla_types::*;
 use proptest::prelude::*;
 use script::ScriptRunner;
@@ -157,7 +158,7 @@ fn elr_feature_levels(elr: bool) -> BTreeMap<String, i16> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(500) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(scaled(500)) })]
 
     #[test]
     fn random_requests_keep_the_invariants(

@@ -10,7 +10,7 @@ use ottla_tls::{
 };
 use tokio::net::TcpStream;
 
-use crate::transport::NonBlockingSocket;
+use crate::tls_halves::NonBlockingSocket;
 
 /// The maximum bytes that a client may send during the handshake. The limit keeps rustls's handshake buffer within 16
 /// KiB. The client certificate chain is the largest part; most chains need less than half of the limit.

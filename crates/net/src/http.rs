@@ -7,6 +7,8 @@ use std::fmt;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::pin::Pin;
+#[cfg(feature = "tls")]
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,22 +19,31 @@ use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Request, Response, Uri, http};
 use hyper_util::rt::TokioIo;
+#[cfg(feature = "tls")]
 use ottla_tls::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
+#[cfg(feature = "tls")]
 use crate::crl_cache::wall_time;
-use crate::outbound::{ConnectError, connect_any, start_tls};
+#[cfg(feature = "tls")]
+use crate::outbound::start_tls;
+use crate::outbound::{ConnectError, connect_any};
+#[cfg(feature = "tls")]
 use crate::stream::TlsStream;
 
 /// The default size limit of a document, in bytes.
 const DOCUMENT_MAX: usize = 1 << 20;
+
+/// Like [`ottla_types::BoxFuture`], but keeps the public futures of this module `Sync`.
+type SyncBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
 
 /// A document's location and the options for fetching it.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     location: Location,
     /// For `https`: the trusted certificates, and optionally a client certificate.
+    #[cfg(feature = "tls")]
     pub tls: Option<Arc<ClientTls>>,
     /// The connect timeout.
     pub connect_timeout: Duration,
@@ -152,6 +163,7 @@ impl Endpoint {
         let timeout = Duration::from_secs(10);
         Self {
             location,
+            #[cfg(feature = "tls")]
             tls: None,
             connect_timeout: timeout,
             answer_timeout: timeout,
@@ -263,34 +275,36 @@ impl Endpoint {
         }
     }
 
-    async fn send_and_read_response(
+    fn send_and_read_response(
         &self,
         request: http::request::Builder,
         body: Bytes,
-    ) -> Result<HttpResponse, FetchError> {
-        let Location::Http { authority, .. } = &self.location else {
-            return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
-        };
-        let request = request
-            .header(HOST, authority)
-            .header(ACCEPT, "application/json")
-            .header(CACHE_CONTROL, "no-cache")
-            .body(Full::new(body))
-            .map_err(|error| FetchError::Http(error.to_string()))?;
-        let mut connection = self.connect().await?;
-        let response = async {
-            let response = connection.send_request(request).await?;
-            Ok(HttpResponse {
-                status: response.status(),
-                body: response.body(self.answer_max).await?,
+    ) -> SyncBoxFuture<'_, Result<HttpResponse, FetchError>> {
+        Box::pin(async move {
+            let Location::Http { authority, .. } = &self.location else {
+                return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
+            };
+            let request = request
+                .header(HOST, authority)
+                .header(ACCEPT, "application/json")
+                .header(CACHE_CONTROL, "no-cache")
+                .body(Full::new(body))
+                .map_err(|error| FetchError::Http(error.to_string()))?;
+            let mut connection = self.connect().await?;
+            let response = async {
+                let response = connection.send_request(request).await?;
+                Ok(HttpResponse {
+                    status: response.status(),
+                    body: response.body(self.answer_max).await?,
+                })
+            };
+            let response: Result<io::Result<_>, _> =
+                tokio::time::timeout(self.answer_timeout, response).await;
+            let response = response.map_err(|_| FetchError::TimedOut(self.answer_timeout))?;
+            response.map_err(|error| match error.kind() {
+                io::ErrorKind::FileTooLarge => FetchError::TooLong(self.answer_max),
+                _ => FetchError::Http(ottla_types::format_with_causes(&error)),
             })
-        };
-        let response: Result<io::Result<_>, _> =
-            tokio::time::timeout(self.answer_timeout, response).await;
-        let response = response.map_err(|_| FetchError::TimedOut(self.answer_timeout))?;
-        response.map_err(|error| match error.kind() {
-            io::ErrorKind::FileTooLarge => FetchError::TooLong(self.answer_max),
-            _ => FetchError::Http(ottla_types::format_with_causes(&error)),
         })
     }
 
@@ -300,33 +314,45 @@ impl Endpoint {
     /// # Errors
     /// See [`Self::post`].
     pub async fn connect(&self) -> Result<HttpConnection, FetchError> {
-        let Location::Http { host, port, authority, is_encrypted, .. } = &self.location else {
-            return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
-        };
-        if let Some(tls) = self.tls.clone().filter(|_| *is_encrypted) {
-            let reloaded = tokio::task::spawn_blocking(move || tls.reload(wall_time())).await;
-            if let Ok(Err(error)) = reloaded {
-                let error = ottla_types::format_with_causes(&error);
-                tracing::warn!(%host, %error, "failed to reload the stores for HTTPS; keeping the previous ones");
+        self.open_connection().await
+    }
+
+    fn open_connection(&self) -> SyncBoxFuture<'_, Result<HttpConnection, FetchError>> {
+        Box::pin(async move {
+            let Location::Http { host, port, authority, is_encrypted, .. } = &self.location else {
+                return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
+            };
+            #[cfg(feature = "tls")]
+            if let Some(tls) = self.tls.clone().filter(|_| *is_encrypted) {
+                let reloaded = tokio::task::spawn_blocking(move || tls.reload(wall_time())).await;
+                if let Ok(Err(error)) = reloaded {
+                    let error = ottla_types::format_with_causes(&error);
+                    tracing::warn!(%host, %error, "failed to reload the stores for HTTPS; keeping the previous ones");
+                }
             }
-        }
-        let timeout = self.connect_timeout;
-        let connect = async {
-            let stream = connect_any(host, *port, timeout).await?;
-            if !is_encrypted {
-                return Ok(HttpConnection::from_stream(stream, authority).await);
-            }
-            let tls = self.tls.as_ref().ok_or_else(|| ConnectError::Insecure {
-                host: host.clone(),
-                reason: "TLS is not configured".to_owned(),
-            })?;
-            let session = start_tls(&stream, host, tls, timeout).await?;
-            let stream = TlsStream::from_session(stream, session);
-            Ok::<_, ConnectError>(HttpConnection::from_stream(stream, authority).await)
-        };
-        let timed_out = |_| ConnectError::TimedOut { host: host.clone(), port: *port, timeout };
-        let connection = tokio::time::timeout(timeout, connect).await.map_err(timed_out)??;
-        connection.map_err(|error| FetchError::Http(ottla_types::format_with_causes(&error)))
+            let timeout = self.connect_timeout;
+            let connect = async {
+                let stream = connect_any(host, *port, timeout).await?;
+                if !is_encrypted {
+                    return Ok(HttpConnection::from_stream(stream, authority).await);
+                }
+
+                #[cfg(feature = "tls")]
+                if let Some(tls) = &self.tls {
+                    let session = start_tls(&stream, host, tls, timeout).await?;
+                    let stream = TlsStream::from_session(stream, session);
+                    return Ok(HttpConnection::from_stream(stream, authority).await);
+                }
+
+                Err(ConnectError::Insecure {
+                    host: host.clone(),
+                    reason: "TLS is not configured".to_owned(),
+                })
+            };
+            let timed_out = |_| ConnectError::TimedOut { host: host.clone(), port: *port, timeout };
+            let connection = tokio::time::timeout(timeout, connect).await.map_err(timed_out)??;
+            connection.map_err(|error| FetchError::Http(ottla_types::format_with_causes(&error)))
+        })
     }
 }
 

@@ -7,21 +7,29 @@
 //!
 //! [`Endpoint`] fetches documents from a file or over HTTP.
 //!
-//! Inbound and outbound connections use plain TCP or TLS; the TLS settings come from the `ottla-tls` crate.
+//! Inbound and outbound connections use plain TCP or TLS; the TLS settings come from the `ottla-tls` crate. TLS
+//! requires the default feature `tls`.
 //!
 //! This crate does not interpret requests: it parses only the size of a frame and the correlation id of a response.
 
 #![doc = include_str!("../README.md")]
+#![cfg_attr(
+    not(feature = "tls"),
+    allow(dead_code, unused_mut, reason = "some buffers and state serve only TLS")
+)]
 
 mod acceptors;
 mod blocking;
 mod budget;
 mod buffer;
 mod connection;
+#[cfg(feature = "tls")]
 mod crl_cache;
 mod drain;
 mod frame;
+#[cfg(feature = "tls")]
 mod handshake;
+#[cfg(feature = "tls")]
 mod handshake_pool;
 mod http;
 mod linger;
@@ -34,14 +42,19 @@ mod server;
 mod service;
 mod shards;
 mod stats;
+#[cfg(feature = "tls")]
 mod stream;
+#[cfg(feature = "tls")]
+mod tls_halves;
 mod transport;
 
 pub use acceptors::ListenersHandle;
 pub use blocking::run_blocking;
 pub use budget::{MemoryBudget, MemoryPermit};
+#[cfg(feature = "tls")]
 pub use crl_cache::CRL_FETCHER;
 pub use frame::FrameError;
+#[cfg(feature = "tls")]
 pub use handshake::TlsPeer;
 pub use http::{Endpoint, FetchError, HttpConnection, HttpResponse, InvalidUrl, StreamingResponse};
 pub use listener::{
@@ -53,6 +66,7 @@ pub use server::{DrainReport, LimitsHandle, Server, ServerOptions};
 pub use service::{ConnectionContext, Handled, ResponseFuture, Service, ServiceResponse};
 pub use shards::WorkerShards;
 pub use stats::{NetStats, StatsSnapshot};
+#[cfg(feature = "tls")]
 pub use stream::TlsStream;
 
 // Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.

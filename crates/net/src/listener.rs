@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+#[cfg(feature = "tls")]
 use ottla_tls::ServerTls;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::budget::MemoryBudget;
+#[cfg(feature = "tls")]
 use crate::handshake_pool::HandshakePool;
 
 /// Where and how to listen.
@@ -40,6 +42,7 @@ pub struct ListenerOptions {
     pub one_family: bool,
     /// Enables TLS for this listener. The settings can be reloaded while the listener runs, and then apply to new
     /// connections.
+    #[cfg(feature = "tls")]
     pub tls: Option<Arc<ServerTls>>,
     /// The TLS handshake timeout.
     pub handshake_max: Duration,
@@ -60,6 +63,7 @@ impl ListenerOptions {
             group: 0,
             protected: false,
             one_family: false,
+            #[cfg(feature = "tls")]
             tls: None,
             handshake_max: Duration::from_secs(30),
             budget: None,
@@ -105,6 +109,7 @@ pub struct BoundListener {
     pub(crate) address: SocketAddr,
     pub(crate) options: ListenerOptions,
     /// Present only for a TLS listener.
+    #[cfg(feature = "tls")]
     pub(crate) handshakes: Option<Arc<HandshakePool>>,
     pub(crate) runtime: tokio::runtime::Handle,
 }
@@ -133,21 +138,22 @@ impl BoundListener {
             if !options.host.is_empty() && address.ip().is_unspecified() {
                 bound.set_ip(address.ip());
             }
-            let handshakes = options
-                .tls
-                .clone()
-                .map(|tls| HandshakePool::start(tls, options.handshake_max).map(Arc::new));
-            Ok((socket, bound, handshakes.transpose()?))
+            Ok((socket, bound))
         });
-        match opened {
-            Ok((socket, address, handshakes)) => {
-                let secondary = bind_ipv6_localhost(&options, address)?;
-                let name = Arc::from(options.name.as_str());
-                let runtime = tokio::runtime::Handle::current();
-                Ok(Self { name, socket, secondary, address, options, handshakes, runtime })
-            }
-            Err(source) => Err(BindError::Refused { listener: options.name, address, source }),
-        }
+        let refused =
+            |source| BindError::Refused { listener: options.name.clone(), address, source };
+        let (socket, bound) = opened.map_err(refused)?;
+
+        Ok(Self {
+            name: Arc::from(options.name.as_str()),
+            socket,
+            secondary: bind_ipv6_localhost(&options, bound)?,
+            address: bound,
+            #[cfg(feature = "tls")]
+            handshakes: start_handshake_pool(&options).map_err(refused)?,
+            options,
+            runtime: tokio::runtime::Handle::current(),
+        })
     }
 
     /// Accepts a connection of either address family. An IPv4 client is always reported with an IPv4 address, whichever
@@ -178,6 +184,13 @@ impl BoundListener {
     pub fn address(&self) -> SocketAddr {
         self.address
     }
+}
+
+#[cfg(feature = "tls")]
+fn start_handshake_pool(options: &ListenerOptions) -> io::Result<Option<Arc<HandshakePool>>> {
+    let Some(tls) = &options.tls else { return Ok(None) };
+    let pool = HandshakePool::start(Arc::clone(tls), options.handshake_max)?;
+    Ok(Some(Arc::new(pool)))
 }
 
 fn resolve(options: &ListenerOptions) -> Result<SocketAddr, BindError> {

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_codec::Parts;
+#[cfg(feature = "tls")]
 use ottla_tls::ClientTls;
+#[cfg(feature = "tls")]
 use ottla_tls::rustls::{self, ClientConnection};
 use parking_lot::Mutex;
 use tokio::io::AsyncRead;
@@ -25,10 +27,12 @@ use tokio::task::JoinHandle;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
 use crate::frame::{FrameReader, ReadStep};
+#[cfg(feature = "tls")]
 use crate::handshake::{HandshakeError, complete_handshake};
 use crate::listener::canonical;
 use crate::output::OutputQueue;
-use crate::transport::{TlsWriter, split};
+#[cfg(feature = "tls")]
+use crate::tls_halves::{TlsWriter, split};
 
 /// Limits of an outbound connection.
 #[derive(Clone, Debug)]
@@ -44,6 +48,7 @@ pub struct OutboundOptions {
     /// default of many minutes. No effect on systems without that option.
     pub unacknowledged_max: Option<Duration>,
     /// The TLS settings; `None` uses plain TCP.
+    #[cfg(feature = "tls")]
     pub tls: Option<Arc<ClientTls>>,
 }
 
@@ -54,6 +59,7 @@ impl Default for OutboundOptions {
             response_size_max: 256 << 20,
             queued_max: 256,
             unacknowledged_max: None,
+            #[cfg(feature = "tls")]
             tls: None,
         }
     }
@@ -221,16 +227,21 @@ impl Outbound {
     ///
     /// # Errors
     /// Returns [`ConnectError::Insecure`] if the TLS handshake fails.
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS needs the host"))]
     pub async fn from_connected_stream(
         stream: TcpStream,
         host: &str,
         options: &OutboundOptions,
     ) -> Result<Self, ConnectError> {
-        let Some(tls) = &options.tls else { return Ok(Self::from_stream(stream, options)) };
-        let session = start_tls(&stream, host, tls, options.connect_timeout).await?;
-        let peer = configure_socket(&stream, options);
-        let (reader, writer) = split(stream, session, &Arc::default());
-        Ok(Self::start(peer, reader, Writer::Tls(writer), options))
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &options.tls {
+            let session = start_tls(&stream, host, tls, options.connect_timeout).await?;
+            let peer = configure_socket(&stream, options);
+            let (reader, writer) = split(stream, session, &Arc::default());
+            return Ok(Self::start(peer, reader, Writer::Tls(writer), options));
+        }
+
+        Ok(Self::from_stream(stream, options))
     }
 
     /// Deprecated alias of [`Self::from_connected_stream`].
@@ -303,9 +314,17 @@ impl Outbound {
         timeout: Duration,
         encode: impl FnOnce(i32) -> Result<Parts, E>,
     ) -> Result<Bytes, CallError> {
+        let request = self.encode_request(encode)?;
+        self.exchange(request, timeout).await
+    }
+
+    /// Not generic, so that it is not compiled again for each type of request.
+    async fn exchange(&self, mut request: Request, timeout: Duration) -> Result<Bytes, CallError> {
         let (response_sender, response_receiver) = oneshot::channel();
+        request.response_sender = Some(response_sender);
+
         let exchange = async {
-            self.send(encode, Some(response_sender)).await?;
+            self.send(request).await?;
             response_receiver.await.map_err(|_| self.failure())
         };
         match tokio::time::timeout(timeout, exchange).await {
@@ -325,7 +344,8 @@ impl Outbound {
         &self,
         encode: impl FnOnce(i32) -> Result<Parts, E>,
     ) -> Result<(), CallError> {
-        self.send(encode, None).await
+        let request = self.encode_request(encode)?;
+        self.send(request).await
     }
 
     /// Closes the connection; waiting calls fail.
@@ -334,18 +354,20 @@ impl Outbound {
         self.inner.state.fail(Failure::Closed);
     }
 
-    async fn send<E: fmt::Display>(
+    fn encode_request<E: fmt::Display>(
         &self,
         encode: impl FnOnce(i32) -> Result<Parts, E>,
-        response_sender: Option<oneshot::Sender<Bytes>>,
-    ) -> Result<(), CallError> {
+    ) -> Result<Request, CallError> {
         if self.is_closed() {
             return Err(self.failure());
         }
         // Wraps around at i32::MAX; correlation ids are never negative, as in Kafka's clients.
         let correlation_id = self.inner.next_correlation_id.fetch_add(1, Relaxed) & i32::MAX;
         let parts = encode(correlation_id).map_err(|error| CallError::Encode(error.to_string()))?;
-        let request = Request { correlation_id, parts, response_sender };
+        Ok(Request { correlation_id, parts, response_sender: None })
+    }
+
+    async fn send(&self, request: Request) -> Result<(), CallError> {
         self.inner.sender.send(request).await.map_err(|_| self.failure())
     }
 
@@ -383,6 +405,7 @@ fn configure_socket(stream: &TcpStream, options: &OutboundOptions) -> SocketAddr
 
 enum Writer {
     Plain(OwnedWriteHalf),
+    #[cfg(feature = "tls")]
     Tls(TlsWriter),
 }
 
@@ -391,6 +414,7 @@ impl Writer {
         let mut written = 0;
         std::future::poll_fn(|cx| match self {
             Self::Plain(stream) => output.poll_flush(cx, stream.as_ref(), &mut written),
+            #[cfg(feature = "tls")]
             Self::Tls(writer) => output.poll_flush_tls(cx, writer, &mut written),
         })
         .await
@@ -398,6 +422,7 @@ impl Writer {
 }
 
 /// Starts TLS on a stream that is connected to `host`.
+#[cfg(feature = "tls")]
 pub(crate) async fn start_tls(
     stream: &TcpStream,
     host: &str,

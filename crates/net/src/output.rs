@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+#[cfg(feature = "tls")]
 use std::os::unix::fs::FileExt;
 use std::task::{Context, Poll, ready};
 
@@ -15,8 +16,10 @@ use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
+#[cfg(feature = "tls")]
 use crate::buffer::SCRATCH_LEN;
-use crate::transport::TlsWriter;
+#[cfg(feature = "tls")]
+use crate::tls_halves::TlsWriter;
 
 #[derive(Debug, Default)]
 pub(crate) struct OutputQueue {
@@ -78,6 +81,7 @@ impl OutputQueue {
 
     /// Like [`Self::poll_flush`], with TLS. Each chunk is encrypted only after the previous one is sent, so at most one
     /// encrypted chunk is buffered for a client that does not read.
+    #[cfg(feature = "tls")]
     pub(crate) fn poll_flush_tls(
         &mut self,
         cx: &mut Context<'_>,
@@ -97,6 +101,7 @@ impl OutputQueue {
     }
 
     /// Encrypts up to [`SCRATCH_LEN`] bytes: the queued bytes before the first file range, and the start of that range.
+    #[cfg(feature = "tls")]
     fn encrypt_next(&self, writer: &TlsWriter) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let (mut used, mut remaining) = (0, SCRATCH_LEN);

@@ -18,14 +18,20 @@ use crate::blocking::yield_to_run_queue;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
 use crate::connection::{Connection, LastActivity, Limits, SharedServerState};
-use crate::drain::{DrainSignal, drain_signal};
+#[cfg(feature = "tls")]
+use crate::drain::DrainSignal;
+use crate::drain::drain_signal;
+#[cfg(feature = "tls")]
 use crate::handshake::{HandshakeError, TlsPeer};
+#[cfg(feature = "tls")]
 use crate::handshake_pool::HandshakePool;
 use crate::listener::{BoundListener, canonical, configure_socket};
 use crate::quota::{ConnectionLimits, ConnectionQuotas, CountDecision, ListenerInfo, RateDecision};
 use crate::service::{ConnectionContext, Service};
 use crate::stats::NetStats;
-use crate::transport::{Transport, split};
+#[cfg(feature = "tls")]
+use crate::tls_halves::split;
+use crate::transport::Transport;
 
 /// Longer timeouts, such as `Duration::MAX` for "never", would overflow an `Instant`. About 30 years.
 const TIMEOUT_MAX: Duration = Duration::from_secs(1_000_000_000);
@@ -469,6 +475,7 @@ impl<S: Service> Acceptor<S> {
             listener_index: self.index,
             local,
             peer,
+            #[cfg(feature = "tls")]
             tls: None,
             received_bytes: AtomicU64::default(),
             sent_bytes: AtomicU64::default(),
@@ -479,11 +486,15 @@ impl<S: Service> Acceptor<S> {
         let shared = Arc::clone(&self.shared);
         let mut drain = drain_signal(self.drained.clone());
         let activity = Arc::clone(&admission.activity);
+        #[cfg(feature = "tls")]
         let handshakes = self.listener.handshakes.clone();
         let task = tokio::spawn(async move {
             // The guard releases the connection's quota when the task ends, even if it is aborted or panics.
             let _admission = admission;
             let _closed = CountOnCloseGuard(Arc::clone(&shared.stats));
+            #[cfg(not(feature = "tls"))]
+            let stream = Transport::Plain(stream);
+            #[cfg(feature = "tls")]
             let stream = match handshakes {
                 None => Transport::Plain(stream),
                 Some(pool) => {
@@ -501,6 +512,7 @@ impl<S: Service> Acceptor<S> {
 }
 
 /// The server side of a TLS handshake; `None` if it fails or the server stops.
+#[cfg(feature = "tls")]
 async fn accept_tls<S: Service>(
     shared: &SharedServerState<S>,
     context: &mut ConnectionContext,

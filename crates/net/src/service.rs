@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_codec::Parts;
 
+#[cfg(feature = "tls")]
 use crate::handshake::TlsPeer;
 
 /// Turns request frames into responses.
@@ -148,6 +149,7 @@ pub struct ConnectionContext {
     /// The client's address.
     pub peer: SocketAddr,
     /// The connection's TLS parameters and client certificate; `None` for plain TCP.
+    #[cfg(feature = "tls")]
     pub tls: Option<TlsPeer>,
     /// Bytes read from the client.
     pub received_bytes: AtomicU64,
@@ -170,6 +172,7 @@ impl ConnectionContext {
             listener_index: 0,
             local,
             peer,
+            #[cfg(feature = "tls")]
             tls: None,
             received_bytes,
             sent_bytes,

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::handshake::{accept, complete_handshake};
-use crate::transport::{TlsReader, TlsWriter, split};
+use crate::tls_halves::{TlsReader, TlsWriter, split};
 
 /// A TLS connection over TCP, after the handshake.
 pub struct TlsStream {

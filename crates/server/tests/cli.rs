@@ -13,11 +13,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use ottla_testkit::{
-    DevNode, Process, ProgramOutput, TempDir, run_with_timeout, set_ottla_binary, wait_until,
+    DevNode, Process, ProgramOutput, TempDir, run_with_timeout, select_ottla_binary, wait_until,
 };
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The binary under test. Calling this also makes `ottla_testkit` use that binary.
+fn binary() -> PathBuf {
+    select_ottla_binary(env!("CARGO_BIN_EXE_ottla"))
+}
 
 /// A development node, with helpers that run commands against it.
 struct TestNode {
@@ -26,13 +31,13 @@ struct TestNode {
 
 impl TestNode {
     fn start() -> Result<Self> {
-        set_ottla_binary(PathBuf::from(env!("CARGO_BIN_EXE_ottla")));
+        binary();
         let dev = DevNode::start(&["--override", "ottla.http.listener=none"])?;
         Ok(Self { dev })
     }
 
     fn run(&self, arguments: &[&str], stdin: &str) -> ProgramOutput {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut command = std::process::Command::new(binary());
         command.args(arguments).env("OTTLA_BROKERS", self.dev.bootstrap());
         run_with_timeout(&mut command, stdin, TIMEOUT).unwrap()
     }
@@ -190,7 +195,7 @@ fn resetting_the_offsets_of_an_active_group_names_the_cause() {
     let node = TestNode::start().unwrap();
     node.run_for_stdout(&["topic", "create", "t"]);
     node.stdout_with_input(&["produce", "t"], "record-1\n");
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = std::process::Command::new(binary());
     command.args(["-b", node.dev.bootstrap(), "consume", "t", "--group", "g", "--from-beginning"]);
     let directory = TempDir::new("cli").unwrap();
     let consumer = Process::start(&mut command, &directory.path().join("consumer.log")).unwrap();

@@ -13,6 +13,13 @@ pub fn set_ottla_binary(path: PathBuf) {
     OVERRIDE.get_or_init(|| path);
 }
 
+/// Selects `built`, the binary that cargo built with the calling test, unless `OTTLA_BIN` names another one. Returns
+/// the selected binary.
+pub fn select_ottla_binary(built: &str) -> PathBuf {
+    let select = || std::env::var_os("OTTLA_BIN").map_or_else(|| built.into(), PathBuf::from);
+    OVERRIDE.get_or_init(select).clone()
+}
+
 /// The path of the binary: the one set by [`set_ottla_binary`], else `OTTLA_BIN`, else built once with cargo into this
 /// test's target directory.
 pub fn ottla_binary() -> Result<PathBuf> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 use crate::node::{Node, NodeKind, NodeOptions};
-use crate::peer::peers_dir;
+use crate::peer::peer_path;
 use crate::temp_dir::TempDir;
 use crate::wait::wait_for;
 
@@ -50,12 +50,12 @@ pub struct ProgramOutput {
 impl Java {
     /// Finds Java and the jars; the error says what is missing.
     pub fn find() -> Result<Self> {
-        Self::with_jars(peers_dir().join("java/libs"))
+        Self::with_jars(peer_path("java/libs"))
     }
 
     /// Like [`Self::find`], with the jars of Kafka 4.4.
     pub fn kafka_4_4() -> Result<Self> {
-        Self::with_jars(peers_dir().join("kafka-4.4/libs"))
+        Self::with_jars(peer_path("kafka-4.4/libs"))
     }
 
     pub(crate) fn with_jars(libs: PathBuf) -> Result<Self> {
@@ -166,11 +166,17 @@ impl Java {
         for source in &sources {
             fingerprint.push_str(&std::fs::read_to_string(source)?);
         }
+
+        // Tests run in separate processes, and must not load classes that another one is still writing.
+        std::fs::create_dir_all(to)?;
+        let lock = File::create(to.join("lock"))?;
+        lock.lock()?;
+
         let stamp = to.join("compiled-from");
         if std::fs::read_to_string(&stamp).is_ok_and(|old| old == fingerprint) {
             return Ok(());
         }
-        std::fs::create_dir_all(to)?;
+
         let mut command = Command::new("javac");
         command.args(["-nowarn", "-cp", &self.class_path(&[]), "-d"]).arg(to).args(&sources);
         let output = run_with_timeout(&mut command, "", Duration::from_secs(120))?;

@@ -25,11 +25,27 @@ pub fn peers_dir() -> PathBuf {
         .unwrap_or_else(|| crate::binary::target_dir().join("peers"))
 }
 
+/// A path below [`peers_dir`], whose first component is the name of a peer.
+///
+/// # Panics
+/// Panics if the running suite does not list that peer in `OTTLA_ALLOWED_PEERS`. Otherwise the test would depend on
+/// what other suites have fetched.
+pub fn peer_path(path: &str) -> PathBuf {
+    if let Ok(allowed) = std::env::var("OTTLA_ALLOWED_PEERS") {
+        let peer = path.split('/').next().unwrap_or_default();
+        assert!(
+            is_listed(&allowed, peer),
+            "this test needs a suite that lists peer {peer}; see xtask/src/test/suites/table.rs"
+        );
+    }
+    peers_dir().join(path)
+}
+
 /// Prints that `test` is skipped because `peer` is missing.
 ///
 /// # Panics
 /// Panics in CI, where all peers must be installed. The exception is a peer that xtask listed in `OTTLA_UNREACHABLE`
-/// because its package registry could not be reached.
+/// because it could not be fetched, which xtask reports itself.
 pub fn report_skip(test: &str, peer: &str, reason: &str) {
     let unreachable = std::env::var("OTTLA_UNREACHABLE").unwrap_or_default();
     let may_skip = !is_ci() || is_listed(&unreachable, peer);

@@ -45,7 +45,7 @@ impl PowerCutFileSystem {
 
 /// A command that runs `program`, preferring the copy downloaded by `cargo xtask peers xfs` to the system's.
 fn command(program: &str) -> Command {
-    let peer = crate::peer::peers_dir().join("xfs");
+    let peer = crate::peer::peer_path("xfs");
     let fetched = peer.join("sbin").join(program);
     if !fetched.exists() {
         return Command::new(program);

@@ -1,5 +1,7 @@
 //! Reproducible random numbers: each run has one seed, which is printed with the command that reproduces the run.
 
+use std::ops::{Add, Div};
+
 /// A small random number generator (SplitMix64) that yields the same sequence for a seed on every machine.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
@@ -61,9 +63,19 @@ pub fn seed(default: u64) -> u64 {
     env_number("OTTLA_SEED").unwrap_or(default)
 }
 
-/// Number of random cases: `OTTLA_CASES`, or the test's default.
+/// Number of random cases: `OTTLA_CASES`, or the test's [`scaled`] default.
 pub fn case_count(default: u64) -> u64 {
-    env_number("OTTLA_CASES").unwrap_or(default)
+    env_number("OTTLA_CASES").unwrap_or_else(|| scaled(default))
+}
+
+/// A twentieth of a count or size, rounded up, in a [short run](is_short_run); otherwise all of it.
+pub fn scaled<T: From<u8> + Add<Output = T> + Div<Output = T>>(full: T) -> T {
+    if is_short_run() { (full + T::from(19)) / T::from(20) } else { full }
+}
+
+/// Whether `OTTLA_SHORT=1`. `cargo xtask test` sets it for the tests that suite `simulations` runs in full.
+pub fn is_short_run() -> bool {
+    env_number("OTTLA_SHORT") == Some(1)
 }
 
 fn env_number(variable: &str) -> Option<u64> {

@@ -48,7 +48,7 @@ pub(super) fn run(
         Harness::Simulation => {
             ("--profile simulation --package ottla-storage-sim", "simulation/storage-sim")
         }
-        Harness::Nodes => ("--workspace --bin ottla", "debug/ottla"),
+        Harness::Nodes => ("--package ottla-server", "debug/ottla"),
     };
     let target = directory.join("target");
     let mut command = process::cargo(source_copy, &["build", "--quiet"]);

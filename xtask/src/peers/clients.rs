@@ -224,6 +224,9 @@ pub(super) fn fetch_postgresql(workspace: &Workspace) -> Result<(), FetchError> 
 
 /// Fetches `mkfs.xfs`, for the full-disk and power failure tests.
 pub(super) fn fetch_xfs_tools(workspace: &Workspace) -> Result<(), FetchError> {
+    if process::is_on_path("mkfs.xfs") {
+        return Ok(());
+    }
     let lock = "crates/conformance/clients/xfs/packages.txt";
     PackageSet { name: "xfs", lock, fetch: unpack_debs }.prepare(workspace)
 }

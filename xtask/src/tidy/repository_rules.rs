@@ -15,6 +15,7 @@ pub(super) fn check(
     violations: &mut Vec<Violation>,
 ) -> Result<()> {
     check_crates_described(workspace, violations)?;
+    check_unit_tests_enabled(workspace, sources, violations)?;
     check_dependencies_explained(&workspace.root, violations)?;
     check_unsafe_justified(&workspace.root, sources, violations)?;
     check_clippy_configs_match(&workspace.root, violations)?;
@@ -44,6 +45,33 @@ fn check_crates_described(workspace: &Workspace, violations: &mut Vec<Violation>
                 problem: "no README.md".into(),
                 advice: "add one with an example, or set publish = false",
             });
+        }
+    }
+    Ok(())
+}
+
+/// A library without unit tests sets `test = false` to save a compilation. A test that is added later would never run.
+fn check_unit_tests_enabled(
+    workspace: &Workspace,
+    sources: &[Source],
+    violations: &mut Vec<Violation>,
+) -> Result<()> {
+    for package in &workspace.packages {
+        if !read(&package.dir, "Cargo.toml")?.contains("[lib]\ntest = false") {
+            continue;
+        }
+
+        let dir = package.dir.join("src");
+        for source in sources {
+            if workspace.root.join(&source.path).starts_with(&dir)
+                && source.text.contains("cfg(test)")
+            {
+                violations.push(Violation {
+                    location: source.path.clone(),
+                    problem: "its unit tests never run".into(),
+                    advice: "remove `test = false` from the crate's manifest",
+                });
+            }
         }
     }
     Ok(())
@@ -173,6 +201,7 @@ mod tests {
         write("docs/architecture.md", "`log`")?;
         write("docs/decisions/dependencies.md", "| `bytes` |")?;
         write("crates/log/README.md", "")?;
+        write("crates/log/Cargo.toml", "[lib]\ntest = false")?;
         dag::pure_crates()
             .iter()
             .try_for_each(|it| write(&format!("crates/{it}/clippy.toml"), ""))?;
@@ -200,6 +229,7 @@ mod tests {
             ("docs/decisions/dependencies.md", Some(""), "`bytes` has no row"),
             ("crates/txn/clippy.toml", Some("x = 1"), "it differs"),
             ("crates/sys/src/a.rs", Some("fn f() { unsafe { g() } }"), "without a decision page"),
+            ("crates/log/src/a.rs", Some("#[cfg(test)] mod tests {}"), "never run"),
             ("build.sh", Some(""), "a script"),
             ("docs/a.md", Some(concat!("/ho", "me/ada")), "machine-specific"),
         ] {

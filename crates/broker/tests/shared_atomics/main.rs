@@ -31,6 +31,7 @@ const WORKERS: usize = 8;
 const CONNECTIONS: usize = 8;
 /// More samples can only remove addresses, so a case passes as soon as it is within the limit.
 const SAMPLES_MAX: usize = 10;
+const STALL_ACCOUNTING: &str = "ottla_broker::node::disk_calls::run_write::{{closure}}";
 /// Set in the child process.
 const CHILD_VARIABLE: &str = "OTTLA_TRACED_NODE";
 
@@ -111,8 +112,13 @@ fn sample(pid: u32, clients: &mut [RawClient], index: usize, case: Case) -> Atom
         clients.iter_mut().for_each(|client| client.receive(case));
     }
     let client = &mut clients[index];
-    let atomics = tracer::trace(pid, || client.send(case));
+    let mut atomics = tracer::trace(pid, || client.send(case));
     client.receive(case);
+
+    // Single-stepping can make a write so slow that the broker counts it as stalled, which is a shared operation.
+    let listing = tracer::describe(pid, &atomics);
+    atomics
+        .retain(|address, _| !listing.contains(&format!("on {address:x} in {STALL_ACCOUNTING}")));
     atomics
 }
 

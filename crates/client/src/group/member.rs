@@ -9,7 +9,7 @@ use ottla_protocol::OffsetCommitRequest;
 use ottla_protocol::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use ottla_types::{ErrorCode, LeaderEpoch, PartitionIndex};
+use ottla_types::{BoxFuture, ErrorCode, LeaderEpoch, PartitionIndex};
 use regex::Regex;
 
 use super::GroupOptions;
@@ -100,43 +100,48 @@ impl Member {
         Ok(topics)
     }
 
-    pub(super) async fn commit(&self, offsets: &Offsets) -> Result<(), ClientError> {
-        let topics = group_offsets_by_topic(
-            offsets,
-            |partition_index, committed_offset, committed_leader_epoch| {
-                OffsetCommitRequestPartition {
-                    partition_index,
-                    committed_offset,
-                    committed_leader_epoch,
-                    committed_metadata: Some(Str::default()),
-                }
-            },
-        );
-        let topics = topics.map(|(name, partitions)| OffsetCommitRequestTopic {
-            name,
-            partitions,
-            ..Default::default()
-        });
-        let membership = self.membership().clone();
-        let request = OffsetCommitRequest {
-            group_id: self.group_id(),
-            generation_id_or_member_epoch: membership.generation,
-            member_id: membership.id,
-            group_instance_id: self.instance_id(),
-            topics: topics.collect(),
-            ..OffsetCommitRequest::default()
-        };
-        let response = self
-            .coordinator
-            .send(&request, crate::admin::MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)
-            .await?;
-        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        // Ignore errors for topics that were deleted in the meantime: their offsets no longer matter.
-        let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();
-        for partition in partitions.filter(|it| it.error_code != unknown_topic) {
-            self.coordinator.check_error_code(partition.error_code, None)?;
-        }
-        Ok(())
+    pub(super) fn commit<'a>(
+        &'a self,
+        offsets: &'a Offsets,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let topics = group_offsets_by_topic(
+                offsets,
+                |partition_index, committed_offset, committed_leader_epoch| {
+                    OffsetCommitRequestPartition {
+                        partition_index,
+                        committed_offset,
+                        committed_leader_epoch,
+                        committed_metadata: Some(Str::default()),
+                    }
+                },
+            );
+            let topics = topics.map(|(name, partitions)| OffsetCommitRequestTopic {
+                name,
+                partitions,
+                ..Default::default()
+            });
+            let membership = self.membership().clone();
+            let request = OffsetCommitRequest {
+                group_id: self.group_id(),
+                generation_id_or_member_epoch: membership.generation,
+                member_id: membership.id,
+                group_instance_id: self.instance_id(),
+                topics: topics.collect(),
+                ..OffsetCommitRequest::default()
+            };
+            let response = self
+                .coordinator
+                .send(&request, crate::admin::MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)
+                .await?;
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            // Ignore errors for topics that were deleted in the meantime: their offsets no longer matter.
+            let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();
+            for partition in partitions.filter(|it| it.error_code != unknown_topic) {
+                self.coordinator.check_error_code(partition.error_code, None)?;
+            }
+            Ok(())
+        })
     }
 
     /// Commits the offsets of revoked partitions. Transient errors are ignored: the next owner re-reads some records.

@@ -16,7 +16,7 @@ use ottla_protocol::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest,
     TxnOffsetCommitRequest,
 };
-use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
+use ottla_types::{BoxFuture, ErrorCode, ProducerEpoch, ProducerId};
 
 use super::batch::ProducerIdentity;
 use super::{Producer, SharedProducer};
@@ -99,35 +99,39 @@ impl Producer {
         self.commit_or_abort(false).await
     }
 
-    async fn commit_or_abort(&mut self, is_commit: bool) -> Result<(), ClientError> {
-        let shared = Arc::clone(&self.shared);
-        shared.coordinator()?;
-        match self.transaction.phase {
-            TransactionPhase::Uninitialized | TransactionPhase::Empty => return Ok(()),
-            TransactionPhase::Ending { is_commit: pending_is_commit }
-                if pending_is_commit != is_commit =>
-            {
-                return Err(unknown_outcome_error(pending_is_commit));
+    fn commit_or_abort(&mut self, is_commit: bool) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let shared = Arc::clone(&self.shared);
+            shared.coordinator()?;
+            match self.transaction.phase {
+                TransactionPhase::Uninitialized | TransactionPhase::Empty => return Ok(()),
+                TransactionPhase::Ending { is_commit: pending_is_commit }
+                    if pending_is_commit != is_commit =>
+                {
+                    return Err(unknown_outcome_error(pending_is_commit));
+                }
+                TransactionPhase::Ongoing | TransactionPhase::Ending { .. } => self.flush().await,
             }
-            TransactionPhase::Ongoing | TransactionPhase::Ending { .. } => self.flush().await,
-        }
-        let failure = shared.state().send_state.failure.clone();
-        if let Some(failure) = failure.clone().filter(|_| is_commit) {
-            return Err(ClientError::MustAbort(failure));
-        }
-        self.transaction.phase = TransactionPhase::Ending { is_commit };
-        let identity = match shared.end_transaction(is_commit, failure.is_some()).await {
-            Err(error) if is_commit && error.code() == Some(ErrorCode::TransactionAbortable) => {
-                self.transaction.phase = TransactionPhase::Ongoing;
-                return Err(shared.record_abortable_error(error));
+            let failure = shared.state().send_state.failure.clone();
+            if let Some(failure) = failure.clone().filter(|_| is_commit) {
+                return Err(ClientError::MustAbort(failure));
             }
-            ended => ended?,
-        };
-        let mut state = shared.state();
-        (state.send_state.identity, state.send_state.failure) = (Some(identity), None);
-        state.queues.iter_mut().for_each(|queue| queue.is_in_transaction = false);
-        self.transaction.phase = TransactionPhase::Empty;
-        Ok(())
+            self.transaction.phase = TransactionPhase::Ending { is_commit };
+            let identity = match shared.end_transaction(is_commit, failure.is_some()).await {
+                Err(error)
+                    if is_commit && error.code() == Some(ErrorCode::TransactionAbortable) =>
+                {
+                    self.transaction.phase = TransactionPhase::Ongoing;
+                    return Err(shared.record_abortable_error(error));
+                }
+                ended => ended?,
+            };
+            let mut state = shared.state();
+            (state.send_state.identity, state.send_state.failure) = (Some(identity), None);
+            state.queues.iter_mut().for_each(|queue| queue.is_in_transaction = false);
+            self.transaction.phase = TransactionPhase::Empty;
+            Ok(())
+        })
     }
 
     pub(super) async fn ensure_transaction(&mut self) -> Result<(), ClientError> {
@@ -141,22 +145,24 @@ impl Producer {
     }
 
     /// Obtains a producer id, if one is needed and no record has been sent yet.
-    pub(super) async fn init_producer_id(&mut self) -> Result<(), ClientError> {
-        if !self.shared.options.idempotent
-            || self.transaction.phase != TransactionPhase::Uninitialized
-        {
-            return Ok(());
-        }
-        let identity = self.shared.request_producer_id(None).await?;
-        if let Some(coordinator) = &self.shared.coordinator {
-            let connection = coordinator.get_or_connect().await?;
-            let mut features = connection.api_versions().finalized_features.iter();
-            self.shared.state().adds_partitions =
-                !features.any(|it| *it.name == *"transaction.version" && 2 <= it.max_version_level);
-        }
-        self.shared.state().send_state.identity = Some(identity);
-        self.transaction.phase = TransactionPhase::Empty;
-        Ok(())
+    pub(super) fn init_producer_id(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            if !self.shared.options.idempotent
+                || self.transaction.phase != TransactionPhase::Uninitialized
+            {
+                return Ok(());
+            }
+            let identity = self.shared.request_producer_id(None).await?;
+            if let Some(coordinator) = &self.shared.coordinator {
+                let connection = coordinator.get_or_connect().await?;
+                let mut features = connection.api_versions().finalized_features.iter();
+                self.shared.state().adds_partitions = !features
+                    .any(|it| *it.name == *"transaction.version" && 2 <= it.max_version_level);
+            }
+            self.shared.state().send_state.identity = Some(identity);
+            self.transaction.phase = TransactionPhase::Empty;
+            Ok(())
+        })
     }
 }
 

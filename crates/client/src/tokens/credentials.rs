@@ -2,14 +2,20 @@
 //!
 //! Files are read for each request, because other programs replace them, as Kubernetes does with its tokens.
 
+#[cfg(feature = "tls")]
 use std::time::Duration;
 
-use ottla_auth::{AssertionClaims, AssertionRole, ClientCredentials, JaasModule};
+#[cfg(feature = "tls")]
+use ottla_auth::AssertionClaims;
+use ottla_auth::{AssertionRole, ClientCredentials, JaasModule};
 use ottla_net::Endpoint;
+#[cfg(feature = "tls")]
 use ottla_tls::JwtAlgorithm;
 use ottla_types::Secret;
 
-use super::{SettingLookup, now, parse_number};
+use super::SettingLookup;
+#[cfg(feature = "tls")]
+use super::{now, parse_number};
 use crate::login::LoginError;
 
 pub(super) enum ProviderCredentials {
@@ -20,6 +26,7 @@ pub(super) enum ProviderCredentials {
 pub(super) enum Assertion {
     /// The path of an assertion that another program has signed.
     File(String),
+    #[cfg(feature = "tls")]
     Signed {
         claims: AssertionClaims,
         algorithm: JwtAlgorithm,
@@ -78,10 +85,18 @@ impl ProviderCredentials {
 
 impl Assertion {
     fn from_settings(setting: SettingLookup<'_, '_>) -> Result<Self, LoginError> {
-        let text = |name| setting(name).map(str::to_owned);
-        if let Some(path) = text(ASSERTION_FILE_KEY) {
-            return Ok(Self::File(path));
+        match setting(ASSERTION_FILE_KEY) {
+            Some(path) => Ok(Self::File(path.to_owned())),
+            #[cfg(feature = "tls")]
+            None => Self::signed(setting),
+            #[cfg(not(feature = "tls"))]
+            None => Err(LoginError::TlsDisabled("signing an assertion")),
         }
+    }
+
+    #[cfg(feature = "tls")]
+    fn signed(setting: SettingLookup<'_, '_>) -> Result<Self, LoginError> {
+        let text = |name| setting(name).map(str::to_owned);
         let seconds = |name, default_seconds: u32| {
             parse_number(setting, name)
                 .map(|set| Duration::from_secs(set.unwrap_or(default_seconds).into()))
@@ -109,6 +124,7 @@ impl Assertion {
     async fn build(&self) -> Result<Secret, String> {
         match self {
             Self::File(path) => read_secret_file("assertion", path).await,
+            #[cfg(feature = "tls")]
             Self::Signed { claims, algorithm, key_file, passphrase, template_file } => {
                 let template = match template_file {
                     Some(path) => Some(read_secret_file("template", path).await?),

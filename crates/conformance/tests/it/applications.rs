@@ -7,7 +7,7 @@
 /// Skips the test if its peer has not been fetched, for example under a plain `cargo test`.
 macro_rules! ensure_peer {
     ($peer:literal) => {
-        if !::ottla_testkit::peers_dir().join($peer).is_dir() {
+        if !::ottla_testkit::peer_path($peer).is_dir() {
             ::ottla_testkit::report_skip(module_path!(), $peer, "it has not been fetched");
             return Ok(());
         }
@@ -29,7 +29,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{peers_dir, run_with_timeout};
+use ottla_testkit::{peer_path, run_with_timeout};
 
 use crate::client_matrix::table::Table;
 
@@ -58,7 +58,7 @@ fn sources_dir(peer: &str) -> PathBuf {
 }
 
 fn libs_dir(peer: &str) -> PathBuf {
-    peers_dir().join(peer).join("libs")
+    peer_path(peer).join("libs")
 }
 
 /// Runs a program that must succeed, and returns its trimmed stdout.

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use ottla_conformance::Driver;
-use ottla_testkit::{Node, NodeOptions, peers_dir, report_skip};
+use ottla_testkit::{Node, NodeOptions, peer_path, peers_dir, report_skip};
 use serde_json::json;
 
 use self::columns::{COLUMNS, CapabilityResult, LibraryFixture};
@@ -167,7 +167,7 @@ fn check_library_capabilities(language: &DriverLanguage, library: &str) -> Resul
 
 /// Returns whether the language's libraries have been downloaded, and records a skip if not.
 pub(crate) fn is_downloaded(language: &DriverLanguage, library: &str) -> bool {
-    let marker = peers_dir().join(language.marker);
+    let marker = peer_path(language.marker);
     if !marker.exists() {
         let reason =
             format!("{} does not exist; download it with cargo xtask peers", marker.display());

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::http_request;
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, TempDir, free_port, ottla_binary, peers_dir, report_skip,
+    Node, NodeKind, NodeOptions, Process, TempDir, free_port, ottla_binary, peer_path, report_skip,
     run_ottla_at, run_with_timeout, wait_until,
 };
 use serde_json::Value as Json;
@@ -23,7 +23,7 @@ const EMPTY_QUERIES: &[(&str, &str)] = &[
 
 /// Returns the path of a Prometheus program, or `None` if `cargo xtask peers` has not downloaded it.
 pub(crate) fn binary_path(test: &str, name: &str) -> Option<PathBuf> {
-    let path = peers_dir().join("prometheus/usr/bin").join(name);
+    let path = peer_path("prometheus/usr/bin").join(name);
     if !path.is_file() {
         report_skip(test, "prometheus", &format!("{} does not exist", path.display()));
         return None;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
-use ottla_testkit::{Cluster, peers_dir, report_skip, wait_until};
+use ottla_testkit::{Cluster, peer_path, report_skip, wait_until};
 use serde_json::{Value, json};
 
 const TOPIC: &str = "kept";
@@ -98,7 +98,7 @@ fn kafka_clients_survive_leader_failover() -> Result<()> {
 
 #[test]
 fn librdkafka_survives_leader_failover() -> Result<()> {
-    let fetched = peers_dir().join("python/fetched.lock");
+    let fetched = peer_path("python/fetched.lock");
     if !fetched.exists() {
         let reason =
             format!("{} does not exist; download it with cargo xtask peers", fetched.display());
@@ -107,7 +107,7 @@ fn librdkafka_survives_leader_failover() -> Result<()> {
     }
     let cluster = start_cluster()?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python/driver.py");
-    let mut command = Command::new(peers_dir().join("python/bin/python"));
+    let mut command = Command::new(peer_path("python/bin/python"));
     command.arg(script).args(["confluent-kafka", cluster.bootstrap()]);
     let mut driver = Driver::spawn(&mut command)?;
     driver.call(&json!({

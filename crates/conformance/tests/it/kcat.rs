@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_record::Batches;
 use ottla_testkit::{
-    Node, NodeOptions, Process, peers_dir, report_skip, run_with_timeout, wait_until,
+    Node, NodeOptions, Process, peer_path, report_skip, run_with_timeout, wait_until,
 };
 use serde_json::{Value as Json, json};
 
@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a kcat command with the common arguments, or `None` if kcat has not been downloaded.
 fn kcat(test: &str, node: &Node) -> Option<Command> {
-    let dir = peers_dir().join("kcat");
+    let dir = peer_path("kcat");
     let program = dir.join("usr/bin/kcat");
     if !program.is_file() {
         report_skip(test, "kcat", &format!("{} does not exist", program.display()));

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::ensure_java;
 use ottla_sys::{GssContext, GssCredential, GssSource};
 use ottla_testkit::{
-    Java, Node, NodeKind, NodeOptions, Process, ProgramOutput, free_port, ottla_binary, peers_dir,
+    Java, Node, NodeKind, NodeOptions, Process, ProgramOutput, free_port, ottla_binary, peer_path,
     report_skip, run_with_timeout, wait_until,
 };
 
@@ -27,7 +27,7 @@ struct Realm {
 impl Realm {
     /// Returns `None` if the Kerberos binaries have not been downloaded.
     fn start(test: &str, dir: &Path) -> Result<Option<Self>> {
-        let programs = peers_dir().join("kerberos/usr/sbin");
+        let programs = peer_path("kerberos/usr/sbin");
         if !programs.join("krb5kdc").is_file() {
             report_skip(test, "kerberos", &format!("{} does not exist", programs.display()));
             return Ok(None);
@@ -110,7 +110,7 @@ fn keytab(dir: &Path, user: &str) -> PathBuf {
 
 /// Returns the directory of the downloaded libraries, whose name depends on the CPU architecture.
 fn library_dir() -> Result<PathBuf> {
-    let lib_root = peers_dir().join("kerberos/usr/lib");
+    let lib_root = peer_path("kerberos/usr/lib");
     let found = fs::read_dir(&lib_root)?.filter_map(|entry| Some(entry.ok()?.path()));
     let mut found = found.filter(|path| path.join("krb5/plugins/kdb").is_dir());
     found.next().with_context(|| format!("no libraries in {}", lib_root.display()))
@@ -121,7 +121,7 @@ fn kerberos_env_vars(dir: &Path) -> Result<Vec<(String, String)>> {
     // Some packages install their libraries in /lib, others in /usr/lib.
     let (usr_lib, name) = (library_dir()?, library_dir()?);
     let name = name.file_name().context("the library directory has no name")?;
-    let lib = peers_dir().join("kerberos/lib").join(name);
+    let lib = peer_path("kerberos/lib").join(name);
     Ok(vec![
         ("LD_LIBRARY_PATH".into(), format!("{}:{}", text(usr_lib), text(lib))),
         ("KRB5_CONFIG".into(), text(dir.join("krb5.conf"))),

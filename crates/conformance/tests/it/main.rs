@@ -1,6 +1,6 @@
 //! Third-party clients and tools against the real binary, with one module per area.
 //!
-//! `cargo xtask test` runs this binary once per module, so that each module has its own timeout.
+//! xtask/src/test/suites/table.rs assigns the modules to suites.
 #![allow(clippy::indexing_slicing, reason = "a missing response field should fail the test")]
 
 mod admin;
@@ -46,6 +46,7 @@ mod released_interface;
 mod rust_client;
 mod security;
 mod share_groups;
+mod smoke;
 mod system_calls;
 mod tiered_storage;
 mod tls_and_sasl;

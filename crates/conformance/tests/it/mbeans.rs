@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{WellBehavedClient, ensure_java, http_request};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, free_port, peers_dir, report_skip, run_ottla_at, run_with_timeout,
+    Node, NodeKind, NodeOptions, free_port, peer_path, report_skip, run_ottla_at, run_with_timeout,
 };
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ impl JolokiaNode {
         match kind {
             NodeKind::Ottla => options = options.with_property("ottla.http.listener", &jolokia),
             NodeKind::Kafka => {
-                let agent = peers_dir().join(AGENT);
+                let agent = peer_path(AGENT);
                 ensure!(agent.is_file(), "{} does not exist", agent.display());
                 let agent = format!("-javaagent:{}=port={port},host=127.0.0.1", agent.display());
                 options.jvm.push(agent);
@@ -69,7 +69,7 @@ impl JolokiaNode {
 }
 
 fn find_python() -> Option<PathBuf> {
-    let python = peers_dir().join("python/bin/python");
+    let python = peer_path("python/bin/python");
     if !python.is_file() {
         let test = "mbeans::mbean_names_and_counts_match_kafka";
         report_skip(test, "python", &format!("{} does not exist", python.display()));

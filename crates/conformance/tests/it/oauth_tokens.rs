@@ -14,7 +14,7 @@ use ottla_protocol::{
 };
 use ottla_testkit::{
     IdentityProvider, Java, Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir,
-    ottla_binary, peers_dir, report_skip, run_with_timeout, wait_for,
+    ottla_binary, peer_path, report_skip, run_with_timeout, wait_for,
 };
 use ottla_types::ErrorCode;
 use serde_json::json;
@@ -163,7 +163,7 @@ fn clients_authenticate_with_identity_provider_tokens() -> Result<()> {
 #[test]
 fn tokens_from_oidc_provider_are_accepted() -> Result<()> {
     ensure_java!();
-    let fetched = peers_dir().join("identity");
+    let fetched = peer_path("identity");
     if !fetched.join("fetched.lock").exists() {
         let reason =
             format!("{} does not exist; download it with cargo xtask peers", fetched.display());

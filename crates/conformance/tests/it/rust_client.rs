@@ -303,14 +303,36 @@ fn member_leaves_its_group_after_a_rejected_commit() -> Result<()> {
     })
 }
 
-fn run_all_steps(kind: NodeKind) -> Result<()> {
-    ensure_java!();
+fn start_node(kind: NodeKind) -> Result<Node> {
     let options = NodeOptions::default()
         .with_property("group.consumer.heartbeat.interval.ms", "100")
         .with_property("group.consumer.min.heartbeat.interval.ms", "100")
         .with_property("group.consumer.assignment.interval.ms", "0")
         .with_property("transaction.state.log.num.partitions", "2");
-    let node = Node::start(kind, options)?;
+    Node::start(kind, options)
+}
+
+#[test]
+fn idempotent_and_transactional_producers_write_each_record_once() -> Result<()> {
+    let node = start_node(NodeKind::Ottla)?;
+    let cluster = TargetCluster(node.bootstrap());
+
+    run_step("idempotence", check_batch_splits_and_retries(cluster, "lz4"))?;
+    run_step("transactions", check_transactions(cluster, "transactions"))
+}
+
+#[test]
+fn classic_and_consumer_groups_rebalance() -> Result<()> {
+    let node = start_node(NodeKind::Ottla)?;
+    let cluster = TargetCluster(node.bootstrap());
+
+    run_step("classic", check_rebalances(cluster, "classic", ""))?;
+    run_step("consumer", check_rebalances(cluster, "consumer", "group.protocol=consumer"))
+}
+
+fn run_all_steps(kind: NodeKind) -> Result<()> {
+    ensure_java!();
+    let node = start_node(kind)?;
     let cluster = TargetCluster(node.bootstrap());
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         run_step(codec, check_batch_splits_and_retries(cluster, codec))?;

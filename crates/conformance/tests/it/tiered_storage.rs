@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Makes copies, local retention and deletions prompt.
-fn prompt_options() -> NodeOptions {
+pub(crate) fn prompt_options() -> NodeOptions {
     let settings = [
         ("log.initial.task.delay.ms", "0"),
         ("log.retention.check.interval.ms", "200"),

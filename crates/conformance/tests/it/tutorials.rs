@@ -66,7 +66,7 @@ fn queues_page_matches_actual_output() -> Result<()> {
 
 #[test]
 fn tiered_storage_page_matches_actual_output() -> Result<()> {
-    let programs = ottla_testkit::peers_dir().join("minio/conda/bin");
+    let programs = ottla_testkit::peer_path("minio/conda/bin");
     if !programs.exists() {
         report_skip("the tiered storage guide", "minio", "the server is not installed");
         return Ok(());

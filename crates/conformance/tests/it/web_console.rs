@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::ensure_java;
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, ottla_binary, peers_dir, report_skip, run_with_timeout,
+    Node, NodeKind, NodeOptions, ottla_binary, peer_path, peers_dir, report_skip, run_with_timeout,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 fn run_test_file(name: &str, environment: &[(&str, &str)]) -> Result<()> {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../console/ui");
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let has_chromium = peers_dir().join("chromium/fetched.lock").is_file()
+    let has_chromium = peer_path("chromium/fetched.lock").is_file()
         || std::env::split_paths(&path).any(|dir| dir.join("chromium").is_file());
     for (peer, is_present) in
         [("console", sources.join("node_modules").is_dir()), ("chromium", has_chromium)]

@@ -11,6 +11,7 @@ use ottla_group::{
     AppendFailure, ConsumerGroupHeartbeat, Epoch, GroupConfig, GroupError, GroupShard,
     HeartbeatKind, LoggedRecord, MemberId, Now, Output, Request, Response, Token, Topic, Topics,
 };
+use ottla_testkit::scaled;
 use ottla_types::{MonoTime, Offset, PartitionIndex, TopicId, WallTime};
 
 use crate::consumer::{ScriptTopics, id};
@@ -377,12 +378,12 @@ fn run_churn(seed: u64, clients: usize, steps: usize) {
 
 #[test]
 fn large_group_converges_after_churn() {
-    run_churn(1, 100, 150);
+    run_churn(1, 100, scaled(150));
 }
 
 #[test]
 fn small_groups_converge_after_heavy_churn() {
-    for seed in 2..14 {
+    for seed in 2..2 + scaled(12) {
         run_churn(seed, 6, 200);
     }
 }

@@ -15,6 +15,7 @@ use ottla_group::{
     AppendFailure, GroupConfig, GroupKind, GroupShard, ListGroups, LoggedRecord, MemberId,
     MigrationPolicy, Now, Output, Request, Response, Token,
 };
+use ottla_testkit::{is_short_run, scaled};
 use ottla_types::{MonoTime, Offset, WallTime};
 
 use crate::consumer::{ScriptTopics, id};
@@ -351,7 +352,8 @@ fn run_churn(seed: u64, policy: MigrationPolicy, protocols: &[Protocol]) -> Even
 /// Runs several seeds with a policy and returns the total event counts.
 fn run_seeds(policy: MigrationPolicy, protocols: &[Protocol]) -> EventCounts {
     let mut all = EventCounts::default();
-    for seed in 1..60 {
+    let seeds = if is_short_run() { 15 } else { 59 };
+    for seed in 1..=seeds {
         let events = run_churn(seed, policy, protocols);
         all.upgrades += events.upgrades;
         all.downgrades += events.downgrades;
@@ -366,21 +368,21 @@ const EAGER: [Protocol; 2] = [Protocol::Eager, Protocol::Consumer];
 #[test]
 fn bidirectional_policy_upgrades_and_downgrades() {
     let events = run_seeds(MigrationPolicy::Bidirectional, &EAGER);
-    assert!(20 < events.upgrades && 20 < events.downgrades, "{events:?}");
+    assert!(events.upgrades > scaled(20) && events.downgrades > scaled(20), "{events:?}");
     assert_eq!((events.consumers_rejected, events.classics_rejected), (0, 0));
 }
 
 #[test]
 fn upgrade_policy_never_downgrades() {
     let events = run_seeds(MigrationPolicy::Upgrade, &EAGER);
-    assert!(5 < events.upgrades && events.downgrades == 0, "{events:?}");
+    assert!(events.upgrades > scaled(5) && events.downgrades == 0, "{events:?}");
     assert_eq!((events.consumers_rejected, events.classics_rejected), (0, 0));
 }
 
 #[test]
 fn downgrade_policy_rejects_consumer_members_in_classic_groups() {
     let events = run_seeds(MigrationPolicy::Downgrade, &EAGER);
-    assert!(5 < events.downgrades && events.upgrades == 0, "{events:?}");
+    assert!(events.downgrades > scaled(5) && events.upgrades == 0, "{events:?}");
     assert!(0 < events.consumers_rejected && events.classics_rejected == 0, "{events:?}");
 }
 
@@ -395,5 +397,5 @@ fn disabled_policy_keeps_first_members_protocol() {
 fn migration_works_with_cooperative_members() {
     let protocols = [Protocol::Cooperative, Protocol::Consumer, Protocol::Cooperative];
     let events = run_seeds(MigrationPolicy::Bidirectional, &protocols);
-    assert!(20 < events.upgrades && 20 < events.downgrades, "{events:?}");
+    assert!(events.upgrades > scaled(20) && events.downgrades > scaled(20), "{events:?}");
 }

@@ -12,6 +12,7 @@ use ottla_group::{
     OffsetCommitPartition, OffsetCommitTopic, OffsetFetch, OffsetFetchTopicResult, Output, Request,
     Response, SyncGroup, Token,
 };
+use ottla_testkit::scaled;
 use ottla_types::{Generation, MonoTime, Offset, PartitionIndex, TopicId, Uuid, WallTime};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -467,7 +468,7 @@ fn check_replay(world: &mut Simulation) {
 
 /// A deterministic proptest runner with 1,000 cases. A failure prints the shrunk list of actions.
 fn runner() -> TestRunner {
-    let config = Config { cases: 1000, failure_persistence: None, ..Config::default() };
+    let config = Config { cases: scaled(1000), failure_persistence: None, ..Config::default() };
     TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha))
 }
 

@@ -6,6 +6,7 @@ use ottla_group::{
     ConsumerGroupHeartbeatResponse, Epoch, GroupConfig, GroupError, PartitionSet, Request,
     Response, ShareHeartbeat, ShareRequest, ShareResponse, ShareStatePartitions,
 };
+use ottla_testkit::scaled;
 use ottla_types::PartitionIndex;
 
 use crate::harness::{Harness, topic_id};
@@ -258,18 +259,23 @@ fn ten_thousand_members_join_and_leave() {
     let mut config = GroupConfig::default();
     config.share_group_size_max = 200;
     let mut harness = Harness::new(config);
-    for member in 0..10_200_u32 {
+    let members = scaled(10_000_usize);
+    for member in 0..members + 200 {
         if let Some(old) = member.checked_sub(200) {
             harness
                 .heartbeat_and_complete(&old.to_string(), -1)
                 .expect("the member should be able to leave");
         }
-        if member < 10_000 {
+        if member < members {
             harness.heartbeat_and_complete(&member.to_string(), 0).expect("the join failed");
         }
         harness.advance_time(20);
     }
     let stats = harness.reload_from_log().shard.stats();
     assert_eq!((stats.members, stats.share_groups_empty, harness.shard.stats().timers), (0, 1, 1));
-    assert!(harness.log.len() < 10 * 10_000, "the log has too many records: {}", harness.log.len());
+    assert!(
+        harness.log.len() < 10 * members,
+        "the log has too many records: {}",
+        harness.log.len()
+    );
 }

@@ -14,7 +14,7 @@ use ottla_group::{
     StreamsIdentity, StreamsRequest, StreamsResponse, Task, TaskOffsets, TaskRole, Tasks,
     TopicView,
 };
-use ottla_testkit::{Random, ReplayHint, case_count, seed};
+use ottla_testkit::{Random, ReplayHint, case_count, scaled, seed};
 
 use crate::harness::Harness;
 
@@ -271,14 +271,15 @@ fn tasks_are_never_active_twice_and_all_become_active() {
 
 #[test]
 fn ten_thousand_members_join_and_leave() {
-    let mut world = Simulation::new(6000, 1);
+    let members = scaled(10_000);
+    let mut world = Simulation::new(scaled(6000), 1);
     world
         .members
-        .extend((0..10_000).map(|id| (id, Member { process: id / 8, ..Member::default() })));
-    assert_eq!(world.run_until_stable(), 12_000);
-    (0..10_000).step_by(2).for_each(|id| world.leave(id));
-    assert_eq!(world.run_until_stable(), 12_000);
-    (1..10_000).step_by(2).for_each(|id| world.leave(id));
+        .extend((0..members).map(|id| (id, Member { process: id / 8, ..Member::default() })));
+    assert_eq!(world.run_until_stable(), scaled(12_000));
+    (0..members).step_by(2).for_each(|id| world.leave(id));
+    assert_eq!(world.run_until_stable(), scaled(12_000));
+    (1..members).step_by(2).for_each(|id| world.leave(id));
     assert_eq!(world.harness.shard.stats().timers, 1, "only the retention timer should remain");
     assert_eq!(world.harness.delete_group(), Some(Ok(())));
     world.harness = world.harness.reload_from_log();

@@ -9,6 +9,7 @@ use crate::common::scripted_log::{ScriptedLog, compaction_config, data_records, 
 use crate::common::{DIR, file_names, try_open};
 use ottla_log::storage::{CrashMode, Fault, SimStorage, StorageFile as _};
 use ottla_log::{LogConfig, Storage};
+use ottla_testkit::scaled;
 use ottla_types::Offset;
 
 /// Number of disk states per sync for each of the two seeded crash modes. More seeds have found nothing new.
@@ -118,8 +119,8 @@ fn crash_during_compaction_loses_no_value() {
             [CrashMode::Nothing, CrashMode::Everything, CrashMode::Names, CrashMode::Content];
         let modes = fixed_modes
             .into_iter()
-            .chain((0..SEEDS).map(CrashMode::Prefix))
-            .chain((0..SEEDS).map(|seed| CrashMode::Blocks { seed, size: 512 }));
+            .chain((0..scaled(SEEDS)).map(CrashMode::Prefix))
+            .chain((0..scaled(SEEDS)).map(|seed| CrashMode::Blocks { seed, size: 512 }));
         for mode in modes {
             let found = scripted.storage.crash(mode);
             check_after_crash(
@@ -135,7 +136,7 @@ fn crash_during_compaction_loses_no_value() {
             break;
         }
     }
-    assert!(images > 500, "{images}");
+    assert!(images > scaled(500), "{images}");
 }
 
 /// Recovery completes a swap, and the next pass begins before anything else has synced the directory.
@@ -161,7 +162,7 @@ fn power_loss_in_the_pass_after_a_recovered_swap_loses_no_value() {
                 try_open(&disk, &Arc::new(config()), false, end.0, false).expect("opens");
             disk.lose_power_at_sync(disk.syncs() + sync);
             assert!(run_cleaner(&mut log, None, end, 3000, 100, &mut Vec::new()).is_err());
-            for mode in (0..SEEDS).map(|seed| CrashMode::Blocks { seed, size: 512 }) {
+            for mode in (0..scaled(SEEDS)).map(|seed| CrashMode::Blocks { seed, size: 512 }) {
                 check_after_crash(
                     &disk.crash(mode),
                     &before,

@@ -7,6 +7,7 @@ use crate::common::reopen;
 use crate::common::scripted_log::{RETENTION_MS, ScriptedLog, compaction_config, data_records};
 use ottla_log::LogConfig;
 use ottla_log::storage::CrashMode;
+use ottla_testkit::scaled;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
@@ -173,7 +174,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: scaled(300), ..ProptestConfig::default() })]
 
     #[test]
     fn compacted_log_keeps_the_latest_value_of_every_key(

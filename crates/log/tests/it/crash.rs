@@ -16,13 +16,18 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_log::storage::{CallSite, CrashMode, Fault, SimStorage};
-use ottla_testkit::{Random, case_count, seed};
+use ottla_testkit::{Random, case_count, is_short_run, seed};
 
 use verify::CrashStats;
 use workload::{Step, WorkloadRunner};
 
 /// Number of steps in a random workload.
 const STEPS: usize = 40;
+
+/// A short run checks only every seventh step or call.
+fn stride() -> usize {
+    if is_short_run() { 7 } else { 1 }
+}
 
 /// The disk states to check at each crash point.
 fn crash_modes(seed: u64) -> Vec<CrashMode> {
@@ -48,7 +53,7 @@ fn crash_at_every_step(steps: &[Step], seed: u64) -> CrashStats {
         .expect("the workload completes without a power cut");
     drop(context);
     let mut stats = CrashStats::default();
-    for point in 1..=baseline.crash_point_count() {
+    for point in (1..=baseline.crash_point_count()).step_by(stride()) {
         let disk = SimStorage::new();
         disk.lose_power_at_step(point);
         let mut run = WorkloadRunner::new(disk.clone());
@@ -87,7 +92,7 @@ impl Drop for CrashContext {
 /// cases the power fails too.
 fn inject_fault_at_every_call(steps: &[Step], full: bool) -> (CrashStats, BTreeSet<CallSite>) {
     let (mut stats, mut failed) = (CrashStats::default(), BTreeSet::new());
-    for call in 1.. {
+    for call in (1..).step_by(stride()) {
         let disk = SimStorage::new();
         disk.record_sites();
         let fault = Fault::any().nth(call);
@@ -130,7 +135,7 @@ fn scripted_workload_survives_any_io_error() {
         let (stats, failed) = inject_fault_at_every_call(&workload::scripted_workload(), full);
         eprintln!("{} fault sites, {stats:?}", failed.len());
         assert!(
-            stats.images > 1000 && failed.len() > 40,
+            stats.images > 1000 / stride() as u64 && failed.len() > 40 / stride(),
             "{} fault sites, {stats:?}",
             failed.len()
         );
@@ -140,7 +145,7 @@ fn scripted_workload_survives_any_io_error() {
 #[test]
 fn scripted_workload_survives_power_loss_at_every_step() {
     let stats = crash_at_every_step(&workload::scripted_workload(), 0);
-    assert!(stats.images > 5000, "too few images: {stats:?}");
+    assert!(stats.images > 5000 / stride() as u64, "too few images: {stats:?}");
 }
 
 #[test]

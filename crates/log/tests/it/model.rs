@@ -7,6 +7,7 @@ use crate::common::{Log, apply_retention, config, create, read_records, reopen, 
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{AppendOrigin, LogConfig};
 use ottla_record::{BatchBuilder, Compression};
+use ottla_testkit::scaled;
 use ottla_types::{LeaderEpoch, Offset, Timestamp};
 use proptest::prelude::*;
 
@@ -193,7 +194,7 @@ impl ModelRunner {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: scaled(300), ..ProptestConfig::default() })]
 
     #[test]
     fn log_matches_model_after_random_operations(

@@ -22,7 +22,7 @@ use crate::throttles::QuotaSide;
 
 impl<S: Storage> Partition<S> {
     /// Applies a newer partition state from the metadata. Returns true if an ISR change must be requested.
-    pub(crate) fn set_replication(&self, new: &Replication, now: MonoTime) -> bool {
+    pub fn set_replication(&self, new: &Replication, now: MonoTime) -> bool {
         let mut state = self.state.lock();
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
             return false;

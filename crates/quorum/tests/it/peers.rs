@@ -5,6 +5,7 @@ use ottla_quorum::{
     DiskContents, Input, Now, Output, PeerEntry, PeerMessage, Quorum, QuorumConfig, ReplicaKey,
 };
 use ottla_record::{BatchBuilder, Compression};
+use ottla_testkit::scaled;
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, Timestamp, WallTime};
 use proptest::prelude::*;
 use prost::Message as _;
@@ -248,7 +249,7 @@ prop_compose! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(ProptestConfig::with_cases(scaled(2000)))]
 
     #[test]
     fn no_message_panics_a_node(

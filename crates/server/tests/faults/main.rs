@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_history::{Anomaly, Report};
-use ottla_testkit::{Cluster, set_ottla_binary};
+use ottla_testkit::{Cluster, select_ottla_binary, set_ottla_binary};
 
 const TOPIC: &str = "facts";
 
@@ -49,7 +49,10 @@ const BINARY_VARIABLE: &str = "OTTLA_FAULTS_BINARY";
 
 /// The binary built with these tests, unless another was requested.
 fn binary_under_test() -> PathBuf {
-    std::env::var_os(BINARY_VARIABLE).unwrap_or(env!("CARGO_BIN_EXE_ottla").into()).into()
+    match std::env::var_os(BINARY_VARIABLE) {
+        Some(path) => path.into(),
+        None => select_ottla_binary(env!("CARGO_BIN_EXE_ottla")),
+    }
 }
 
 fn select_binary() {

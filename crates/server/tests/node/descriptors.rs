@@ -64,7 +64,8 @@ fn produce_to_each_partition(node: &Node) -> Result<()> {
 
 fn restart_with_512_descriptors(node: &mut Node) -> Result<()> {
     node.stop()?;
-    let (script, ottla) = (node.dir().join("limited"), env!("CARGO_BIN_EXE_ottla"));
+    let script = node.dir().join("limited");
+    let ottla = crate::support::binary().display().to_string();
     std::fs::write(&script, format!("#!/bin/sh\nulimit -n 512\nexec '{ottla}' \"$@\"\n"))?;
     std::fs::set_permissions(&script, Permissions::from_mode(0o755))?;
     node.use_program(Some(script));

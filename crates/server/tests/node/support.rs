@@ -7,18 +7,16 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 pub(crate) use ottla_testkit::http_get;
 use ottla_testkit::{
-    Cluster, Node, NodeKind, NodeOptions, ProgramOutput, run_with_timeout, set_ottla_binary,
+    Cluster, Node, NodeKind, NodeOptions, ProgramOutput, run_with_timeout, select_ottla_binary,
 };
 use serde_json::Value;
 
 /// Timeout of a command, long enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The binary built with these tests. Calling this also makes `ottla_testkit` use that binary.
+/// The binary under test. Calling this also makes `ottla_testkit` use that binary.
 pub(crate) fn binary() -> PathBuf {
-    let path = PathBuf::from(env!("CARGO_BIN_EXE_ottla"));
-    set_ottla_binary(path.clone());
-    path
+    select_ottla_binary(env!("CARGO_BIN_EXE_ottla"))
 }
 
 /// An `ottla` command that ignores the caller's brokers, profiles and `OTTLA_LOG`.

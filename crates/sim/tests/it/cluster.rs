@@ -1,7 +1,7 @@
 //! Brokers on top of the quorum: partitions, producers and consumers under all kinds of faults.
 
 use ottla_sim::cluster_plan;
-use ottla_testkit::{case_count, seed};
+use ottla_testkit::{case_count, scaled, seed};
 
 use crate::seeds::run_plan;
 
@@ -14,7 +14,7 @@ const HOURS: u64 = 20;
 fn cluster_invariants_hold_for_twenty_simulated_hours() {
     let first = seed(1);
     for seed in first..first + case_count(HOURS * 3_600_000 / CHAOS_MS) {
-        run_plan(seed, CHAOS_MS, cluster_plan(seed));
+        run_plan(seed, scaled(CHAOS_MS), cluster_plan(seed));
     }
 }
 
@@ -27,6 +27,6 @@ fn cluster_regression_seeds_pass() {
     // written an epoch's start offset. 13433: a partition was reassigned away from a crashed node while it was down,
     // and later reassigned back to it.
     for seed in [12, 3219, 9481, 9786, 13433] {
-        run_plan(seed, CHAOS_MS, cluster_plan(seed));
+        run_plan(seed, scaled(CHAOS_MS), cluster_plan(seed));
     }
 }

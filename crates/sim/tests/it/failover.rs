@@ -1,7 +1,7 @@
 //! Crash detection: how soon a crashed broker is fenced, what must not fence one, and safety after wrong verdicts.
 
 use ottla_sim::{NetworkConditions, RunPlan, Violation, World, failover_plan};
-use ottla_testkit::{case_count, seed};
+use ottla_testkit::{case_count, scaled, seed};
 
 use crate::seeds::run_plan;
 
@@ -33,7 +33,7 @@ fn count_fencings(world: &mut World, node: usize, millis: u64) -> u64 {
 
 #[test]
 fn killed_broker_is_fenced_within_half_a_second() -> Result {
-    for seed in 0..SEEDS {
+    for seed in 0..scaled(SEEDS) {
         let (mut world, _, broker) = cluster(seed);
         world.kill(broker);
         world.run(500, None)?;
@@ -44,7 +44,7 @@ fn killed_broker_is_fenced_within_half_a_second() -> Result {
 
 #[test]
 fn killed_active_controller_is_fenced_within_1300_ms() {
-    for seed in 0..SEEDS {
+    for seed in 0..scaled(SEEDS) {
         let (mut world, controller, broker) = cluster(seed);
         world.kill(controller);
         assert_eq!(count_fencings(&mut world, broker, 1_300), 0, "seed {seed}");
@@ -54,7 +54,7 @@ fn killed_active_controller_is_fenced_within_1300_ms() {
 
 #[test]
 fn restarted_broker_registers_before_its_session_expires() -> Result {
-    for seed in 0..SEEDS {
+    for seed in 0..scaled(SEEDS) {
         let (mut world, _, broker) = cluster(seed);
         world.kill(broker);
         world.start_node(broker)?;
@@ -66,7 +66,7 @@ fn restarted_broker_registers_before_its_session_expires() -> Result {
 
 #[test]
 fn silent_broker_is_fenced_only_by_the_session_timeout() {
-    for seed in 0..SEEDS {
+    for seed in 0..scaled(SEEDS) {
         let (mut world, _, broker) = cluster(seed);
         world.close_connections(broker);
         world.network().isolate(broker, 3);
@@ -86,7 +86,7 @@ fn dropped_connections_fence_no_broker() {
 
 #[test]
 fn rejecting_firewall_fences_a_broker_only_once() {
-    for seed in 0..SEEDS {
+    for seed in 0..scaled(SEEDS) {
         let (mut world, _, broker) = cluster(seed);
         let mut fencings = 0;
         for _ in 0..5 {
@@ -103,6 +103,6 @@ fn rejecting_firewall_fences_a_broker_only_once() {
 fn invariants_hold_with_wrong_crash_verdicts() {
     let first = seed(1);
     for seed in first..first + case_count(6) {
-        run_plan(seed, 600_000, failover_plan(seed));
+        run_plan(seed, scaled(600_000), failover_plan(seed));
     }
 }

@@ -2,6 +2,7 @@
 
 use ottla_quorum::{Voter, VoterChange};
 use ottla_sim::{HashChain, NetworkConditions, RunPlan, TraceDetail, Violation, VoterMode, World};
+use ottla_testkit::scaled;
 
 type Result = std::result::Result<(), Violation>;
 
@@ -102,7 +103,8 @@ fn acknowledged_batches_survive_restart_of_all_voters() -> Result {
 #[test]
 fn leader_exit_triggers_election_before_fetch_timeout() -> Result {
     let (mut deposed, mut late) = (0, 0);
-    for seed in 0..300 {
+    let seeds = scaled(300);
+    for seed in 0..seeds {
         let mut world = seeded_cluster(seed, 3, VoterMode::Static);
         wait_for_leader(&mut world);
         world.run(2_000, None)?;
@@ -119,8 +121,8 @@ fn leader_exit_triggers_election_before_fetch_timeout() -> Result {
         late += usize::from(world.leader().is_none());
     }
     assert!(
-        deposed == 0 && late < 30,
-        "of 300 leaders, {deposed} were deposed and {late} replaced late"
+        deposed == 0 && late < scaled(30).max(5),
+        "of {seeds} leaders, {deposed} were deposed and {late} replaced late"
     );
     Ok(())
 }
@@ -130,7 +132,8 @@ fn leader_exit_triggers_election_before_fetch_timeout() -> Result {
 #[test]
 fn simultaneous_leader_exit_notice_rarely_splits_the_vote() -> Result {
     let mut late = 0;
-    for seed in 0..100 {
+    let seeds = scaled(100);
+    for seed in 0..seeds {
         let mut world = seeded_cluster(seed, 5, VoterMode::Static);
         for _ in 0..2 {
             let old = wait_for_leader(&mut world);
@@ -143,7 +146,7 @@ fn simultaneous_leader_exit_notice_rarely_splits_the_vote() -> Result {
             late += usize::from(world.leader().is_none());
         }
     }
-    assert!(late < 5, "{late} of 200 elections needed a second round");
+    assert!(late < 5, "{late} of {} elections needed a second round", 2 * seeds);
     Ok(())
 }
 

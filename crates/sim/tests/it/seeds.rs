@@ -4,7 +4,7 @@ use ottla_sim::{
     RunPlan, World, adoption_plan, cluster_plan, controller_plan, group_plan, quorum_plan,
     run_seed, transaction_plan,
 };
-use ottla_testkit::{ReplayHint, case_count, seed};
+use ottla_testkit::{ReplayHint, case_count, scaled, seed};
 
 fn run(seed: u64, chaos_ms: u64) -> World {
     run_plan(seed, chaos_ms, quorum_plan(seed))
@@ -68,7 +68,7 @@ fn invariants_hold_across_kafka_takeovers() {
 #[test]
 fn same_seed_produces_the_same_run() {
     for run in [run, run_controller, run_adoption, run_cluster, run_transactions, run_groups] {
-        for seed in [2, 3, 7] {
+        for seed in [2, 3, 7].into_iter().take(scaled(3)) {
             let (one, other) = (run(seed, 10_000), run(seed, 10_000));
             assert_eq!(one.trace.text(), other.trace.text());
             assert_eq!(one.trace.digest(), other.trace.digest());
@@ -83,7 +83,7 @@ fn quorum_regression_seeds_pass() {
     // 9: a snapshot offer and its response repeated endlessly. 94: an election happened during a snapshot installation.
     // 417: there were two snapshots beyond the log end. 6: a log that was empty after a snapshot was mistaken for a log
     // written by another implementation.
-    for seed in [3, 6, 9, 94, 105, 247, 417, 671] {
+    for seed in [3, 6, 9, 94, 105, 247, 417, 671].into_iter().take(scaled(8)) {
         run(seed, 60_000);
     }
 }

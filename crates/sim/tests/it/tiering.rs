@@ -1,12 +1,16 @@
 //! The simulation of tiered storage.
 
 use ottla_sim::{TieringCounts, run_tiering_seed};
-use ottla_testkit::{case_count, seed};
+use ottla_testkit::{case_count, is_short_run, seed};
 
 #[test]
 fn invariants_hold_and_every_case_occurs() {
     let runs: Vec<_> =
         (seed(1)..seed(1) + case_count(60)).map(|seed| run_tiering_seed(seed).unwrap()).collect();
+    if is_short_run() {
+        return;
+    }
+
     let counts = |it: &TieringCounts| {
         [
             it.local_deletions,

@@ -1,7 +1,7 @@
 //! Transactions in a cluster under all kinds of faults.
 
 use ottla_sim::transaction_plan;
-use ottla_testkit::{case_count, seed};
+use ottla_testkit::{case_count, scaled, seed};
 
 use crate::seeds::run_plan;
 
@@ -13,7 +13,7 @@ fn transaction_regression_seeds_pass() {
     // 30119: some segments reappeared while they were being deleted. 51272: a deposed coordinator returned a copier's
     // position from before the last transaction.
     for seed in [30_119, 51_272] {
-        run_plan(seed, CHAOS_MS, transaction_plan(seed));
+        run_plan(seed, scaled(CHAOS_MS), transaction_plan(seed));
     }
 }
 
@@ -24,6 +24,6 @@ const HOURS: u64 = 10;
 fn transaction_invariants_hold_for_ten_simulated_hours() {
     let first = seed(1);
     for seed in first..first + case_count(HOURS * 3_600_000 / CHAOS_MS) {
-        run_plan(seed, CHAOS_MS, transaction_plan(seed));
+        run_plan(seed, scaled(CHAOS_MS), transaction_plan(seed));
     }
 }

@@ -1,7 +1,7 @@
 //! A short run of the storage simulation.
 
 use ottla_storage_sim::{EventCounts, run_seed};
-use ottla_testkit::{ReplayHint, case_count, seed};
+use ottla_testkit::{ReplayHint, case_count, scaled, seed};
 
 /// Events that the default seeds must exercise; otherwise they would pass regardless of what the storage code does.
 const REQUIRED_EVENTS: [&str; 26] = [
@@ -52,9 +52,10 @@ fn random_operations_and_faults_violate_no_invariant() {
 
 #[test]
 fn a_seed_reproduces_its_run() {
-    let reports: Vec<_> = (1..=8).map(run_seed).collect();
+    let last_seed = scaled(8).max(2);
+    let reports: Vec<_> = (1..=last_seed).map(run_seed).collect();
     // Rerun on another thread, whose different hash keys and addresses must not affect the result.
-    let rerun = std::thread::spawn(|| (1..=8).map(run_seed).collect::<Vec<_>>());
+    let rerun = std::thread::spawn(move || (1..=last_seed).map(run_seed).collect::<Vec<_>>());
     assert_eq!(Some(&reports), rerun.join().ok().as_ref());
     assert!(reports.windows(2).all(|pair| pair[0].digest != pair[1].digest));
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use openssl::{base64, hash::MessageDigest, pkey::PKey, sign::Signer};
-use ottla_testkit::{Process, TempDir, free_port, http_exchange, peers_dir, wait_for};
+use ottla_testkit::{Process, TempDir, free_port, http_exchange, peer_path, wait_for};
 
 use crate::tiered_storage::{TIMEOUT, exercise_store};
 
@@ -27,7 +27,7 @@ fn sas_token() -> Result<String> {
 fn segments_are_copied_read_restored_and_deleted() -> Result<()> {
     ensure_peer!("azurite");
     let (dir, port, key) = (TempDir::new("azurite")?, free_port()?, base64::encode_block(KEY));
-    let mut command = Command::new(peers_dir().join("azurite/node_modules/.bin/azurite-blob"));
+    let mut command = Command::new(peer_path("azurite/node_modules/.bin/azurite-blob"));
     command.args([
         "--blobHost",
         "127.0.0.1",

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use ottla_testkit::{Process, Signal, TempDir, free_port, peers_dir, wait_until};
+use ottla_testkit::{Process, Signal, TempDir, free_port, peer_path, wait_until};
 
 use super::{TIMEOUT, run};
 
@@ -23,7 +23,7 @@ impl Database {
     pub(super) fn start() -> Result<Self> {
         let dir = TempDir::new("postgresql")?;
         // The unprivileged user may have no access to the peers directory.
-        let files = peers_dir().join("postgresql/.");
+        let files = peer_path("postgresql/.");
         run(Command::new("cp").arg("-R").arg(files).arg(dir.path()), "")?;
         let is_root = dir.path().metadata()?.uid() == 0;
         if is_root {

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use anyhow::Result;
-use ottla_testkit::peers_dir;
+use ottla_testkit::peer_path;
 
 use super::pipeline::{Guarantee, Input, Pipeline};
 use super::{check_documented, run, sources_dir};
@@ -36,5 +36,5 @@ fn start_with_state(pipeline: &mut Pipeline, state_dir: &str) -> Result<()> {
 }
 
 fn python() -> Command {
-    Command::new(peers_dir().join("quix/bin/python"))
+    Command::new(peer_path("quix/bin/python"))
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
-use ottla_testkit::{Process, TempDir, free_port, http_exchange, peers_dir, wait_until};
+use ottla_testkit::{Process, TempDir, free_port, http_exchange, peer_path, wait_until};
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use crate::tiered_storage::{TIMEOUT, exercise_store};
 
 /// Starts a server with the bucket `tier`, and returns its URL. It also accepts anonymous requests.
 fn start(dir: &TempDir) -> Result<(Process, String)> {
-    let mut command = Command::new(peers_dir().join("seaweedfs/conda/bin/weed"));
+    let mut command = Command::new(peer_path("seaweedfs/conda/bin/weed"));
     command.args([
         "server",
         "-dir=.",

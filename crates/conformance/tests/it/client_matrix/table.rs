@@ -1,12 +1,8 @@
 //! Tables in docs/compatibility.md that tests generate, with one row per library.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
-
-// Serializes the tests of one process, which all modify the same file.
-static FILE_LOCK: Mutex<()> = Mutex::new(());
 
 /// One table on the page.
 #[derive(Debug)]
@@ -20,8 +16,12 @@ pub(crate) struct Table<'a> {
 impl Table<'_> {
     /// Compares a library's row with the results; `UPDATE_EXPECT=1` writes the row.
     pub(crate) fn check(&self, library: &str, cells: &[String]) -> Result<()> {
-        let _guard = FILE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
+
+        // Other tests may be rewriting their rows.
+        let lock = std::fs::File::open(&path)?;
+        lock.lock()?;
+
         let page = std::fs::read_to_string(&path).context("docs/compatibility.md")?;
         let row = format!("| {library} | {} |", cells.join(" | "));
         let updated = self.with_row(&page, library, &row)?;

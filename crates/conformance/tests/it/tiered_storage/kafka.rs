@@ -4,14 +4,14 @@ use anyhow::{Context, Result, ensure};
 use openssl::{pkey::PKey, rsa::Rsa};
 use ottla_conformance::{Driver, ensure_java, tool_class};
 use ottla_testkit::{
-    Java, Node, NodeKind, NodeOptions, TempDir, peers_dir, report_skip, wait_until,
+    Java, Node, NodeKind, NodeOptions, TempDir, peer_path, report_skip, wait_until,
 };
 
 use super::{TIMEOUT, TieredTopic, files_below, ottla, prompt_options, tier};
 
 /// Returns `None` if the test must be skipped.
 pub(crate) fn plugin_options(bucket: &TempDir, test: &str) -> Option<NodeOptions> {
-    let jars = peers_dir().join("aiven/libs");
+    let jars = peer_path("aiven/libs");
     if !jars.exists() {
         report_skip(test, "aiven", "the plugin is not installed");
         return None;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, Signal, TempDir, free_port, http_get, peers_dir,
+    Node, NodeKind, NodeOptions, Process, Signal, TempDir, free_port, http_get, peer_path,
     report_skip, wait_for, wait_until,
 };
 use serde_json::json;
@@ -26,7 +26,7 @@ struct Minio {
 impl Minio {
     /// Starts a server with the bucket `tier`; `None` if the test must be skipped.
     fn start(test: &str) -> Result<Option<Self>> {
-        let program = peers_dir().join("minio/conda/bin/minio");
+        let program = peer_path("minio/conda/bin/minio");
         if !program.exists() {
             report_skip(test, "minio", "the server is not installed");
             return Ok(None);

@@ -34,7 +34,7 @@ fn guide_takes_kafka_to_ottla_and_back() -> Result<()> {
     );
     let consume = "consume orders --group readers --from-beginning --exit-at-end";
     assert_eq!(nodes.ottla(consume)?.lines().count(), 2);
-    std::fs::write(dir.join(".env"), "IMAGE=ottla:0.1.2\n")?;
+    std::fs::write(dir.join(".env"), "IMAGE=ottla:0.1.3\n")?;
     for (name, script) in STAND_INS {
         std::fs::write(dir.join(name), format!("#!/bin/sh\n{script}\n"))?;
         std::fs::set_permissions(dir.join(name), PermissionsExt::from_mode(0o755))?;

@@ -9,12 +9,14 @@ use ottla_client::{Admin, Client, ClientOptions, HostPort, NewTopic};
 use ottla_config::{Input, NoLookup, load};
 use ottla_log::{Admission, AppendOrigin};
 use ottla_partitions::CoordinatorBatch;
-use ottla_partitions::testing::set_in_sync;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::{ApiKey, FetchRequest, FetchResponse};
 use ottla_record::{BatchBuilder, Compression, TransactionMarker};
+use ottla_replica::{Assignment, Replication};
 use ottla_testkit::{Random, ReplayHint, TempDir, case_count, seed};
-use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence};
+use ottla_types::{
+    ErrorCode, LeaderEpoch, MonoTime, NodeId, PartitionEpoch, ProducerEpoch, ProducerId, Sequence,
+};
 
 use super::super::{handle, parse_targets};
 use super::*;
@@ -135,7 +137,7 @@ impl TestBroker {
                 // Like retention: the log start offset advances, and fetches are notified but not woken.
                 let end = partition.high_watermark();
                 partition.with_log(|log| log.delete_records(end, end)).unwrap().unwrap();
-                set_in_sync(partition, true);
+                partition.set_replication(&unchanged_replication(), MonoTime::ZERO);
                 return false;
             }
             2 => partition.wake_readers(),
@@ -176,6 +178,19 @@ fn with_records(response: &FetchResponse) -> Vec<i32> {
     let partitions = response.responses[0].partitions.iter();
     let filled = partitions.filter(|it| it.records.as_ref().is_some_and(|it| !it.is_empty()));
     filled.map(|it| it.partition_index).collect()
+}
+
+/// The state that each partition already has.
+fn unchanged_replication() -> Replication {
+    let node = NodeId(0);
+    let assignment = Assignment {
+        leader_epoch: LeaderEpoch(0),
+        partition_epoch: PartitionEpoch(0),
+        replicas: vec![node],
+        isr: vec![node],
+        recovering: false,
+    };
+    Replication { own: node, leader: Some(node), assignment }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,141 @@
+//! `cargo xtask ci`: the suites that CI runs after `cargo xtask test`.
+//!
+//! The required suites always run. The others run while they fit in the time budget: first those whose paths have
+//! changed, then the rest. Within both groups, the order rotates with the commit.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+
+use crate::test::suites::{self, SUITES, Suite};
+use crate::test::{MissingPeers, Session};
+use crate::{git, workspace};
+
+const REQUIRED_SUITES: [&str; 4] = ["nodes", "faults", "java", "front-end"];
+
+/// Without a base revision, the commits of this period before `HEAD` count as changes.
+const RECENT_SECONDS: u64 = 12 * 3600;
+
+/// Options of `cargo xtask ci`.
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Start no optional suite that would end later than this.
+    #[arg(long, value_name = "SECONDS", default_value_t = 1500)]
+    budget: u64,
+    /// The revision that was last tested [default: the last commit that is 12 hours older than HEAD].
+    #[arg(long, value_name = "REV", env = "OTTLA_CI_BASE")]
+    base: Option<String>,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+    let workspace = workspace::load()?;
+    let mut session = Session::new(&workspace);
+    let result = run_within_budget(&mut session, arguments);
+    session.finish(result)
+}
+
+fn run_within_budget(session: &mut Session<'_>, arguments: &Arguments) -> Result<()> {
+    let start = Instant::now();
+    let changed = changed_files(arguments.base.as_deref())?;
+    let rotation = usize::from_str_radix(&git::output(&["rev-parse", "HEAD"])?[..7], 16)?;
+
+    let required = SUITES.iter().filter(|suite| REQUIRED_SUITES.contains(&suite.name));
+    session.run_suites(false, &Vec::from_iter(required))?;
+
+    let mut deferred = Vec::new();
+    for suite in optional_suites(&changed, rotation) {
+        let is_affected = is_affected(suite, &changed);
+        if !fits(suite, start.elapsed(), arguments.budget) {
+            deferred.push(suite);
+            continue;
+        }
+
+        eprintln!(
+            "==> suite {} ({})",
+            suite.name,
+            if is_affected { "changed" } else { "in rotation" }
+        );
+        session.missing_peers = if is_affected { MissingPeers::Fail } else { MissingPeers::Skip };
+        session.run_suites(false, &[suite])?;
+    }
+
+    let (affected, others): (Vec<_>, Vec<_>) =
+        deferred.into_iter().partition(|suite| is_affected(suite, &changed));
+    for (suites, heading) in [
+        (affected, "NOT RUN within the budget, although their paths have changed"),
+        (others, "not run within the budget"),
+    ] {
+        if !suites.is_empty() {
+            session.summary.add_note(format!("{heading}:\n{}", suites::format_commands(&suites)));
+        }
+    }
+    Ok(())
+}
+
+/// In a clone whose history does not reach the base, all files count as changed.
+fn changed_files(base: Option<&str>) -> Result<Vec<String>> {
+    if let Some(base) = base {
+        return git::changed_files(base);
+    }
+
+    let committed = git::output(&["show", "--no-patch", "--no-show-signature", "--format=%ct"])?;
+    let committed: u64 = committed.parse().context("failed to read the time of HEAD")?;
+    let before = format!("--min-age={}", committed.saturating_sub(RECENT_SECONDS));
+    let base = git::output(&["rev-list", "--first-parent", "--max-count=1", &before, "HEAD"])?;
+    if base.is_empty() {
+        return Ok(git::output(&["ls-files"])?.lines().map(str::to_owned).collect());
+    }
+    git::changed_files(&base)
+}
+
+fn optional_suites(changed: &[String], rotation: usize) -> Vec<&'static Suite> {
+    let mut suites =
+        Vec::from_iter(SUITES.iter().filter(|suite| !REQUIRED_SUITES.contains(&suite.name)));
+    let first = rotation % suites.len();
+    suites.rotate_left(first);
+    suites.sort_by_key(|suite| !is_affected(suite, changed));
+    suites
+}
+
+fn is_affected(suite: &Suite, changed: &[String]) -> bool {
+    changed.iter().any(|file| suite.covers(file))
+}
+
+/// Allows a fifth more than the suite's usual time, for downloads and variance.
+fn fits(suite: &Suite, elapsed: Duration, budget_seconds: u64) -> bool {
+    elapsed.as_secs() + suite.seconds + suite.seconds / 5 <= budget_seconds
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn changed_suite_comes_first_in_any_rotation() {
+        for (file, expected) in [
+            ("packaging/helm/Chart.yaml", "packages"),
+            ("crates/objects/src/lib.rs", "tiering"),
+            ("crates/conformance/tests/it/kcat.rs", "clients"),
+        ] {
+            for rotation in 0..SUITES.len() {
+                assert_eq!(optional_suites(&[file.to_owned()], rotation)[0].name, expected);
+            }
+        }
+    }
+
+    #[test]
+    fn every_suite_is_required_or_first_in_some_rotation() {
+        let first = (0..SUITES.len()).map(|rotation| optional_suites(&[], rotation)[0].name);
+        let reached: BTreeSet<_> = first.chain(REQUIRED_SUITES).collect();
+        assert_eq!(reached, SUITES.iter().map(|suite| suite.name).collect());
+    }
+
+    #[test]
+    fn suite_starts_only_if_it_would_end_within_the_budget() {
+        let suite = Suite { seconds: 100, ..SUITES[0] };
+        assert!(fits(&suite, Duration::from_secs(880), 1000));
+        assert!(!fits(&suite, Duration::from_secs(881), 1000));
+    }
+}
