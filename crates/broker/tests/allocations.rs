@@ -84,9 +84,9 @@ async fn assert_scrapes_retain_no_memory(node: &Node) {
             per_partition = per_partition.min(
                 CountingAllocator::live_bytes().saturating_sub(before) / u64::from(IDLE_PARTITIONS),
             );
-        }
-        if per_partition < 20 {
-            return;
+            if per_partition < 20 {
+                return;
+            }
         }
         retained.push(per_partition);
     }

@@ -4,6 +4,7 @@
 
 mod shared;
 
+use ottla_testkit::{is_short_run, scaled};
 use ottla_tls::rustls::pki_types::CertificateDer;
 use ottla_tls::rustls::pki_types::pem::PemObject;
 use ottla_tls::{ServerTls, StoreType, TlsSettings, parse_certificate_info};
@@ -189,7 +190,7 @@ fn corrupt_certificates_never_panic() {
         assert!(parse_certificate_info(&original).is_some());
         for at in 0..original.len() {
             assert_eq!(parse_certificate_info(&original[..at]), None);
-            for bit in 0..8 {
+            for bit in 0..scaled(8) {
                 let mut corrupt = original.to_vec();
                 corrupt[at] ^= 1 << bit;
                 let _ = parse_certificate_info(&corrupt);
@@ -213,7 +214,14 @@ fn corrupt_stores_never_panic() {
     let path = dir.join("corrupt");
     for name in ["server.jks", "trust.jks", "trust.p12", "server-legacy.p12"] {
         let original = std::fs::read(store_path(name)).unwrap();
-        for at in (0..original.len()).step_by(if name.ends_with(".p12") { 17 } else { 3 }) {
+        let step = if is_short_run() {
+            101
+        } else if name.ends_with(".p12") {
+            17
+        } else {
+            3
+        };
+        for at in (0..original.len()).step_by(step) {
             let mut corrupt = original.clone();
             corrupt[at] ^= 1 << (at % 8);
             for bytes in [&corrupt[..], &original[..at]] {

@@ -4,10 +4,14 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::case::{TestCase, TestResult, skip_reasons};
+use super::suites;
 use crate::summary::Summary;
 
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(900);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
+
+/// A heavy test counts as the jobs of two cores.
+const HEAVY_TEST_JOBS: usize = 4;
 
 /// The default number of concurrent tests: two per core, because many tests wait for timers or the disk.
 pub(super) fn default_jobs() -> usize {
@@ -18,7 +22,7 @@ pub(super) fn default_jobs() -> usize {
 pub(super) fn run(cases: &[TestCase], jobs: usize, summary: &mut Summary) {
     // The slow black-box tests start first, so that no core is idle at the end.
     let mut pending = Vec::from_iter(cases);
-    pending.sort_by_key(|case| !case.is_black_box());
+    pending.sort_by_key(|case| (!suites::is_heavy(&case.id), !case.is_black_box()));
 
     let mut running: Vec<&TestCase> = Vec::new();
     let mut next_progress = Instant::now() + PROGRESS_INTERVAL;
@@ -56,12 +60,15 @@ pub(super) fn run(cases: &[TestCase], jobs: usize, summary: &mut Summary) {
 /// The tests of one module load the machine in the same way, such as with Kafka clusters. So a module gets at most half
 /// of the jobs.
 fn next_to_start(pending: &[&TestCase], running: &[&TestCase], jobs: usize) -> Option<usize> {
-    if running.len() >= jobs {
+    let weight =
+        |case: &&TestCase| if suites::is_heavy(&case.id) { HEAVY_TEST_JOBS.min(jobs) } else { 1 };
+    let used: usize = running.iter().map(weight).sum();
+    if used >= jobs {
         return None;
     }
     pending.iter().position(|case| {
         let siblings = running.iter().filter(|other| other.module() == case.module());
-        siblings.count() < jobs.div_ceil(2)
+        used + weight(case) <= jobs && siblings.count() < jobs.div_ceil(2)
     })
 }
 
@@ -89,6 +96,18 @@ mod tests {
         assert_eq!(next_to_start(&[a, b], &[a], 4), Some(0));
         assert_eq!(next_to_start(&[a, b], &[a, a], 4), Some(1));
         assert_eq!(next_to_start(&[b], &[a, a], 2), None);
+    }
+
+    #[test]
+    fn heavy_test_has_two_cores_to_itself() {
+        let light = &shell_case("a::test", "");
+        let mut heavy = light.clone();
+        heavy.id = "conformance upgrade::rolling::a".to_owned();
+
+        assert_eq!(next_to_start(&[&heavy], &[], 1), Some(0));
+        assert_eq!(next_to_start(&[&heavy], &[light], 4), None);
+        assert_eq!(next_to_start(&[light], &[&heavy], 4), None);
+        assert_eq!(next_to_start(&[&heavy], &[&heavy], 8), Some(0));
     }
 
     #[test]

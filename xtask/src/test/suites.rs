@@ -7,7 +7,7 @@
 mod table;
 
 pub(crate) use table::SUITES;
-use table::{APPLICATIONS, IN_PROCESS_TESTS, SMOKE_TESTS};
+use table::{APPLICATIONS, HEAVY_TESTS, IN_PROCESS_TESTS, SMOKE_TESTS};
 
 /// A group of tests that the default run leaves out.
 pub(crate) struct Suite {
@@ -18,7 +18,7 @@ pub(crate) struct Suite {
     pub(crate) peers: &'static [&'static str],
     /// Path prefixes of the code that it covers. CI prefers a suite if one of them or one of its tests has changed.
     pub(crate) paths: &'static [&'static str],
-    /// Its duration on two cores after the default run, without downloads.
+    /// Its approximate duration on two cores after the default run, without downloads.
     pub(crate) seconds: u64,
     pub(crate) kind: SuiteKind,
 }
@@ -104,6 +104,10 @@ pub(crate) fn is_application(id: &str) -> bool {
     crate::peers::application_names().any(|name| matches(&application_pattern(name), id))
 }
 
+pub(super) fn is_heavy(id: &str) -> bool {
+    HEAVY_TESTS.iter().any(|pattern| matches(pattern, id))
+}
+
 pub(crate) fn application_pattern(peer: &str) -> String {
     format!("{APPLICATIONS}::{peer}")
 }
@@ -120,6 +124,7 @@ fn smoke_patterns() -> impl Iterator<Item = &'static str> {
 pub(super) fn stale_patterns(package: &str, ids: &[&str]) -> Vec<&'static str> {
     let mut patterns = Vec::from_iter(smoke_patterns());
     patterns.extend(IN_PROCESS_TESTS);
+    patterns.extend(HEAVY_TESTS);
     for suite in SUITES {
         patterns.extend(suite.patterns);
         match suite.kind {

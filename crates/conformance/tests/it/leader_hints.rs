@@ -182,16 +182,22 @@ fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
         wait_until("acknowledged records", TIMEOUT, || acknowledged_count(driver) >= goal)
     };
     wait_for_more(&mut driver)?;
-    let started = Instant::now();
-    for _ in 0..2 {
-        move_leader(&cluster, "moves")?;
-        wait_for_more(&mut driver)?;
+
+    // A producer that reaches the new leader before the metadata does backs off in spite of the hint. So one of three
+    // attempts suffices. Without hints, at least one of any two consecutive changes would take a minute.
+    for attempt in 1.. {
+        let started = Instant::now();
+        for _ in 0..2 {
+            move_leader(&cluster, "moves")?;
+            wait_for_more(&mut driver)?;
+        }
+        let elapsed = started.elapsed();
+        if elapsed < Duration::from_secs(40) {
+            break;
+        }
+        ensure!(attempt < 3, "the leader changes took {elapsed:?}");
     }
-    ensure!(
-        started.elapsed() < Duration::from_secs(40),
-        "the leader changes took {:?}",
-        started.elapsed()
-    );
+
     driver.call(&json!({"do": "load.stop", "load": "l"}))?;
     let report = driver.call(&json!({"do": "load.verify", "load": "l"}))?;
     for anomaly in ["lost", "duplicated", "reordered"] {

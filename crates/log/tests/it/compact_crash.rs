@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::common::scripted_log::{ScriptedLog, compaction_config, data_records, run_cleaner};
 use crate::common::{DIR, file_names, try_open};
+use crate::crash::stride;
 use ottla_log::storage::{CrashMode, Fault, SimStorage, StorageFile as _};
 use ottla_log::{LogConfig, Storage};
 use ottla_testkit::scaled;
@@ -182,7 +183,7 @@ fn compaction_survives_any_io_error() {
     let before = data_records(&baseline.storage);
     let (mut images, mut failed_sites) = (0, BTreeSet::new());
     for full in [false, true] {
-        for call in 1.. {
+        for call in (1..).step_by(stride()) {
             let mut scripted = scripted_log();
             scripted.storage.record_sites();
             let fault = Fault::any().nth(call);
@@ -209,7 +210,7 @@ fn compaction_survives_any_io_error() {
         }
     }
     assert!(
-        images > 500 && failed_sites.len() > 15,
+        images > scaled(500) && failed_sites.len() > scaled(15),
         "{images} images, {} fault sites",
         failed_sites.len()
     );

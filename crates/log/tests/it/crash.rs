@@ -25,7 +25,7 @@ use workload::{Step, WorkloadRunner};
 const STEPS: usize = 40;
 
 /// A short run checks only every seventh step or call.
-fn stride() -> usize {
+pub(crate) fn stride() -> usize {
     if is_short_run() { 7 } else { 1 }
 }
 

@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::common::{Log, client_batch, config, partition, read_records, read_values, wall_time};
+use crate::crash::stride;
 use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
 use ottla_log::{
     LogConfig, OpenInfo, PartitionLog, Relocation, Storage, UnrecoveredLog, future_dir_name,
 };
+use ottla_testkit::scaled;
 use ottla_types::{LeaderEpoch, Offset, Uuid};
 
 const OLD_DIR: &str = "a/t-0";
@@ -145,20 +147,20 @@ fn move_survives_power_loss_at_every_sync() {
         let mut durable = 0;
         run_workload(&storage, &mut durable);
         let mut modes = vec![CrashMode::Nothing, CrashMode::Everything];
-        modes.extend((0..20).map(|seed| CrashMode::Prefix(seed * 7919 + sync as u64)));
+        modes.extend((0..scaled(20)).map(|seed| CrashMode::Prefix(seed * 7919 + sync as u64)));
         for mode in modes {
             let context = format!("sync {sync}, {mode:?}, durable {durable}");
             states += check_after_crash(&storage.crash(mode), durable, &context);
         }
     }
-    assert!(states > 250, "only {states} states");
+    assert!(states > scaled(250), "only {states} states");
 }
 
 #[test]
 fn move_survives_any_io_error() {
     let (mut states, mut failed_sites) = (0, BTreeSet::new());
     for full in [false, true] {
-        for call in 1.. {
+        for call in (1..).step_by(stride()) {
             let storage = Arc::new(SimStorage::new());
             storage.record_sites();
             let fault = Fault::any().nth(call);
@@ -185,7 +187,7 @@ fn move_survives_any_io_error() {
         }
     }
     assert!(
-        states > 500 && failed_sites.len() > 15,
+        states > scaled(500) && failed_sites.len() > scaled(15),
         "{states} states, {} fault sites",
         failed_sites.len()
     );

@@ -1,7 +1,7 @@
 //! Share groups and a streams group in a cluster with faults.
 
 use ottla_sim::group_plan;
-use ottla_testkit::{case_count, seed};
+use ottla_testkit::{case_count, scaled, seed};
 
 use crate::seeds::run_plan;
 
@@ -12,7 +12,7 @@ const CHAOS_MS: u64 = 300_000;
 fn share_and_streams_groups_keep_their_invariants_under_faults() {
     let first = seed(1);
     for seed in first..first + case_count(9) {
-        run_plan(seed, CHAOS_MS, group_plan(seed));
+        run_plan(seed, scaled(CHAOS_MS), group_plan(seed));
     }
 }
 

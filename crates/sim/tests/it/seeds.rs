@@ -4,7 +4,7 @@ use ottla_sim::{
     RunPlan, World, adoption_plan, cluster_plan, controller_plan, group_plan, quorum_plan,
     run_seed, transaction_plan,
 };
-use ottla_testkit::{ReplayHint, case_count, scaled, seed};
+use ottla_testkit::{ReplayHint, case_count, is_short_run, scaled, seed};
 
 fn run(seed: u64, chaos_ms: u64) -> World {
     run_plan(seed, chaos_ms, quorum_plan(seed))
@@ -72,7 +72,9 @@ fn same_seed_produces_the_same_run() {
             let (one, other) = (run(seed, 10_000), run(seed, 10_000));
             assert_eq!(one.trace.text(), other.trace.text());
             assert_eq!(one.trace.digest(), other.trace.digest());
-            assert_ne!(one.trace.digest(), run(seed + 100, 10_000).trace.digest());
+            if !is_short_run() {
+                assert_ne!(one.trace.digest(), run(seed + 100, 10_000).trace.digest());
+            }
         }
     }
 }

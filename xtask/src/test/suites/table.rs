@@ -68,6 +68,10 @@ pub(super) const IN_PROCESS_TESTS: &[&str] = &[
     "conformance tutorials::variable_values_become_placeholders",
 ];
 
+/// Tests whose clients write at a fixed rate, and never catch up unless the test has two cores to itself.
+pub(super) const HEAVY_TESTS: &[&str] =
+    &["conformance upgrade::migration", "conformance upgrade::rolling"];
+
 /// The module with one submodule for each application.
 pub(super) const APPLICATIONS: &str = "conformance applications";
 
@@ -78,7 +82,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["server node", "conformance released_interface", "conformance upgrade::golden"],
         peers: &["xfs"],
         paths: &[],
-        seconds: 300,
+        seconds: 290,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -87,7 +91,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["server faults"],
         peers: &["xfs"],
         paths: &[],
-        seconds: 200,
+        seconds: 170,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -103,7 +107,7 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
         peers: &["java", "kafka-4.4"],
         paths: &[],
-        seconds: 200,
+        seconds: 220,
         kind: SuiteKind::RepeatedOnCluster("conformance produce_consume"),
     },
     Suite {
@@ -112,7 +116,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &[],
         peers: &["console"],
         paths: &[],
-        seconds: 20,
+        seconds: 10,
         kind: SuiteKind::FrontEnd,
     },
     Suite {
@@ -151,7 +155,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/tier/",
             "crates/txn/",
         ],
-        seconds: 200,
+        seconds: 660,
         kind: SuiteKind::Randomized,
     },
     Suite {
@@ -182,7 +186,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/conformance/clients/",
             "crates/protocol/",
         ],
-        seconds: 300,
+        seconds: 150,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -197,7 +201,7 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
         peers: &["go", "java", "python"],
         paths: &["crates/coordinator", "crates/group/", "crates/share/", "crates/txn/"],
-        seconds: 300,
+        seconds: 350,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -225,7 +229,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/record/",
             "crates/replica/",
         ],
-        seconds: 300,
+        seconds: 240,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -240,7 +244,7 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
         peers: &["java"],
         paths: &["crates/broker/src/quotas", "crates/net/", "crates/quota/", "crates/sys/"],
-        seconds: 100,
+        seconds: 120,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -261,7 +265,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "docs/running-a-cluster.md",
             "docs/tiered-storage.md",
         ],
-        seconds: 300,
+        seconds: 220,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -270,7 +274,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["conformance load"],
         peers: &["java", "prometheus"],
         paths: &["crates/devcluster/", "crates/history/", "crates/load/"],
-        seconds: 100,
+        seconds: 40,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -284,7 +288,7 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
         peers: &["java", "prometheus", "python"],
         paths: &["crates/cli/src/commands/generate", "crates/metrics/", "crates/telemetry/"],
-        seconds: 100,
+        seconds: 40,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -311,7 +315,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "python-old",
         ],
         paths: &["crates/auth/", "crates/broker/src/auth", "crates/sys/src/gss/", "crates/tls/"],
-        seconds: 300,
+        seconds: 240,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -326,7 +330,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/quorum/",
             "docs/formats/",
         ],
-        seconds: 200,
+        seconds: 140,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -344,7 +348,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/quorum/",
             "docs/migrating-from-kafka.md",
         ],
-        seconds: 300,
+        seconds: 330,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -353,7 +357,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["conformance tiered_storage"],
         peers: &["aiven", "java", "minio"],
         paths: &["crates/objects/", "crates/tier"],
-        seconds: 200,
+        seconds: 100,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -362,7 +366,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["conformance web_console"],
         peers: &["chromium", "console", "java"],
         paths: &["crates/console/"],
-        seconds: 200,
+        seconds: 210,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -377,7 +381,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "xtask/src/dist",
             "xtask/tests/packages/",
         ],
-        seconds: 500,
+        seconds: 780,
         kind: SuiteKind::VendoredOpenSsl(&["tls", "server node::security"]),
     },
     Suite {
@@ -386,7 +390,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &[],
         peers: &[],
         paths: &["Cargo.", "crates/client/", "crates/net/", "xtask/src/embed"],
-        seconds: 300,
+        seconds: 540,
         kind: SuiteKind::Embedding,
     },
 ];

@@ -88,10 +88,10 @@ impl<'a> TypeRenderer<'a> {
             }
             "impl_trait" => format!("(impl {})", self.render_bounds(it)?),
             "dyn_trait" => {
-                format!(
-                    "(dyn {})",
-                    join_rendered(&it["traits"], " + ", |entry| self.render_path(&entry["trait"]))?
-                )
+                let traits =
+                    join_rendered(&it["traits"], " + ", |entry| self.render_path(&entry["trait"]))?;
+                let bound = if it["lifetime"] == "'static" { " + 'static" } else { "" };
+                format!("(dyn {traits}{bound})")
             }
             "qualified_path" => format!(
                 "<{} as {}>::{}",
