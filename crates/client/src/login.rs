@@ -297,6 +297,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "tls")]
     fn identity_provider_is_selected_as_in_kafka_clients() {
         let login = |settings: &[(&str, &'static str)]| {
             let setting =

@@ -348,7 +348,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/quorum/",
             "docs/migrating-from-kafka.md",
         ],
-        seconds: 330,
+        seconds: 420,
         kind: SuiteKind::Plain,
     },
     Suite {
@@ -381,7 +381,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "xtask/src/dist",
             "xtask/tests/packages/",
         ],
-        seconds: 780,
+        seconds: 580,
         kind: SuiteKind::VendoredOpenSsl(&["tls", "server node::security"]),
     },
     Suite {
@@ -390,7 +390,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &[],
         peers: &[],
         paths: &["Cargo.", "crates/client/", "crates/net/", "xtask/src/embed"],
-        seconds: 540,
+        seconds: 300,
         kind: SuiteKind::Embedding,
     },
 ];
