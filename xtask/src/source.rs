@@ -12,8 +12,8 @@ pub(crate) struct Source {
     /// The path relative to the repository root.
     pub(crate) path: String,
     pub(crate) text: String,
-    /// The text with comments and literals blanked out. Character and line positions are preserved.
-    pub(crate) code: Vec<char>,
+    /// The text with comments and literals blanked out. Byte offsets and line numbers are preserved.
+    pub(crate) code: String,
     /// For each line, whether it contains only a comment.
     pub(crate) comment: Vec<bool>,
     /// For each line, whether it is a doc comment.
@@ -55,50 +55,48 @@ impl Source {
 
     /// Returns the source without comments, literals and `#[cfg(test)]` items. Line numbers are preserved.
     pub(crate) fn production_code(&self) -> String {
-        let code: String = self.code.iter().collect();
-        let lines = code
-            .lines()
-            .enumerate()
-            .map(|(at, line)| if self.test.get(at).copied().unwrap_or(false) { "" } else { line });
+        let lines =
+            self.code.lines().enumerate().map(|(at, line)| {
+                if self.test.get(at).copied().unwrap_or(false) { "" } else { line }
+            });
         lines.collect::<Vec<_>>().join("\n")
     }
 
     /// Returns the functions in production code that have a body.
     pub(crate) fn functions(&self) -> Vec<Function> {
-        let code: Vec<char> = self.production_code().chars().collect();
+        let code = self.production_code();
         let mut found = Vec::new();
-        let mut at = 0;
-        while let Some(start) = find(&code, at, "fn ") {
-            at = start + 3;
+        for (start, keyword) in code.match_indices("fn ") {
+            let at = start + keyword.len();
             let is_inside_token =
-                start > 0 && !matches!(code[start - 1], ' ' | '\n' | '(' | ';' | '{' | '}');
-            let name: String =
-                code[at..].iter().take_while(|c| c.is_alphanumeric() || **c == '_').collect();
+                start > 0 && !code[..start].ends_with([' ', '\n', '(', ';', '{', '}']);
+            let name: String = code[at..].chars().take_while(|c| is_identifier_char(*c)).collect();
             if is_inside_token || name.is_empty() {
                 continue;
             }
+
             let Some(open) = body_start(&code, at) else { continue };
             let close = matching_brace(&code, open);
-            let lines = line_of(&code, close) - line_of(&code, start) + 1;
-            found.push(Function { name, lines });
+            found.push(Function { name, lines: count_newlines(&code[start..close]) + 1 });
         }
         found
     }
 
     fn mark_tests(&mut self) {
-        let mut at = 0;
-        while let Some(start) =
-            find(&self.code, at, "#[cfg(test)]").or_else(|| find(&self.code, at, "#[cfg(all(test"))
-        {
-            let open = (start..self.code.len()).find(|i| matches!(self.code[*i], '{' | ';'));
-            let Some(open) = open else { return };
-            let end = if self.code[open] == '{' { matching_brace(&self.code, open) } else { open };
-            for line in line_of(&self.code, start)..=line_of(&self.code, end) {
-                if let Some(flag) = self.test.get_mut(line) {
-                    *flag = true;
-                }
+        let code = &self.code;
+        for (start, _) in code.match_indices('#') {
+            let item = &code[start..];
+            if !item.starts_with("#[cfg(test)]") && !item.starts_with("#[cfg(all(test") {
+                continue;
             }
-            at = end + 1;
+
+            let Some(open) = item.find(['{', ';']) else { return };
+            let end = if item[open..].starts_with('{') { matching_brace(item, open) } else { open };
+
+            let lines = self.test.iter_mut().skip(count_newlines(&code[..start]));
+            for is_test in lines.take(count_newlines(&item[..end]) + 1) {
+                *is_test = true;
+            }
         }
     }
 }
@@ -115,6 +113,11 @@ pub(crate) fn is_test_path(path: &str) -> bool {
         || stem == "generated"
         || stem.ends_with("_test")
         || stem.ends_with("_tests")
+}
+
+/// Returns the zero-based number of the line of each occurrence of `pattern`.
+pub(crate) fn lines_containing(text: &str, pattern: &str) -> Vec<usize> {
+    text.match_indices(pattern).map(|(at, _)| count_newlines(&text[..at])).collect()
 }
 
 /// Returns the sorted paths of all tracked and untracked, non-ignored files with this suffix.
@@ -162,7 +165,7 @@ fn walk(root: &Path, subdir: &Path) -> Result<Vec<PathBuf>> {
 }
 
 struct StrippedSource {
-    code: Vec<char>,
+    code: String,
     comment: Vec<usize>,
     doc: Vec<usize>,
 }
@@ -179,158 +182,167 @@ fn line_flags(lines: usize, set: &[usize]) -> Vec<bool> {
 
 /// Blanks out comments and literals, preserving newlines.
 fn strip_comments_and_literals(text: &str) -> StrippedSource {
-    let input: Vec<char> = text.chars().collect();
     let mut out = StrippedSource {
-        code: Vec::with_capacity(input.len()),
+        code: String::with_capacity(text.len()),
         comment: Vec::new(),
         doc: Vec::new(),
     };
+    let bytes = text.as_bytes();
     let mut at = 0;
     let mut line = 0;
-    while at < input.len() {
-        let end = literal_end(&input, at);
-        let is_comment = matches_at(&input, at, "//") || matches_at(&input, at, "/*");
-        if is_comment {
-            record_comment(&input, at, end, line, &mut out);
-        }
-        if end == at {
-            line += usize::from(input[at] == '\n');
-            out.code.push(input[at]);
+
+    while at < bytes.len() {
+        let Some(length) = literal_length(text, at) else {
+            line += usize::from(bytes[at] == b'\n');
             at += 1;
             continue;
+        };
+
+        let literal = &text[at..at + length];
+        if literal.starts_with('/') {
+            record_comment(&text[..at], literal, line, &mut out);
         }
-        for c in &input[at..end] {
-            line += usize::from(*c == '\n');
-            out.code.push(if *c == '\n' { '\n' } else { ' ' });
+
+        out.code += &text[out.code.len()..at];
+        for (index, part) in literal.split('\n').enumerate() {
+            if index > 0 {
+                out.code.push('\n');
+                line += 1;
+            }
+            out.code += &" ".repeat(part.len());
         }
-        at = end;
+        at += length;
     }
+
+    out.code += &text[out.code.len()..];
     out
 }
 
-fn record_comment(input: &[char], at: usize, end: usize, line: usize, out: &mut StrippedSource) {
-    let starts_line =
-        input[..at].iter().rev().take_while(|c| **c != '\n').all(|c| c.is_whitespace());
-    if !starts_line {
+fn record_comment(before: &str, comment: &str, line: usize, out: &mut StrippedSource) {
+    let indentation = before.rsplit('\n').next().unwrap_or_default();
+    if !indentation.trim_end().is_empty() {
         return;
     }
-    let newlines = input[at..end].iter().filter(|c| **c == '\n').count();
-    let doc = ["//!", "/*!", "/**"].iter().any(|s| matches_at(input, at, s))
-        || (matches_at(input, at, "///") && !matches_at(input, at, "////"));
-    for covered in line..=line + newlines {
+
+    let is_doc = ["///", "//!", "/*!", "/**"].iter().any(|marker| comment.starts_with(marker))
+        && !comment.starts_with("////");
+    for covered in line..=line + count_newlines(comment) {
         out.comment.push(covered);
-        if doc {
+        if is_doc {
             out.doc.push(covered);
         }
     }
 }
 
-/// Returns the end of the comment or literal that starts at `at`, or `at` if there is none.
-fn literal_end(input: &[char], at: usize) -> usize {
-    if matches_at(input, at, "//") {
-        return (at..input.len()).find(|i| input[*i] == '\n').unwrap_or(input.len());
+/// Returns the length in bytes of the comment or literal that starts at `at`, if there is one.
+///
+/// This runs for every byte of the repository in an unoptimized build, so it tests the first byte before anything else.
+fn literal_length(text: &str, at: usize) -> Option<usize> {
+    let bytes = text.as_bytes();
+    if !matches!(bytes[at], b'/' | b'"' | b'\'' | b'r' | b'b') {
+        return None;
     }
-    if matches_at(input, at, "/*") {
-        return block_comment_end(input, at);
-    }
-    let in_word = at > 0 && (input[at - 1].is_alphanumeric() || input[at - 1] == '_');
-    match input[at] {
-        'r' | 'b' if !in_word => raw_string_end(input, at).unwrap_or(at),
-        '"' => {
-            let mut end = at + 1;
-            while end < input.len() && input[end] != '"' {
-                end += if input[end] == '\\' { 2 } else { 1 };
-            }
-            (end + 1).min(input.len())
+
+    match &bytes[at..] {
+        [b'/', b'/', ..] => text[at..].split('\n').next().map(str::len),
+        rest @ [b'/', b'*', ..] => Some(block_comment_length(rest)),
+        rest @ [b'"', ..] => Some(string_length(rest)),
+        [b'\'', ..] => char_length(&text[at..]),
+        [b'r', b'"' | b'#', ..] | [b'b', b'r', b'"' | b'#', ..]
+            if !text[..at].ends_with(is_identifier_char) =>
+        {
+            raw_string_length(&text[at..])
         }
-        '\'' => char_end(input, at).unwrap_or(at),
-        _ => at,
+        _ => None,
     }
 }
 
-fn block_comment_end(input: &[char], at: usize) -> usize {
+fn block_comment_length(input: &[u8]) -> usize {
     let mut depth = 1;
-    let mut end = at + 2;
+    let mut end = 2;
     while end < input.len() && depth > 0 {
-        if matches_at(input, end, "/*") {
+        if input[end..].starts_with(b"/*") {
             depth += 1;
             end += 2;
-        } else if matches_at(input, end, "*/") {
+        } else if input[end..].starts_with(b"*/") {
             depth -= 1;
             end += 2;
         } else {
             end += 1;
         }
     }
-    end.min(input.len())
+    end
 }
 
-fn raw_string_end(input: &[char], at: usize) -> Option<usize> {
-    let mut next = at + usize::from(input[at] == 'b');
-    if input.get(next) != Some(&'r') {
+fn string_length(input: &[u8]) -> usize {
+    let mut end = 1;
+    while end < input.len() && input[end] != b'"' {
+        end += if input[end] == b'\\' { 2 } else { 1 };
+    }
+    (end + 1).min(input.len())
+}
+
+/// Returns `None` for a raw identifier.
+fn raw_string_length(input: &str) -> Option<usize> {
+    let (hashes, content) = input.trim_start_matches(['b', 'r']).split_once('"')?;
+    if hashes.contains(|c| c != '#') {
         return None;
     }
-    next += 1;
-    let hashes = input[next..].iter().take_while(|c| **c == '#').count();
-    next += hashes;
-    if input.get(next) != Some(&'"') {
-        return None;
-    }
-    let closing: String = std::iter::once('"').chain(std::iter::repeat_n('#', hashes)).collect();
-    let end = find(input, next + 1, &closing)?;
-    Some(end + closing.len())
+
+    let (_, rest) = content.split_once(&format!("\"{hashes}"))?;
+    Some(input.len() - rest.len())
 }
 
-/// Returns the end of a character literal, or `None` for a lifetime.
-fn char_end(input: &[char], at: usize) -> Option<usize> {
-    if input.get(at + 1) == Some(&'\\') {
-        let end = (at + 3..(at + 13).min(input.len())).find(|i| input[*i] == '\'')?;
-        return Some(end + 1);
-    }
-    (input.get(at + 2) == Some(&'\'')).then_some(at + 3)
+/// Returns `None` for a lifetime.
+fn char_length(input: &str) -> Option<usize> {
+    let mut chars = input.char_indices().skip(1);
+    let is_quote = |(_, c): &(usize, char)| *c == '\'';
+
+    let (end, _) = match chars.next()? {
+        // The escaped character may be a quote.
+        (_, '\\') => chars.skip(1).find(is_quote)?,
+        _ => chars.next().filter(is_quote)?,
+    };
+    Some(end + 1)
 }
 
-fn matches_at(input: &[char], at: usize, pattern: &str) -> bool {
-    pattern.chars().enumerate().all(|(i, c)| input.get(at + i) == Some(&c))
+fn is_identifier_char(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
 }
 
-fn find(input: &[char], from: usize, pattern: &str) -> Option<usize> {
-    (from..input.len()).find(|at| matches_at(input, *at, pattern))
-}
-
-fn line_of(code: &[char], at: usize) -> usize {
-    code[..at.min(code.len())].iter().filter(|c| **c == '\n').count()
+fn count_newlines(text: &str) -> usize {
+    text.matches('\n').count()
 }
 
 /// Finds the opening brace of the function whose name starts at `at`. Returns `None` if it has no body.
-fn body_start(code: &[char], at: usize) -> Option<usize> {
+fn body_start(code: &str, at: usize) -> Option<usize> {
     let mut depth = 0_i32;
-    for (i, c) in code.iter().enumerate().skip(at) {
-        match c {
-            '(' | '[' => depth += 1,
-            ')' | ']' => depth -= 1,
-            '{' if depth == 0 => return Some(i),
-            ';' if depth == 0 => return None,
+    for (i, byte) in code[at..].bytes().enumerate() {
+        match byte {
+            b'(' | b'[' => depth += 1,
+            b')' | b']' => depth -= 1,
+            b'{' if depth == 0 => return Some(at + i),
+            b';' if depth == 0 => return None,
             _ => {}
         }
     }
     None
 }
 
-/// Finds the closing brace that matches the one at `open`, or the last character if there is none.
-fn matching_brace(code: &[char], open: usize) -> usize {
+/// Finds the closing brace that matches the one at `open`, or the end of the text if there is none.
+fn matching_brace(code: &str, open: usize) -> usize {
     let mut depth = 0_i32;
-    for (i, c) in code.iter().enumerate().skip(open) {
-        match c {
-            '{' => depth += 1,
-            '}' => depth -= 1,
+    for (i, byte) in code[open..].bytes().enumerate() {
+        match byte {
+            b'{' => depth += 1,
+            b'}' => depth -= 1,
             _ => {}
         }
         if depth == 0 {
-            return i;
+            return open + i;
         }
     }
-    code.len().saturating_sub(1)
+    code.len()
 }
 
 #[cfg(test)]
@@ -350,6 +362,15 @@ mod tests {
         let lengths: Vec<_> = functions.iter().map(|f| (f.name.as_str(), f.lines)).collect();
         assert_eq!(lengths, [("one", 5), ("two", 1)]);
         assert!(source.comment[0] && source.doc[0] && !source.comment[2]);
+    }
+
+    #[test]
+    fn literals_and_comments_are_blanked_byte_for_byte() {
+        for literal in ["'é'", r"'\''", r"'\u{e9}'", r#""é\"""#, "br#\"\"é\"#", "/* /* é */ */"]
+        {
+            let source = parse(&format!("é(r#type, {literal}) / 2"));
+            assert_eq!(source.code, format!("é(r#type, {}) / 2", " ".repeat(literal.len())));
+        }
     }
 
     #[test]

@@ -129,8 +129,7 @@ fn check_unsafe_justified(
         .map(|p| std::fs::read_to_string(root.join(p)))
         .collect::<Result<_, _>>()?;
     for source in sources {
-        let code: String = source.code.iter().collect();
-        if code.contains("unsafe {") && !decisions.iter().any(|d| d.contains(&source.path)) {
+        if source.code.contains("unsafe {") && !decisions.iter().any(|d| d.contains(&source.path)) {
             violations.push(Violation {
                 location: source.path.clone(),
                 problem: "unsafe code without a decision page".into(),
@@ -165,8 +164,8 @@ fn check_no_machine_paths(root: &Path, violations: &mut Vec<Violation>) -> Resul
     for ending in [".rs", ".md", ".toml", ".java", ".xml", ".txt", ".py", ".go", ".mjs"] {
         for path in source::list_files(root, ending)? {
             let Ok(text) = std::fs::read_to_string(root.join(&path)) else { continue };
-            for (at, line) in text.lines().enumerate() {
-                if HOMES.iter().any(|h| line.contains(h)) {
+            for home in HOMES {
+                for at in source::lines_containing(&text, home) {
                     violations.push(Violation {
                         location: format!("{}:{}", path.display(), at + 1),
                         problem: "a machine-specific path".into(),

@@ -2,7 +2,7 @@
 
 use super::Violation;
 use crate::dag;
-use crate::source::Source;
+use crate::source::{Source, lines_containing};
 
 /// Calls that a pure crate must not make, and what to do instead.
 const IMPURE_CALLS: [(&str, &str); 9] = [
@@ -134,8 +134,8 @@ fn check_module_comment(source: &Source, violations: &mut Vec<Violation>) {
 
 fn check_unfinished_work(source: &Source, violations: &mut Vec<Violation>) {
     const MACROS: [&str; 3] = ["todo!", "unimplemented!", "dbg!"];
-    for (at, line) in source.text.lines().enumerate() {
-        if let Some(mark) = find_unfinished_marker(line).filter(|_| line.contains("//")) {
+    for (at, line) in source.text.lines().enumerate().filter(|(_, line)| line.contains("//")) {
+        if let Some(mark) = find_unfinished_marker(line) {
             violations.push(violation(
                 source,
                 at,
@@ -144,9 +144,9 @@ fn check_unfinished_work(source: &Source, violations: &mut Vec<Violation>) {
             ));
         }
     }
-    let code: String = source.code.iter().collect();
-    for (at, line) in code.lines().enumerate() {
-        for name in MACROS.iter().filter(|m| line.contains(*m)) {
+
+    for name in MACROS {
+        for at in lines_containing(&source.code, name) {
             violations.push(violation(
                 source,
                 at,
@@ -158,9 +158,8 @@ fn check_unfinished_work(source: &Source, violations: &mut Vec<Violation>) {
 }
 
 fn check_tests_come_last(source: &Source, violations: &mut Vec<Violation>) {
-    let code: String = source.code.iter().collect();
     let mut inside = false;
-    for (at, line) in code.lines().enumerate() {
+    for (at, line) in source.code.lines().enumerate() {
         let is_test = source.test.get(at).copied().unwrap_or(false);
         inside |= is_test && line.trim_start().starts_with("mod tests {");
         if inside && !is_test && !line.trim().is_empty() {
@@ -184,13 +183,11 @@ fn check_banned_test_calls(source: &Source, violations: &mut Vec<Violation>) {
     ];
     // Benchmarks are exempt: they sleep for pacing, not to wait for a result.
     let whole_file = source.is_test_file() && !source.path.contains("/benches/");
-    let code: String = source.code.iter().collect();
-    for (at, line) in code.lines().enumerate() {
-        if !whole_file && !source.test.get(at).copied().unwrap_or(false) {
-            continue;
-        }
-        for (word, advice) in BANNED.iter().filter(|b| line.contains(b.0)) {
-            violations.push(violation(source, at, format!("`{word}` in a test"), advice));
+    for (word, advice) in BANNED {
+        for at in lines_containing(&source.code, word) {
+            if whole_file || source.test.get(at) == Some(&true) {
+                violations.push(violation(source, at, format!("`{word}` in a test"), advice));
+            }
         }
     }
 }
@@ -221,8 +218,10 @@ fn check_core_purity(source: &Source, violations: &mut Vec<Violation>) {
     {
         return;
     }
-    for (at, line) in source.production_code().lines().enumerate() {
-        for (word, advice) in IMPURE_CALLS.iter().filter(|w| line.contains(w.0)) {
+
+    let code = source.production_code();
+    for (word, advice) in &IMPURE_CALLS {
+        for at in lines_containing(&code, word) {
             let allowed = PURITY_EXCEPTIONS
                 .iter()
                 .any(|(path, allowed)| source.path.starts_with(path) && allowed == word);
@@ -256,7 +255,9 @@ const UNSAFE_PATHS: [&str; 3] =
     ["crates/sys/", "crates/testkit/src/memory.rs", "crates/testkit/src/power_cut_disk.rs"];
 
 fn check_unsafe_code(source: &Source, violations: &mut Vec<Violation>) {
-    if UNSAFE_PATHS.iter().any(|path| source.path.starts_with(path)) {
+    if !source.code.contains("unsafe ")
+        || UNSAFE_PATHS.iter().any(|path| source.path.starts_with(path))
+    {
         return;
     }
     for (at, line) in source.production_code().lines().enumerate() {
