@@ -86,7 +86,9 @@ fn cargo_build() -> Command {
 /// Replaces this process with a program from the same directory, so that signals reach that program directly.
 fn exec_sibling(name: &str, arguments: &[OsString]) -> io::Result<ExitCode> {
     let program = std::env::current_exe()?.with_file_name(name);
-    let error = Command::new(&program).args(arguments).exec();
+
+    // .cargo/config.toml sets this variable for rustc. Nodes, peers and benchmarks must not inherit it.
+    let error = Command::new(&program).args(arguments).env_remove("MALLOC_CONF").exec();
     Err(io::Error::other(format!("failed to start {}: {error}", program.display())))
 }
 

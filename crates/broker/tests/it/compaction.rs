@@ -1,12 +1,7 @@
 //! Log compaction on an in-process node: compacted topics shrink, consumers still see the latest value of every key,
 //! and an uncleanable log does not block the others.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "test code fails by panicking, and inspects files directly"
-)]
+#![allow(clippy::disallowed_methods, reason = "the tests inspect files directly")]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,6 @@
 //! An in-process node with several log directories: replicas move between them under client load, moves are cancelled
 //! and resumed, and a failed directory takes only its own partitions offline.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

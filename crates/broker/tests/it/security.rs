@@ -1,8 +1,6 @@
 //! An in-process node with an authorizer: the errors that unauthorized clients get on each listener, and the lifecycle
 //! of ACLs, SCRAM credentials and delegation tokens.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 

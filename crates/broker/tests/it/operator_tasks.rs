@@ -1,8 +1,6 @@
 //! Operator tasks on an in-process node: configs of every resource type, log levels, dynamic config changes, and
 //! `/metrics` and the other HTTP endpoints.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code fails by panicking")]
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
