@@ -212,13 +212,16 @@ impl Node {
             NodeSecurity::load(&config, &settings.texts())?;
         let remote_store = RemoteStore::open(&config, &settings.texts(), &*options.lookup)?;
         let control_plane = ControlPlane::start()?;
+
         // Ports are bound before anything is written, so that a second node with the same configuration fails early.
         let listeners = listeners::bind(&config, &certificates, &control_plane)?;
         // Kafka config files set no HTTP port, so two brokers on one machine would collide on the default port.
         let optional = options.http_optional || !settings.contains(certificates::HTTP_LISTENER);
         let http =
             BoundHttpPort::bind(&config, certificates::http_certificate(&certificates), optional)?;
-        let (requested_id, format_options) = (options.cluster_id.as_deref(), options.formatting);
+
+        let requested_id = options.cluster_id.as_deref();
+        let format_options = options.formatting;
         if (options.format || requested_id.is_some() || format_options.is_some())
             && failed.is_empty()
         {
@@ -226,6 +229,7 @@ impl Node {
         }
         let (cluster_id, directory) =
             format::identify_directories(&config, &mut usable, requested_id)?;
+
         let layers = Layers::new(settings.texts());
         let directories = format::take_clean_shutdown_markers(usable)?;
         let identity = NodeIdentity {
@@ -234,12 +238,14 @@ impl Node {
             incarnation: IncarnationId(storage::random_uuid()),
             directory,
         };
+
         let cluster = &identity.cluster_id;
         let metadata =
             metadata::open_metadata(&config, &listeners, &directories, cluster, &layers, clock)
                 .inspect_err(|error| format::restore_clean_shutdown_markers(&directories, error))?;
         let (data, metadata_directory) =
             format::sort_by_log_dirs_order(&config, directories, failed);
+
         let node = Arc::new(NodeContext::new(clock, identity, layers, config, outgoing));
         let publisher = Publisher::default();
         let (parts, quorum) = assemble::assemble(assemble::AssemblyInputs {
@@ -256,11 +262,13 @@ impl Node {
             certificates,
             remote_store,
         })?;
+
         // Capture the static listeners now, because the publisher applies dynamic configs once it starts.
         let static_listeners = StaticListeners::capture(&parts);
         let publisher_parts = parts.clone();
         let apply = move |last: &_, image: &_| metadata::apply_image(&publisher_parts, last, image);
         let publisher_thread = publisher.start(parts.node.clone(), apply)?;
+
         let (server, lifecycle, mut tasks) =
             Self::serve(&parts, &control_plane, listeners, static_listeners);
         tasks.extend(Self::spawn_maintenance_tasks(&parts, &control_plane, publisher));
@@ -268,6 +276,7 @@ impl Node {
         let http = Self::start_telemetry(&parts, http, options.console, &mut tasks);
         let housekeeping = parts.replicas.start_housekeeping();
         let mover = MoverThread::start(parts.node.clone(), parts.replicas.directories.clone())?;
+
         Ok(Self {
             parts,
             server,
@@ -421,6 +430,7 @@ impl Node {
         let NodeComponents { node, controllers, quorum, replicas, coordinators, .. } =
             &**self.parts;
         let epoch = node.registration.epoch();
+
         if let Some(lifecycle) = self.lifecycle {
             let config = node.config.load_full();
             let is_controlled = config.lifecycle.controlled_shutdown;
@@ -432,11 +442,13 @@ impl Node {
         for task in self.tasks {
             task.abort();
         }
+
         // Resign while the other controllers can still reach this node, because they may need its vote.
         quorum.transfer_leadership(node.config.load().quorum.election_timeout).await;
         if let Some(http) = self.http {
             http.stop().await;
         }
+
         // Respond to group members that are waiting for a rebalance, or they would delay the server's shutdown.
         coordinators.close();
         // Likewise, respond to fetches that are waiting for records.
@@ -445,11 +457,13 @@ impl Node {
         if report.cut > 0 {
             tracing::warn!(connections = report.cut, "forcibly closed connections at shutdown");
         }
+
         if let Some(tiering) = &self.parts.tiering {
             tiering.stop().await;
         }
         replicas.fetchers.stop().await;
         self.housekeeping.stop().await;
+
         let (replicas, handle) = (replicas.clone(), quorum.clone());
         let (publisher, quorum, mover) = (self.publisher, self.quorum, self.mover);
         let closed = tokio::task::spawn_blocking(move || {

@@ -192,7 +192,9 @@ impl EmbeddedCommand {
         output: SharedOutput,
     ) -> LocalBoxFuture<'static, Exit> {
         Box::pin(async move {
-            let (connection, terminal) = (&ConnectionArgs::with_admin(admin), Terminal::embedded());
+            let connection = &ConnectionArgs::with_admin(admin);
+            let terminal = Terminal::embedded();
+
             let run = async {
                 let result = match self.command {
                     ClientCommand::Acl(it) => Box::pin(acl::run(it, connection, terminal)).await,
@@ -226,11 +228,13 @@ impl EmbeddedCommand {
                     ClientCommand::Txn(it) => Box::pin(txn::run(it, connection, terminal)).await,
                     ClientCommand::User(it) => Box::pin(user::run(it, connection, terminal)).await,
                 };
+
                 result.unwrap_or_else(|failure| {
                     terminal.report_failure(&failure);
                     failure.exit
                 })
             };
+
             STREAMS.scope((output, password), run).await
         })
     }

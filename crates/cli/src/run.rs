@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use ottla_types::LocalBoxFuture;
 
 use crate::args::StorageInfoArgs;
 use crate::args::{
@@ -21,7 +22,6 @@ use crate::commands::quota::QuotaCommand;
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::terminal::Terminal;
-use ottla_types::LocalBoxFuture;
 
 /// Commands that the `ottla` binary executes itself, because they need broker code that this crate does not link.
 #[derive(Clone, Debug)]

@@ -345,6 +345,7 @@ impl Client {
             let what = || format!("coordinator of {} {key}", coordinator_type.name());
             let find = || async {
                 let connection = self.connect_to_any_broker().await?;
+
                 let key_type = coordinator_type as i8;
                 let mut request = FindCoordinatorRequest { key_type, ..Default::default() };
                 // Several keys per request are supported since version 4 (KIP-699).
@@ -354,6 +355,7 @@ impl Client {
                 } else {
                     request.key = Str::from(key);
                 }
+
                 let response = connection.send(&request).await?;
                 let node = match response.coordinators.first() {
                     Some(found) => {
@@ -366,6 +368,7 @@ impl Client {
                         response.node_id
                     }
                 };
+
                 let unavailable = || BrokerError {
                     what: what(),
                     code: ErrorCode::CoordinatorNotAvailable,
@@ -380,6 +383,7 @@ impl Client {
                     found => Ok((id, found?)),
                 }
             };
+
             self.retry(&format!("finding the {}", what()), true, find).await
         })
     }

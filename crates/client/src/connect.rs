@@ -58,7 +58,8 @@ impl Client {
         Box::pin(async move {
             let candidates = self.candidate_addresses();
             let attempts = candidates.iter().map(|address| {
-                let (client, address) = (self.clone(), address.clone());
+                let client = self.clone();
+                let address = address.clone();
                 async move {
                     match client.find_open_connection(&address) {
                         Some(open) => Ok(open),
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hanging_attempt_delays_the_next_only_by_the_stagger() {
+    async fn hanging_attempt_is_overtaken_after_the_stagger() {
         let start = Instant::now();
         assert_eq!(run(vec![Box::pin(pending()), succeeding("b")], SHORT_STAGGER).await, Ok("b"));
         assert!(start.elapsed() >= SHORT_STAGGER);

@@ -99,7 +99,8 @@ impl Connection {
                 tokio::time::timeout(options.outbound.connect_timeout, resolve(&address));
             let addresses = addresses.await.map_err(|_| timed_out())??;
             let attempts = addresses.into_iter().map(|socket| {
-                let (address, options) = (address.clone(), options.clone());
+                let address = address.clone();
+                let options = options.clone();
                 Self::connect_to_socket(socket, address, options, wait_registry.clone())
             });
             first_success(attempts.collect(), NEXT_ADDRESS_DELAY).await.map_err(|mut errors| {

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_record::NewRecord;
-use ottla_types::{ErrorCode, PartitionIndex, Timestamp};
+use ottla_types::{BoxFuture, ErrorCode, PartitionIndex, Timestamp};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -255,29 +255,38 @@ impl Producer {
             self.last_route = *found;
             return Ok(());
         }
-        let SharedProducer { client, options, .. } = &*self.shared;
-        let policy = RetryPolicy { missing_topic: false, outage: !self.routes.is_empty() };
-        let mut retrier = Retrier::new(client, &format!("waiting for topic {topic}"), policy);
-        let found = loop {
-            match client.topic_metadata_arc(topic, options.create_topics).await {
-                Ok(found) => break found,
-                Err(error) => retrier.back_off(error).await?,
+        self.add_route(topic).await
+    }
+
+    /// Boxed, so that the sender task is compiled once and with this crate's optimization level.
+    fn add_route<'a>(&'a mut self, topic: &'a str) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let SharedProducer { client, options, .. } = &*self.shared;
+            let policy = RetryPolicy { missing_topic: false, outage: !self.routes.is_empty() };
+            let mut retrier = Retrier::new(client, &format!("waiting for topic {topic}"), policy);
+            let found = loop {
+                match client.topic_metadata_arc(topic, options.create_topics).await {
+                    Ok(found) => break found,
+                    Err(error) => retrier.back_off(error).await?,
+                }
+            };
+
+            if self.routes.is_empty() {
+                self.sender.spawn(sender::run(Arc::clone(&self.shared)));
             }
-        };
-        if self.routes.is_empty() {
-            self.sender.spawn(sender::run(Arc::clone(&self.shared)));
-        }
-        let name: Arc<str> = Arc::from(topic);
-        self.last_route = self.routes.len();
-        self.route_by_topic.insert(Arc::clone(&name), self.last_route);
-        let sticky = usize::from(u16::from_be_bytes(ottla_sys::random_bytes()));
-        self.routes.push(TopicRoute {
-            name,
-            queues: vec![None; found.partitions.len()],
-            metadata: found,
-            sticky,
-        });
-        Ok(())
+
+            let name: Arc<str> = Arc::from(topic);
+            self.last_route = self.routes.len();
+            self.route_by_topic.insert(Arc::clone(&name), self.last_route);
+            let sticky = usize::from(u16::from_be_bytes(ottla_sys::random_bytes()));
+            self.routes.push(TopicRoute {
+                name,
+                queues: vec![None; found.partitions.len()],
+                metadata: found,
+                sticky,
+            });
+            Ok(())
+        })
     }
 
     fn append(

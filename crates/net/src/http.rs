@@ -323,7 +323,7 @@ impl Endpoint {
                 return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
             };
             #[cfg(feature = "tls")]
-            if let Some(tls) = self.tls.clone().filter(|_| *is_encrypted) {
+            if *is_encrypted && let Some(tls) = self.tls.clone() {
                 let reloaded = tokio::task::spawn_blocking(move || tls.reload(wall_time())).await;
                 if let Ok(Err(error)) = reloaded {
                     let error = ottla_types::format_with_causes(&error);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ottla_client::{ClientError, Connection, ConnectionOptions, HostPort, Security};
-use ottla_types::BoxFuture;
 
 /// Timeouts for a connection to another node.
 #[derive(Clone, Copy, Debug)]
@@ -51,24 +50,26 @@ impl Link {
     ///
     /// # Errors
     /// Fails if the node is unreachable.
-    pub fn connect<'a>(
-        &'a mut self,
-        address: &'a HostPort,
+    pub async fn connect(
+        &mut self,
+        address: &HostPort,
         timeouts: LinkTimeouts,
-        security: &'a Security,
-    ) -> BoxFuture<'a, Result<Connection, ClientError>> {
-        Box::pin(async move {
-            if let Some(open) = self.connection.as_ref().filter(|_| self.is_open_to(address)) {
-                return Ok(open.clone());
-            }
-            let mut options = ConnectionOptions::default();
-            options.client_id.clone_from(&self.client_id);
-            options.request_timeout = timeouts.request;
-            options.outbound.connect_timeout = timeouts.connect;
-            security.apply(&mut options);
-            let connection = Connection::open(address.clone(), &options).await?;
-            self.connection = Some(connection.clone());
-            Ok(connection)
-        })
+        security: &Security,
+    ) -> Result<Connection, ClientError> {
+        if let Some(open) = &self.connection
+            && self.is_open_to(address)
+        {
+            return Ok(open.clone());
+        }
+
+        let mut options = ConnectionOptions::default();
+        options.client_id.clone_from(&self.client_id);
+        options.request_timeout = timeouts.request;
+        options.outbound.connect_timeout = timeouts.connect;
+        security.apply(&mut options);
+
+        let connection = Connection::open(address.clone(), &options).await?;
+        self.connection = Some(connection.clone());
+        Ok(connection)
     }
 }

@@ -121,6 +121,7 @@ impl Member {
                 partitions,
                 ..Default::default()
             });
+
             let membership = self.membership().clone();
             let request = OffsetCommitRequest {
                 group_id: self.group_id(),
@@ -130,10 +131,12 @@ impl Member {
                 topics: topics.collect(),
                 ..OffsetCommitRequest::default()
             };
+
             let response = self
                 .coordinator
                 .send(&request, crate::admin::MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)
                 .await?;
+
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             // Ignore errors for topics that were deleted in the meantime: their offsets no longer matter.
             let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();

@@ -112,10 +112,12 @@ impl Producer {
                 }
                 TransactionPhase::Ongoing | TransactionPhase::Ending { .. } => self.flush().await,
             }
+
             let failure = shared.state().send_state.failure.clone();
-            if let Some(failure) = failure.clone().filter(|_| is_commit) {
+            if is_commit && let Some(failure) = failure {
                 return Err(ClientError::MustAbort(failure));
             }
+
             self.transaction.phase = TransactionPhase::Ending { is_commit };
             let identity = match shared.end_transaction(is_commit, failure.is_some()).await {
                 Err(error)
@@ -126,8 +128,10 @@ impl Producer {
                 }
                 ended => ended?,
             };
+
             let mut state = shared.state();
-            (state.send_state.identity, state.send_state.failure) = (Some(identity), None);
+            state.send_state.identity = Some(identity);
+            state.send_state.failure = None;
             state.queues.iter_mut().for_each(|queue| queue.is_in_transaction = false);
             self.transaction.phase = TransactionPhase::Empty;
             Ok(())
@@ -157,7 +161,7 @@ impl Producer {
                 let connection = coordinator.get_or_connect().await?;
                 let mut features = connection.api_versions().finalized_features.iter();
                 self.shared.state().adds_partitions = !features
-                    .any(|it| *it.name == *"transaction.version" && 2 <= it.max_version_level);
+                    .any(|it| *it.name == *"transaction.version" && it.max_version_level >= 2);
             }
             self.shared.state().send_state.identity = Some(identity);
             self.transaction.phase = TransactionPhase::Empty;
