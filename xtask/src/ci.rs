@@ -1,7 +1,7 @@
 //! `cargo xtask ci`: the suites that CI runs after `cargo xtask test`.
 //!
-//! The required suites always run. The others run while they fit in the time budget: first those whose paths have
-//! changed, then the rest. Within both groups, the order rotates with the commit.
+//! The required suites always run. The others follow: first those whose paths have changed, then the rest. Within both
+//! groups, the order rotates with the commit. All but the first must fit in the time budget.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ const RECENT_SECONDS: u64 = 12 * 3600;
 /// Options of `cargo xtask ci`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Start no optional suite that would end later than this.
+    /// After the first optional suite, start none that would end later than this.
     #[arg(long, value_name = "SECONDS", default_value_t = 1500)]
     budget: u64,
     /// The revision that was last tested [default: the last commit that is 12 hours older than HEAD].
@@ -43,9 +43,9 @@ fn run_within_budget(session: &mut Session<'_>, arguments: &Arguments) -> Result
     session.run_suites(false, &Vec::from_iter(required))?;
 
     let mut deferred = Vec::new();
-    for suite in optional_suites(&changed, rotation) {
+    for (position, suite) in optional_suites(&changed, rotation).into_iter().enumerate() {
         let is_affected = is_affected(suite, &changed);
-        if !fits(suite, start.elapsed(), arguments.budget) {
+        if !may_start(suite, position, start.elapsed(), arguments.budget) {
             deferred.push(suite);
             continue;
         }
@@ -74,18 +74,25 @@ fn run_within_budget(session: &mut Session<'_>, arguments: &Arguments) -> Result
 
 /// In a clone whose history does not reach the base, all files count as changed.
 fn changed_files(base: Option<&str>) -> Result<Vec<String>> {
-    if let Some(base) = base {
-        return git::changed_files(base);
-    }
+    let base = match base {
+        Some(base) => base.to_owned(),
+        None => last_old_commit()?,
+    };
 
-    let committed = git::output(&["show", "--no-patch", "--no-show-signature", "--format=%ct"])?;
-    let committed: u64 = committed.parse().context("failed to read the time of HEAD")?;
-    let before = format!("--min-age={}", committed.saturating_sub(RECENT_SECONDS));
-    let base = git::output(&["rev-list", "--first-parent", "--max-count=1", &before, "HEAD"])?;
-    if base.is_empty() {
+    let commit = format!("{base}^{{commit}}");
+    if git::output(&["rev-parse", "--verify", "--quiet", &commit]).is_err() {
+        eprintln!("the base revision is not in this clone, so all files count as changed");
         return Ok(git::output(&["ls-files"])?.lines().map(str::to_owned).collect());
     }
     git::changed_files(&base)
+}
+
+/// Returns the last commit that is [`RECENT_SECONDS`] older than `HEAD`, or an empty string.
+fn last_old_commit() -> Result<String> {
+    let committed = git::output(&["show", "--no-patch", "--no-show-signature", "--format=%ct"])?;
+    let committed: u64 = committed.parse().context("failed to read the time of HEAD")?;
+    let before = format!("--min-age={}", committed.saturating_sub(RECENT_SECONDS));
+    git::output(&["rev-list", "--first-parent", "--max-count=1", &before, "HEAD"])
 }
 
 fn optional_suites(changed: &[String], rotation: usize) -> Vec<&'static Suite> {
@@ -101,9 +108,11 @@ fn is_affected(suite: &Suite, changed: &[String]) -> bool {
     changed.iter().any(|file| suite.covers(file))
 }
 
-/// Allows a fifth more than the suite's usual time, for downloads and variance.
-fn fits(suite: &Suite, elapsed: Duration, budget_seconds: u64) -> bool {
-    elapsed.as_secs() + suite.seconds + suite.seconds / 5 <= budget_seconds
+/// The first suite always starts, or a slow machine would never run the longest ones. The others need a fifth more than
+/// their usual time, for downloads and variance.
+fn may_start(suite: &Suite, position: usize, elapsed: Duration, budget_seconds: u64) -> bool {
+    let end = elapsed.as_secs() + suite.seconds + suite.seconds / 5;
+    position == 0 || end <= budget_seconds
 }
 
 #[cfg(test)]
@@ -133,9 +142,10 @@ mod tests {
     }
 
     #[test]
-    fn suite_starts_only_if_it_would_end_within_the_budget() {
+    fn only_the_first_suite_may_exceed_the_budget() {
         let suite = Suite { seconds: 100, ..SUITES[0] };
-        assert!(fits(&suite, Duration::from_secs(880), 1000));
-        assert!(!fits(&suite, Duration::from_secs(881), 1000));
+        assert!(may_start(&suite, 1, Duration::from_secs(880), 1000));
+        assert!(!may_start(&suite, 1, Duration::from_secs(881), 1000));
+        assert!(may_start(&suite, 0, Duration::from_secs(881), 1000));
     }
 }

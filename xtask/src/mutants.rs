@@ -230,6 +230,8 @@ fn test_command(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Co
     // Optimized, because a mutant is detected by the full number of random cases.
     command.arg("--profile=simulation");
     command.args(program).env("CARGO_TARGET_DIR", dir.join("target"));
+    // The node tests would otherwise run that binary instead of the mutated one.
+    command.env_remove("OTTLA_BIN");
     command
 }
 

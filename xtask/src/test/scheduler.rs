@@ -22,7 +22,7 @@ pub(super) fn default_jobs() -> usize {
 pub(super) fn run(cases: &[TestCase], jobs: usize, summary: &mut Summary) {
     // The slow black-box tests start first, so that no core is idle at the end.
     let mut pending = Vec::from_iter(cases);
-    pending.sort_by_key(|case| (!suites::is_heavy(&case.id), !case.is_black_box()));
+    pending.sort_by_key(|case| !case.is_black_box());
 
     let mut running: Vec<&TestCase> = Vec::new();
     let mut next_progress = Instant::now() + PROGRESS_INTERVAL;

@@ -146,6 +146,9 @@ impl<'a> Session<'a> {
                 }
             });
 
+            // These need idle cores, so they wait until everything is compiled.
+            let mut heavy = Vec::new();
+
             while let Ok(first) = compiled.recv() {
                 let mut cases = Vec::new();
                 for (features, group) in [first].into_iter().chain(compiled.try_iter()) {
@@ -153,8 +156,11 @@ impl<'a> Session<'a> {
                     self.record_build(features.name(), group.warnings, group.duration);
                     cases.extend(group.cases.into_iter().flat_map(&plan));
                 }
+                heavy.extend(cases.extract_if(.., |case| suites::is_heavy(&case.id)));
                 self.run_cases(cases);
             }
+
+            self.run_cases(heavy);
             Ok(())
         })
     }
@@ -175,24 +181,20 @@ impl<'a> Session<'a> {
         let patterns = [suite.patterns, repeated].concat();
 
         // The regular build comes first, so that a filter that matches none of the tests does not compile OpenSSL.
-        let mut cases = self.compile_variant(Variant::Regular, FeatureSet::Shipped, &patterns)?;
-        if cases.is_empty() {
+        if self.compile_variant(Variant::Regular, FeatureSet::Shipped, &patterns)?.is_empty() {
             return Ok(());
         }
 
+        let mut cases =
+            self.compile_variant(Variant::VendoredOpenSsl, FeatureSet::Shipped, &patterns)?;
         let binary = match self.binary.clone() {
             Some(binary) => binary,
-            None => {
-                cases =
-                    self.compile_variant(Variant::VendoredOpenSsl, FeatureSet::Shipped, &patterns)?;
-                build::compile_server(self.workspace, Variant::VendoredOpenSsl)?
-            }
+            None => build::compile_server(self.workspace, Variant::VendoredOpenSsl)?,
         };
 
         for case in &mut cases {
             assign_to_suite(case, suite);
             case.environment.push(("OTTLA_BIN", binary.clone().into()));
-            case.environment.push((SHORT_RUN_VARIABLE, "1".into()));
         }
         self.run_cases(cases);
         Ok(())

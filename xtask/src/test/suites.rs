@@ -7,7 +7,7 @@
 mod table;
 
 pub(crate) use table::SUITES;
-use table::{APPLICATIONS, HEAVY_TESTS, IN_PROCESS_TESTS, SMOKE_TESTS};
+use table::{APPLICATIONS, HEAVY_TESTS, IN_PROCESS_TESTS, REPLAYED_SEEDS, SMOKE_TESTS};
 
 /// A group of tests that the default run leaves out.
 pub(crate) struct Suite {
@@ -76,7 +76,7 @@ impl Suite {
 pub(super) fn place(id: &str, has_default_tests: bool, selected: &[&'static Suite]) -> Placement {
     match suite_of(id) {
         Some(suite) if has_default_tests && suite.kind == SuiteKind::Randomized => {
-            Placement::FewerCases
+            if REPLAYED_SEEDS.contains(&id) { Placement::Omitted } else { Placement::FewerCases }
         }
         Some(suite) if selected.iter().any(|other| other.name == suite.name) => {
             Placement::Suite(suite)
@@ -125,6 +125,7 @@ pub(super) fn stale_patterns(package: &str, ids: &[&str]) -> Vec<&'static str> {
     let mut patterns = Vec::from_iter(smoke_patterns());
     patterns.extend(IN_PROCESS_TESTS);
     patterns.extend(HEAVY_TESTS);
+    patterns.extend(REPLAYED_SEEDS);
     for suite in SUITES {
         patterns.extend(suite.patterns);
         match suite.kind {

@@ -138,7 +138,11 @@ mod tests {
     #[test]
     fn every_security_key_in_the_client_is_listed() {
         let source = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../client/src");
-        for file in ["security.rs", "login.rs", "tokens.rs", "tokens/credentials.rs"] {
+        let mut has_tls_key = false;
+
+        for file in
+            ["security.rs", "security/tls.rs", "login.rs", "tokens.rs", "tokens/credentials.rs"]
+        {
             let text = std::fs::read_to_string(source.join(file)).unwrap();
             let code = text.split("#[cfg(test)]").next().unwrap();
             let is_key = |word: &&str| {
@@ -148,7 +152,9 @@ mod tests {
             };
             for key in code.split('"').filter(is_key) {
                 assert!(all().any(|known| known == key), "{key} in {file}");
+                has_tls_key |= key == "ssl.truststore.location";
             }
         }
+        assert!(has_tls_key, "the TLS keys have moved to another file");
     }
 }

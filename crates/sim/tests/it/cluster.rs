@@ -27,6 +27,6 @@ fn cluster_regression_seeds_pass() {
     // written an epoch's start offset. 13433: a partition was reassigned away from a crashed node while it was down,
     // and later reassigned back to it.
     for seed in [12, 3219, 9481, 9786, 13433] {
-        run_plan(seed, scaled(CHAOS_MS), cluster_plan(seed));
+        run_plan(seed, CHAOS_MS, cluster_plan(seed));
     }
 }

@@ -85,7 +85,7 @@ fn quorum_regression_seeds_pass() {
     // 9: a snapshot offer and its response repeated endlessly. 94: an election happened during a snapshot installation.
     // 417: there were two snapshots beyond the log end. 6: a log that was empty after a snapshot was mistaken for a log
     // written by another implementation.
-    for seed in [3, 6, 9, 94, 105, 247, 417, 671].into_iter().take(scaled(8)) {
+    for seed in [3, 6, 9, 94, 105, 247, 417, 671] {
         run(seed, 60_000);
     }
 }

@@ -13,7 +13,7 @@ fn transaction_regression_seeds_pass() {
     // 30119: some segments reappeared while they were being deleted. 51272: a deposed coordinator returned a copier's
     // position from before the last transaction.
     for seed in [30_119, 51_272] {
-        run_plan(seed, scaled(CHAOS_MS), transaction_plan(seed));
+        run_plan(seed, CHAOS_MS, transaction_plan(seed));
     }
 }
 

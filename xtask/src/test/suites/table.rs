@@ -68,6 +68,14 @@ pub(super) const IN_PROCESS_TESTS: &[&str] = &[
     "conformance tutorials::variable_values_become_placeholders",
 ];
 
+/// Simulations that replay the seeds of past bugs. A shorter run would not reach the bug, so only the suite has them.
+pub(super) const REPLAYED_SEEDS: &[&str] = &[
+    "sim cluster::cluster_regression_seeds_pass",
+    "sim groups::overlapping_initializations_do_not_reset_an_assigned_share_partition",
+    "sim seeds::quorum_regression_seeds_pass",
+    "sim transactions::transaction_regression_seeds_pass",
+];
+
 /// Tests whose clients write at a fixed rate, and never catch up unless the test has two cores to itself.
 pub(super) const HEAVY_TESTS: &[&str] =
     &["conformance upgrade::migration", "conformance upgrade::rolling"];
@@ -140,6 +148,7 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
         peers: &[],
         paths: &[
+            "crates/auth/",
             "crates/coordinator/",
             "crates/group/",
             "crates/history/",
@@ -147,12 +156,14 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/metadata/",
             "crates/partitions/",
             "crates/planner/",
+            "crates/protocol/",
             "crates/quorum/",
             "crates/replica/",
             "crates/share/",
             "crates/sim/",
             "crates/storage-sim/",
             "crates/tier/",
+            "crates/tls/",
             "crates/txn/",
         ],
         seconds: 660,
@@ -236,7 +247,6 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "limits",
         description: "quotas, resource limits and hostile input",
         patterns: &[
-            "broker shared_atomics",
             "conformance hostile",
             "conformance limits",
             "conformance quotas",
@@ -275,6 +285,15 @@ pub(crate) const SUITES: &[Suite] = &[
         peers: &["java", "prometheus"],
         paths: &["crates/devcluster/", "crates/history/", "crates/load/"],
         seconds: 40,
+        kind: SuiteKind::Plain,
+    },
+    Suite {
+        name: "benchmarks",
+        description: "one round of the log benchmark, and the shared locks of a request",
+        patterns: &["benches log_alone", "broker shared_atomics"],
+        peers: &[],
+        paths: &["benches/", "crates/broker/src/api/", "crates/log/", "crates/net/"],
+        seconds: 60,
         kind: SuiteKind::Plain,
     },
     Suite {
