@@ -140,7 +140,7 @@ impl Producer {
         record: OutgoingRecord,
     ) -> Result<Delivery, ClientError> {
         if !self.is_ready(topic) {
-            Box::pin(self.wait_until_ready(topic)).await?;
+            self.wait_until_ready(topic).await?;
         }
         let headers: Vec<_> =
             record.headers.iter().map(|(key, value)| (&**key, value.as_deref())).collect();
@@ -168,9 +168,12 @@ impl Producer {
         tag: u64,
     ) -> Result<(), ClientError> {
         if !self.is_ready(topic) {
-            Box::pin(self.wait_until_ready(topic)).await?;
+            self.wait_until_ready(topic).await?;
         }
-        self.append(partition, record, tag, None)
+
+        // Returning the result itself would copy the size of a `ClientError` for every record.
+        self.append(partition, record, tag, None)?;
+        Ok(())
     }
 
     /// Fetches a topic's metadata, connects to its leaders and obtains the producer id, so that the first record does
@@ -212,19 +215,24 @@ impl Producer {
             && self.routes.get(self.last_route).is_some_and(|route| *route.name == *topic)
     }
 
-    async fn wait_until_ready(&mut self, topic: &str) -> Result<(), ClientError> {
-        if YIELD_BYTES <= self.bytes_since_yield {
-            // Yield so that the sender task can run: Tokio schedules it on this thread when this task wakes it.
-            tokio::task::yield_now().await;
-            self.bytes_since_yield = 0;
-        }
-        if self.is_full {
-            // Wait until 1/16 of the buffer is free, because waking up after every completed batch is expensive.
-            self.wait_until_buffer_drains_to(self.shared.options.buffer_bytes / 16 * 15).await;
-            self.is_full = false;
-        }
-        self.select_route(topic).await?;
-        self.ensure_transaction().await
+    fn wait_until_ready<'a>(
+        &'a mut self,
+        topic: &'a str,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            if YIELD_BYTES <= self.bytes_since_yield {
+                // Yield so that the sender task can run: Tokio schedules it on this thread when this task wakes it.
+                tokio::task::yield_now().await;
+                self.bytes_since_yield = 0;
+            }
+            if self.is_full {
+                // Wait until 1/16 of the buffer is free, because waking up after every completed batch is expensive.
+                self.wait_until_buffer_drains_to(self.shared.options.buffer_bytes / 16 * 15).await;
+                self.is_full = false;
+            }
+            self.select_route(topic).await?;
+            self.ensure_transaction().await
+        })
     }
 
     /// Waits until the buffer holds at most `bytes`. The delivery timeout bounds the wait.

@@ -196,7 +196,11 @@ pub const fn varlong_len(value: i64) -> usize {
 }
 
 const fn base128_len(value: u64) -> usize {
-    let bits = 64 - (value | 1).leading_zeros() as usize;
+    if value < 0x80 {
+        return 1;
+    }
+
+    let bits = 64 - value.leading_zeros() as usize;
     bits.div_ceil(7)
 }
 

@@ -211,9 +211,8 @@ impl Splitter {
 /// The index of the first occurrence of `needle`.
 pub(super) fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
     match needle {
-        [] => Some(0),
-        [only] => bytes.iter().position(|byte| byte == only),
-        _ => bytes.windows(needle.len()).position(|window| window == needle),
+        [only] => memchr::memchr(*only, bytes),
+        _ => memchr::memmem::find(bytes, needle),
     }
 }
 
