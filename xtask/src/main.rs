@@ -56,6 +56,9 @@ struct Arguments {
 enum Command {
     /// Make a development build and run a combined node with its data in ./data.
     Run {
+        /// Make an optimized build instead.
+        #[arg(long)]
+        release: bool,
         /// Arguments for `ottla server`, for example `--override num.partitions=3`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -137,11 +140,13 @@ fn main() -> std::process::ExitCode {
 
 fn execute(command: Command) -> Result<()> {
     match command {
-        Command::Run { arguments } => {
+        Command::Run { release, arguments } => {
             // Only reached if this program is started without the launcher, which implements the command.
-            process::run(
-                process::cargo(&std::env::current_dir()?, &["xtask", "run", "--"]).args(arguments),
-            )
+            let mut launcher = process::cargo(&std::env::current_dir()?, &["xtask", "run"]);
+            if release {
+                launcher.arg("--release");
+            }
+            process::run(launcher.arg("--").args(arguments))
         }
         Command::Ci(arguments) => ci::run(&arguments),
         Command::Test(arguments) => test::run(&arguments),

@@ -9,8 +9,8 @@ use std::process::{Command, ExitCode};
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    let result = match server_arguments(&arguments) {
-        Some(arguments) => run_server(&arguments),
+    let result = match parse_run(&arguments) {
+        Some(options) => run_server(&options),
         None => run_xtask(&arguments),
     };
 
@@ -20,36 +20,44 @@ fn main() -> ExitCode {
     })
 }
 
-/// Returns the arguments for `ottla` if the command is `run`. The help text of `run` is left to `xtask`.
-fn server_arguments(arguments: &[OsString]) -> Option<Vec<OsString>> {
-    let extra = match arguments {
-        [command, ..] if command != "run" => return None,
-        [_, first, ..] if first == "--help" || first == "-h" => return None,
-        [_, first, extra @ ..] if first == "--" => extra,
-        [_, extra @ ..] => extra,
-        [] => return None,
-    };
-
-    let sets_log_dirs = extra.iter().any(|argument| {
-        let argument = argument.to_string_lossy();
-        argument.contains("log.dirs=") || argument.ends_with(".properties")
-    });
-
-    let mut all = vec![OsString::from("server")];
-    all.extend_from_slice(extra);
-    if !sets_log_dirs {
-        all.extend(["--override".into(), "log.dirs=./data".into()]);
-    }
-    Some(all)
+/// The options of `cargo xtask run`.
+#[derive(Debug, PartialEq)]
+struct RunOptions<'a> {
+    is_release: bool,
+    server_arguments: &'a [OsString],
 }
 
-fn run_server(arguments: &[OsString]) -> io::Result<ExitCode> {
-    if !cargo_build().args(["--package=ottla-server"]).status()?.success() {
+/// Returns `None` for any command but `run`. The help text of `run` is left to `xtask` too.
+fn parse_run(arguments: &[OsString]) -> Option<RunOptions<'_>> {
+    let options = arguments.strip_prefix(&["run".into()])?;
+    let after_release = options.strip_prefix(&["--release".into()]);
+
+    let server_arguments = match after_release.unwrap_or(options) {
+        [first, ..] if first == "--help" || first == "-h" => return None,
+        [first, rest @ ..] if first == "--" => rest,
+        rest => rest,
+    };
+    Some(RunOptions { is_release: after_release.is_some(), server_arguments })
+}
+
+fn run_server(options: &RunOptions<'_>) -> io::Result<ExitCode> {
+    let mut build = cargo_build();
+    build.arg("--package=ottla-server");
+    if options.is_release {
+        build.arg("--release");
+    }
+
+    if !build.status()?.success() {
         return Ok(ExitCode::FAILURE);
     }
 
-    eprintln!("this is a development build; use `cargo build --release` for full performance");
-    exec_sibling("ottla", arguments)
+    let arguments = [&["server".into()], options.server_arguments].concat();
+    if options.is_release {
+        return exec_built("../release/ottla", &arguments);
+    }
+
+    eprintln!("this is a development build; use `cargo xtask run --release` for full performance");
+    exec_built("ottla", &arguments)
 }
 
 /// Uses the features and the compiler wrapper of the test build, which can then reuse everything that this compiles.
@@ -66,7 +74,7 @@ fn run_xtask(arguments: &[OsString]) -> io::Result<ExitCode> {
     if !build.status()?.success() {
         return Ok(ExitCode::FAILURE);
     }
-    exec_sibling("xtask", arguments)
+    exec_built("xtask", arguments)
 }
 
 fn cargo_build() -> Command {
@@ -83,9 +91,9 @@ fn cargo_build() -> Command {
     command
 }
 
-/// Replaces this process with a program from the same directory, so that signals reach that program directly.
-fn exec_sibling(name: &str, arguments: &[OsString]) -> io::Result<ExitCode> {
-    let program = std::env::current_exe()?.with_file_name(name);
+/// Replaces this process with a program, so that signals reach it directly. `path` is relative to this one's directory.
+fn exec_built(path: &str, arguments: &[OsString]) -> io::Result<ExitCode> {
+    let program = std::env::current_exe()?.with_file_name(path);
 
     // .cargo/config.toml sets this variable for rustc. Nodes, peers and benchmarks must not inherit it.
     let error = Command::new(&program).args(arguments).env_remove("MALLOC_CONF").exec();
@@ -97,19 +105,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_run_starts_the_server_and_explicit_log_dirs_take_precedence() {
+    fn only_run_starts_the_server_and_adds_no_arguments() {
         let words = |line: &str| line.split_whitespace().map(OsString::from).collect::<Vec<_>>();
 
-        for (line, expected) in [
-            ("", None),
-            ("test run", None),
-            ("run --help", None),
-            ("run", Some("server --override log.dirs=./data")),
-            ("run -- --strict", Some("server --strict --override log.dirs=./data")),
-            ("run --override log.dirs=/a", Some("server --override log.dirs=/a")),
-            ("run a.properties", Some("server a.properties")),
+        for line in ["", "test run", "run --help", "run --release -h"] {
+            assert_eq!(parse_run(&words(line)), None, "{line}");
+        }
+
+        for (line, is_release, arguments) in [
+            ("run", false, ""),
+            ("run -- --strict", false, "--strict"),
+            ("run a.conf", false, "a.conf"),
+            ("run --release -- a.conf", true, "a.conf"),
         ] {
-            assert_eq!(server_arguments(&words(line)), expected.map(words), "{line}");
+            let expected = RunOptions { is_release, server_arguments: &words(arguments) };
+            assert_eq!(parse_run(&words(line)), Some(expected), "{line}");
         }
     }
 }

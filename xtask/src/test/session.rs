@@ -243,7 +243,8 @@ impl<'a> Session<'a> {
             case.environment.push(("OTTLA_UNREACHABLE", unavailable.clone().into()));
         }
 
-        eprintln!("==> {} tests, {} at a time", cases.len(), self.jobs);
+        let which = if self.summary.has_tests() { "next" } else { "first" };
+        eprintln!("==> the {which} {} tests, {} at a time", cases.len(), self.jobs);
         scheduler::run(&cases, self.jobs, &mut self.summary);
     }
 

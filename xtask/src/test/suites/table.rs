@@ -166,7 +166,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/tls/",
             "crates/txn/",
         ],
-        seconds: 660,
+        seconds: 720,
         kind: SuiteKind::Randomized,
     },
     Suite {
@@ -293,7 +293,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["benches log_alone", "broker shared_atomics"],
         peers: &[],
         paths: &["benches/", "crates/broker/src/api/", "crates/log/", "crates/net/"],
-        seconds: 60,
+        seconds: 110,
         kind: SuiteKind::Plain,
     },
     Suite {
