@@ -7,6 +7,9 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
+/// The value of `MALLOC_CONF` that .cargo/config.toml sets for rustc.
+const RUSTC_MALLOC_CONF: &str = "thp:always,metadata_thp:always";
+
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let result = match parse_run(&arguments) {
@@ -94,15 +97,26 @@ fn cargo_build() -> Command {
 /// Replaces this process with a program, so that signals reach it directly. `path` is relative to this one's directory.
 fn exec_built(path: &str, arguments: &[OsString]) -> io::Result<ExitCode> {
     let program = std::env::current_exe()?.with_file_name(path);
+    let mut command = Command::new(&program);
 
-    // .cargo/config.toml sets this variable for rustc. Nodes, peers and benchmarks must not inherit it.
-    let error = Command::new(&program).args(arguments).env_remove("MALLOC_CONF").exec();
+    // Nodes, peers and benchmarks must not inherit the value for rustc. A user's own value must reach xtask's builds.
+    if std::env::var_os("MALLOC_CONF").is_some_and(|value| value == RUSTC_MALLOC_CONF) {
+        command.env_remove("MALLOC_CONF");
+    }
+
+    let error = command.args(arguments).exec();
     Err(io::Error::other(format!("failed to start {}: {error}", program.display())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn allocator_setting_matches_the_cargo_config() {
+        let config = include_str!("../../../.cargo/config.toml");
+        assert!(config.contains(&format!("MALLOC_CONF = {RUSTC_MALLOC_CONF:?}")));
+    }
 
     #[test]
     fn only_run_starts_the_server_and_adds_no_arguments() {
