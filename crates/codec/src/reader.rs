@@ -137,15 +137,36 @@ impl Reader {
     }
 
     /// Reads a zigzag variable-length integer of at most 32 bits.
+    #[inline]
     pub fn varint(&mut self, field: &'static str) -> Result<i32, DecodeError> {
-        let raw = self.uvarint(field)?;
+        let raw = match self.read_short_base128() {
+            Some(raw) => raw,
+            None => self.uvarint(field)?,
+        };
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
     /// Reads a zigzag variable-length integer of at most 64 bits.
+    #[inline]
     pub fn varlong(&mut self, field: &'static str) -> Result<i64, DecodeError> {
-        let raw = self.read_base128(field, 10)?;
+        let raw = match self.read_short_base128() {
+            Some(raw) => raw.into(),
+            None => self.read_base128(field, 10)?,
+        };
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+    }
+
+    /// Reads a varint if it has one or two bytes, as most of those in a record do.
+    #[inline]
+    fn read_short_base128(&mut self) -> Option<u32> {
+        let (value, len) = match *self.frame.get(self.position..)? {
+            [low @ ..0x80, ..] => (u32::from(low), 1),
+            [low, high @ ..0x80, ..] => (u32::from(low & 0x7f) | u32::from(high) << 7, 2),
+            _ => return None,
+        };
+
+        self.position += len;
+        Some(value)
     }
 
     fn read_base128(&mut self, field: &'static str, max_bytes: u32) -> Result<u64, DecodeError> {

@@ -68,7 +68,7 @@ impl<'a> RecordParser<'a> {
             return None;
         } else if line.is_empty() && !args.null {
             "a blank line is sent as an empty record; --skip-blank-lines skips such lines"
-        } else if args.delimiter.is_none() && line.contains(&b'\r') {
+        } else if args.delimiter.is_none() && memchr::memchr(b'\r', line).is_some() {
             "a carriage return inside a line is sent as part of the record; --delimiter sets what ends a record"
         } else if line.starts_with(b"{\"topic\":\"") && find(line, b",\"timestamp_ms\":").is_some()
         {
