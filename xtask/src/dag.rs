@@ -27,7 +27,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["broker"],
         ],
     ),
-    (TOOLS, &[&["cli-support"], &["kafka-tools", "load"], &["cli"], &["console", "devcluster"]]),
+    // Only the binary may depend on `kafka-tools` and `load`, so that cargo compiles them in parallel with the broker.
+    (TOOLS, &[&["cli-support"], &["cli"], &["kafka-tools", "load", "console", "devcluster"]]),
     ("binary", &[&["server"]]),
     (
         "development",
@@ -235,6 +236,7 @@ mod tests {
             ("group", "ottla-metadata", "not below it"),
             ("cli", "ottla-partitions", "not below it"),
             ("broker", "ottla-cli", "not below it"),
+            ("cli", "ottla-load", "not below it"),
             ("log", "ottla-testkit", "not below it"),
             ("mystery", "bytes", "in no layer"),
         ] {

@@ -94,7 +94,7 @@ pub struct ConnectionArgs {
 
     /// Whether the user set `brokers` explicitly, by option, environment variable or named profile.
     #[arg(skip)]
-    pub(crate) brokers_given: bool,
+    pub brokers_given: bool,
 
     /// Whether to suppress messages about what the client is waiting for.
     #[arg(skip)]

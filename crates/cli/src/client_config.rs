@@ -108,7 +108,10 @@ impl fmt::Debug for ClientConfigs {
 impl ConnectionArgs {
     /// Reads the client configs, and takes the brokers from them unless an option names the brokers. Set
     /// `has_own_brokers` if the command's other arguments may name a cluster.
-    pub(crate) fn load_configs(
+    ///
+    /// # Errors
+    /// Fails if the profile or the config file cannot be read.
+    pub fn load_configs(
         &mut self,
         has_own_brokers: bool,
         terminal: Terminal,

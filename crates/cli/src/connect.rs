@@ -24,7 +24,11 @@ pub(crate) fn start_client(options: ClientOptions, args: &ConnectionArgs) -> Cli
     client
 }
 
-pub(crate) fn build_client_options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
+/// The client options that the command line and the loaded client configs specify.
+///
+/// # Errors
+/// Fails if a client config is invalid.
+pub fn build_client_options(args: &ConnectionArgs) -> Result<ClientOptions, Failure> {
     Ok(build_settings(args)?.client)
 }
 

@@ -16,6 +16,8 @@ use crate::commands;
 use crate::commands::config::ConfigCommand;
 use crate::commands::console::ConsoleArgs;
 use crate::commands::group::GroupCommand;
+use crate::commands::link_tools::LinkArgs;
+use crate::commands::load::LoadCommand;
 use crate::commands::migrate::MigrateCommand;
 use crate::commands::quorum::{QuorumCommand, QuorumRecoverArgs, QuorumRepairArgs};
 use crate::commands::quota::QuotaCommand;
@@ -23,7 +25,7 @@ use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::terminal::Terminal;
 
-/// Commands that the `ottla` binary executes itself, because they need broker code that this crate does not link.
+/// Commands that the `ottla` binary executes itself, because they need code that this crate does not link.
 #[derive(Clone, Debug)]
 pub enum BinaryCommand {
     /// Run a node.
@@ -40,6 +42,10 @@ pub enum BinaryCommand {
     QuorumRecover(QuorumRecoverArgs),
     /// Prepare a former voter to join a recovered quorum.
     QuorumRejoin(QuorumRepairArgs),
+    /// Run a load test.
+    Load(LoadCommand, Box<ConnectionArgs>),
+    /// Create links that are named after Kafka's tools.
+    LinkTools(LinkArgs),
 }
 
 /// Checks a node's directories with the broker's startup code, which this crate does not link. Returns notices, or the
@@ -105,6 +111,10 @@ impl Cli {
             Some(Command::Quorum(QuorumCommand::Rejoin(args))) => {
                 Some(BinaryCommand::QuorumRejoin(args.clone()))
             }
+            Some(Command::Load(command)) => {
+                Some(BinaryCommand::Load(command.clone(), Box::new(self.connection.clone())))
+            }
+            Some(Command::LinkTools(args)) => Some(BinaryCommand::LinkTools(args.clone())),
             Some(_) => None,
         }
     }
@@ -242,10 +252,7 @@ async fn dispatch(
         if let Some(http) = command.http_args() {
             Box::pin(http.select_node(&mut cli.connection, terminal)).await?;
         } else if command.connects() {
-            let has_own_brokers = match command {
-                Command::Doctor(args) => args.config.is_some(),
-                other => matches!(other, Command::Load(_)),
-            };
+            let has_own_brokers = matches!(command, Command::Doctor(args) if args.config.is_some());
             cli.connection.load_configs(has_own_brokers, terminal)?;
         }
     }
@@ -261,7 +268,6 @@ async fn dispatch(
         Some(Command::Produce(args)) => commands::produce::run(args, connection, terminal).await,
         Some(Command::Consume(args)) => commands::consume::run(args, connection, terminal).await,
         Some(Command::Group(command)) => commands::group::run(command, connection, terminal).await,
-        Some(Command::Load(command)) => commands::load::run(command, connection, terminal).await,
         Some(Command::Migrate(command)) => {
             Box::pin(commands::migrate::run(command, connection, terminal)).await
         }
@@ -292,7 +298,6 @@ async fn dispatch(
         Some(Command::Metadata(command)) => commands::metadata::run(command, terminal),
         Some(Command::Storage(command)) => commands::storage::run(&command, terminal),
         Some(Command::Generate(command)) => commands::generate::run(&command, terminal),
-        Some(Command::LinkTools(args)) => commands::link_tools::run(&args, terminal),
         Some(Command::Version) => commands::version::run(terminal),
         Some(Command::Completion { shell }) => {
             // The generator panics if a write fails.
@@ -300,8 +305,13 @@ async fn dispatch(
             clap_complete::generate(shell, &mut Cli::command(), "ottla", &mut script);
             terminal.write_raw(&script).map(|()| Exit::Ok)
         }
-        None | Some(Command::Server(_) | Command::Dev(_) | Command::Console(_)) => {
-            Err(Failure::usage("this command is only available in the `ottla` binary"))
-        }
+        None
+        | Some(
+            Command::Server(_)
+            | Command::Dev(_)
+            | Command::Console(_)
+            | Command::Load(_)
+            | Command::LinkTools(_),
+        ) => Err(Failure::usage("this command is only available in the `ottla` binary")),
     }
 }

@@ -132,7 +132,7 @@ impl Terminal {
     }
 
     /// Whether results on stdout may be coloured.
-    pub(crate) fn colors_stdout(&self) -> bool {
+    pub fn colors_stdout(&self) -> bool {
         self.forces_color || self.color && io::stdout().is_terminal()
     }
 
@@ -142,7 +142,7 @@ impl Terminal {
     }
 
     /// A progress bar with an indicatif template; hidden if progress is not shown.
-    pub(crate) fn progress_bar(&self, total: u64, template: &str) -> ProgressBar {
+    pub fn progress_bar(&self, total: u64, template: &str) -> ProgressBar {
         if !self.shows_progress() {
             return ProgressBar::hidden();
         }

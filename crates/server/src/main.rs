@@ -1,10 +1,12 @@
 //! The `ottla` binary: argument parsing, startup, signal handling and exit codes.
 //!
 //! The `ottla_cli` crate implements the commands that talk to a cluster, and `ottla_devcluster` runs several nodes for
-//! `ottla dev`. This crate contains the commands that run a single node or write its files.
+//! `ottla dev`. This crate contains the commands that run a single node or write its files, and connects
+//! `ottla load` and `ottla console` to their crates.
 
 mod console;
 mod escape;
+mod load;
 mod logging;
 mod node;
 mod quorum;
@@ -16,7 +18,8 @@ mod storage;
 
 use std::process::ExitCode;
 
-use ottla_cli::{BinaryCommand, Cli, Exit, Failure, Tool, write_stderr};
+use ottla_cli::{BinaryCommand, Cli, Exit, Failure, write_stderr};
+use ottla_kafka_tools::Tool;
 
 use runtime::block_on;
 
@@ -68,5 +71,11 @@ fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit, Fail
         BinaryCommand::QuorumRecover(args) => block_on(None, quorum::recover(&args, terminal))?,
         BinaryCommand::QuorumRejoin(args) => block_on(None, quorum::rejoin(&args, terminal))?,
         BinaryCommand::StorageInfo(args) => storage::print_storage_info(&args, terminal),
+        BinaryCommand::Load(command, connection) => {
+            block_on(None, load::run(command, *connection, terminal))?
+        }
+        BinaryCommand::LinkTools(args) => {
+            ottla_cli::link_tools(&args, &Vec::from_iter(Tool::names()), terminal)
+        }
     }
 }

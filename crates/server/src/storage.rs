@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use ottla_broker::storage::{self, FormatOptions, InitialVoterSource};
 use ottla_cli::{
-    BinaryCommand, Cli, Exit, Failure, FormatRequest, InitialVoters, Render, StorageFormatArgs,
-    StorageFormatter, StorageInfoArgs, Terminal, Text, read_secrets, read_settings,
+    BinaryCommand, Cli, Exit, Failure, Render, StorageFormatArgs, StorageInfoArgs, Terminal, Text,
+    read_secrets, read_settings,
 };
 use ottla_config::{BrokerConfig, Loaded};
+use ottla_kafka_tools::{FormatRequest, InitialVoters, StorageFormatter};
 use ottla_log::{DirectoryError, FsStorage, LogDirectory};
 use ottla_metadata::{Bootstrap, features::MetadataVersion};
 use ottla_types::{Uuid, WallTime};

@@ -6,7 +6,6 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_kafka_tools::Tool;
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
@@ -14,8 +13,8 @@ use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla link-tools`.
-#[derive(Debug, Args)]
-pub(crate) struct LinkArgs {
+#[derive(Clone, Debug, Args)]
+pub struct LinkArgs {
     /// Directory for the links; created if missing
     directory: PathBuf,
     /// Show the links without creating them
@@ -43,10 +42,14 @@ impl Render for LinkReport {
     }
 }
 
-pub(crate) fn run(args: &LinkArgs, terminal: Terminal) -> Result<Exit, Failure> {
+/// Creates a link `NAME.sh` for each of `names`.
+///
+/// # Errors
+/// Fails if another file has such a name, or if a link cannot be created.
+pub fn link_tools(args: &LinkArgs, names: &[&str], terminal: Terminal) -> Result<Exit, Failure> {
     let target = std::env::current_exe()?;
     let mut links = Vec::new();
-    for name in Tool::names() {
+    for name in names {
         let path = args.directory.join(format!("{name}.sh"));
         // Check all names before creating any link, so that a conflict leaves no partial result.
         let outcome = match inspect_path(&path, &target)? {

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar};
+use ottla_cli::Terminal;
 use ottla_load::{Event, Progress};
-
-use crate::terminal::Terminal;
 
 /// Shows progress: one bar per scenario on a terminal, otherwise a periodic log line.
 pub(super) struct ProgressDisplay {
