@@ -179,7 +179,14 @@ impl<S: Storage> UnrecoveredLog<S> {
     fn plan(self, run: impl FnMut(&mut [SegmentCheck<S>])) -> Result<RecoveryPlan<S>, OpenError> {
         let Self { location, info, topic_id, after_power_loss, is_journal_replayed, .. } = self;
         let listing = classify_files(&location, is_journal_replayed)?;
-        let missing = info.topic_id.filter(|_| topic_id.is_none());
+        let is_unflushed = !info.clean
+            && info.recovery_point == Offset::ZERO
+            && listing.segments.iter().any(|it| !it.is_empty());
+        let missing = match topic_id {
+            Some(id) if is_unflushed && !files::is_topic_id_on_disk(&location, id)? => Some(id),
+            Some(_) => None,
+            None => info.topic_id,
+        };
         let topic_id = topic_id.or(info.topic_id);
         let mut planner = RecoveryPlanner::new(location, info, listing)?;
         planner.may_have_gaps &= !after_power_loss;
@@ -303,10 +310,12 @@ impl<S: Storage> RecoveryPlanner<S> {
             .count()
             + first;
         let interval = self.info.config.index_interval_bytes;
+        let unsynced_from = (!self.info.clean).then_some(self.info.recovery_point);
         let mut checks: Vec<_> = self
             .segments
             .splice(first..end, [])
             .map(|segment| SegmentCheck::new(&self.location, segment, interval))
+            .map(|check| check.with_unsynced_from(unsynced_from))
             .collect();
         run(&mut checks);
         let (segments, checked): (Vec<_>, Vec<_>) =

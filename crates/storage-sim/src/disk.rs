@@ -210,6 +210,10 @@ impl StorageFile for File {
         self.file.len()
     }
 
+    fn drop_cache(&self, position: u64) -> io::Result<()> {
+        self.file.drop_cache(position)
+    }
+
     fn check_write_errors(&self) -> io::Result<()> {
         self.file.check_write_errors()
     }

@@ -106,12 +106,13 @@ impl Host {
 
     /// Kills the process immediately. Its threads run to completion on disks that fail every call.
     pub(crate) fn kill(&mut self, cuts_power: bool) {
-        let cuts_power = cuts_power || std::mem::take(&mut self.has_io_error);
+        let cuts_power = cuts_power || self.volumes.iter().any(|it| it.storage.needs_remount());
         for volume in &mut self.volumes {
             let cached = volume.storage.kill();
             volume.storage = if cuts_power { cached.crash(crash_mode()) } else { cached };
         }
-        self.has_io_error = false;
+        // The effects of a failed sync outlive the process.
+        self.has_io_error &= !cuts_power;
         self.boot += u32::from(cuts_power);
         self.apply_limits();
         self.process.take().inspect(|process| process.kill());

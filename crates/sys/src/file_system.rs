@@ -107,6 +107,44 @@ pub fn start_writeback(file: &File, range: std::ops::Range<u64>) -> io::Result<(
     }
 }
 
+/// Writes a file's modified pages from `position` on, and removes all those pages from the page cache, so that later
+/// reads return what the disk has. This makes nothing durable, and does nothing on other systems than Linux.
+///
+/// # Errors
+/// A write has failed, now or earlier without being reported.
+pub fn drop_page_cache(file: &File, position: u64) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::fd::AsRawFd as _;
+
+        // The kernel keeps a folio that starts before the range. The largest has as many pages as a page table has entries.
+        let page = rustix::param::page_size() as u64;
+        let start = position - position % (page * (page / 8));
+
+        // It also keeps pages that are dirty or being written.
+        let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+            | libc::SYNC_FILE_RANGE_WRITE
+            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+        let offset = start.try_into().map_err(io::Error::other)?;
+        // SAFETY: the call takes no pointer, and `file` keeps the descriptor open.
+        if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, 0, flags) } != 0 {
+            let error = io::Error::last_os_error();
+            match error.kind() {
+                // Some sandboxes lack the call.
+                io::ErrorKind::Unsupported | io::ErrorKind::PermissionDenied => file.sync_data()?,
+                _ => return Err(error),
+            }
+        }
+
+        Ok(rustix::fs::fadvise(file, start, None, rustix::fs::Advice::DontNeed)?)
+    }
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = (file, position);
+        Ok(())
+    }
+}
+
 /// `syncfs` reports failed data writes since Linux 5.8, and failed journal commits since 5.17.
 #[cfg(target_os = "linux")]
 fn reports_sync_errors(release: &str) -> bool {

@@ -33,7 +33,8 @@ pub use file::{
     write_all_at,
 };
 pub use file_system::{
-    check_write_errors, device_id, start_writeback, supports_file_system_sync, sync_file_system,
+    check_write_errors, device_id, drop_page_cache, start_writeback, supports_file_system_sync,
+    sync_file_system,
 };
 pub use gss::{GssContext, GssCredential, GssError, GssSource, GssStep, gss_default_realm};
 pub use host_name::canonical_host_name;

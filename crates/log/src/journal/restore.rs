@@ -35,11 +35,13 @@ pub(super) struct ReplayTarget {
     verified_len: u64,
     /// The offset after the last verified batch.
     next: Offset,
+    /// From this position on, reads show what the disk has.
+    uncached_from: u64,
 }
 
 impl ReplayTarget {
     pub(super) fn new(base: Offset, limit: Option<Offset>, is_complete: bool) -> Self {
-        Self { base, limit, is_complete, verified_len: 0, next: base }
+        Self { base, limit, is_complete, verified_len: 0, next: base, uncached_from: u64::MAX }
     }
 
     /// Ensures that `file` contains `bytes` at `position`, unless that would modify intact batches.
@@ -49,6 +51,11 @@ impl ReplayTarget {
         position: u64,
         bytes: &Bytes,
     ) -> io::Result<RestoreOutcome> {
+        if position < self.uncached_from {
+            file.drop_cache(position)?;
+            self.uncached_from = position;
+        }
+
         let mut found = vec![0; bytes.len()];
         let read = read_full(file, &mut found, position)?;
         found.truncate(read);

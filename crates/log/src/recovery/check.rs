@@ -13,7 +13,7 @@ use crate::batch_scanner::{VerifyingScanner, end_without_trailing_zeros};
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, file_name};
 use crate::segment::{LogLocation, Segment};
-use crate::storage::Storage;
+use crate::storage::{Storage, StorageFile};
 
 /// A segment that recovery must check.
 ///
@@ -23,6 +23,9 @@ pub struct SegmentCheck<S: Storage> {
     location: LogLocation<S>,
     pub(super) segment: Segment<S::File>,
     index_interval: u32,
+    /// The first offset that may not have been synced, if the segment may have such records.
+    unsynced_from: Option<Offset>,
+    has_failed_writes: bool,
     outcome: Option<io::Result<CheckResult>>,
 }
 
@@ -43,6 +46,8 @@ pub(crate) struct CheckResult {
     pub(super) len: u64,
     /// Length of the file without its trailing zeros, which are preallocated space.
     pub(super) written: u64,
+    /// The position and base offset of the first complete batch that may not have been synced.
+    first_unsynced: Option<(u64, Offset)>,
 }
 
 impl<S: Storage> SegmentCheck<S> {
@@ -53,7 +58,25 @@ impl<S: Storage> SegmentCheck<S> {
     ) -> Self {
         let location =
             LogLocation { storage: Arc::clone(&location.storage), dir: location.dir.clone() };
-        Self { location, segment, index_interval, outcome: None }
+        Self {
+            location,
+            segment,
+            index_interval,
+            unsynced_from: None,
+            has_failed_writes: false,
+            outcome: None,
+        }
+    }
+
+    /// Verifies the records from `offset` on against the disk, and not only the page cache.
+    pub(super) fn with_unsynced_from(self, offset: Option<Offset>) -> Self {
+        Self { unsynced_from: offset, ..self }
+    }
+
+    /// Whether the check found batches in the page cache that the disk does not have, because a write has failed. The
+    /// segment may then have gaps after the recovery point, as after a power loss.
+    pub fn has_failed_writes(&self) -> bool {
+        self.has_failed_writes
     }
 
     /// Checks the segment, unless it was already checked. Errors are reported by the recovery.
@@ -76,21 +99,44 @@ impl<S: Storage> SegmentCheck<S> {
     }
 
     fn check(&mut self) -> io::Result<CheckResult> {
+        let len = self.segment.size();
+        let cached = self.scan(len)?;
+        let Some((position, offset)) = cached.first_unsynced else { return Ok(cached) };
+
+        let file = self.segment.file(&self.location)?;
+        file.drop_cache(position)?;
+
+        let mut walk =
+            VerifyingScanner::new(&*file, self.segment.base(), len).starting_at(position, offset);
+        while matches!(walk.next()?, Some(Ok(_))) {}
+        if (walk.position(), walk.next_offset()) == (cached.position, cached.next) {
+            return Ok(cached);
+        }
+
+        self.has_failed_writes = true;
+        Ok(CheckResult { was_empty: cached.was_empty, ..self.scan(len)? })
+    }
+
+    fn scan(&mut self, len: u64) -> io::Result<CheckResult> {
         let segment = &mut self.segment;
-        let len = segment.size();
         let file = segment.file(&self.location)?;
         let mut walk = VerifyingScanner::new(&*file, segment.base(), len);
         let [index_bytes, time_index_bytes, _] = segment.index_bytes();
         segment.reset();
         let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
         let mut has_producers = false;
+        let mut first_unsynced = None;
         let corruption = loop {
+            let position = walk.position();
             match walk.next()? {
                 None => break None,
                 Some(Ok(header)) => {
                     let header = walk.with_corrected_max_timestamp(header);
                     segment.index_batch(&header, header.total_len() as u64, self.index_interval);
                     has_producers |= header.producer_id.is_some();
+                    if self.unsynced_from.is_some_and(|from| from < header.next_offset()) {
+                        first_unsynced.get_or_insert((position, header.base_offset));
+                    }
                     if let Some(epoch) = header.leader_epoch
                         && epochs.last().is_none_or(|(last, _)| *last != epoch)
                     {
@@ -115,6 +161,7 @@ impl<S: Storage> SegmentCheck<S> {
             corruption,
             len,
             written,
+            first_unsynced,
         })
     }
 }

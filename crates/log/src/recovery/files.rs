@@ -4,20 +4,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use ottla_types::Offset;
+use ottla_types::{Offset, TopicId};
 
 use super::disk_error;
 use super::plan::RecoveryStep;
 use super::swap::finish_swaps;
+use crate::checkpoint::parse_topic_id;
 use crate::error::OpenError;
 use crate::format::{
-    CLEANED_SUFFIX, DELETED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, OFFSET_ENTRY_LEN, SNAPSHOT_SUFFIX,
-    SWAP_SUFFIX, TIME_ENTRY_LEN, TIME_INDEX_SUFFIX, TXN_ENTRY_LEN, TXN_INDEX_SUFFIX, file_name,
-    offset_in_name,
+    CLEANED_SUFFIX, DELETED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, OFFSET_ENTRY_LEN,
+    PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, SWAP_SUFFIX, TIME_ENTRY_LEN, TIME_INDEX_SUFFIX,
+    TXN_ENTRY_LEN, TXN_INDEX_SUFFIX, file_name, offset_in_name,
 };
 use crate::journal::segment_of_marker;
 use crate::segment::{LogLocation, Segment};
-use crate::storage::{DirEntry, Storage, if_exists};
+use crate::storage::{DirEntry, Storage, StorageFile, if_exists};
 
 /// The contents of a partition directory as they will be after `steps`.
 pub(super) struct DirContents<F> {
@@ -132,4 +133,19 @@ pub(crate) fn remove_segment<S: Storage>(
         if_exists(location.storage.remove_file(&location.dir.join(file_name(base, suffix))))?;
     }
     Ok(())
+}
+
+/// Whether the disk has the `partition.metadata` that the page cache has shown.
+pub(super) fn is_topic_id_on_disk<S: Storage>(
+    location: &LogLocation<S>,
+    id: TopicId,
+) -> Result<bool, OpenError> {
+    let path = location.dir.join(PARTITION_METADATA_FILE);
+    let read = || {
+        location.storage.open(&path)?.drop_cache(0)?;
+        location.storage.read_small(&path)
+    };
+
+    let text = read().map_err(|error| disk_error(&path, error))?.unwrap_or_default();
+    Ok(parse_topic_id(&String::from_utf8_lossy(&text)) == Ok(id))
 }

@@ -264,6 +264,10 @@ impl StorageFile for File {
         let _ = disk_call(|| ottla_sys::start_writeback(self, range));
     }
 
+    fn drop_cache(&self, position: u64) -> io::Result<()> {
+        disk_call(|| ottla_sys::drop_page_cache(self, position)).map_err(io::Error::other)
+    }
+
     fn check_write_errors(&self) -> io::Result<()> {
         disk_call(|| ottla_sys::check_write_errors(self))
     }

@@ -49,7 +49,7 @@ pub(crate) fn ignore_shortage<T>(result: io::Result<T>) -> io::Result<Option<T>>
 /// 2. directory entries covered by a completed [`Storage::sync_dir`] survive a crash, and a rename is atomic;
 /// 3. other writes may survive, be lost, or survive in part;
 /// 4. a failed sync leaves the data that it covers in an unknown state, and is never retried;
-/// 5. within one process, reads return what was written;
+/// 5. within one process, reads return what was written, until [`StorageFile::drop_cache`] reveals a failed write;
 /// 6. a call that fails with a [`Shortage`] leaves existing data intact, and may be retried.
 pub trait Storage: Debug + Send + Sync + 'static {
     /// An open file.
@@ -211,6 +211,13 @@ pub trait StorageFile: Debug + Send + Sync + 'static {
     fn start_writeback(&self, _: std::ops::Range<u64>) {}
     /// Makes content and length durable.
     fn sync(&self) -> io::Result<()>;
+    /// Makes later reads from `position` on return what a sync would make durable. After a failed sync, even one of an
+    /// earlier process, the page cache can hold bytes that never reach the disk. An error is never a [`Shortage`].
+    fn drop_cache(&self, position: u64) -> io::Result<()> {
+        let _ = position;
+        Ok(())
+    }
+
     /// After [`Storage::sync_file_system`]: fails if [`StorageFile::sync`] would, because of an earlier write error.
     fn check_write_errors(&self) -> io::Result<()> {
         self.sync()

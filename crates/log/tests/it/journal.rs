@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::common::{PARENT, client_batch, config, read_values, wall_time};
-use ottla_log::storage::{CrashMode, SimStorage};
+use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
 use ottla_log::{
     Checkpoint, Commit, DirectoryError, Journal, LogConfig, LogDirectory, MetaProperties, OpenInfo,
     PartitionLog, Storage, StorageFile, SyncPlan, UnrecoveredLog,
@@ -391,4 +391,30 @@ fn journal_of_another_directory_or_newer_release_is_rejected() {
     let directory = open(&storage).unwrap();
     assert!(directory.read_checkpoint(Checkpoint::LogStarts).unwrap().is_empty());
     assert_eq!(recovered_values(&storage, "t-1"), ["first", "second", "third"]);
+}
+
+#[test]
+fn restart_after_a_failed_sync_keeps_acknowledged_records_and_leaves_no_gap() {
+    for is_acknowledged in [true, false] {
+        let disk = TestDisk::new();
+        let mut log = disk.create("t-0");
+        append(&mut log, "second");
+        if is_acknowledged {
+            disk.commit(&mut [&mut log]);
+        }
+
+        disk.storage.inject(Fault::on(Operation::Sync));
+        log.flush().unwrap_err();
+
+        let restarted = Arc::new(disk.storage.kill());
+        open(&restarted).unwrap();
+        let mut log = recover(&restarted, "t-0", Offset(1));
+        append(&mut log, "third");
+        log.flush().unwrap();
+
+        let expected: &[&str] =
+            if is_acknowledged { &["first", "second", "third"] } else { &["first", "third"] };
+        let rebooted = Arc::new(restarted.crash(CrashMode::Nothing));
+        assert_eq!(recovered_values(&rebooted, "t-0"), expected);
+    }
 }

@@ -172,6 +172,7 @@ impl MetadataDisk {
         let (storage, root) = (root.storage().clone(), root.path());
         check_not_superseded(root)?;
         let directory = log_path(root);
+        settle_quorum_files(&storage, root)?;
         let mut disk = read_quorum_files(&storage, root)?;
         snapshot::delete_partial(&storage, &directory)?;
         let snapshots = snapshot::list(&storage, &directory)?;
@@ -424,6 +425,20 @@ impl MetadataDisk {
 /// The metadata partition's directory in the metadata log directory `root`.
 fn log_path(root: &Path) -> PathBuf {
     root.join(format!("{METADATA_TOPIC}-0"))
+}
+
+/// Makes the quorum's files read as they are on disk, because this process acknowledges what it finds in them. The
+/// previous one may have ended after a failed fsync, or between a rename and the sync of its directory.
+fn settle_quorum_files(storage: &FsStorage, root: &Path) -> Result<(), MetadataDiskError> {
+    let wal = root.join(WAL_FILE);
+    let dropped = storage.open(&wal).and_then(|file| file.drop_cache(0));
+    if_exists(dropped).map_err(|source| io_error(&wal, source))?;
+
+    for directory in [root, &log_path(root)] {
+        if_exists(storage.sync_dir(directory)).map_err(|source| io_error(directory, source))?;
+    }
+
+    Ok(())
 }
 
 fn read_quorum_files(storage: &FsStorage, root: &Path) -> Result<DiskContents, MetadataDiskError> {

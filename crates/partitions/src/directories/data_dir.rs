@@ -2,6 +2,7 @@
 //!
 //! This module is independent of the partitions being served.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,7 +63,7 @@ pub(super) struct DataDir<S: Storage> {
     pub(super) lost_power: bool,
     /// The current boot id if it still has to be written to [`BOOT_FILE`], otherwise `None`.
     boot_id: Mutex<Option<Vec<u8>>>,
-    /// Logs that were truncated at a gap that the power loss may have caused.
+    /// Logs that were truncated at a gap that the power loss or a failed write may have caused.
     pub(super) truncated_at_gap: Mutex<BTreeSet<TopicPartition>>,
     /// Whether the previous run closed all logs.
     clean: bool,
@@ -274,6 +275,13 @@ impl<S: Storage> DataDir<S> {
     ) -> Result<Option<PartitionLog<S>>, OpenError> {
         let storage =
             self.if_online().ok_or_else(|| to_open_error(self.offline_error()))?.storage();
+        let has_failed_writes = Cell::new(false);
+        let check = |checks: &mut [SegmentCheck<S>]| {
+            check_segments(checks, threads);
+            if checks.iter().any(SegmentCheck::has_failed_writes) {
+                has_failed_writes.set(true);
+            }
+        };
         let recover = |quarantines_torn_tail: bool| {
             let log =
                 UnrecoveredLog::open(storage.clone(), found.path.clone(), found.info.clone())?;
@@ -285,7 +293,7 @@ impl<S: Storage> DataDir<S> {
             let log =
                 if self.lost_power || found.has_shrunk { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
-            log.recover_with(|checks| check_segments(checks, threads)).map(Some)
+            log.recover_with(check).map(Some)
         };
         let recovered = match self.handle.with_reserve(Priority::Housekeeping, || recover(true)) {
             // The disk is full, so retry without quarantining the torn tail. Waiting for space may not help: retention
@@ -298,6 +306,10 @@ impl<S: Storage> DataDir<S> {
             }
             recovered => recovered,
         };
+        if has_failed_writes.get() {
+            tracing::warn!(partition = %found.info.partition, "writes of the previous run did not reach the disk; recovering as after a power loss");
+            self.truncated_at_gap.lock().insert(found.info.partition.clone());
+        }
         match recovered {
             Ok(recovered) => Ok(recovered.map(|(log, report)| {
                 log_recovery_report(&log, &report, &found.info);
@@ -307,14 +319,14 @@ impl<S: Storage> DataDir<S> {
             // after it. A log that has shrunk since a clean shutdown is excluded: it was synced, so its gap may be due
             // to compaction, and it is truncated only once another replica is leader.
             Err(error)
-                if self.lost_power
+                if (self.lost_power || has_failed_writes.get())
                     && !found.has_shrunk
                     && !found.info.accept_damage
                     && is_after_recovery_point(&error) =>
             {
                 let mut found = found.clone();
                 found.info.accept_damage = true;
-                tracing::warn!(partition = %found.info.partition, %error, "the log has a gap after its recovery point following a power loss; truncating at the gap");
+                tracing::warn!(partition = %found.info.partition, %error, "the log has a gap after its recovery point following a power loss or a failed write; truncating at the gap");
                 self.truncated_at_gap.lock().insert(found.info.partition.clone());
                 self.recover(&found, threads)
             }

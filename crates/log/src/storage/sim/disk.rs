@@ -61,6 +61,8 @@ pub(super) struct FileNode {
     pub(super) unsynced: Vec<FileChange>,
     /// The durable contents before the last sync, which `CorruptionKind::Old` restores.
     pub(super) old: Vec<u8>,
+    /// How many of the first `unsynced` changes a failed sync has covered. No later sync repeats their writes.
+    pub(super) failed_changes: usize,
     pub(super) sync_failed: bool,
 }
 
@@ -126,10 +128,39 @@ impl FileNode {
     }
 
     pub(super) fn sync(&mut self) {
-        if !self.sync_failed && !self.unsynced.is_empty() {
-            self.old = std::mem::replace(&mut self.durable, self.content.clone());
+        if !self.unsynced.is_empty() {
+            let synced = self.content_after_sync();
+            self.old = std::mem::replace(&mut self.durable, synced);
             self.unsynced.clear();
         }
+    }
+
+    pub(super) fn fail_sync(&mut self) {
+        self.sync_failed = true;
+        self.failed_changes = self.unsynced.len();
+    }
+
+    pub(super) fn drop_cache(&mut self, position: usize) {
+        let on_disk = self.content_after_sync();
+        self.content.truncate(position);
+        self.content.extend_from_slice(on_disk.get(position..).unwrap_or_default());
+    }
+
+    /// Settles the failed writes as lost. They still extend the file.
+    fn content_after_sync(&mut self) -> Vec<u8> {
+        let failed = std::mem::take(&mut self.failed_changes);
+        let mut content = self.durable.clone();
+
+        for (index, change) in self.unsynced.iter_mut().enumerate() {
+            if index < failed
+                && let FileChange::Write(at, bytes) = change
+            {
+                *change = FileChange::SetLen(content.len().max(*at + bytes.len()));
+            }
+            change.apply(&mut content);
+        }
+
+        content
     }
 }
 

@@ -25,8 +25,8 @@ pub use fault::{CallSite, Fault, Operation};
 
 /// An in-memory disk, shared by its clones.
 ///
-/// Renames must stay within a directory. After a failed sync, the data that it covered never becomes durable, although
-/// later syncs succeed: Linux behaves the same way.
+/// Renames must stay within a directory. After a failed sync, the data that it covered stays readable but never
+/// becomes durable, although later syncs succeed and cover later writes: Linux behaves the same way.
 #[derive(Clone, Debug, Default)]
 pub struct SimStorage {
     disk: Arc<Mutex<Disk>>,
@@ -96,8 +96,22 @@ impl SimStorage {
     pub fn kill(&self) -> Self {
         let mut disk = self.lock_disk();
         disk.faults.dead = true;
-        let after = Disk { nodes: disk.nodes.clone(), ..Disk::default() };
+
+        let mut after = Disk { nodes: disk.nodes.clone(), ..Disk::default() };
+        for node in &mut after.nodes {
+            if let Node::File(file) = node {
+                // Linux reports a write error only once.
+                file.sync_failed = false;
+            }
+        }
+
         Self { disk: Arc::new(Mutex::new(after)) }
+    }
+
+    /// Whether the sync of a directory has failed. A real file system then aborts its journal, and is unusable until it
+    /// is mounted again, which [`SimStorage::crash`] simulates.
+    pub fn needs_remount(&self) -> bool {
+        self.lock_disk().nodes.iter().any(|node| matches!(node, Node::Dir(dir) if dir.sync_failed))
     }
 
     /// Makes a call fail.
@@ -354,6 +368,12 @@ impl StorageFile for SimFile {
         Ok(disk.file(self.node).content.len() as u64)
     }
 
+    fn drop_cache(&self, position: u64) -> io::Result<()> {
+        let position = usize::try_from(position).map_err(io::Error::other)?;
+        lock_disk(&self.disk).file(self.node).drop_cache(position);
+        Ok(())
+    }
+
     fn check_write_errors(&self) -> io::Result<()> {
         let has_failed = lock_disk(&self.disk).file(self.node).sync_failed;
         if has_failed { Err(io::Error::other("an earlier write has failed")) } else { Ok(()) }
@@ -363,7 +383,7 @@ impl StorageFile for SimFile {
     fn sync(&self) -> io::Result<()> {
         let (mut disk, entered) = self.begin_call(Operation::Sync)?;
         if let Err(failure) = entered {
-            disk.file(self.node).sync_failed = true;
+            disk.file(self.node).fail_sync();
             return Err(failure.error);
         }
         disk.faults.count_crash_point(Operation::Sync)?;

@@ -140,7 +140,7 @@ fn injected_faults_fail_the_selected_calls() {
 }
 
 #[test]
-fn nothing_is_durable_after_a_failed_sync() {
+fn failed_sync_loses_only_the_writes_that_it_covered() {
     let disk = disk();
     let file = write(&disk, "d/f", 0, b"old");
     disk.sync_dir(Path::new("d")).unwrap();
@@ -151,6 +151,14 @@ fn nothing_is_durable_after_a_failed_sync() {
     file.sync().unwrap();
     assert_eq!(content(&disk, "d/f").unwrap(), b"new");
     assert_eq!(content(&disk.crash(CrashMode::Nothing), "d/f").unwrap(), b"old");
+
+    file.write_at(&[b"er"], 3).unwrap();
+    file.sync().unwrap();
+    assert_eq!(content(&disk.kill(), "d/f").unwrap(), b"newer");
+    assert_eq!(content(&disk.crash(CrashMode::Nothing), "d/f").unwrap(), b"older");
+
+    file.drop_cache(0).unwrap();
+    assert_eq!(content(&disk.kill(), "d/f").unwrap(), b"older");
 }
 
 #[test]
