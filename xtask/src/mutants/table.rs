@@ -72,14 +72,14 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     },
     Mutant {
         name: "recovery truncates at corruption although valid batches follow",
-        file: "recovery.rs",
+        file: "recovery/planner.rs",
         find: "        if !self.info.accept_damage\n            && let Some(detail)",
         replace: "        if self.info.accept_damage\n            && let Some(detail)",
         test: "log",
     },
     Mutant {
         name: "recovery does not quarantine truncated bytes",
-        file: "recovery.rs",
+        file: "recovery/planner.rs",
         find: "        if from < to {\n            self.steps.push",
         replace: "        if to < from {\n            self.steps.push",
         test: "log",

@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_record::BatchError;
-use ottla_types::{LeaderEpoch, Offset};
+use ottla_types::Offset;
 
 use super::disk_error;
+use super::epochs::EpochBoundary;
 use crate::batch_scanner::{VerifyingScanner, end_without_trailing_zeros};
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, file_name};
@@ -31,8 +32,8 @@ pub struct SegmentCheck<S: Storage> {
 
 #[derive(Debug)]
 pub(crate) struct CheckResult {
-    /// The leader epochs and their start offsets, in order.
-    pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The first batch of each leader epoch, in order.
+    pub(super) epochs: Vec<EpochBoundary>,
     /// Whether any complete batch has a producer id.
     pub(super) has_producers: bool,
     /// Whether the offset index and the time index were empty before they were rebuilt.
@@ -100,10 +101,10 @@ impl<S: Storage> SegmentCheck<S> {
 
     fn check(&mut self) -> io::Result<CheckResult> {
         let len = self.segment.size();
-        let cached = self.scan(len)?;
+        let file = self.segment.file(&self.location)?;
+        let cached = self.scan(&file, len)?;
         let Some((position, offset)) = cached.first_unsynced else { return Ok(cached) };
 
-        let file = self.segment.file(&self.location)?;
         file.drop_cache(position)?;
 
         let mut walk =
@@ -114,20 +115,20 @@ impl<S: Storage> SegmentCheck<S> {
         }
 
         self.has_failed_writes = true;
-        Ok(CheckResult { was_empty: cached.was_empty, ..self.scan(len)? })
+        Ok(CheckResult { was_empty: cached.was_empty, ..self.scan(&file, len)? })
     }
 
-    fn scan(&mut self, len: u64) -> io::Result<CheckResult> {
+    fn scan(&mut self, file: &S::File, len: u64) -> io::Result<CheckResult> {
         let segment = &mut self.segment;
-        let file = segment.file(&self.location)?;
-        let mut walk = VerifyingScanner::new(&*file, segment.base(), len);
+        let mut walk = VerifyingScanner::new(file, segment.base(), len);
         let [index_bytes, time_index_bytes, _] = segment.index_bytes();
         segment.reset();
-        let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
+        let mut epochs: Vec<EpochBoundary> = Vec::new();
         let mut has_producers = false;
         let mut first_unsynced = None;
         let corruption = loop {
             let position = walk.position();
+            let previous_end = (0 < position).then(|| walk.next_offset());
             match walk.next()? {
                 None => break None,
                 Some(Ok(header)) => {
@@ -138,9 +139,13 @@ impl<S: Storage> SegmentCheck<S> {
                         first_unsynced.get_or_insert((position, header.base_offset));
                     }
                     if let Some(epoch) = header.leader_epoch
-                        && epochs.last().is_none_or(|(last, _)| *last != epoch)
+                        && epochs.last().is_none_or(|last| last.epoch != epoch)
                     {
-                        epochs.push((epoch, header.base_offset));
+                        epochs.push(EpochBoundary {
+                            epoch,
+                            first_batch: header.base_offset,
+                            previous_end,
+                        });
                     }
                 }
                 Some(Err(error)) => break Some(error),
@@ -148,7 +153,7 @@ impl<S: Storage> SegmentCheck<S> {
         };
         let (position, next) = (walk.position(), walk.next_offset());
         let written = match corruption {
-            Some(_) => end_without_trailing_zeros(&*file, position, len)?,
+            Some(_) => end_without_trailing_zeros(file, position, len)?,
             None => len,
         };
         let was_empty = [index_bytes == 0, time_index_bytes == 0];

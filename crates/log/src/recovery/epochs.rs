@@ -1,4 +1,6 @@
-//! Rebuilds a log's leader epochs when their checkpoint file cannot be used.
+//! Rebuilds a log's leader epochs from its batches.
+
+use ottla_types::{LeaderEpoch, Offset};
 
 use crate::batch_scanner::HeaderScanner;
 use crate::epochs::LeaderEpochs;
@@ -24,4 +26,36 @@ pub(crate) fn read_epochs<S: Storage>(
         }
     }
     Ok(epochs)
+}
+
+/// Where a leader epoch first appears in a segment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EpochBoundary {
+    pub(super) epoch: LeaderEpoch,
+    pub(super) first_batch: Offset,
+    /// The offset after the previous batch of the segment, if there is one.
+    pub(super) previous_end: Option<Offset>,
+}
+
+impl EpochBoundary {
+    /// Adds the epoch to `epochs`. Compaction may have removed the batches just before it, and only the checkpoint
+    /// `stored` knows the epochs that start in that gap. `earlier_end` is where the batches of earlier segments end.
+    pub(super) fn assign(
+        &self,
+        epochs: &mut LeaderEpochs,
+        stored: Option<&LeaderEpochs>,
+        earlier_end: Offset,
+    ) {
+        let gap = self.previous_end.unwrap_or(earlier_end)..self.first_batch;
+        let stored = stored.map(LeaderEpochs::entries).unwrap_or_default();
+        let first = stored.partition_point(|(_, start)| *start < gap.start);
+
+        for (epoch, start) in stored.iter().skip(first).take_while(|(_, start)| *start < gap.end) {
+            if epochs.latest() < Some(*epoch) && *epoch <= self.epoch {
+                epochs.assign(*epoch, *start);
+            }
+        }
+
+        epochs.assign(self.epoch, self.first_batch);
+    }
 }

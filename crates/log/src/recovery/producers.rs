@@ -40,9 +40,7 @@ pub(crate) fn replace_lost_start_snapshot<S: Storage>(
     let Some(first) = segments.first().map(Segment::base).filter(|first| log_start < *first) else {
         return Ok(None);
     };
-    let file =
-        location.storage.read_small(&location.dir.join(file_name(first, SNAPSHOT_SUFFIX)))?;
-    if file.is_some_and(|file| decode(file.into()).is_ok()) {
+    if read_snapshot(location, first)?.is_some() {
         return Ok(None);
     }
     let mut open = Vec::new();
@@ -66,15 +64,61 @@ pub(crate) fn rebuild_producers<S: Storage>(
     // A snapshot from before the first segment would contain state for deleted records.
     let first = segments.first().map_or(Offset::ZERO, Segment::base);
     snapshots.retain(|at| first <= *at);
-    let (mut producers, from) =
+
+    if let Some(snapshot) =
         load_newest_snapshot(location, snapshots, rebuild.rebuild_txn_index_from)?
-            .unwrap_or_else(|| (rebuild.initial.cloned().unwrap_or_default(), Offset::ZERO));
+    {
+        let producers = replay_from(location, segments, snapshots, snapshot, rebuild)?;
+        if !has_compacted_open_transaction(location, segments, &producers)? {
+            return Ok(producers);
+        }
+    }
+
+    let initial = rebuild.initial.cloned().unwrap_or_default();
+    replay_from(location, segments, &[], (initial, Offset::ZERO), rebuild)
+}
+
+/// Whether the first batch of the oldest open transaction is gone. Compaction stops at an open transaction, so this one
+/// has ended, and only a snapshot remembers it. Its marker may be gone too, but not before all of its records.
+fn has_compacted_open_transaction<S: Storage>(
+    location: &LogLocation<S>,
+    segments: &mut [Segment<S::File>],
+    producers: &ProducerStateManager,
+) -> Result<bool, ReadError> {
+    let Some(first) = producers.first_open_transaction_offset() else { return Ok(false) };
+    let Some(segment) = segments.iter_mut().rfind(|it| it.base() <= first) else {
+        return Ok(false);
+    };
+
+    let located = segment.locate(location, first, &mut ReadWindow::default())?;
+    Ok(located.is_none_or(|it| first < it.header.base_offset))
+}
+
+/// Applies the batches from offset `from` on. Where they leave a transaction open, one of `snapshots` overrules them,
+/// because compaction may have removed the marker.
+fn replay_from<S: Storage>(
+    location: &LogLocation<S>,
+    segments: &mut [Segment<S::File>],
+    snapshots: &[Offset],
+    (mut producers, from): (ProducerStateManager, Offset),
+    rebuild: ProducerRebuildArgs<'_>,
+) -> Result<ProducerStateManager, ReadError> {
     fix_missing_timestamps(location, segments, &mut producers)?;
     if rebuild.end <= from && rebuild.rebuild_txn_index_from.is_none() {
         return Ok(producers);
     }
     let first = segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
     for segment in segments.iter_mut().skip(first) {
+        if let Some(open) = producers.first_open_transaction_offset()
+            && open < from
+            && from < segment.base()
+            && snapshots.binary_search(&segment.base()).is_ok()
+            && let Some(newer) = read_snapshot(location, segment.base())?
+            && newer.first_open_transaction_offset() != Some(open)
+        {
+            producers = newer;
+        }
+
         let rebuild_txn_index = rebuild
             .rebuild_txn_index_from
             .is_some_and(|rebuild_txn_index| rebuild_txn_index <= segment.base());
@@ -138,14 +182,21 @@ fn load_newest_snapshot<S: Storage>(
     let is_eligible = |at: &Offset| at_most.is_none_or(|limit| *at <= limit);
     while let Some(index) = snapshots.iter().rposition(is_eligible) {
         let at = snapshots[index];
-        let file =
-            location.storage.read_small(&location.dir.join(file_name(at, SNAPSHOT_SUFFIX)))?;
-        if let Some(Ok(producers)) = file.map(|file| decode(file.into())) {
+        if let Some(producers) = read_snapshot(location, at)? {
             return Ok(Some((producers, at)));
         }
         snapshots.remove(index);
     }
     Ok(None)
+}
+
+/// Returns `None` if the snapshot is missing or corrupt.
+fn read_snapshot<S: Storage>(
+    location: &LogLocation<S>,
+    at: Offset,
+) -> std::io::Result<Option<ProducerStateManager>> {
+    let file = location.storage.read_small(&location.dir.join(file_name(at, SNAPSHOT_SUFFIX)))?;
+    Ok(file.and_then(|file| decode(file.into()).ok()))
 }
 
 fn replay_segment<S: Storage>(

@@ -9,6 +9,7 @@ mod common;
 mod compact;
 mod compact_crash;
 mod compact_model;
+mod compact_recovery;
 mod crash;
 mod crash_regressions;
 mod creation;

@@ -1,0 +1,434 @@
+//! The first phase of a recovery, which reads the log and decides what must change.
+
+use ottla_record::BatchError;
+use ottla_types::{Offset, TopicId};
+
+use crate::batch_scanner::find_batch_after;
+use crate::epochs::LeaderEpochs;
+use crate::error::{CorruptDetail, OpenError, ReadError};
+use crate::format::{EPOCHS_FILE, LOG_SUFFIX, file_name};
+use crate::partition::LogParts;
+use crate::segment::{LogLocation, Segment};
+use crate::storage::Storage;
+
+use super::check::CheckResult;
+use super::errors::read_error;
+use super::files::DirContents;
+use super::plan::{RecoveryPlan, RecoveryStep};
+use super::producers::remove_unusable_snapshots;
+use super::{
+    OpenInfo, ProducerRebuildArgs, RecoveryReport, SegmentCheck, disk_error, errors, read_epochs,
+    rebuild_producers, replace_lost_start_snapshot,
+};
+
+/// Maximum number of segments to check at once, with their files open. All rebuilt indexes stay in memory until the
+/// plan is applied: about 8 MB per GiB of records.
+const MAX_CONCURRENT_CHECKS: usize = 16;
+
+/// The state of the planning phase: the segments as they will be after recovery, and the steps to get there.
+pub(super) struct RecoveryPlanner<S: Storage> {
+    location: LogLocation<S>,
+    info: OpenInfo,
+    // Whether compaction may have left gaps between segments after the recovery point.
+    pub(super) may_have_gaps: bool,
+    segments: Vec<Segment<S::File>>,
+    // Segments with missing indexes, or indexes of an invalid length.
+    unindexed: Vec<Offset>,
+    snapshots: Vec<Offset>,
+    epochs: LeaderEpochs,
+    epochs_known: bool,
+    // The contents of the checkpoint file, if it is valid.
+    stored_epochs: Option<LeaderEpochs>,
+    // The offset up to which `epochs` has been rebuilt.
+    epochs_end: Offset,
+    // The first segment whose transaction index must be rebuilt; so must those of all later segments.
+    rebuild_txn_index_from: Option<Offset>,
+    // Checked segments that have no batches with a producer id.
+    without_producers: Vec<Offset>,
+    // The base and end offsets of the segment that was checked last.
+    last_checked: Option<(Offset, Offset)>,
+    dir_unsynced: bool,
+    pub(super) steps: Vec<RecoveryStep>,
+    report: RecoveryReport,
+}
+
+impl<S: Storage> RecoveryPlanner<S> {
+    pub(super) fn new(
+        location: LogLocation<S>,
+        info: OpenInfo,
+        listing: DirContents<S::File>,
+    ) -> Result<Self, OpenError> {
+        let path = location.dir.join(EPOCHS_FILE);
+        let text = location.storage.read_small(&path).map_err(|e| disk_error(&path, e))?;
+        let epochs =
+            text.and_then(|text| LeaderEpochs::parse(&String::from_utf8_lossy(&text)).ok());
+        let report =
+            RecoveryReport { removed_files: listing.leftovers, ..RecoveryReport::default() };
+        Ok(Self {
+            location,
+            may_have_gaps: info.config.compact,
+            info,
+            segments: listing.segments,
+            unindexed: listing.unindexed,
+            snapshots: listing.snapshots,
+            epochs_known: epochs.is_some(),
+            stored_epochs: epochs.clone(),
+            epochs_end: Offset::ZERO,
+            rebuild_txn_index_from: listing.rebuild_txn_index_from,
+            without_producers: Vec::new(),
+            last_checked: None,
+            epochs: epochs.unwrap_or_default(),
+            dir_unsynced: !listing.steps.is_empty(),
+            steps: listing.steps,
+            report,
+        })
+    }
+
+    // Checks the segments that may not have been flushed, and those without valid indexes.
+    pub(super) fn check_segments(
+        &mut self,
+        mut run: impl FnMut(&mut [SegmentCheck<S>]),
+    ) -> Result<(), OpenError> {
+        // Also check the segment that ends at the recovery point: it may have been rolled after its last flush, so its
+        // indexes may be unsynced. Always check the last non-empty segment: empty segments do not show where the log
+        // ends.
+        let after = self.segments.partition_point(|s| s.base() < self.info.recovery_point);
+        let non_empty = self.segments.iter().rposition(|s| !s.is_empty()).unwrap_or(0);
+        let first_unflushed = if self.info.clean {
+            self.segments.len()
+        } else {
+            after.saturating_sub(1).min(non_empty)
+        };
+        if first_unflushed < self.segments.len() {
+            // The epochs after this point are taken from the batches.
+            let from = self.segments[first_unflushed].base();
+            self.epochs.truncate_from_end(from);
+            self.epochs_end = from;
+            self.epochs_known |= first_unflushed == 0;
+            let non_empty = self.segments.iter().skip(first_unflushed).find(|s| !s.is_empty());
+            self.rebuild_txn_index_from =
+                self.rebuild_txn_index_from.into_iter().chain(non_empty.map(Segment::base)).min();
+        }
+        let mut index = 0;
+        while index < self.segments.len() {
+            index = self.check_next_segments(index, first_unflushed, &mut run)?;
+        }
+        Ok(())
+    }
+
+    // Checks the next group of segments that need it; returns the index at which to continue.
+    fn check_next_segments(
+        &mut self,
+        from: usize,
+        first_unflushed: usize,
+        run: &mut impl FnMut(&mut [SegmentCheck<S>]),
+    ) -> Result<usize, OpenError> {
+        let needs_check = |index: &usize| {
+            let segment = &self.segments[*index];
+            // An empty last segment needs no check. On a large broker, it is the only segment of most partitions.
+            let is_empty_last = index + 1 == self.segments.len() && segment.is_empty();
+            (first_unflushed <= *index && !is_empty_last)
+                || self.unindexed.binary_search(&segment.base()).is_ok()
+        };
+        let Some(first) = (from..self.segments.len()).find(needs_check) else {
+            return Ok(self.segments.len());
+        };
+        let end = (first..self.segments.len())
+            .take(MAX_CONCURRENT_CHECKS)
+            .take_while(needs_check)
+            .count()
+            + first;
+        let interval = self.info.config.index_interval_bytes;
+        let unsynced_from = (!self.info.clean).then_some(self.info.recovery_point);
+        let mut checks: Vec<_> = self
+            .segments
+            .splice(first..end, [])
+            .map(|segment| SegmentCheck::new(&self.location, segment, interval))
+            .map(|check| check.with_unsynced_from(unsynced_from))
+            .collect();
+        run(&mut checks);
+        checks.iter_mut().for_each(SegmentCheck::run);
+        self.may_have_gaps &= !checks.iter().any(SegmentCheck::has_failed_writes);
+
+        let (segments, checked): (Vec<_>, Vec<_>) =
+            checks.into_iter().map(SegmentCheck::finish).unzip();
+        self.segments.splice(first..first, segments);
+        for (index, checked) in (first..).zip(checked) {
+            self.apply_check_result(index, first_unflushed <= index, checked?)?;
+            // Stop if this segment was truncated at a corruption, which also removes all later segments.
+            if self.segments.len() < end {
+                return Ok(self.segments.len());
+            }
+        }
+        Ok(end)
+    }
+
+    fn apply_check_result(
+        &mut self,
+        index: usize,
+        unsynced: bool,
+        checked: CheckResult,
+    ) -> Result<(), OpenError> {
+        // After a crash, the active segment is sealed before its time index is trusted, so an empty one may stay empty.
+        let is_active = !self.info.clean && index + 1 == self.segments.len();
+        let Self { location, segments, report, epochs, steps, .. } = self;
+        let segment = &mut segments[index];
+        let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
+        // Record epochs only for unflushed segments: for an older one, `assign` would drop the valid later epochs.
+        if unsynced && 0 < checked.position {
+            for boundary in &checked.epochs {
+                boundary.assign(epochs, self.stored_epochs.as_ref(), self.epochs_end);
+            }
+            self.epochs_end = checked.next;
+        }
+        report.checked_bytes += checked.position;
+        report.rebuilt_segments += 1;
+        if !checked.has_producers {
+            self.without_producers.push(segment.base());
+        }
+        // Have the rebuilt indexes synced, because startup after a clean shutdown trusts them.
+        segment.set_unsynced(true);
+        self.dir_unsynced = true;
+        if !is_active || !checked.was_empty[1] {
+            segment.complete_time_index(location).map_err(|source| disk_error(&path, source))?;
+        }
+        if checked.was_empty == [true; 2] && self.unindexed.binary_search(&segment.base()).is_err()
+        {
+            segment.note_empty_index_files();
+        }
+        steps.push(RecoveryStep::WriteIndexes(segment.base()));
+        self.last_checked = Some((segment.base(), checked.next));
+        let CheckResult { position, next, len, written, .. } = checked;
+        let next_base = self.segments.get(index + 1).map(Segment::base);
+        let synced_to =
+            next_base.map_or(self.info.recovery_point, |base| base.min(self.info.recovery_point));
+        match checked.corruption {
+            // The rest of the file is preallocated zeros that were never trimmed.
+            Some(_) if written == position && next >= synced_to => {
+                self.plan_truncation(index, position);
+                self.check_gap(index, next, unsynced)
+            }
+            Some(error) => self.handle_corruption(index, position, next, error, (len, written)),
+            None => self.check_gap(index, next, unsynced),
+        }
+    }
+
+    // Checks that the next segment begins where this one ends. Only compaction leaves gaps, and segments never overlap.
+    // Gaps up to the recovery point are always allowed, since the topic may have been compacted under an earlier
+    // config.
+    fn check_gap(&mut self, index: usize, next: Offset, unsynced: bool) -> Result<(), OpenError> {
+        let Some(base) = self.segments.get(index + 1).map(Segment::base) else { return Ok(()) };
+        let compacted = self.may_have_gaps || base <= self.info.recovery_point;
+        let fits = if compacted { next <= base } else { next == base };
+        // Allow a gap below the log start offset: an interrupted deletion may have left some segments behind.
+        let deleted = base <= self.info.log_start;
+        if !unsynced || fits || deleted {
+            return Ok(());
+        }
+        let size = self.segments[index].size();
+        let error = BatchError::Truncated { needed: 1, remaining: 0 };
+        self.handle_corruption(index, size, next, error, (size, size))
+    }
+
+    // Decides whether the corruption is a torn write, and plans to truncate it if so.
+    fn handle_corruption(
+        &mut self,
+        index: usize,
+        position: u64,
+        next: Offset,
+        source: BatchError,
+        (len, written): (u64, u64),
+    ) -> Result<(), OpenError> {
+        if !self.info.accept_damage
+            && let Some(detail) = self.reason_not_torn_tail(index, position, next, len)?
+        {
+            let segment = self.segments[index].base();
+            return Err(OpenError::Corrupt { segment, position, detail, source });
+        }
+        let base = self.segments[index].base();
+        // The segment's transaction index may list aborts in the truncated part, whose offsets will be reused.
+        self.rebuild_txn_index_from = self.rebuild_txn_index_from.into_iter().chain([base]).min();
+        for later in self.segments.split_off(index + 1).iter().rev() {
+            self.steps.push(RecoveryStep::QuarantineSegment(later.base()));
+        }
+        // `written` excludes trailing zeros, but the torn batch may end in zeros, so quarantine up to 4 KiB more.
+        let quarantine_end = len.min(written + 4096);
+        self.plan_quarantine(base, position, quarantine_end);
+        self.plan_truncation(index, position);
+        Ok(())
+    }
+
+    fn plan_truncation(&mut self, index: usize, position: u64) {
+        let segment = &mut self.segments[index];
+        segment.set_unsynced(true);
+        self.dir_unsynced = true;
+        self.steps.push(RecoveryStep::Truncate { segment: segment.base(), to: position });
+    }
+
+    // Returns the reason why the corruption at `position` cannot be a torn write, or `None` if it can be one.
+    fn reason_not_torn_tail(
+        &mut self,
+        index: usize,
+        position: u64,
+        next: Offset,
+        len: u64,
+    ) -> Result<Option<CorruptDetail>, OpenError> {
+        if next < self.info.recovery_point {
+            return Ok(Some(CorruptDetail::BeforeRecoveryPoint));
+        }
+        let dir = self.location.dir.clone();
+        let to_open_error = |source| disk_error(&dir, source);
+        let file = self.segments[index].file(&self.location).map_err(to_open_error)?;
+        if find_batch_after(&*file, position + 1, len, next).map_err(to_open_error)?.is_some() {
+            return Ok(Some(CorruptDetail::BatchesFollow));
+        }
+        for later in self.segments.iter_mut().skip(index + 1) {
+            let file = later.file(&self.location).map_err(to_open_error)?;
+            if find_batch_after(&*file, 0, later.size(), next).map_err(to_open_error)?.is_some() {
+                return Ok(Some(CorruptDetail::SegmentsFollow));
+            }
+        }
+        Ok(None)
+    }
+
+    fn plan_quarantine(&mut self, segment: Offset, from: u64, to: u64) {
+        if from < to {
+            self.steps.push(RecoveryStep::Quarantine { segment, from, to });
+        }
+    }
+
+    pub(super) fn finish(
+        mut self,
+        topic_id: Option<TopicId>,
+        is_tiered: bool,
+    ) -> Result<RecoveryPlan<S>, OpenError> {
+        let dir = self.location.dir.clone();
+        let to_open_error = |error| read_error(&dir, error);
+        let first = self.segments.first().map(Segment::base);
+        let log_start = first.map_or(self.info.log_start, |first| first.max(self.info.log_start));
+        let clean_shutdown_end = self.clean_shutdown_end();
+        let mut end = match clean_shutdown_end {
+            Some(end) => end,
+            None => self.read_end_offset().map_err(to_open_error)?,
+        };
+        self.check_nothing_is_missing(end)?;
+        self.report.ends_before = Some(self.info.recovery_point).filter(|point| end < *point);
+        if self.segments.is_empty() || end < log_start {
+            // All records are below the log start offset, so the log is fully truncated, as in Kafka. The records are
+            // quarantined, because the checkpoint may belong to an earlier log with the same name.
+            let removed = std::mem::take(&mut self.segments);
+            self.steps.retain(|step| !matches!(step, RecoveryStep::WriteIndexes(_)));
+            self.steps.extend(
+                removed.iter().map(|removed| RecoveryStep::QuarantineSegment(removed.base())),
+            );
+            self.steps.push(RecoveryStep::CreateSegment(log_start));
+            self.segments.push(Segment::new(log_start, self.info.now));
+            (end, self.dir_unsynced) = (log_start, true);
+        }
+        if !self.epochs_known {
+            self.epochs = read_epochs(&self.location, &mut self.segments).map_err(to_open_error)?;
+        }
+        // A copy needs the epochs of all local records, even of those that are back because the log start offset was not
+        // checkpointed.
+        let known_from = self.epochs.entries().first().map_or(end, |(_, start)| *start);
+        if is_tiered && log_start < known_from {
+            let count = self.segments.partition_point(|segment| segment.base() < known_from);
+            let earlier =
+                read_epochs(&self.location, &mut self.segments[..count]).map_err(to_open_error)?;
+            self.epochs.prepend(earlier.entries());
+        }
+        self.epochs.truncate_from_end(end);
+        self.epochs.truncate_from_start(if is_tiered { self.info.log_start } else { log_start });
+        self.stored_epochs.iter().for_each(|stored| self.epochs.mark_current_if_equal(stored));
+        let Self { location, info, mut segments, mut snapshots, epochs, mut steps, report, .. } =
+            self;
+        let listed = snapshots.clone();
+        snapshots.retain(|&at| at <= end);
+        let limits = &info.config.decompress_limits;
+        let start = if is_tiered { info.log_start } else { log_start };
+        let initial = replace_lost_start_snapshot(&location, &mut segments, start)
+            .map_err(|error| disk_error(&dir, error))?;
+        let replay = ProducerRebuildArgs {
+            initial: initial.as_ref(),
+            rebuild_txn_index_from: self.rebuild_txn_index_from,
+            without_producers: &self.without_producers,
+            end,
+            limits,
+        };
+        let producers = rebuild_producers(&location, &mut segments, &mut snapshots, replay)
+            .map_err(to_open_error)?;
+        let has_lost_both = initial.is_some() && self.unindexed.first() == first.as_ref();
+        if has_lost_both && producers.has_seen_marker() && !info.accept_damage {
+            return Err(errors::unknown_transaction_starts(&dir));
+        }
+        steps.extend(remove_unusable_snapshots(&dir, &segments, &listed, &snapshots));
+        if let Some(rebuild_txn_index_from) = self.rebuild_txn_index_from {
+            let rebuilt =
+                segments.iter().map(Segment::base).filter(|base| rebuild_txn_index_from <= *base);
+            steps.extend(rebuilt.map(RecoveryStep::WriteIndexes));
+        }
+        let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
+        segments.shrink_to_fit();
+        // A clean shutdown skips a log that never held a record, so such a log may never have been synced.
+        let unsynced = !info.clean || (end == Offset::ZERO && segments.len() == 1);
+        let parts = LogParts {
+            location,
+            partition: info.partition,
+            topic_id,
+            config: info.config,
+            segments,
+            log_start,
+            requested_start: info.log_start,
+            is_tiered,
+            end,
+            flushed,
+            epochs,
+            producers,
+            snapshots,
+            dir_unsynced: self.dir_unsynced || unsynced,
+            // The crash may have happened before the first flush.
+            is_new_dir: unsynced,
+            closed_at: info.clean.then_some(end),
+            end_unverified: clean_shutdown_end.is_some(),
+        };
+        Ok(RecoveryPlan { steps, parts, report })
+    }
+
+    // After a clean shutdown, checks that the log reaches the recovery point, because everything before it was synced.
+    // After an unclean shutdown, `check_segments` handles this instead.
+    fn check_nothing_is_missing(&self, end: Offset) -> Result<(), OpenError> {
+        let Some(active) = self.segments.last().filter(|_| self.info.clean) else { return Ok(()) };
+        if self.info.accept_damage || self.info.recovery_point <= end {
+            return Ok(());
+        }
+        let (segment, position) = (active.base(), active.size());
+        let source = BatchError::Truncated { needed: 1, remaining: 0 };
+        let detail = CorruptDetail::BeforeRecoveryPoint;
+        Err(OpenError::Corrupt { segment, position, detail, source })
+    }
+
+    // The log end offset recorded by a clean shutdown, if the snapshot and the recovery point agree on it. No segment
+    // is read in that case.
+    fn clean_shutdown_end(&self) -> Option<Offset> {
+        let end = self.info.recovery_point;
+        let active = self.segments.last()?;
+        let fits = if active.size() == 0 { active.base() == end } else { active.base() < end };
+        (self.info.clean && fits && self.snapshots.last() == Some(&end)).then_some(end)
+    }
+
+    fn read_end_offset(&mut self) -> Result<Offset, ReadError> {
+        let Some(active) = self.segments.last_mut() else { return Ok(self.info.log_start) };
+        if let Some((_, end)) = self.last_checked.filter(|(base, _)| *base == active.base()) {
+            return Ok(end);
+        }
+        let (segment, last) = (active.base(), active.last_batch(&self.location)?);
+        match last {
+            None => Ok(segment),
+            Some(last) if last.header.base_offset < segment => {
+                let source = BatchError::BaseOffset(last.header.base_offset.to_wire());
+                Err(ReadError::Corrupt { segment, position: last.position, source })
+            }
+            Some(last) => Ok(last.header.next_offset()),
+        }
+    }
+}
