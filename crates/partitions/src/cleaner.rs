@@ -253,6 +253,12 @@ fn compact<S: Storage>(
         // The checkpoint write failed and has been reported. `StorageFull` makes the caller postpone the pass.
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
+
+    // Checked after the range was chosen, so that every in-sync replica has all of it.
+    if !is_fully_replicated(&cleaner.node, partition) {
+        job.retain_tombstones();
+    }
+
     let config = cleaner.node.config.load();
     let limits = &config.cleaner;
     let threads = u64::from(limits.threads.max(1));
@@ -280,6 +286,15 @@ fn compact<S: Storage>(
     partition.record_cleaned_offset(&job);
     cleaner.directories.write_checkpoint(Checkpoint::CleanerOffsets);
     Ok(job.stats())
+}
+
+/// Whether all replicas are in sync, including those that a reassignment is adding.
+fn is_fully_replicated<S: Storage>(node: &NodeContext, partition: &Partition<S>) -> bool {
+    let image = node.image.load();
+    let (topic, index) = partition.id();
+    let state = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
+
+    state.is_some_and(|state| state.replicas.iter().all(|replica| state.isr.contains(replica)))
 }
 
 fn replace_segments<S: Storage>(

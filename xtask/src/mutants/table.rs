@@ -136,8 +136,8 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "compaction drops tombstones at once",
         file: "compact/filter.rs",
-        find: "newest && (record.has_value || before_horizon)",
-        replace: "newest && (record.has_value || (before_horizon && delete_horizon(header).is_some()))",
+        find: "newest && (record.has_value || !params.is_past_horizon(header))",
+        replace: "newest && (record.has_value || (!params.is_past_horizon(header) && delete_horizon(header).is_some()))",
         test: "compact",
     },
     Mutant {

@@ -29,10 +29,17 @@ pub(crate) struct CleaningParams {
     pub(crate) until: Offset,
     pub(crate) now: WallTime,
     pub(crate) delete_retention: Duration,
+    /// Whether tombstones and transaction markers are retained even after their delete horizon.
+    pub(crate) retains_tombstones: bool,
     pub(crate) limits: DecompressLimits,
 }
 
 impl CleaningParams {
+    fn is_past_horizon(&self, header: &BatchHeader) -> bool {
+        !self.retains_tombstones
+            && delete_horizon(header).is_some_and(|horizon| horizon <= self.now.timestamp())
+    }
+
     /// Whether a batch is retained even if it has no records left.
     pub(crate) fn keeps_empty(&self, header: &BatchHeader) -> bool {
         let last_of_producer = header
@@ -134,10 +141,9 @@ impl BatchFilter {
         } else {
             (self.transactions.on_data(header), None)
         };
-        let horizon_passed =
-            delete_horizon(header).is_some_and(|horizon| horizon <= params.now.timestamp());
+
         let retention = BatchRetention {
-            discard: discardable && (!control || horizon_passed),
+            discard: discardable && (!control || params.is_past_horizon(header)),
             keep_empty: params.keeps_empty(header),
             lone_marker: discardable && control,
         };
@@ -213,9 +219,8 @@ impl BatchFilter {
             Some(superseded) if record.offset <= header.last_offset() => !superseded,
             _ => map.get(key).is_none_or(|newest| newest <= record.offset),
         };
-        let before_horizon =
-            delete_horizon(header).is_none_or(|horizon| params.now.timestamp() < horizon);
-        newest && (record.has_value || before_horizon)
+
+        newest && (record.has_value || !params.is_past_horizon(header))
     }
 }
 

@@ -203,6 +203,12 @@ impl<S: Storage> CompactionJob<S> {
         self.buffer_bytes = bytes.max(1);
     }
 
+    /// Makes this pass retain tombstones and transaction markers even after `delete.retention.ms`. A replica that has
+    /// not fetched them yet would otherwise keep deleted keys and aborted records.
+    pub fn retain_tombstones(&mut self) {
+        self.params.retains_tombstones = true;
+    }
+
     /// The part of the log that this pass compacts.
     pub fn cleanable(&self) -> Cleanable {
         self.cleanable

@@ -142,6 +142,7 @@ impl<S: Storage> PartitionLog<S> {
             until: cleanable.until,
             now,
             delete_retention: self.config.delete_retention,
+            retains_tombstones: false,
             limits: self.config.decompress_limits,
         };
         Ok(Some(CompactionJob::new(CompactionJobArgs {
