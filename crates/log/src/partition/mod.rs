@@ -255,9 +255,10 @@ impl<S: Storage> PartitionLog<S> {
 
     /// The first offset of the oldest transaction that is open, or whose marker is not below the high watermark yet.
     /// `read_committed` consumers must stop there. Transactions that completed below `high_watermark` are forgotten, so
-    /// it must be the actual high watermark.
+    /// it must be the actual high watermark. The result is never below the log start offset.
     pub fn first_unstable_offset(&mut self, high_watermark: Offset) -> Option<Offset> {
-        self.producers.first_unstable_offset(high_watermark)
+        let first = self.producers.first_unstable_offset(high_watermark)?;
+        Some(first.max(self.log_start_offset()))
     }
 
     /// Total size of all segments in bytes.

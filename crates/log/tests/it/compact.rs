@@ -474,3 +474,12 @@ fn offset_gaps_stay_valid_after_compaction_is_disabled() {
     let rejected = try_open(&scripted.storage, &delete_only, false, 0, false).unwrap_err();
     assert!(matches!(rejected, OpenError::Corrupt { .. }), "{rejected}");
 }
+
+#[test]
+fn open_transaction_does_not_start_before_the_log() {
+    let mut scripted = ScriptedLog::new(compaction_config());
+    scripted.run_script("t1 a=1\nb=1\nc=1");
+    scripted.log.delete_records(Offset(2), Offset(3)).expect("deletes");
+
+    assert_eq!(scripted.log.first_unstable_offset(Offset(3)), Some(Offset(2)));
+}
