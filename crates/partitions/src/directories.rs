@@ -392,6 +392,10 @@ impl<S: Storage> LogDirectories<S> {
                 *clean = false;
             }
         }
+        // The marker would also hide a power loss that no election has taken into account yet.
+        for (dir, clean) in self.dirs.iter().zip(&mut clean) {
+            *clean &= !(dir.lost_power && self.has_incomplete_replicas());
+        }
         for ((dir_index, dir), clean) in
             self.dirs.iter().enumerate().zip(&mut clean).filter(|(_, clean)| **clean)
         {

@@ -12,7 +12,7 @@ use crate::partition::Partition;
 const MANY_PRODUCERS: usize = 1000;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Syncs records that have been unsynced for `flush.ms`.
+    /// Syncs closed segments, and records that have been unsynced for `flush.ms`.
     pub(crate) fn sync_old_records(&self, now: MonoTime) {
         for dir in &self.dirs {
             dir.handle.open_files().sync_old_records(now);

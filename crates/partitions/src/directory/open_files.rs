@@ -108,7 +108,7 @@ impl OpenFiles {
         still_open.into_iter().rev().for_each(|weak| queues.recent.push_front(weak));
     }
 
-    /// Syncs records that have been unsynced for `flush.ms`.
+    /// Syncs closed segments, and records that have been unsynced for `flush.ms`.
     pub(crate) fn sync_old_records(&self, now: MonoTime) {
         let queues = self.queues.lock();
         let all = queues.evicted.iter().chain(&queues.recent).filter_map(Weak::upgrade);

@@ -254,9 +254,20 @@ impl<S: Storage> Partition<S> {
 
 impl<S: Storage> FileOwner for Partition<S> {
     fn sync_if_old(self: Arc<Self>, now: MonoTime) {
-        let Some(age) = self.config.load().flush_age else { return };
-        let mut state = self.state.lock();
+        let config = self.config.load();
+        if config.durability == Durability::Fsync && config.flush_age.is_none() {
+            return;
+        }
+
+        let Ok(mut state) = self.lock_for_read() else { return };
         let Some(log) = state.healthy_log() else { return };
+        if log.flushed_to() < log.active_segment_base() {
+            // Until then, a closed segment stays open, is not scrubbed, and is reread after a crash.
+            drop(state);
+            return self.request_flush(false);
+        }
+
+        let Some(age) = config.flush_age else { return };
         if log.flushed_to() == log.end_offset() {
             state.flush_age_start = now;
         } else if age <= now.since(state.flush_age_start) {
@@ -288,7 +299,7 @@ impl<S: Storage> FileOwner for Partition<S> {
         if sync_required && log.flushed_to() < log.end_offset() {
             return false;
         }
-        if !log.is_synced_in_segments() {
+        if !log.is_synced_in_segments() || log.flushed_to() < log.active_segment_base() {
             drop(state);
             self.must_sync_files.store(true, Ordering::Release);
             self.request_flush(false);
