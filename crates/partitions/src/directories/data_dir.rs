@@ -130,11 +130,12 @@ impl<S: Storage> DataDir<S> {
         );
         let handle = Arc::new(handle.map_err(disk)?);
         let read = found.map_err(disk).and_then(|opened| {
-            let mut read = (scan_logs(&opened.log)?, Checkpoints::read(&opened.log)?);
-            read.0.sizes = opened.log.read_sizes()?;
+            let mut checkpoints = Checkpoints::read(&opened.log)?;
+            let mut unclaimed = scan_logs(&opened.log, &mut checkpoints)?;
+            unclaimed.sizes = opened.log.read_sizes()?;
             // Allocate the reserve last, so that it can use the space that `scan_logs` freed by removing deleted logs.
             opened.log.reserve().allocate_at_startup().map_err(disk)?;
-            Ok((opened, read))
+            Ok((opened, (unclaimed, checkpoints)))
         });
         let (opened, (unclaimed, checkpoints)) = match read {
             Ok((opened, read)) => (Some(opened), read),
@@ -275,6 +276,9 @@ impl<S: Storage> DataDir<S> {
     ) -> Result<Option<PartitionLog<S>>, OpenError> {
         let storage =
             self.if_online().ok_or_else(|| to_open_error(self.offline_error()))?.storage();
+        let may_have_lost_writes = self.lost_power
+            || found.has_shrunk
+            || self.truncated_at_gap.lock().contains(&found.info.partition);
         let has_failed_writes = Cell::new(false);
         let check = |checks: &mut [SegmentCheck<S>]| {
             check_segments(checks, threads);
@@ -290,8 +294,7 @@ impl<S: Storage> DataDir<S> {
             }
             // A `FoundLog` has never been served by this process.
             let log = log.after_journal_replay().tiered(found.is_tiered);
-            let log =
-                if self.lost_power || found.has_shrunk { log.after_power_loss() } else { log };
+            let log = if may_have_lost_writes { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
             log.recover_with(check).map(Some)
         };
@@ -433,9 +436,13 @@ fn is_after_recovery_point(error: &OpenError) -> bool {
     matches!(error, OpenError::Corrupt { detail, .. } if *detail != CorruptDetail::BeforeRecoveryPoint)
 }
 
-fn scan_logs<S: Storage>(log: &LogDirectory<S>) -> Result<UnclaimedLogs, DirectoryError> {
+fn scan_logs<S: Storage>(
+    log: &LogDirectory<S>,
+    checkpoints: &mut Checkpoints,
+) -> Result<UnclaimedLogs, DirectoryError> {
     let (dirs, unreachable) = log.scan()?;
     let mut unclaimed = UnclaimedLogs { unreachable, ..UnclaimedLogs::default() };
+    let mut deleted = Vec::new();
     for dir in dirs {
         match dir.kind {
             PartitionDirKind::Live(partition) if &*partition.topic != METADATA_TOPIC => {
@@ -446,6 +453,9 @@ fn scan_logs<S: Storage>(log: &LogDirectory<S>) -> Result<UnclaimedLogs, Directo
                 unclaimed.extra_futures.extend(other.map(|path| (partition, path)));
             }
             PartitionDirKind::Deleted => {
+                deleted.extend(
+                    dir.path.file_stem().and_then(|it| TopicPartition::parse(it.to_str()?)),
+                );
                 if let Err(error) = log.storage().remove_dir_all(&dir.path) {
                     tracing::warn!(path = %dir.path.display(), %error, "failed to remove the directory of a deleted partition");
                 }
@@ -453,6 +463,17 @@ fn scan_logs<S: Storage>(log: &LogDirectory<S>) -> Result<UnclaimedLogs, Directo
             PartitionDirKind::Live(_) | PartitionDirKind::Stray => {}
         }
     }
+
+    // A crash just after a deletion leaves its checkpoint entries, which say nothing about a topic that reuses the name.
+    for name in deleted {
+        let has_log = unclaimed.partitions.contains_key(&name)
+            || unclaimed.futures.contains_key(&name)
+            || unclaimed.unreachable.contains(&name);
+        if !has_log {
+            checkpoints.stop_preserving(&name);
+        }
+    }
+
     Ok(unclaimed)
 }
 
