@@ -149,7 +149,8 @@ impl<S: Storage> FetcherTask<S> {
                 continue;
             }
             let request = self.build_request(&plan);
-            match self.send_fetch(&request).await {
+            let Some(response) = self.fetch_unless_handed_over(&request).await else { continue };
+            match response {
                 Ok(response) if response.error_code != 0 => {
                     let code = ErrorCode::from_code(response.error_code);
                     tracing::debug!(leader = %self.leader, ?code, "fetch response has an error; resetting the fetch session");
@@ -176,6 +177,32 @@ impl<S: Storage> FetcherTask<S> {
                 }
             }
         }
+    }
+
+    /// Abandons the request if a partition arrives from another fetcher. The leader does not know about that move, and
+    /// would hold the request for `replica.fetch.wait.max.ms` while the partition's producers wait.
+    async fn fetch_unless_handed_over(
+        &mut self,
+        request: &FetchRequest,
+    ) -> Option<Result<FetchResponse, ClientError>> {
+        let inbox = self.inbox.clone();
+        let handed_over = async {
+            loop {
+                inbox.handed_over.notified().await;
+                if !inbox.changes.lock().is_empty() {
+                    break;
+                }
+            }
+        };
+
+        tokio::select! {
+            response = self.send_fetch(request) => return Some(response),
+            () = handed_over => {}
+        }
+
+        self.link.close();
+        self.core.restart();
+        None
     }
 
     async fn restart_after_backoff(&mut self) {

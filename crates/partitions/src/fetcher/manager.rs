@@ -50,6 +50,8 @@ pub(super) struct Inbox<S: Storage> {
     pub(super) ready: Notify,
     /// Like `ready`, but only for [`FetcherCommand::Follow`].
     pub(super) followed: Notify,
+    /// Notified when a partition arrives from another fetcher of the same leader.
+    pub(super) handed_over: Notify,
 }
 
 pub(super) enum FetcherCommand<S: Storage> {
@@ -94,6 +96,11 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         let mut state = self.state.lock();
         if state.sources.get(&partition.id()) == Some(&from) {
             self.assign(&mut state, partition, Some(from.0));
+
+            let target = state.sources.get(&partition.id()).and_then(|id| state.tasks.get(id));
+            if let Some(fetcher) = target {
+                fetcher.inbox.handed_over.notify_one();
+            }
         }
     }
 
@@ -114,8 +121,12 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         }
         let Some(source) = source.filter(|_| !state.closed) else { return };
         let running = state.tasks.entry(source).or_insert_with(|| {
-            let (changes, ready, followed) = Default::default();
-            let inbox = Arc::new(Inbox { changes, ready, followed });
+            let inbox = Arc::new(Inbox {
+                changes: Mutex::default(),
+                ready: Notify::new(),
+                followed: Notify::new(),
+                handed_over: Notify::new(),
+            });
             let metrics = Arc::new(FetcherMetrics::default());
             let task = FetcherTask::new(self, source, inbox.clone(), metrics.clone());
             FetcherHandle { inbox, metrics, task: self.runtime.spawn(task.run()) }
