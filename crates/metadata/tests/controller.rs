@@ -34,6 +34,11 @@ fn broker_lifecycle_matches_golden_file() {
 }
 
 #[test]
+fn elections_keep_the_most_committed_records() {
+    check_golden("committed_records", &run(include_str!("testdata/committed_records.script")));
+}
+
+#[test]
 fn topic_requests_match_golden_file() {
     check_golden("topics", &run(include_str!("testdata/topics.script")));
 }

@@ -180,7 +180,8 @@ impl<S: Storage> ReplicaManager<S> {
                 continue;
             };
             self.directories.update_leaderless(id, Some(state));
-            leaderless |= state.leader.is_none() && !state.has_eligible_replica();
+            leaderless |= state.leader.is_none()
+                && (1 < state.replicas.len() || !state.has_eligible_replica());
             match self.partitions.by_id(id) {
                 Some(partition) => {
                     self.update_partition(&partition, changed.state.old.as_deref(), state, image)

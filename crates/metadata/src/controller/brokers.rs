@@ -67,7 +67,7 @@ impl ControllerOperation<'_> {
             let clean = request.knows_clean_shutdown
                 && previous.is_some()
                 && previous == request.previous_epoch;
-            self.handle_previous_shutdown(node, clean);
+            self.handle_previous_shutdown(node, clean, &request.log_dirs);
         }
         let epoch = match &existing {
             Some(old) if same_incarnation => old.epoch,
@@ -159,13 +159,17 @@ impl ControllerOperation<'_> {
 
     /// Removes a broker from all leaderships and ISRs because a new incarnation has registered with its id. After an
     /// unclean shutdown, also removes it from all ELRs.
-    fn handle_previous_shutdown(&mut self, node: NodeId, clean: bool) {
+    fn handle_previous_shutdown(&mut self, node: NodeId, clean: bool, directories: &[DirectoryId]) {
         let in_isr = self.image.partitions_with_isr_member(node);
         if clean || !self.image.elr_enabled() {
             self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
             return;
         }
         let in_elr = self.image.partitions_with_elr_member(node);
+        for key in in_isr.iter().chain(&in_elr) {
+            self.record_formerly_eligible(*key, node, directories);
+        }
+
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_isr);
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_elr);
     }
@@ -366,11 +370,26 @@ impl ControllerOperation<'_> {
                 }
                 BrokerEvent::Unfenced(node) => filter.included = Some(node),
             }
+
+            let mut delay = None;
             if self.unclean_election_enabled(&image.name) {
-                change.election = Election::Unclean;
+                delay = self.unclean_election_delay(
+                    (topic, partition),
+                    state,
+                    filter.excluded.or(filter.excluded_unclean),
+                );
+                if delay.is_none() {
+                    change.election = Election::Unclean;
+                }
             }
+
             if let Some(record) = change.build(self, filter) {
                 self.push(record);
+            }
+            if let Some(until) = delay
+                && self.image.indexes().leaderless().contains(&(topic, partition))
+            {
+                self.hints.defer((topic, partition), until);
             }
         }
     }

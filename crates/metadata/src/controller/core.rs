@@ -15,6 +15,7 @@ use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset,
 use super::ControllerConfig;
 use super::crash_detector::CrashDetector;
 use super::dispatch::{SplitPolicy, split_policy};
+use super::election_hints::ElectionHints;
 use super::op::{ControllerOperation, RECORDS_MAX};
 use super::quotas::Allowance;
 use super::recovery::{ReplicaLog, UncleanRecoveries};
@@ -115,6 +116,7 @@ struct ActiveState {
     waiting: VecDeque<PendingResponse>,
     sessions: BrokerSessions,
     recoveries: UncleanRecoveries,
+    hints: ElectionHints,
     kraft_version: i16,
     next_idle_record: Option<MonoTime>,
     next_balance: Option<MonoTime>,
@@ -233,6 +235,7 @@ impl Controller {
             waiting: VecDeque::new(),
             sessions,
             recoveries: UncleanRecoveries::default(),
+            hints: ElectionHints::default(),
             kraft_version,
             next_idle_record: self.config.idle_interval.map(|wait| now.after(wait)),
             next_balance: self.config.balance_interval.map(|wait| now.after(wait)),
@@ -426,6 +429,7 @@ impl Controller {
             rules: self.rules.as_ref(),
             sessions: &mut active.sessions,
             recoveries: &mut active.recoveries,
+            hints: &mut active.hints,
             rng: &mut self.rng,
             kraft_version: active.kraft_version,
             static_voters: &self.static_voters,

@@ -12,6 +12,7 @@ mod configs;
 mod core;
 mod crash_detector;
 mod dispatch;
+mod election_hints;
 mod features;
 mod op;
 mod partition_change;

@@ -12,8 +12,9 @@ use ottla_types::{
 };
 
 use super::ControllerConfig;
+use super::election_hints::ElectionHints;
 use super::quotas::Allowance;
-use super::recovery::UncleanRecoveries;
+use super::recovery::{PartitionKey, UncleanRecoveries};
 use super::request::{ApiError, ConfigRules, TopicLayers};
 use super::rng::Rng;
 use super::session::BrokerSessions;
@@ -37,6 +38,7 @@ pub(super) struct ControllerOperation<'a> {
     pub(super) rules: &'a dyn ConfigRules,
     pub(super) sessions: &'a mut BrokerSessions,
     pub(super) recoveries: &'a mut UncleanRecoveries,
+    pub(super) hints: &'a mut ElectionHints,
     pub(super) rng: &'a mut Rng,
     /// Level of `kraft.version`, which is not in the image.
     pub(super) kraft_version: i16,
@@ -51,7 +53,7 @@ impl ControllerOperation<'_> {
     /// Adds a record and applies it to the operation's image.
     pub(super) fn push(&mut self, record: Record) {
         let offset = self.base_offset.plus(self.records.len() as u64);
-        let before = self.state_before_change(&record);
+        let before = self.changed_partition(&record);
         let applied = self.image.apply(record.message(), offset);
         if let Err(error) = applied {
             // This is a bug, not bad input: continuing would write a log that cannot be replayed.
@@ -59,8 +61,9 @@ impl ControllerOperation<'_> {
                 "the controller generated a record that cannot be applied to the image: {error}: {record:?}"
             );
         }
-        if let Some((old, new)) = before.zip(self.state_before_change(&record)) {
+        if let Some(((key, old), (_, new))) = before.zip(self.changed_partition(&record)) {
             new.assert_valid_transition(&old);
+            self.update_formerly_eligible(key, &new);
         }
         match record.message() {
             MetadataRecord::RegisterBroker(record) => self.track_session(record.broker_id),
@@ -70,16 +73,18 @@ impl ControllerOperation<'_> {
             MetadataRecord::UnregisterBroker(record) => {
                 self.sessions.remove(NodeId::from_wire(record.broker_id).unwrap_or_default());
             }
+            MetadataRecord::ClearElr(_) => self.hints.clear_formerly_eligible(),
             MetadataRecord::Config(_) => self.inherited_configs.get_mut().clear(),
             _ => {}
         }
         self.records.push(record);
     }
 
-    fn state_before_change(&self, record: &Record) -> Option<Arc<PartitionState>> {
+    fn changed_partition(&self, record: &Record) -> Option<(PartitionKey, Arc<PartitionState>)> {
         let MetadataRecord::PartitionChange(change) = record.message() else { return None };
         let topic = self.image.topic_by_id(TopicId(change.topic_id))?;
-        topic.partitions.get(&PartitionIndex::from_wire(change.partition_id)?).cloned()
+        let index = PartitionIndex::from_wire(change.partition_id)?;
+        Some(((topic.id, index), topic.partitions.get(&index)?.clone()))
     }
 
     fn track_session(&mut self, broker: i32) {

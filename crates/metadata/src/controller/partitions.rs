@@ -177,7 +177,8 @@ impl ControllerOperation<'_> {
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, text));
         }
         if election == Election::Unclean
-            && !state.has_eligible_replica()
+            && (!state.has_eligible_replica()
+                || self.have_active_replicas_reported((id, index), &state))
             && self.elect_longest_log((id, index))
         {
             return Ok(());
@@ -226,7 +227,9 @@ impl ControllerOperation<'_> {
                 return true;
             }
             let Some(topic) = self.image.topic_by_id(id).cloned() else { continue };
-            if self.unclean_election_enabled(&topic.name) {
+            if self.unclean_election_enabled(&topic.name)
+                && !self.hints.is_deferred((id, partition))
+            {
                 // If no replica is alive, the next check tries again.
                 let _ = self.elect_leader(&topic.name, partition.to_wire(), Election::Unclean);
             }
@@ -262,6 +265,7 @@ impl ControllerOperation<'_> {
                     }
                     if dir == DirectoryId::LOST {
                         lost.push((id, partition));
+                        self.hints.forget_formerly_eligible((id, partition), request.broker);
                     } else if !broker.has_online_dir(dir) {
                         offline.push((id, partition));
                     }

@@ -37,7 +37,9 @@ pub struct ReplicaLog {
     pub partition: PartitionIndex,
     /// The partition's leader epoch when the broker inspected the log.
     pub leader_epoch: LeaderEpoch,
-    /// The log directory that would hold the replica if it were elected.
+    /// The log directory that would hold the replica if it were elected. [`DirectoryId::LOST`] if the log cannot be
+    /// opened; `end` is then the offset up to which it is known to have had committed records, or `i64::MAX` if that
+    /// is unknown.
     pub directory: DirectoryId,
     /// Whether records may be missing.
     pub condition: LogCondition,
@@ -76,7 +78,7 @@ impl ReplicaLog {
     }
 }
 
-type PartitionKey = (TopicId, PartitionIndex);
+pub(super) type PartitionKey = (TopicId, PartitionIndex);
 
 /// The reports for all partitions that are being recovered.
 #[derive(Debug, Default)]
@@ -97,7 +99,10 @@ struct PartitionReports {
 
 /// How long to wait for reports from other live replicas if the last leader's log is intact. That log has all committed
 /// records; the others may add records that were acknowledged with `acks=1`.
-const LIVE_REPLICAS_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const LIVE_REPLICAS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many leader epochs a broker reports at most.
+const REPORTED_EPOCHS_MAX: usize = 4;
+
 /// How many session timeouts to wait for offline replicas if the last leader's machine lost power.
 const POWER_LOSS_WAIT_SESSIONS: u32 = 3;
 
@@ -180,8 +185,20 @@ impl ControllerOperation<'_> {
     /// was elected.
     pub(super) fn elect_longest_log(&mut self, key: PartitionKey) -> bool {
         let state = self.image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
-        let candidate = state.and_then(|state| self.longest_log(key, state, |_| true));
+        let candidate = state.and_then(|state| {
+            self.longest_complete_log(key, state, Offset::ZERO)
+                .or_else(|| self.longest_log(key, state, |_| true))
+        });
         candidate.is_some_and(|candidate| self.elect_candidate(key, &candidate))
+    }
+
+    pub(super) fn have_active_replicas_reported(
+        &self,
+        key: PartitionKey,
+        state: &PartitionState,
+    ) -> bool {
+        let mut active = state.replicas.iter().filter(|node| self.image.is_active(**node));
+        active.all(|node| self.recoveries.reported_log(&self.image, (key, state), *node).is_some())
     }
 
     fn choose_leader(&self, key: PartitionKey) -> Option<RecoveryCandidate> {
@@ -196,7 +213,8 @@ impl ControllerOperation<'_> {
         };
         let live_wait_over = LIVE_REPLICAS_TIMEOUT <= waited
             || state.replicas.iter().all(|node| is_ready(node) || !is_live(node));
-        let unclean = self.unclean_election_enabled(&self.image.topic_by_id(key.0)?.name);
+        let unclean = self.unclean_election_enabled(&self.image.topic_by_id(key.0)?.name)
+            && self.crash_unconfirmed_until(state).is_none();
         if state.has_eligible_replica() && !unclean {
             return None;
         }
@@ -221,7 +239,46 @@ impl ControllerOperation<'_> {
         };
         let may_elect =
             may_elect || state.replicas.iter().all(is_ready) || unclean && live_wait_over;
-        self.longest_log(key, state, |_| true).filter(|_| may_elect)
+        if !may_elect {
+            return None;
+        }
+
+        // A repair may still save records that only an unreadable log has, so discarding them is the operator's decision.
+        let unreadable =
+            state.replicas.iter().filter_map(log).filter(|it| it.directory == DirectoryId::LOST);
+        let committed = unreadable.map(|it| it.end);
+        let known =
+            committed.clone().filter(|it| it.to_wire() < i64::MAX).max().unwrap_or_default();
+        let possible = committed.max().unwrap_or_default();
+
+        // After a power loss, not even a replica that is down is waited for.
+        let accepts_loss = unclean
+            || last_leader.and_then(log).is_some_and(|it| it.condition == LogCondition::Uncertain);
+        self.longest_complete_log(key, state, known)
+            .or_else(|| self.longest_log(key, state, |it| accepts_loss || possible <= it.end))
+    }
+
+    /// The longest log that contains the intact log of a formerly eligible replica, and so all committed records.
+    fn longest_complete_log(
+        &self,
+        key: PartitionKey,
+        state: &PartitionState,
+        committed: Offset,
+    ) -> Option<RecoveryCandidate> {
+        let reported = self
+            .hints
+            .formerly_eligible(key)
+            .iter()
+            .filter_map(|node| self.recoveries.reported_log(&self.image, (key, state), *node));
+        let intact =
+            reported.filter(|it| it.condition == LogCondition::Intact && !it.epochs.is_empty());
+        let complete = intact.filter(|it| committed <= it.end).max_by_key(|it| it.sort_key())?;
+
+        // A report has only the latest epochs, so it cannot rule out a log that is many epochs ahead.
+        let is_far_ahead = |log: &ReplicaLog| {
+            log.epochs.len() >= REPORTED_EPOCHS_MAX && log.epochs.last() > complete.epochs.first()
+        };
+        self.longest_log(key, state, |it| it.contains(complete) || is_far_ahead(it))
     }
 
     /// The active replica with the longest log that passes `accept`. Ties go to an intact log, then to the first

@@ -99,6 +99,10 @@ impl BrokerSessions {
         contact.last.after(self.timeout) < now
     }
 
+    pub(super) fn expiry(&self, id: NodeId, epoch: BrokerEpoch) -> Option<MonoTime> {
+        self.contacts.get(&(id, epoch)).map(|contact| contact.last.after(self.timeout))
+    }
+
     pub(super) fn next_expiry(&self) -> Option<MonoTime> {
         let earliest = self.contacts.values().map(|contact| contact.last).min()?;
         Some(earliest.after(self.timeout).after(Duration::from_nanos(1)))

@@ -71,6 +71,9 @@ pub(super) fn parse_log_report(
     } else if args.has("incomplete") {
         log.condition = LogCondition::Incomplete;
     }
+    if args.has("unreadable") {
+        log.directory = DirectoryId::LOST;
+    }
     ((broker.id, broker.epoch), log)
 }
 

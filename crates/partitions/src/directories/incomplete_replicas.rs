@@ -116,11 +116,20 @@ impl<S: Storage> LogDirectories<S> {
             let state = image.topic_by_id(id.0)?.partitions.get(&id.1)?;
             let mut report =
                 ReplicaLog::new(id.0, id.1, state.leader_epoch, DirectoryId::UNASSIGNED);
+            if let Some(committed) = self.committed_end_of_unreadable_log(id) {
+                report.directory = DirectoryId::LOST;
+                report.condition = LogCondition::Incomplete;
+                report.end = committed;
+                return state.leader.is_none().then_some(report);
+            }
+
             let dir_index = match self.partitions.by_id(id) {
-                // An eligible replica exists, so the controller need not compare logs. The last known leader reports
-                // its log anyway, or it could later be elected without a check.
+                // With an eligible replica, only an unclean election among the active brokers compares logs. The last known
+                // leader reports its log anyway, or it could later be elected without a check.
                 Some(_)
-                    if state.has_eligible_replica() && state.last_known_elr != [self.node.id()] =>
+                    if state.has_eligible_replica()
+                        && state.last_known_elr != [self.node.id()]
+                        && !image.is_active(self.node.id()) =>
                 {
                     return None;
                 }
@@ -135,6 +144,28 @@ impl<S: Storage> LogDirectories<S> {
             state.leader.is_none().then_some(report)
         };
         leaderless.into_iter().filter_map(report).collect()
+    }
+
+    /// If a replica stays offline until it is repaired, the offset up to which it is known to have had committed
+    /// records. Without its checkpoints, that may be any offset.
+    fn committed_end_of_unreadable_log(&self, id: PartitionId) -> Option<Offset> {
+        let (name, dir_index) = {
+            let all = self.offline.lock();
+            let offline = all.get(&id)?;
+            if !matches!(
+                offline.reason,
+                OfflineReason::Corrupt | OfflineReason::Unreachable | OfflineReason::Disk
+            ) {
+                return None;
+            }
+            (offline.name.clone(), offline.dir_index())
+        };
+
+        let dir = dir_index.and_then(|it| self.dirs.get(it)).filter(|dir| !dir.is_offline());
+        let checkpointed =
+            dir.and_then(|dir| dir.checkpoints.lock().get(Checkpoint::HighWatermarks, &name));
+
+        checkpointed.or_else(|| Offset::from_wire(i64::MAX))
     }
 
     /// Fills in the report for a replica that is offline because it is incomplete. Returns the index of its log

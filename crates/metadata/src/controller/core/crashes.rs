@@ -83,6 +83,10 @@ impl Controller {
         event: CrashEvent,
     ) {
         let Some(active) = &mut self.active else { return };
+        if let Some(session_end) = active.sessions.expiry(node, epoch) {
+            active.hints.record_crash_verdict(node, epoch, session_end);
+        }
+
         active.sessions.end(node, epoch);
         if active.image.broker(node).is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
             self.run_internal_operation(now, |op| op.fence(node));

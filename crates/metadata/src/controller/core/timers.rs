@@ -22,6 +22,7 @@ impl Controller {
             active.next_balance,
             active.next_token_check,
             active.sessions.next_expiry(),
+            active.hints.next_deadline(),
         ];
         others.into_iter().flatten().chain([active.next_unclean_election]).min()
     }
@@ -42,7 +43,10 @@ impl Controller {
             }
         }
         let Some(active) = &mut self.active else { return };
-        if active.next_unclean_election <= now {
+        if active.next_unclean_election <= now
+            || active.hints.next_deadline().is_some_and(|at| at <= now)
+        {
+            active.hints.prune(&active.image, now);
             active.recoveries.prune(&active.image);
             let more = self.run_internal_operation(now, |op| op.elect_unclean_leaders());
             let wait = if more { MORE_WORK_DELAY } else { self.config.unclean_interval };

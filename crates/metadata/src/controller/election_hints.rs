@@ -1,0 +1,138 @@
+//! What the active controller remembers for the next election of a partition, beyond the metadata. A new controller
+//! starts without it, and then elects by the reported logs alone.
+
+use std::collections::BTreeMap;
+
+use ottla_types::{BrokerEpoch, DirectoryId, MonoTime, NodeId, Uuid};
+
+use super::op::ControllerOperation;
+use super::recovery::{LIVE_REPLICAS_TIMEOUT, PartitionKey};
+use crate::image::{ClusterImage, LeaderRecovery, PartitionState};
+
+#[derive(Debug, Default)]
+pub(super) struct ElectionHints {
+    /// Replicas that only an unclean shutdown has made ineligible. Nothing has been committed since.
+    formerly_eligible: BTreeMap<PartitionKey, Vec<NodeId>>,
+    /// Brokers that were fenced as crashed, and when their sessions would have expired.
+    crash_verdicts: BTreeMap<NodeId, (BrokerEpoch, MonoTime)>,
+    /// Until when each unclean election waits.
+    deferred: BTreeMap<PartitionKey, MonoTime>,
+    next_deadline: Option<MonoTime>,
+}
+
+impl ElectionHints {
+    pub(super) fn formerly_eligible(&self, key: PartitionKey) -> &[NodeId] {
+        self.formerly_eligible.get(&key).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Call this when a replica turns out to have lost records.
+    pub(super) fn forget_formerly_eligible(&mut self, key: PartitionKey, node: NodeId) {
+        if let Some(nodes) = self.formerly_eligible.get_mut(&key) {
+            nodes.retain(|it| *it != node);
+        }
+    }
+
+    /// Call this when `min.insync.replicas` may have changed.
+    pub(super) fn clear_formerly_eligible(&mut self) {
+        self.formerly_eligible.clear();
+    }
+
+    pub(super) fn record_crash_verdict(
+        &mut self,
+        node: NodeId,
+        epoch: BrokerEpoch,
+        session_end: MonoTime,
+    ) {
+        self.crash_verdicts.insert(node, (epoch, session_end));
+    }
+
+    pub(super) fn defer(&mut self, key: PartitionKey, until: MonoTime) {
+        self.deferred.insert(key, until);
+        self.next_deadline = self.next_deadline.into_iter().chain([until]).min();
+    }
+
+    pub(super) fn is_deferred(&self, key: PartitionKey) -> bool {
+        self.deferred.contains_key(&key)
+    }
+
+    /// When the next deferred election is due.
+    pub(super) fn next_deadline(&self) -> Option<MonoTime> {
+        self.next_deadline
+    }
+
+    /// Drops what has expired or concerns deleted topics.
+    pub(super) fn prune(&mut self, image: &ClusterImage, now: MonoTime) {
+        self.formerly_eligible.retain(|(topic, _), _| image.topic_by_id(*topic).is_some());
+        self.crash_verdicts.retain(|_, (_, until)| now < *until);
+        self.deferred.retain(|_, until| now < *until);
+        self.next_deadline = self.deferred.values().copied().min();
+    }
+}
+
+impl ControllerOperation<'_> {
+    /// Until when a replica that was fenced as crashed may turn out to be running. An unclean election would then
+    /// discard its records for nothing.
+    pub(super) fn crash_unconfirmed_until(&self, state: &PartitionState) -> Option<MonoTime> {
+        let verdicts = state.replicas.iter().filter_map(|node| {
+            let (epoch, until) = self.hints.crash_verdicts.get(node)?;
+            (self.image.broker(*node)?.epoch == *epoch && self.now < *until).then_some(*until)
+        });
+
+        verdicts.max()
+    }
+
+    /// Until when an automatic unclean election must wait, for a crash to be confirmed or for the logs to be compared.
+    pub(super) fn unclean_election_delay(
+        &self,
+        key: PartitionKey,
+        state: &PartitionState,
+        leaving: Option<NodeId>,
+    ) -> Option<MonoTime> {
+        let is_live = |node: NodeId| {
+            let broker = self.image.broker(node);
+            broker.is_some_and(|it| {
+                it.is_active() || self.sessions.is_valid(node, it.epoch, self.now)
+            })
+        };
+        let is_candidate = |node: &&NodeId| Some(**node) != leaving && is_live(**node);
+        let has_choice = 1 < state.replicas.iter().filter(is_candidate).count();
+        let reports_due = has_choice.then(|| self.now.after(LIVE_REPLICAS_TIMEOUT));
+
+        let earlier = self.hints.deferred.get(&key).copied().filter(|it| self.now < *it);
+        reports_due.max(earlier).max(self.crash_unconfirmed_until(state))
+    }
+
+    /// Call this before an unclean shutdown removes `node` from the ISR or ELR of a partition. `directories` are those that
+    /// the broker has now.
+    pub(super) fn record_formerly_eligible(
+        &mut self,
+        key: PartitionKey,
+        node: NodeId,
+        directories: &[DirectoryId],
+    ) {
+        let state = self.image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
+
+        // A replica that cannot write is assigned to the inverted id of its directory.
+        let is_present = |id: DirectoryId| {
+            let inverted = DirectoryId(Uuid(id.0.bytes().map(|byte| !byte)));
+            directories.contains(&id) || directories.contains(&inverted)
+        };
+        if state.and_then(|it| it.directory(node)).is_some_and(is_present) {
+            self.hints.formerly_eligible.entry(key).or_default().push(node);
+        }
+    }
+
+    /// Forgets the formerly eligible replicas of a partition that can commit records without them.
+    pub(super) fn update_formerly_eligible(&mut self, key: PartitionKey, state: &PartitionState) {
+        if self.hints.formerly_eligible(key).is_empty() {
+            return;
+        }
+
+        let is_unclean = state.leader.is_some() && state.recovery == LeaderRecovery::Recovering;
+        let needed =
+            self.min_isr(key.0).min(state.replicas.len().saturating_sub(state.adding.len()));
+        if is_unclean || needed <= state.isr.len() {
+            self.hints.formerly_eligible.remove(&key);
+        }
+    }
+}
