@@ -204,6 +204,7 @@ impl LifecycleTask {
                 }
                 Err(error) => {
                     tracing::debug!(%error, "broker heartbeat failed");
+                    self.node.registration.is_disconnected.store(true, Ordering::Relaxed);
                     self.stop_if_failure_unreported(&mut failures);
                     tokio::time::sleep(backoff).await;
                     backoff = (backoff * 2).min(HEARTBEAT_BACKOFF_MAX);
@@ -280,6 +281,7 @@ impl LifecycleTask {
         // Reconnect at once, because the controller suspects a broker without a connection of having crashed.
         let disconnected = async {
             self.args.forwarder.wait_until_disconnected().await;
+            self.node.registration.is_disconnected.store(true, Ordering::Relaxed);
             tokio::time::sleep(BACKOFF).await;
         };
         tokio::select! {

@@ -110,6 +110,11 @@ impl NodeContext {
         self.fatal.send_replace(Some(reason));
     }
 
+    /// Whether the controller may have taken this broker for crashed, although its session has not expired.
+    pub fn may_be_fenced_early(&self) -> bool {
+        self.registration.is_disconnected.load(Ordering::Relaxed) && !self.may_be_fenced()
+    }
+
     /// Whether the controller may have fenced this broker and elected new leaders for its partitions without its
     /// knowledge: no heartbeat has been acknowledged within the session timeout, or its metadata is stale.
     pub fn may_be_fenced(&self) -> bool {
@@ -146,6 +151,8 @@ pub struct Registration {
     pub has_closed_listener: AtomicBool,
     /// Set from when a hung disk keeps the broker from applying metadata, until it has caught up and is unfenced again.
     pub has_stale_metadata: AtomicBool,
+    /// Set from when the heartbeat connection closes, until a response says that the broker is unfenced.
+    pub is_disconnected: AtomicBool,
     /// Notified when `has_stale_metadata` is set.
     pub metadata_stalled: Notify,
     /// The broker epoch, or -1 before registration.
@@ -169,6 +176,7 @@ impl Default for Registration {
             phase,
             has_closed_listener: AtomicBool::new(false),
             has_stale_metadata: AtomicBool::new(false),
+            is_disconnected: AtomicBool::new(false),
             metadata_stalled: Notify::new(),
             epoch: AtomicI64::new(-1),
             last_heartbeat_nanos: AtomicU64::new(0),
@@ -202,6 +210,7 @@ impl Registration {
     /// Records that the broker was unfenced in the response to a heartbeat sent at `sent`.
     pub fn renew_lease(&self, sent: MonoTime) {
         self.lease_end.send_replace(sent.after(HEARTBEAT_LEASE));
+        self.is_disconnected.store(false, Ordering::Relaxed);
     }
 
     /// Whether the broker is known not to have been fenced at `time`.

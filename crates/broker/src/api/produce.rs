@@ -2,7 +2,8 @@
 //!
 //! The checks run in the same order as in Kafka: acks, authorization, topic, the batch rules of the request version,
 //! then log validation. With acks=0 there is no response (an error closes the connection). With acks=1 the response is
-//! sent after the write, and with acks=all once the high watermark has passed it.
+//! sent after the write, and with acks=all once the high watermark has passed it. While crash detection
+//! may have deposed this broker without its knowledge, acks=1 waits for the high watermark too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +84,7 @@ struct PendingAppend {
     position: (usize, usize),
 }
 
-/// An `acks=all` append that cannot be acknowledged until the high watermark has passed it.
+/// An append that cannot be acknowledged until the high watermark has passed it.
 struct PendingAck {
     partition: Arc<Partition>,
     /// Topic index and partition index of the result in the response.
@@ -250,7 +251,9 @@ impl ProduceState {
                     appended.last_offset < partition.high_watermark()
                         && partition.check_committed(&appended).is_ok()
                 };
-                if self.acks == Some(Acks::All) && !is_committed() {
+                let must_commit =
+                    self.acks == Some(Acks::All) || replicas.node.may_be_fenced_early();
+                if must_commit && !is_committed() {
                     self.pending_acks.push(PendingAck {
                         partition: partition.clone(),
                         position,
@@ -308,14 +311,24 @@ impl ProduceState {
         }
         let parts = parts.clone();
         Reply::later(async move {
-            let mut response = wait_for_high_watermark(
-                &parts.node,
-                &parts.telemetry,
-                response,
-                pending_acks,
-                timeout,
-            )
-            .await;
+            let mut response = if acks == Some(Acks::All) {
+                wait_for_high_watermark(
+                    &parts.node,
+                    &parts.telemetry,
+                    response,
+                    pending_acks,
+                    timeout,
+                )
+                .await
+            } else {
+                Box::pin(wait_while_leadership_is_in_doubt(
+                    &parts.node,
+                    response,
+                    pending_acks,
+                    timeout,
+                ))
+                .await
+            };
             // This broker may have lost leadership while the request waited.
             add_leader_hints(&parts.node, &parts.replicas, version, &listener, &mut response);
             response
@@ -397,10 +410,7 @@ async fn wait_for_high_watermark(
     pending_acks: Vec<PendingAck>,
     timeout: Duration,
 ) -> ProduceResponse {
-    let wait = RequestWaiter::new(pending_acks.len());
-    for waiter in &pending_acks {
-        waiter.partition.wake_at_high_watermark(waiter.appended.last_offset.next(), &wait);
-    }
+    let wait = watch_high_watermarks(&pending_acks);
     // A timeout is a normal outcome: the result of each partition is checked below.
     if tokio::time::timeout(timeout, wait.wait_until_done()).await.is_err() {
         telemetry.requests.record_expired(ExpiredOperation::Produce);
@@ -416,6 +426,50 @@ async fn wait_for_high_watermark(
         }
     }
     response
+}
+
+/// Completes an acks=1 response once its appends are committed, the controller has confirmed this broker, or the session
+/// has expired. After that, a Kafka broker could lose the records too.
+async fn wait_while_leadership_is_in_doubt(
+    node: &NodeContext,
+    mut response: ProduceResponse,
+    pending_acks: Vec<PendingAck>,
+    timeout: Duration,
+) -> ProduceResponse {
+    const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+    let wait = watch_high_watermarks(&pending_acks);
+    let doubt_ended = async {
+        while node.may_be_fenced_early() {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    };
+    let has_timed_out = tokio::select! {
+        () = wait.wait_until_done() => false,
+        () = doubt_ended => false,
+        () = tokio::time::sleep(timeout) => true,
+    };
+
+    for PendingAck { partition, position, appended } in pending_acks {
+        let Some(entry) = result_at(&mut response, position) else { continue };
+        match partition.check_committed(&appended) {
+            Ok(()) => {}
+            Err(ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend)
+                if !has_timed_out => {}
+            Err(code) => entry.error_code = code.code(),
+        }
+    }
+
+    response
+}
+
+fn watch_high_watermarks(pending_acks: &[PendingAck]) -> Arc<RequestWaiter> {
+    let wait = RequestWaiter::new(pending_acks.len());
+    for pending in pending_acks {
+        pending.partition.wake_at_high_watermark(pending.appended.last_offset.next(), &wait);
+    }
+
+    wait
 }
 
 /// Adds the current leader to NOT_LEADER_OR_FOLLOWER errors (KIP-951).

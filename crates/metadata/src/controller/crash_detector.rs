@@ -6,6 +6,7 @@
 //! 2. Its port refuses a connection. The port of a slow or paused process accepts, and a silent machine does neither.
 //! 3. The same address has accepted a connection from this controller before, so no firewall causes the refusal. Every
 //!    controller checks this in advance, because it may become active at the moment of the crash.
+//! 4. Most other brokers are connected, or accept connections. Otherwise a proxy or the network is the likelier cause.
 //!
 //! The verdict can still be wrong. See `docs/decisions/crash-detection.md` for why that is safe.
 
@@ -92,6 +93,8 @@ struct WatchedBroker {
     /// The address at which the endpoint has accepted a connection.
     known_address: Option<IpAddr>,
     contact: Contact,
+    /// Whether the last probe since the loss of contact was accepted.
+    has_open_port: bool,
     is_probing: bool,
     next_probe: MonoTime,
     backoff: Duration,
@@ -107,6 +110,7 @@ impl WatchedBroker {
 
     fn lose_contact(&mut self, now: MonoTime, grace: Duration) {
         self.contact = Contact::Unknown;
+        self.has_open_port = false;
         if self.distrusted_until <= now {
             let deadline = now.after(grace);
             (self.contact, self.next_probe, self.backoff) =
@@ -149,6 +153,7 @@ impl CrashDetector {
                 endpoint: None,
                 known_address: None,
                 contact: Contact::Unknown,
+                has_open_port: false,
                 is_probing: false,
                 next_probe: now,
                 backoff: PROBE_BACKOFF,
@@ -229,11 +234,13 @@ impl CrashDetector {
         probe: &BrokerProbe,
         outcome: ProbeOutcome,
     ) -> Option<BrokerEpoch> {
+        let is_correlated = self.are_most_brokers_unreachable();
         let watched = self.watched(probe.broker, probe.epoch)?;
         watched.is_probing = false;
+        watched.has_open_port = matches!(outcome, ProbeOutcome::Accepted(_));
         // The broker may have changed its listeners during the probe.
         let (host, _) = watched.endpoint.as_ref().filter(|(_, port)| *port == probe.port)?;
-        let is_suspect = watched.is_suspect_at(probe.started);
+        let is_suspect = watched.is_suspect_at(probe.started) && !is_correlated;
         match outcome {
             ProbeOutcome::Accepted(address) if *host == probe.host => {
                 watched.known_address = Some(address)
@@ -265,6 +272,18 @@ impl CrashDetector {
         let old = &watched.registration;
         let has_same_directory = request.log_dirs.iter().any(|dir| old.directories.contains(dir));
         (old.incarnation != request.incarnation && has_same_directory).then_some(old.epoch)
+    }
+
+    fn are_most_brokers_unreachable(&self) -> bool {
+        let unfenced = self.brokers.values().filter(|it| !it.registration.fenced);
+
+        // After a controller failover, running brokers are disconnected too until they have found the new one.
+        let is_unreachable = |it: &&WatchedBroker| {
+            matches!(it.contact, Contact::Lost(_)) && it.endpoint.is_some() && !it.has_open_port
+        };
+        let lost = unfenced.clone().filter(is_unreachable).count();
+
+        1 < lost && unfenced.count() < 2 * lost
     }
 
     fn watched(&mut self, node: NodeId, epoch: BrokerEpoch) -> Option<&mut WatchedBroker> {

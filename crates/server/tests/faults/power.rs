@@ -111,6 +111,12 @@ fn without_fsync_a_short_log_is_reported_as_loss_unless_power_was_cut() -> Resul
     }
     (1..=3).try_for_each(|node| cluster.pause(node))?;
     (1..=3).try_for_each(|node| cluster.kill9(node))?;
+
+    // While the partition has a leader, a short replica simply follows it.
+    wait_until("the brokers to be fenced", TIMEOUT, || {
+        cluster.http_get(4, "/metrics").is_ok_and(|it| it.contains("_fencedbrokercount 3"))
+    })?;
+
     ensure!(
         0 < truncate_unsynced(&cluster, 1)? && 0 < truncate_unsynced(&cluster, 2)?,
         "there were no unsynced records"
