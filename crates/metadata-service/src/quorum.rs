@@ -307,6 +307,10 @@ impl QuorumDriver {
             // On a full disk, no-op records would use up the reserved space within days.
             controller.pause_idle_records(self.disk.space.reserve().is_disk_full());
             controller.handle_timeout(now.mono);
+
+            while let Some(broker) = controller.poll_expired_session() {
+                tracing::warn!(%broker, "fencing a broker: it sent no heartbeat within broker.session.timeout.ms");
+            }
         }
     }
 

@@ -7,7 +7,7 @@ mod timers;
 mod unregister;
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use ottla_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
@@ -139,6 +139,8 @@ pub struct Controller {
     outputs: VecDeque<Output>,
     last_token: u64,
     expired_sessions: u64,
+    /// Brokers whose expired session the caller has not been notified of.
+    newly_expired: BTreeSet<NodeId>,
 }
 
 impl Controller {
@@ -157,6 +159,7 @@ impl Controller {
             outputs: VecDeque::new(),
             last_token: 0,
             expired_sessions: 0,
+            newly_expired: BTreeSet::new(),
         }
     }
 
@@ -225,6 +228,13 @@ impl Controller {
                 sessions.inherit_session(broker.id, broker.epoch, now, !dead.contains(&broker.id));
             }
         }
+
+        // The previous controller may have deferred an election.
+        let mut first_unclean_election = self.config.unclean_interval;
+        if !image.indexes().leaderless().is_empty() {
+            first_unclean_election = first_unclean_election.min(self.config.session_timeout);
+        }
+
         self.active = Some(ActiveState {
             epoch,
             image,
@@ -239,7 +249,7 @@ impl Controller {
             kraft_version,
             next_idle_record: self.config.idle_interval.map(|wait| now.after(wait)),
             next_balance: self.config.balance_interval.map(|wait| now.after(wait)),
-            next_unclean_election: now.after(self.config.unclean_interval),
+            next_unclean_election: now.after(first_unclean_election),
             next_token_check: self.config.token_check_interval().map(|wait| now.after(wait)),
         });
         self.activate_crash_detection(now);

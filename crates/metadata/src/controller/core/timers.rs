@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_types::MonoTime;
+use ottla_types::{MonoTime, NodeId};
 
 use super::Controller;
 use crate::controller::crash_detector::CrashDetector;
@@ -38,6 +38,7 @@ impl Controller {
             let registered = active.image.broker(node);
             if registered.is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
                 self.expired_sessions += 1;
+                self.newly_expired.insert(node);
                 self.run_internal_operation(now, |op| op.fence(node));
                 self.require_catch_up(node);
             }
@@ -72,6 +73,11 @@ impl Controller {
             }
         }
         self.write_due_idle_record(now);
+    }
+
+    /// Returns the next broker that was fenced because its session expired.
+    pub fn poll_expired_session(&mut self) -> Option<NodeId> {
+        self.newly_expired.pop_first()
     }
 
     pub(super) fn write_due_idle_record(&mut self, now: MonoTime) {
