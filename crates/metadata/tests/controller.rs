@@ -39,6 +39,11 @@ fn elections_keep_the_most_committed_records() {
 }
 
 #[test]
+fn redirected_reassignment_keeps_the_original_replicas() {
+    check_golden("redirected_moves", &run(include_str!("testdata/redirected_moves.script")));
+}
+
+#[test]
 fn topic_requests_match_golden_file() {
     check_golden("topics", &run(include_str!("testdata/topics.script")));
 }

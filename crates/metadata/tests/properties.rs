@@ -77,9 +77,13 @@ fn check_partition(image: &ClusterImage, name: &str, state: &PartitionState) {
     assert_eq!(state.directories.len(), state.replicas.len(), "{name}: {state:?}");
     assert!(state.isr.iter().all(|node| replicas.contains(node)), "{name}: {state:?}");
     assert!(state.elr.iter().all(|node| replicas.contains(node)), "{name}: {state:?}");
-    let reassigning: BTreeSet<_> = state.adding.iter().chain(&state.removing).collect();
-    assert_eq!(reassigning.len(), state.adding.len() + state.removing.len(), "{name}: {state:?}");
-    assert!(reassigning.is_subset(&replicas), "{name}: {state:?}");
+
+    // After a redirected move, a replica can be in both lists.
+    for list in [&state.adding, &state.removing] {
+        let distinct = BTreeSet::from_iter(list);
+        assert!(distinct.len() == list.len() && distinct.is_subset(&replicas), "{name}: {state:?}");
+    }
+
     assert!(!state.elr.iter().any(|node| state.isr.contains(node)), "{name}: {state:?}");
     if let Some(leader) = state.leader {
         assert!(state.isr.contains(&leader), "{name}: {state:?}");

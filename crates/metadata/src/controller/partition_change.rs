@@ -163,11 +163,12 @@ impl<'a> PartitionChangeBuilder<'a> {
         if isr.is_empty() || replicas.is_empty() {
             return;
         }
-        if !self.adding.iter().all(|node| isr.contains(node)) {
+        let adding = self.adding.iter().filter(is_retained);
+        if !adding.clone().all(|node| isr.contains(node)) {
             return;
         }
         // If the number of replicas decreases, all remaining ones must be in sync.
-        let shrinks = self.adding.len() < self.removing.len();
+        let shrinks = adding.count() < self.removing.len();
         if shrinks && !replicas.iter().all(|node| isr.contains(node)) {
             return;
         }

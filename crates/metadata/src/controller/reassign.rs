@@ -168,9 +168,16 @@ fn reassign_to<'s>(
 ) -> PartitionChangeBuilder<'s> {
     let original: BTreeSet<NodeId> = original_replicas(state).into_iter().collect();
     let target_set: BTreeSet<NodeId> = target.iter().copied().collect();
-    let current: BTreeSet<NodeId> = state.replicas.iter().copied().collect();
+
+    // A replica that is no longer being added goes at once, unless it may be needed as leader. It is then in both lists.
+    let is_kept = |node: &NodeId| {
+        original.contains(node) || state.is_leader_or_in_isr_or_elr(*node) || state.leader.is_none()
+    };
+    let current: BTreeSet<NodeId> = state.replicas.iter().copied().filter(is_kept).collect();
+
     change.removing = current.difference(&target_set).copied().collect();
-    change.adding = target_set.difference(&original).copied().collect();
+    change.adding =
+        target_set.union(&current).filter(|it| !original.contains(it)).copied().collect();
     change.replicas = target;
     change.replicas.extend(&change.removing);
     change
