@@ -253,7 +253,7 @@ impl<S: Storage> ReplicaManager<S> {
         partition.set_ineligible_followers(
             write_blocked.iter().copied().chain(lost_replicas(state)).collect(),
         );
-        self.set_replication(partition, &replication);
+        self.set_replication(partition, &replication, state);
         let awaited_repair = self.directories.awaits_repair(partition.id(), state);
         self.directories.continue_repair(partition, state);
         self.directories.reconcile_directory_with_image(partition, state, image);
@@ -265,8 +265,16 @@ impl<S: Storage> ReplicaManager<S> {
         }
     }
 
-    fn set_replication(&self, partition: &Partition<S>, replication: &Replication) {
-        if partition.set_replication(replication, self.node.clock.now()) {
+    fn set_replication(
+        &self,
+        partition: &Partition<S>,
+        replication: &Replication,
+        state: &PartitionState,
+    ) {
+        let mut joining = state.adding.clone();
+        joining.retain(|node| !state.is_leader_or_in_isr_or_elr(*node));
+
+        if partition.set_replication(replication, &joining, self.node.clock.now()) {
             self.isr_changes.enqueue(partition);
         }
     }

@@ -84,7 +84,7 @@ pub fn standalone_partition(
 
 /// Sets whether the partition's only replica is in sync. If it is not, nothing is committed.
 pub fn set_in_sync(partition: &Partition, in_sync: bool) {
-    partition.set_replication(&single_replica(in_sync), MonoTime::ZERO);
+    partition.set_replication(&single_replica(in_sync), &[], MonoTime::ZERO);
 }
 
 /// A replica manager without log directories. Must be called inside a tokio runtime.

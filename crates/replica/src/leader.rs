@@ -128,6 +128,8 @@ struct Follower {
     kept_up_slowly: bool,
     /// The follower's position at the last call to [`Leader::detect_stuck_follower`], if it was behind.
     last_stalled_at: Option<Offset>,
+    /// Whether a reassignment is adding the follower, and it has not been in sync yet.
+    is_joining: bool,
 }
 
 impl Follower {
@@ -143,6 +145,7 @@ impl Follower {
             recently_caught_up: false,
             kept_up_slowly: false,
             last_stalled_at: None,
+            is_joining: false,
         }
     }
 
@@ -221,6 +224,7 @@ impl Leader {
         self.partition_epoch = assignment.partition_epoch;
         self.recovering = assignment.recovering;
         self.isr.clone_from(&assignment.isr);
+        self.followers.iter_mut().for_each(|follower| follower.is_joining = false);
         self.set_replicas(assignment, now);
         assert!(self.are_replicas(&self.isr), "the ISR is not a subset of the replicas: {self:?}");
     }
@@ -290,7 +294,22 @@ impl Leader {
 
     /// Whether the ISR is smaller than `min.insync.replicas`, or than the number of replicas if that is lower.
     pub fn is_under_min_isr(&self, rules: &IsrRules) -> bool {
-        self.isr.len() < rules.min_isr.min(self.replicas())
+        self.isr.len() < self.effective_min_isr(rules)
+    }
+
+    pub(crate) fn effective_min_isr(&self, rules: &IsrRules) -> usize {
+        rules.min_isr.min(1 + self.followers.iter().filter(|it| !it.is_joining).count())
+    }
+
+    /// Sets the followers that do not raise the minimum ISR, unless the metadata at `epoch` is outdated.
+    pub(crate) fn set_joining(&mut self, epoch: PartitionEpoch, joining: &[NodeId]) {
+        if epoch != self.partition_epoch {
+            return;
+        }
+
+        for follower in &mut self.followers {
+            follower.is_joining = joining.contains(&follower.node);
+        }
     }
 
     /// Handles a follower's fetch; `log_end` is the current log end offset. Returns whether the follower's log start
@@ -549,6 +568,9 @@ impl Leader {
                     self.partition_epoch = changed.partition_epoch;
                     self.recovering = changed.recovering;
                     self.isr = changed.isr;
+                    for follower in &mut self.followers {
+                        follower.is_joining &= !self.isr.contains(&follower.node);
+                    }
                 }
             }
             IsrResponse::Refused => self.pending = None,

@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use ottla_log::{FlushJob, JournalAppend, LogConfig, LogError, PartitionLog, Storage};
-use ottla_types::{LeaderEpoch, MonoTime, Offset};
+use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset};
 
 use crate::role::{LogBounds, Replication, Role, RoleChange, diverges};
 use crate::{Durability, EpochEnd, IsrRules, Leader};
@@ -237,6 +237,20 @@ impl<S: Storage> Replica<S> {
     /// # Panics
     /// If the leader epoch is older than the current one.
     pub fn apply_metadata(&mut self, new: &Replication, now: MonoTime) -> (RoleChange, Changes) {
+        self.apply_metadata_with_joining(new, &[], now)
+    }
+
+    /// Like [`Self::apply_metadata`]. `joining` are the replicas that a reassignment is adding and that are in neither the
+    /// ISR nor the ELR. They do not raise the minimum ISR of a partition with fewer replicas than `min.insync.replicas`.
+    ///
+    /// # Panics
+    /// If the leader epoch is older than the current one.
+    pub fn apply_metadata_with_joining(
+        &mut self,
+        new: &Replication,
+        joining: &[NodeId],
+        now: MonoTime,
+    ) -> (RoleChange, Changes) {
         let epoch = new.assignment.leader_epoch;
         assert!(
             self.role.epoch() <= epoch,
@@ -245,6 +259,10 @@ impl<S: Storage> Replica<S> {
         );
         let end = self.log.end_offset();
         let transition = self.role.apply_metadata(new, end, now);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.set_joining(new.assignment.partition_epoch, joining);
+        }
+
         match transition {
             RoleChange::LeadsOn => {}
             RoleChange::Leads => self.log.start_epoch(epoch),

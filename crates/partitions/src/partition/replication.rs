@@ -22,13 +22,13 @@ use crate::throttles::QuotaSide;
 
 impl<S: Storage> Partition<S> {
     /// Applies a newer partition state from the metadata. Returns true if an ISR change must be requested.
-    pub fn set_replication(&self, new: &Replication, now: MonoTime) -> bool {
+    pub fn set_replication(&self, new: &Replication, joining: &[NodeId], now: MonoTime) -> bool {
         let mut state = self.state.lock();
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
             return false;
         };
         waiting.replicas.mark_changed();
-        let (transition, changes) = replica.apply_metadata(new, now);
+        let (transition, changes) = replica.apply_metadata_with_joining(new, joining, now);
         self.notify_waiters(waiting, &changes);
         match transition {
             RoleChange::LeadsOn => {}
@@ -363,7 +363,7 @@ mod tests {
         let mut replication = single_replica(true);
         replication.leader = Some(NodeId(1));
         replication.assignment.leader_epoch = LeaderEpoch(1);
-        partition.set_replication(&replication, MonoTime::ZERO);
+        partition.set_replication(&replication, &[], MonoTime::ZERO);
         let (log_start, records) = (Some(Offset(4)), Bytes::new());
         let fetched = LeaderFetchResponse { high_watermark, log_start, records };
         let result = partition.append_from_leader(&at(), fetched.clone(), NOW);

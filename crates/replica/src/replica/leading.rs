@@ -26,7 +26,7 @@ impl<S: Storage> Replica<S> {
         match self.leader() {
             Some(leader) if leader.is_under_min_isr(rules) => Err(NotEnoughReplicas {
                 in_sync: leader.isr_size(),
-                needed: rules.min_isr.min(leader.replicas()),
+                needed: leader.effective_min_isr(rules),
             }),
             _ => Ok(()),
         }

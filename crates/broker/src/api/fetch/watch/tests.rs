@@ -137,7 +137,7 @@ impl TestBroker {
                 // Like retention: the log start offset advances, and fetches are notified but not woken.
                 let end = partition.high_watermark();
                 partition.with_log(|log| log.delete_records(end, end)).unwrap().unwrap();
-                partition.set_replication(&unchanged_replication(), MonoTime::ZERO);
+                partition.set_replication(&unchanged_replication(), &[], MonoTime::ZERO);
                 return false;
             }
             2 => partition.wake_readers(),
