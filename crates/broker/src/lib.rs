@@ -13,6 +13,7 @@ mod api;
 mod authentication;
 mod authorization;
 mod config_rules;
+mod coordinator_check;
 mod coordinator_reply;
 mod dispatch;
 mod error_code;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_config::{BrokerConfig, Layers};
@@ -165,10 +164,6 @@ pub struct Registration {
     pub lease_wanted: Notify,
 }
 
-/// How long a request waits for the lease: enough for a controller election, and far below a group's session timeout,
-/// because the client's heartbeats wait behind that request.
-const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
-
 impl Default for Registration {
     fn default() -> Self {
         let phase = watch::channel(BrokerPhase::Starting).0;
@@ -218,12 +213,12 @@ impl Registration {
         time < *self.lease_end.borrow()
     }
 
-    /// Asks for a heartbeat and waits until [`Self::has_lease`] holds; returns false after a timeout.
-    pub async fn wait_for_lease(&self, time: MonoTime) -> bool {
+    /// Asks for a heartbeat and waits until [`Self::has_lease`] holds.
+    pub async fn wait_for_lease(&self, time: MonoTime) {
         let mut lease_end = self.lease_end.subscribe();
         self.lease_wanted.notify_one();
-        let renewed = async { lease_end.wait_for(|end| time < *end).await.is_ok() };
-        tokio::time::timeout(LEASE_TIMEOUT, renewed).await.unwrap_or(false)
+        // This cannot fail: `self` owns the sender.
+        drop(lease_end.wait_for(|end| time < *end).await);
     }
 
     fn last_heartbeat(&self) -> MonoTime {

@@ -123,6 +123,8 @@ struct PartitionInner<S: Storage> {
     truncations: u64,
     /// End offset of the last append that was acknowledged without waiting for the high watermark.
     early_ack_end: Offset,
+    /// For this many more reads by followers, incremental fetches do not skip the partition although it is idle.
+    forced_follower_reads: u8,
     /// Whether the log failed because of a resource shortage, in which case it can be recovered safely without a
     /// restart.
     needs_recovery: bool,
@@ -193,6 +195,7 @@ impl<S: Storage> Partition<S> {
                 ineligible_followers: Box::default(),
                 truncations: 0,
                 early_ack_end: Offset::ZERO,
+                forced_follower_reads: 0,
                 needs_recovery: false,
                 has_wrong_end: false,
                 flush_age_start: MonoTime::ZERO,

@@ -301,6 +301,16 @@ impl Leader {
         rules.min_isr.min(1 + self.followers.iter().filter(|it| !it.is_joining).count())
     }
 
+    /// Whether every replica that a clean election could choose has fetched in this epoch after `time`.
+    pub fn is_followed_since(&self, time: MonoTime, rules: &IsrRules) -> bool {
+        let is_proposed = |node| self.pending.iter().flatten().any(|(it, _)| *it == node);
+        let mut electable =
+            self.followers.iter().filter(|it| self.is_in_sync(it.node) || is_proposed(it.node));
+
+        // Below the minimum, replicas outside the ISR are eligible too.
+        !self.is_under_min_isr(rules) && electable.all(|it| time < it.last_fetch.0)
+    }
+
     /// Sets the followers that do not raise the minimum ISR, unless the metadata at `epoch` is outdated.
     pub(crate) fn set_joining(&mut self, epoch: PartitionEpoch, joining: &[NodeId]) {
         if epoch != self.partition_epoch {

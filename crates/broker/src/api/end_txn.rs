@@ -3,21 +3,22 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator_service::{CoordinatorResponse, Coordinators, txn_error_code};
-use ottla_node_context::NodeContext;
+use ottla_coordinator_service::{CoordinatorResponse, TRANSACTION_TOPIC, txn_error_code};
 use ottla_protocol::{ApiKey, EndTxnRequest, EndTxnResponse};
 use ottla_txn::{EndTxn, Outcome, Request, Response, TransactionVersion, TxnError};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
+use crate::coordinator_check;
 use crate::coordinator_reply::IntoReply;
 use crate::error_code::downgrade_error;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 /// First version that bumps the producer epoch for each transaction (KIP-890).
 const EPOCH_BUMP_VERSION: i16 = 5;
 
 pub(crate) fn handle(
-    (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: EndTxnRequest,
 ) -> Reply<EndTxnResponse> {
@@ -29,8 +30,10 @@ pub(crate) fn handle(
     let Some(producer) = producer.zip(ProducerEpoch::from_wire(request.producer_epoch)) else {
         return Reply::Now(error_response(ErrorCode::InvalidProducerIdMapping));
     };
+    let transactions = &parts.coordinators.transactions;
+    let id = &*request.transactional_id;
     let request = Request::EndTxn(EndTxn {
-        id: (&*request.transactional_id).into(),
+        id: id.into(),
         producer,
         outcome: if request.committed { Outcome::Commit } else { Outcome::Abort },
         version: match version < EPOCH_BUMP_VERSION {
@@ -38,17 +41,26 @@ pub(crate) fn handle(
             false => TransactionVersion::V2,
         },
     });
-    let has_lease = node.registration.has_lease(received);
-    let pending = coordinators.transactions.submit(request.clone());
+    let has_lease = parts.node.registration.has_lease(received);
+    let pending = transactions.submit(request.clone());
     if has_lease || !is_final_without_commit(&pending) {
         return pending.reply(move |response| to_wire(response, version));
     }
-    let (node, coordinators) = (node.clone(), coordinators.clone());
+
+    let partition = transactions.partition_for(id);
+    let parts = parts.clone();
     Reply::later(async move {
-        // Submit again afterwards: the broker may have to learn that it was fenced before it gets the lease.
-        let response = match node.registration.wait_for_lease(received).await {
-            true => coordinators.transactions.submit(request).wait().await,
-            false => None,
+        let response = if coordinator_check::confirm(
+            &parts,
+            TRANSACTION_TOPIC,
+            &[partition],
+            received,
+        )
+        .await
+        {
+            parts.coordinators.transactions.submit(request).wait().await
+        } else {
+            None
         };
         to_wire(response.unwrap_or(Response::EndTxn(Err(TxnError::NotCoordinator))), version)
     })

@@ -7,13 +7,12 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{CoordinatorResponse, Coordinators, group_wire_code};
+use ottla_coordinator_service::{CoordinatorResponse, OFFSETS_TOPIC, group_wire_code};
 use ottla_group::{
     Epoch, GroupError, GroupId, MemberId, OffsetFetch, OffsetFetchTopic, OffsetFetchTopicResult,
     OffsetValue, Request, Response,
 };
 use ottla_metadata::ClusterImage;
-use ottla_node_context::NodeContext;
 use ottla_protocol::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
@@ -23,7 +22,9 @@ use ottla_protocol::offset_fetch_response::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, Uuid};
 
+use crate::coordinator_check;
 use crate::coordinator_reply::reply_all;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 /// First version with a group-level error field.
@@ -34,21 +35,29 @@ const BATCHED_VERSION: i16 = 8;
 const TOPIC_IDS_VERSION: i16 = 10;
 
 pub(crate) fn handle(
-    (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: OffsetFetchRequest,
 ) -> Reply<OffsetFetchResponse> {
+    let node = &parts.node;
     let version = ctx.version;
     let image = node.image.load_full();
     let require_stable = request.require_stable;
     let pending = into_requested_groups(request, version).into_iter();
     let plans: Vec<GroupPlan> = pending.map(|group| plan_group(&image, group, ctx)).collect();
-    // A broker that has been fenced without knowing it is no longer the coordinator, so its offsets may be stale. An
-    // exactly-once application that read them would process records twice. Only reads need this check: offset commits
-    // fail in this state, because they cannot be replicated. Kafka has no such check.
-    let may_be_stale = require_stable && node.may_be_fenced();
-    let needs_lease = require_stable && !may_be_stale && !node.registration.has_lease(ctx.received);
-    let (coordinators, received, ctx) = (coordinators.clone(), ctx.received, ctx.clone());
+
+    let mut unconfirmed = Vec::new();
+    if require_stable && !node.registration.has_lease(ctx.received) {
+        let allowed = plans.iter().filter(|plan| plan.denied.is_none());
+        unconfirmed
+            .extend(allowed.map(|plan| parts.coordinators.groups.partition_for(&plan.group)));
+        unconfirmed.sort_unstable();
+        unconfirmed.dedup();
+    }
+
+    let coordinators = parts.coordinators.clone();
+    let received = ctx.received;
+    let ctx = ctx.clone();
     let fetch = move |may_be_stale: bool| {
         let pending = plans.iter().map(|plan| {
             let group = plan.group.clone();
@@ -74,13 +83,15 @@ pub(crate) fn handle(
             build_response(groups.collect(), version)
         })
     };
-    if !needs_lease {
-        return fetch(may_be_stale);
+    if unconfirmed.is_empty() {
+        return fetch(false);
     }
-    let node = node.clone();
+
+    let parts = parts.clone();
     Reply::Later(Box::pin(async move {
-        // Read only afterwards: the broker may have to learn that it was fenced before it gets the lease.
-        match fetch(!node.registration.wait_for_lease(received).await) {
+        match fetch(
+            !coordinator_check::confirm(&parts, OFFSETS_TOPIC, &unconfirmed, received).await,
+        ) {
             Reply::Later(reply) => reply.await,
             reply => reply,
         }

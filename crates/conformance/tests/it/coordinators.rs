@@ -293,19 +293,27 @@ fn members_and_offsets_survive_coordinator_failover() -> Result<()> {
     cluster.stop()
 }
 
-/// While a coordinator is cut off from the controller, another broker may have taken over its groups and hold newer
-/// offsets. Stale offsets would make a consume-transform-produce client process records twice.
+/// While a coordinator is cut off from the controller and its followers, another broker may have taken over its groups
+/// and hold newer offsets. Stale offsets would make a consume-transform-produce client process records twice.
 #[test]
-fn coordinator_cut_off_from_controller_serves_no_stable_offsets() -> Result<()> {
-    let overrides = ["broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300"];
-    let cluster = Cluster::start_with_separate_roles(1, 1, &overrides)?;
+fn stable_offsets_need_the_controller_or_the_followers() -> Result<()> {
+    let overrides = [
+        "broker.session.timeout.ms=4000",
+        "broker.heartbeat.interval.ms=300",
+        "offsets.topic.replication.factor=2",
+    ];
+    let cluster = Cluster::start_with_separate_roles(2, 1, &overrides)?;
     let fetch = |stable| {
         let request = offset_fetch_request_for("g", stable);
         call_coordinator(&cluster, 1, "g", (ApiKey::OffsetFetch, 8), &request, group_error)
     };
     ensure!(group_error(&fetch(true)?) == 0);
-    cluster.pause(2)?;
-    let mut client = RawClient::connect(cluster.bootstrap_of(1))?;
+    let coordinator = find_coordinator(&cluster, 1, "g")?;
+    let follower = 3 - coordinator;
+    cluster.pause(3)?;
+    cluster.pause(follower)?;
+
+    let mut client = RawClient::connect(cluster.bootstrap_of(coordinator))?;
     let mut fetch_error = |stable| -> Result<i16> {
         Ok(group_error(&client.call(
             ApiKey::OffsetFetch,
@@ -318,7 +326,7 @@ fn coordinator_cut_off_from_controller_serves_no_stable_offsets() -> Result<()> 
     })?;
     // As in Kafka, a request without `require_stable` still returns the cached offsets.
     ensure!(fetch_error(false)? == 0);
-    cluster.resume(2)?;
+    cluster.resume(follower)?;
     wait_for("the coordinator to serve stable offsets again", TIMEOUT, || {
         (fetch_error(true).ok()? == 0).then_some(())
     })

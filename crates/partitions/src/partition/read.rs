@@ -184,6 +184,11 @@ impl<S: Storage> Partition<S> {
         let upper = spec.isolation.visible_end_offset(replica);
         if let (ReaderKind::Replica(node, _), Some(leader)) = (spec.reader, replica.leader()) {
             outcome.caught_up = offset == upper && leader.is_stable_isr_member(node);
+            if outcome.caught_up {
+                outcome.caught_up = state.forced_follower_reads == 0;
+                state.forced_follower_reads = state.forced_follower_reads.saturating_sub(1);
+                return Ok(outcome);
+            }
         }
         if offset < upper && is_remote {
             let limits = (spec.max_bytes, spec.at_least_one);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ottla_log::{AppendError, Priority, Storage};
 use ottla_metadata::ClusterImage;
+use ottla_node_context::Clock;
 use ottla_replica::{
     Changes, EpochEnd, IsrRequest, IsrResponse, Position, Replica, Replication, RoleChange,
     TruncateError, TruncationOutcome,
@@ -116,6 +117,35 @@ impl<S: Storage> Partition<S> {
         self.with_replica_unless_stuck(|replica| {
             Some(replica.leader()?.lag_time(replica.log().end_offset(), now))
         })?
+    }
+
+    /// Waits for proof, without the controller, that no other broker had taken over when this was called. Returns false
+    /// if this broker is not the leader.
+    pub async fn confirm_leadership(&self, clock: Clock) -> bool {
+        const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+        // A follower's first fetch may have been sent earlier. It sends the second only after the response.
+        for _ in 0..2 {
+            let start = clock.now();
+            loop {
+                match self.is_followed_since(start) {
+                    Some(true) => break,
+                    Some(false) => tokio::time::sleep(CHECK_INTERVAL).await,
+                    None => return false,
+                }
+            }
+        }
+
+        true
+    }
+
+    fn is_followed_since(&self, time: MonoTime) -> Option<bool> {
+        let state = self.lock_for_read().ok()?;
+        // Incremental fetches would skip an idle partition.
+        state.waiting.replicas.mark_changed();
+
+        let replica = state.replica.as_ref()?;
+        Some(replica.leader()?.is_followed_since(time, &replica.settings().rules))
     }
 
     /// Checks for lagging followers, unless the lock is stuck. Returns true if an ISR change must be requested.

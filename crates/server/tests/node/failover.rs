@@ -18,7 +18,7 @@ use ottla_testkit::{Cluster, Node, NodeKind, NodeOptions, Signal, wait_until};
 use ottla_types::ErrorCode;
 
 use crate::brokers::{formatted_broker, start_controllers};
-use crate::support::{binary, check_failure, metric, run_ok, run_ottla};
+use crate::support::{binary, check_failure, create_assigned_topic, metric, run_ok, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "600000");
@@ -111,13 +111,19 @@ fn forwarded_request_times_out_with_an_error_response() -> Result<()> {
 }
 
 #[test]
-fn stable_offsets_and_fatal_transaction_errors_need_a_fresh_heartbeat() -> Result<()> {
+fn stable_offsets_and_fatal_transaction_errors_need_the_controller_or_the_followers() -> Result<()>
+{
     let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
-    // Without fsync and followers, a coordinator's write commits at once.
-    let options = options.with_property("ottla.durability", "os");
+
     let mut controllers = start_controllers(1, &options)?;
-    let mut broker = formatted_broker(11, &controllers, options)?;
+    let mut broker = formatted_broker(11, &controllers, options.clone())?;
     broker.start_as(NodeKind::Ottla)?;
+    let mut follower = formatted_broker(12, &controllers, options)?;
+    follower.start_as(NodeKind::Ottla)?;
+    for topic in ["__consumer_offsets", "__transaction_state"] {
+        create_assigned_topic(broker.bootstrap(), topic, "11:12", "")?;
+    }
+
     run_ok(&["-b", broker.bootstrap(), "topic", "create", "t"], "")?;
     let commit = ["group", "reset-offsets", "g", "-t", "t", "--to-earliest", "--yes"];
     run_ok(&[&["-b", broker.bootstrap()], &commit[..]].concat(), "")?;
@@ -152,10 +158,23 @@ fn stable_offsets_and_fatal_transaction_errors_need_a_fresh_heartbeat() -> Resul
     })?;
     ensure!(fetch(true) == Some(ErrorCode::None));
     controllers[0].process()?.signal(Signal::STOP)?;
+    follower.process()?.signal(Signal::STOP)?;
     wait_until("the lease to expire", TIMEOUT, || fetch(true) == Some(ErrorCode::NotCoordinator))?;
     ensure!(fetch(false) == Some(ErrorCode::None));
     ensure!(commit_unknown_transaction() == Some(ErrorCode::NotCoordinator));
+
+    follower.process()?.signal(Signal::CONT)?;
+    wait_until("the follower's fetches", TIMEOUT, || fetch(true) == Some(ErrorCode::None))?;
+    ensure!(
+        (0..3).all(|_| fetch(true) == Some(ErrorCode::None)),
+        "an idle follower must confirm too"
+    );
+    wait_until("the fatal error", TIMEOUT, || {
+        commit_unknown_transaction() == Some(ErrorCode::InvalidProducerIdMapping)
+    })?;
     runtime.block_on(producer.commit())?;
+
+    follower.process()?.signal(Signal::STOP)?;
     controllers[0].process()?.signal(Signal::CONT)?;
     wait_until("a new lease", TIMEOUT, || fetch(true) == Some(ErrorCode::None))
 }

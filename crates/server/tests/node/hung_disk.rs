@@ -2,7 +2,6 @@
 
 use std::io::Read as _;
 use std::net::TcpStream;
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use ottla_types::{ErrorCode, PartitionIndex};
 use serde_json::Value;
 
 use crate::brokers::{formatted_broker, start_controllers};
-use crate::support::{command, http_get, run_json, run_ok};
+use crate::support::{command, create_assigned_topic, http_get, run_json, run_ok};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Broker 11 has the hung disk. It leads the first half of the partitions, and follows the others.
@@ -80,11 +79,7 @@ impl TestCluster {
     }
 
     fn create_topic(&self, topic: &str, assignment: &str) -> Result<()> {
-        let mut tool = command(&["--bootstrap-server", self.peer.bootstrap(), "--create"]);
-        tool.arg0("kafka-topics.sh").args(["--topic", topic, "--replica-assignment", assignment]);
-        let result = run_with_timeout(&mut tool, "", TIMEOUT)?;
-        ensure!(result.code == Some(0), "{}{}", result.stdout, result.stderr);
-        Ok(())
+        create_assigned_topic(self.peer.bootstrap(), topic, assignment, "")
     }
 
     fn produce(&self, partition: usize, line: &str) -> Result<()> {

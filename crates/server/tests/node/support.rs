@@ -129,3 +129,27 @@ pub(crate) fn check_line(
     ensure!(!has_warning || !stderr_text.is_empty(), "{line}: {}", result.stderr);
     Ok(result.stdout)
 }
+
+/// Runs one of Kafka's tools, with arguments that are separated by spaces, and returns its standard output.
+pub(crate) fn run_kafka_tool(name: &str, brokers: &str, line: &str) -> Result<String> {
+    let mut tool = command(&["--bootstrap-server", brokers]);
+    std::os::unix::process::CommandExt::arg0(&mut tool, name).args(line.split_whitespace());
+
+    let result = run_with_timeout(&mut tool, "", Duration::from_secs(60))?;
+    check_failure(line, &result, 0, &[])?;
+    Ok(result.stdout)
+}
+
+/// `assignment` is as for `kafka-topics.sh`, and `configs` are `KEY=VALUE` pairs, separated by spaces.
+pub(crate) fn create_assigned_topic(
+    brokers: &str,
+    topic: &str,
+    assignment: &str,
+    configs: &str,
+) -> Result<()> {
+    let configs =
+        Vec::from_iter(configs.split_whitespace().map(|it| format!("--config {it}"))).join(" ");
+    let line = format!("--create --topic {topic} --replica-assignment {assignment} {configs}");
+
+    run_kafka_tool("kafka-topics.sh", brokers, &line).map(drop)
+}
