@@ -11,6 +11,7 @@ use ottla_metadata_service::quorum::{MetadataDiskError, QuorumThread};
 use ottla_net::{BindError, BoundListener, Server};
 use ottla_node_context::{BrokerPhase, Clock, ListenerSecurityError, NodeContext, NodeIdentity};
 use ottla_partitions::{HousekeepingTask, MoverThread, OpenedDirectory};
+use ottla_sys::essential;
 use ottla_telemetry::{self as telemetry, BoundHttpPort, HttpError, HttpServer};
 use ottla_tiering::{OpenError as TieringError, RemoteStore};
 use ottla_types::{BoxFuture, IncarnationId};
@@ -333,7 +334,9 @@ impl Node {
         let directories = parts.replicas.directories.clone();
         let mut tasks = vec![
             metadata::spawn_partition_retries(parts, publisher),
-            tokio::spawn(async move { directories.send_leader_checks().await }),
+            tokio::spawn(essential::task("leader checks", async move {
+                directories.send_leader_checks().await
+            })),
         ];
         if parts.node.is_broker() {
             tasks.push(control_plane.spawn_hang_monitor(parts.replicas.clone()));

@@ -21,6 +21,7 @@ use ottla_metadata::ImageDelta;
 use ottla_metrics::WindowedStats;
 use ottla_node_context::{Clock, NodeContext};
 use ottla_partitions::{Partition, ReplicaManager};
+use ottla_sys::essential;
 use ottla_types::{LeaderEpoch, MonoTime, Now, PartitionIndex, TopicId, java_string_hash};
 pub(crate) use shard::Shard;
 use timers::Timers;
@@ -100,7 +101,10 @@ impl<K: CoordinatorKind> Coordinator<K> {
         Self(Arc::new_cyclic(|inner| Inner {
             node: node.clone(),
             shards: DashMap::new(),
-            timers: env.runtime.spawn(timers::run(inner.clone(), env.clone())),
+            timers: env.runtime.spawn(essential::task(
+                "coordinator timers",
+                timers::run(inner.clone(), env.clone()),
+            )),
             env,
         }))
     }

@@ -13,6 +13,7 @@ use ottla_node_context::{ForwardError, Forwarder, NodeContext};
 use ottla_protocol::controller_registration_request::{
     ControllerRegistrationRequest, Feature, Listener,
 };
+use ottla_sys::essential;
 use ottla_types::{ErrorCode, Offset};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -38,7 +39,10 @@ pub struct RegistrationArgs {
 /// Spawns the registration task. Abort the handle to stop it.
 pub fn start(start: RegistrationArgs) -> JoinHandle<()> {
     let published = start.node.published.subscribe();
-    tokio::spawn(RegistrationTask { args: start, published }.run())
+    tokio::spawn(essential::task(
+        "controller registration",
+        RegistrationTask { args: start, published }.run(),
+    ))
 }
 
 struct RegistrationTask {

@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_codec::Str;
-use ottla_config::SecurityProtocol;
+use ottla_config::{FailureDetectionConfig, SecurityProtocol};
 use ottla_metadata::features::MetadataVersion;
 use ottla_node_context::{BrokerPhase, ForwardError, Forwarder, NodeContext};
 use ottla_partitions::ReplicaManager;
 use ottla_protocol::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
 use ottla_protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_sys::essential;
 use ottla_types::{BrokerEpoch, DirectoryId, ErrorCode, MonoTime, Offset};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -81,7 +82,10 @@ impl Lifecycle {
         let published = node.published.subscribe();
         let listeners = start.listeners.borrow().clone();
         let forwarder = start.forwarder.with_own_connection("directories");
-        let assignments = tokio::spawn(assignments::run(start.replicas.clone(), forwarder));
+        let assignments = tokio::spawn(essential::task(
+            "directory assignments",
+            assignments::run(start.replicas.clone(), forwarder),
+        ));
         let driver = LifecycleTask {
             args: start,
             node: node.clone(),
@@ -92,7 +96,11 @@ impl Lifecycle {
             usage: UsageReporter::default(),
             stall: MetadataStall::default(),
         };
-        Self { node, stop, tasks: [tokio::spawn(driver.run()), assignments] }
+        Self {
+            node,
+            stop,
+            tasks: [tokio::spawn(essential::task("heartbeats", driver.run())), assignments],
+        }
     }
 
     /// Requests controlled shutdown and waits for the controller's approval, or until `timeout` elapses or
@@ -204,7 +212,7 @@ impl LifecycleTask {
                 }
                 Err(error) => {
                     tracing::debug!(%error, "broker heartbeat failed");
-                    self.node.registration.is_disconnected.store(true, Ordering::Relaxed);
+                    record_disconnection(&self.node);
                     self.stop_if_failure_unreported(&mut failures);
                     tokio::time::sleep(backoff).await;
                     backoff = (backoff * 2).min(HEARTBEAT_BACKOFF_MAX);
@@ -281,7 +289,7 @@ impl LifecycleTask {
         // Reconnect at once, because the controller suspects a broker without a connection of having crashed.
         let disconnected = async {
             self.args.forwarder.wait_until_disconnected().await;
-            self.node.registration.is_disconnected.store(true, Ordering::Relaxed);
+            record_disconnection(&self.node);
             tokio::time::sleep(BACKOFF).await;
         };
         tokio::select! {
@@ -502,6 +510,13 @@ fn rejection_reason(code: ErrorCode) -> &'static str {
              (their audit log shows the principal)"
         }
         other => other.message(),
+    }
+}
+
+/// A broker cannot read the controllers' setting of crash detection, so it goes by its own.
+fn record_disconnection(node: &NodeContext) {
+    if FailureDetectionConfig::read(node.layers.load().texts()).detects_crashes {
+        node.registration.is_disconnected.store(true, Ordering::Relaxed);
     }
 }
 

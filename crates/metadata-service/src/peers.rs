@@ -15,6 +15,7 @@ use ottla_codec::{EncodeError, Message as _, Part, Parts, Str, Writer};
 use ottla_net::{CallError, ConnectError, Outbound};
 use ottla_node_context::{ControllerView, NodeContext};
 use ottla_protocol::RequestHeader;
+use ottla_sys::essential;
 use ottla_types::NodeId;
 use tokio::sync::mpsc;
 
@@ -85,7 +86,10 @@ impl Peers {
         }
         let queue = self.queues.entry(to).or_insert_with(|| {
             let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
-            self.runtime.spawn(self.context.clone().send_loop(to, receiver));
+            self.runtime.spawn(essential::task(
+                "Raft sender",
+                self.context.clone().send_loop(to, receiver),
+            ));
             queue
         });
         let _ = queue.try_send(message);
@@ -93,7 +97,7 @@ impl Peers {
 
     /// Spawns a task on the tokio runtime, off the caller's thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.runtime.spawn(task);
+        self.runtime.spawn(essential::task("quorum request", task));
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_metadata::ClusterImage;
 use ottla_node_context::{NodeContext, SharedImage};
+use ottla_sys::essential;
 use parking_lot::{Condvar, Mutex};
 
 #[derive(Debug, Default)]
@@ -53,7 +54,7 @@ impl Publisher {
         let inner = self.0.clone();
         let thread = std::thread::Builder::new()
             .name("publisher".to_owned())
-            .spawn(move || run(&inner, &node, apply))?;
+            .spawn(move || essential::run("publisher", || run(&inner, &node, apply)))?;
         Ok(PublisherThread { inner: self.0.clone(), thread })
     }
 }

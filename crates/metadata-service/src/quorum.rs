@@ -22,6 +22,7 @@ use ottla_quorum::{
     ReplicaKey, SnapshotId, Standby, Voter,
 };
 use ottla_record::{BatchBuilder, Compression};
+use ottla_sys::essential;
 use ottla_types::{ErrorOrigin, IncarnationId, LeaderEpoch, MonoTime, Offset, Timestamp};
 use tokio::sync::oneshot;
 
@@ -154,7 +155,8 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         publisher,
     };
     let thread = std::thread::Builder::new().name("quorum".to_owned());
-    let thread = thread.spawn(move || role::run(parts, role, &inbox))?;
+    let thread =
+        thread.spawn(move || essential::run("quorum", || role::run(parts, role, &inbox)))?;
     Ok((handle, ControllerHandle { commands, clock }, QuorumThread(thread)))
 }
 

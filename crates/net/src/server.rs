@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use ottla_sys::essential;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -142,10 +143,10 @@ impl Server {
                 drained: drained.clone(),
             };
             let ready = Arc::clone(&shared.service).ready(&acceptor.listener.name);
-            runtime.spawn(async move {
+            runtime.spawn(essential::task("acceptor", async move {
                 ready.await;
                 acceptor.run().await;
-            })
+            }))
         };
         let handle = ListenersHandle::new(Box::new(start), limits.clone());
         listeners

@@ -15,6 +15,7 @@ use ottla_protocol::alter_partition_request::{
 };
 use ottla_protocol::alter_partition_response::{self as wire, AlterPartitionResponse};
 use ottla_replica::{IsrRequest, IsrResponse, UpdatedIsrState};
+use ottla_sys::essential;
 use ottla_types::{
     BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId,
 };
@@ -56,7 +57,7 @@ impl<S: Storage> IsrChangeQueue<S> {
 
     /// Spawns the task that sends AlterPartition requests. Abort the handle to stop it.
     pub fn start(self: &Arc<Self>, forwarder: &Forwarder) -> JoinHandle<()> {
-        tokio::spawn(run(self.clone(), forwarder.clone()))
+        tokio::spawn(essential::task("ISR changes", run(self.clone(), forwarder.clone())))
     }
 
     /// Queues the partition for the next AlterPartition request.

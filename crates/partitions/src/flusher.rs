@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use ottla_log::{Commit, Journal, JournalAppend, JournalFile, Storage, SyncPlan};
 use ottla_metrics::Histogram;
+use ottla_sys::essential;
 use ottla_sys::threads::{self, Condvar, Mutex, Thread};
 
 use crate::config::IoThreads;
@@ -106,7 +107,9 @@ impl<S: Storage> Flusher<S> {
             io_threads: OnceLock::new(),
         });
         let worker = FlushWorker::new(inner.clone(), name);
-        let thread = Thread::spawn(format!("flush-{name}"), move || run(worker))?;
+        let thread = Thread::spawn(format!("flush-{name}"), move || {
+            essential::run("flusher", || run(worker))
+        })?;
         Ok(Self { inner, thread: Mutex::new(Some(thread)) })
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ottla_log::{Checkpoint, Storage};
 use ottla_node_context::NodeContext;
 use ottla_sys::blocking::on_blocking_thread;
+use ottla_sys::essential;
 use ottla_sys::threads::Mutex;
 use ottla_types::MonoTime;
 use tokio::sync::watch;
@@ -38,7 +39,7 @@ impl HousekeepingTask {
     pub(crate) fn start<S: Storage>(housekeeping: Housekeeping<S>) -> Self {
         let (stop, mut stopped) = watch::channel(false);
         let housekeeping = Arc::new(housekeeping);
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(essential::task("housekeeping", async move {
             let mut due = Instant::now() + TICK;
             loop {
                 let work = tokio::select! {
@@ -48,7 +49,8 @@ impl HousekeepingTask {
                     () = housekeeping.components.directories.wait_for_failure_or_shortage() => Housekeeping::handle_failures_and_shortages,
                 };
                 let (worker, is_tick) = (housekeeping.clone(), due <= Instant::now());
-                let work = move || on_blocking_thread(|| work(&worker));
+                let work =
+                    move || on_blocking_thread(|| essential::run("housekeeping", || work(&worker)));
                 if let Err(error) = tokio::task::spawn_blocking(work).await {
                     tracing::error!(%error, "housekeeping failed");
                 }
@@ -56,7 +58,7 @@ impl HousekeepingTask {
                     due = Instant::now() + TICK;
                 }
             }
-        });
+        }));
         Self { stop, task }
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_log::{FsStorage, Storage};
 use ottla_node_context::NodeContext;
+use ottla_sys::essential;
 use ottla_sys::threads::Thread;
 use ottla_types::MonoTime;
 
@@ -76,7 +77,9 @@ impl<S: Storage> MoverThread<S> {
     ) -> std::io::Result<Self> {
         let stopped = Arc::new(AtomicBool::new(false));
         let (thread_dirs, stop) = (directories.clone(), stopped.clone());
-        let thread = Thread::spawn("mover".to_owned(), move || run(&node, &thread_dirs, &stop))?;
+        let thread = Thread::spawn("mover".to_owned(), move || {
+            essential::run("mover", || run(&node, &thread_dirs, &stop))
+        })?;
         Ok(Self { directories, stopped, thread })
     }
 

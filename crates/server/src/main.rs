@@ -44,6 +44,7 @@ fn main() -> ExitCode {
     cli.warn_about_unused_options();
     if matches!(cli.binary_command(), Some(BinaryCommand::Server(_) | BinaryCommand::Dev(_))) {
         ottla_sys::limit_retained_memory();
+        ottla_sys::essential::set_panic_handler(node::exit_after_panic);
     }
     let terminal = cli.terminal();
     let result = match cli.binary_command() {

@@ -164,6 +164,15 @@ async fn serve_dev_node(
     }
 }
 
+/// Exits without a shutdown, which would wait for the dead thread and could write inconsistent state.
+pub(crate) fn exit_after_panic(name: &str) {
+    tracing::error!(
+        name,
+        "an essential thread or task has panicked; exiting. Restart the node, and report this bug"
+    );
+    std::process::exit(Exit::Failed.code().into());
+}
+
 fn fatal_failure(reason: &str) -> Failure {
     tracing::error!("{reason}; exiting");
     let disk_hint = match reason.contains("log director") {

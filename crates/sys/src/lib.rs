@@ -10,6 +10,7 @@
 #![doc = include_str!("../README.md")]
 
 pub mod blocking;
+pub mod essential;
 pub mod threads;
 
 mod child;

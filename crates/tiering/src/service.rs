@@ -6,6 +6,7 @@ use ottla_config::{BrokerConfig, Lookup, RawConfigs, TieringConfig};
 use ottla_node_context::Forwarder;
 use ottla_objects::{Bucket, load_layout};
 use ottla_partitions::ReplicaManager;
+use ottla_sys::essential;
 use ottla_tier::{Layout, StoreError};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -84,11 +85,15 @@ impl TieredStorage {
         let controller = forwarder.with_own_connection("tiering");
         let handles = [&runtime, &transfers].map(|it| it.handle().clone());
         let context = Context::new(store, replicas, controller, handles);
-        runtime.spawn(crate::metadata::consume(context.clone()));
+        runtime.spawn(essential::task(
+            "remote log metadata",
+            crate::metadata::consume(context.clone()),
+        ));
         runtime.spawn(crate::backup::run(context.clone()));
         let (sender, receiver) = mpsc::channel();
         let driver = Driver::new(context.clone(), replicas.clone(), sender.clone());
-        let driver = runtime.spawn_blocking(move || driver.run(&receiver));
+        let driver =
+            runtime.spawn_blocking(move || essential::run("tiering", || driver.run(&receiver)));
         Ok(Self {
             context,
             driver: sender,

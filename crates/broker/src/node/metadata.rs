@@ -20,6 +20,7 @@ use ottla_quorum::{
     ControlState, DiskContents, Now, OpenError, Quorum, QuorumConfig, QuorumState, ReplicaKey,
     Voter, VoterSet,
 };
+use ottla_sys::essential;
 use ottla_types::{LeaderEpoch, Offset};
 use tokio::task::JoinHandle;
 
@@ -258,12 +259,12 @@ pub(super) fn apply_image(parts: &NodeParts, last: &ClusterImage, image: &Shared
 /// Starts the task that retries opening or recovering partitions after a resource shortage.
 pub(super) fn spawn_partition_retries(parts: &NodeParts, publisher: Publisher) -> JoinHandle<()> {
     let directories = parts.replicas.directories.clone();
-    tokio::spawn(async move {
+    tokio::spawn(essential::task("partition retries", async move {
         loop {
             directories.wait_for_due_retries().await;
             publisher.republish();
         }
-    })
+    }))
 }
 
 /// Starts the task that maintains the reserved space of a dedicated metadata log directory.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ottla_partitions::{HANG_CHECK_INTERVAL, HangMonitor, ReplicaManager};
+use ottla_sys::essential;
 use tokio::runtime::{Builder, EnterGuard, Handle, Runtime};
 use tokio::task::JoinHandle;
 
@@ -38,7 +39,7 @@ impl ControlPlane {
         let (workers, directories) = (Handle::current(), replicas.directories.clone());
         disk_calls::install_hook(directories.paths().count());
         let mut monitor = HangMonitor::new(replicas);
-        self.handle.spawn(async move {
+        self.handle.spawn(essential::task("hang monitor", async move {
             loop {
                 tokio::time::sleep(HANG_CHECK_INTERVAL).await;
                 monitor.check();
@@ -46,7 +47,7 @@ impl ControlPlane {
                 // If the worker that polled the sockets is blocked, an idle one takes over only once it is woken.
                 drop(workers.spawn(async {}));
             }
-        })
+        }))
     }
 }
 

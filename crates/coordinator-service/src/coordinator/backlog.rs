@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ottla_sys::essential;
 use parking_lot::{Condvar, Mutex};
 
 use super::{CoordinatorKind, Shard};
@@ -44,7 +45,9 @@ impl<K: CoordinatorKind> Shard<K> {
         let shard = self.clone();
         self.env().runtime.spawn_blocking(move || {
             while let Some(event) = shard.next_queued_event() {
-                shard.deliver_event(|machine, _| event(machine));
+                essential::run("coordinator events", || {
+                    shard.deliver_event(|machine, _| event(machine))
+                });
             }
         });
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ottla_coordinator::{Driver, Log, Output, Phase, Record, Writer, append_failure};
 use ottla_log::{Admission, AppendOrigin};
 use ottla_partitions::{CoordinatorBatch, Partition};
+use ottla_sys::essential;
 use ottla_sys::threads::Mutex;
 use ottla_types::{
     AppendFailure, ErrorCode, LeaderEpoch, MonoTime, Now, Offset, PartitionIndex, TopicId,
@@ -211,7 +212,9 @@ impl<K: CoordinatorKind> Shard<K> {
     fn ensure_high_watermark_watcher(self: &Arc<Self>, state: &mut State<K>) {
         if !state.has_watcher && state.driver.next_uncommitted().is_some() {
             state.has_watcher = true;
-            self.env.runtime.spawn(watch_high_watermark(self.clone()));
+            self.env
+                .runtime
+                .spawn(essential::task("coordinator commits", watch_high_watermark(self.clone())));
         }
     }
 

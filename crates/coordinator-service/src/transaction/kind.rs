@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use arc_swap::ArcSwap;
+use ottla_sys::essential;
 use ottla_txn::{Effect, Request, Response, TxnConfig, TxnError, TxnShard};
 use tokio::sync::mpsc;
 
@@ -32,7 +33,10 @@ impl TransactionContext {
         // memory anyway.
         let (markers, receiver) = mpsc::unbounded_channel();
         let without_leader = Arc::new(AtomicUsize::new(0));
-        tokio::spawn(markers::run(Arc::downgrade(marker_sender), receiver, without_leader.clone()));
+        tokio::spawn(essential::task(
+            "transaction markers",
+            markers::run(Arc::downgrade(marker_sender), receiver, without_leader.clone()),
+        ));
         Self { settings: ArcSwap::from_pointee(settings), producer_ids, markers, without_leader }
     }
 }

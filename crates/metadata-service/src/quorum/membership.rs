@@ -22,6 +22,7 @@ use ottla_quorum::{
     KRaftVersion, MetadataFetchPosition, PeerHello, ReplicaKey, Voter, VoterSet,
     is_recovery_between,
 };
+use ottla_sys::essential;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
@@ -96,14 +97,14 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         update_accepted_in_epoch: None,
         failed_updates: 0,
     };
-    tokio::spawn(async move {
+    tokio::spawn(essential::task("quorum membership", async move {
         tokio::join!(
             task.run(),
             warnings,
             addresses::announce_while_out_of_contact(&args),
             other_quorums::watch_for_other_quorums(&args)
         );
-    })
+    }))
 }
 
 /// Periodically logs what this controller is waiting for while it knows no leader.

@@ -16,6 +16,7 @@ use ottla_quorum::{
     CommittedBatch, ControlState, FetchTarget, Observer, ObserverAction, OffsetAndEpoch,
     QuorumState, ReplicaKey, SnapshotId, Voter, VoterSet,
 };
+use ottla_sys::essential;
 use ottla_types::{ErrorCode, ErrorOrigin, LeaderEpoch, MonoTime, NodeId};
 use tokio::runtime::Handle;
 
@@ -87,7 +88,7 @@ pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, Quor
     };
     let thread = std::thread::Builder::new()
         .name("observer".to_owned())
-        .spawn(move || driver.run(&inbox))?;
+        .spawn(move || essential::run("observer", || driver.run(&inbox)))?;
     Ok((handle, QuorumThread(thread)))
 }
 
@@ -131,7 +132,7 @@ impl ObserverDriver {
         let address = self.controller_address();
         let (position, replica_key) = (self.observer.fetch_position(), self.args.replica_key);
         let (fetcher, commands) = (self.fetcher.clone(), self.command_sender.clone());
-        self.runtime.spawn(async move {
+        self.runtime.spawn(essential::task("metadata fetch", async move {
             tokio::time::sleep(delay).await;
             let outcome = match address {
                 Some(address) => fetcher.fetch(address, Some(replica_key), position).await,
@@ -139,7 +140,7 @@ impl ObserverDriver {
             };
             // Fails only if the observer thread has exited.
             let _ = commands.send(Command::Fetched(Box::new(outcome)));
-        });
+        }));
     }
 
     fn controller_address(&self) -> Option<HostPort> {
@@ -238,14 +239,14 @@ impl ObserverDriver {
         let (node, controllers) = (self.args.node.clone(), self.args.controllers.clone());
         let (commands, epoch) = (self.command_sender.clone(), self.observer.epoch());
         let directory = self.args.disk.directory.clone();
-        self.runtime.spawn(async move {
+        self.runtime.spawn(essential::task("snapshot fetch", async move {
             let fetched =
                 fetch_snapshot::fetch(&node, &controllers, from, id, epoch, &directory).await;
             let control = fetched.inspect_err(|error| {
                 tracing::warn!(%id, %from, %error, "failed to fetch a metadata snapshot");
             });
             let _ = commands.send(Command::SnapshotFetched(id, control.ok()));
-        });
+        }));
     }
 
     fn install_snapshot(&mut self, id: SnapshotId, control: Option<ControlState>) {

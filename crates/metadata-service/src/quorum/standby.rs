@@ -14,6 +14,7 @@ use ottla_quorum::{
     ObserverError, PeerState, Quorum, QuorumState, Role, SnapshotId, Standby, StandbyStep,
     StateFile, VoterSet, is_recovery_between,
 };
+use ottla_sys::essential;
 use ottla_types::{ErrorCode, ErrorOrigin, MonoTime, NodeId};
 
 use super::fetch_snapshot::{self, FetchError};
@@ -170,10 +171,10 @@ impl StandbyDriver {
     ) {
         let (sent, commands) = (self.parts.node.clock.now(), self.parts.commands.clone());
         self.in_flight = Some(sent);
-        self.parts.runtime.spawn(async move {
+        self.parts.runtime.spawn(essential::task("standby fetch", async move {
             // Fails only if the quorum thread has exited.
             let _ = commands.send(HandoverCommand::Replicated(sent, request.await).into());
-        });
+        }));
     }
 
     fn send_fetch(&mut self) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_log::{FsStorage, Storage};
 use ottla_metrics::{Counter, table};
 use ottla_node_context::NodeContext;
+use ottla_sys::essential;
 use ottla_types::{MonoTime, NodeId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -129,7 +130,11 @@ impl<S: Storage> ReplicaFetcherManager<S> {
             });
             let metrics = Arc::new(FetcherMetrics::default());
             let task = FetcherTask::new(self, source, inbox.clone(), metrics.clone());
-            FetcherHandle { inbox, metrics, task: self.runtime.spawn(task.run()) }
+            FetcherHandle {
+                inbox,
+                metrics,
+                task: self.runtime.spawn(essential::task("replica fetcher", task.run())),
+            }
         });
         running.inbox.send(FetcherCommand::Follow(partition.clone()));
     }

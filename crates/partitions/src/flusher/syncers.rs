@@ -5,6 +5,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use ottla_log::{Journal, JournalFile, Storage};
+use ottla_sys::essential;
 use ottla_sys::threads::{Condvar, Mutex, Thread};
 
 use super::SyncTarget;
@@ -144,7 +145,7 @@ impl<S: Storage> SyncThreadPool<S> {
         while self.threads.len() < count.min(self.max_threads) {
             let name = format!("sync-{}-{}", self.name, self.threads.len());
             let shared = self.shared.clone();
-            match Thread::spawn(name, move || run(&shared)) {
+            match Thread::spawn(name, move || essential::run("sync helper", || run(&shared))) {
                 Ok(thread) => self.threads.push(thread),
                 Err(error) => {
                     tracing::warn!(%error, "failed to spawn a sync thread");

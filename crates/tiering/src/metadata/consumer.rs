@@ -17,6 +17,7 @@ use ottla_protocol::fetch_response::PartitionData;
 use ottla_protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::{CreateTopicsRequest, FetchRequest, ListOffsetsRequest};
 use ottla_record::{Batch, Batches, DecompressLimits};
+use ottla_sys::essential;
 use ottla_tier::{Event, METADATA_TOPIC, TopicIdPartition};
 use ottla_types::{ErrorCode, MonoTime, NodeId, Offset, PartitionIndex, TopicId};
 use tokio::task::JoinHandle;
@@ -52,9 +53,12 @@ pub(crate) async fn consume(context: Arc<Context>) {
             .extract_if(.., |leader, _| !leaders.contains(leader))
             .for_each(|(_, task)| task.abort());
         for leader in leaders {
-            tasks
-                .entry(leader)
-                .or_insert_with(|| tokio::spawn(consume_from(context.clone(), leader)));
+            tasks.entry(leader).or_insert_with(|| {
+                tokio::spawn(essential::task(
+                    "remote log metadata reader",
+                    consume_from(context.clone(), leader),
+                ))
+            });
         }
         if topic.is_none()
             && has_tiered_topic(&context)
