@@ -133,7 +133,8 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         space: disk.space.clone(),
         directory: disk.directory.clone().into(),
         metrics: Arc::default(),
-        busy: BusyFlag::default(),
+        busy: BusyFlag::new(node.clock),
+        status_lifetime: config.fetch_timeout,
         local_voter: Arc::new(Voter::new(config.own, config.endpoints.clone())),
     };
     let (clock, client) =

@@ -148,7 +148,7 @@ impl HttpServer {
         // Health probes cannot authenticate, so these routes are public and must not reveal topic names or paths.
         let routes = routes
             .route("/startupz", get(startup_probe))
-            .route("/livez", get(|| async { "ok\n" }))
+            .route("/livez", get(liveness_probe))
             .route("/readyz", get(readiness_probe))
             .route("/healthz", get(health_probe))
             .route("/readyz/in-sync", get(in_sync_probe))
@@ -346,6 +346,13 @@ async fn health_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, S
         }
         ((status, text), problems) if problems.is_empty() => (status, text.to_owned()),
         (_, problems) => (StatusCode::SERVICE_UNAVAILABLE, problems.join("\n") + "\n"),
+    }
+}
+
+async fn liveness_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
+    match storage::describe_blocked_quorum(&telemetry) {
+        Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n"),
+        None => (StatusCode::OK, "ok\n".to_owned()),
     }
 }
 

@@ -101,7 +101,21 @@ pub(crate) fn describe_storage_problems(telemetry: &Telemetry) -> Vec<String> {
     ];
     let offline = offline.into_iter().filter(|(_, count)| 0 < *count);
     let offline = offline.map(|(label, count)| format!("{label}: {count}"));
-    describe_resource_shortages(telemetry).into_iter().chain(offline).collect()
+    describe_resource_shortages(telemetry)
+        .into_iter()
+        .chain(offline)
+        .chain(describe_blocked_quorum(telemetry))
+        .collect()
+}
+
+/// The problem of a node whose quorum or observer thread has been blocked for a session timeout.
+pub(crate) fn describe_blocked_quorum(telemetry: &Telemetry) -> Option<String> {
+    let blocked_for = telemetry.quorum.blocked_for();
+    let is_blocked = telemetry.node.config.load().lifecycle.session_timeout < blocked_for;
+
+    is_blocked.then(|| {
+        format!("the metadata log has been blocked for {} s; check its disk", blocked_for.as_secs())
+    })
 }
 
 /// Replicas whose log could not be opened, or failed later.

@@ -165,19 +165,33 @@ pub struct KraftResponse {
     pub leader: Option<NodeId>,
 }
 
-/// Counts how often the quorum or observer thread has started and finished handling events. It is odd in between.
-#[derive(Clone, Debug, Default)]
-pub(super) struct BusyFlag(Arc<AtomicU64>);
+/// Since when the quorum or observer thread has been handling its current events.
+#[derive(Clone, Debug)]
+pub(super) struct BusyFlag {
+    clock: Clock,
+    /// In nanoseconds; 0 while the thread is idle.
+    since: Arc<AtomicU64>,
+}
 
 impl BusyFlag {
+    pub(super) fn new(clock: Clock) -> Self {
+        Self { clock, since: Arc::default() }
+    }
+
     pub(super) fn set(&self, is_busy: bool) {
         if self.busy_period().is_some() != is_busy {
-            self.0.fetch_add(1, Ordering::Relaxed);
+            let since = if is_busy { self.clock.now().as_nanos().max(1) } else { 0 };
+            self.since.store(since, Ordering::Relaxed);
         }
     }
 
     fn busy_period(&self) -> Option<u64> {
-        Some(self.0.load(Ordering::Relaxed)).filter(|count| count % 2 == 1)
+        Some(self.since.load(Ordering::Relaxed)).filter(|since| *since != 0)
+    }
+
+    fn elapsed(&self) -> Duration {
+        let since = self.busy_period().map(MonoTime::from_nanos);
+        since.map_or(Duration::ZERO, |since| self.clock.now().since(since))
     }
 }
 
@@ -191,6 +205,8 @@ pub struct QuorumHandle {
     pub(super) directory: Arc<std::path::Path>,
     pub(super) metrics: Arc<QuorumMetrics>,
     pub(super) busy: BusyFlag,
+    /// After being blocked for this long, a controller may have missed an election.
+    pub(super) status_lifetime: Duration,
     /// This node as a voter: its directory id and controller endpoints.
     pub(super) local_voter: Arc<Voter>,
 }
@@ -270,9 +286,23 @@ impl ControllerHandle {
 }
 
 impl QuorumHandle {
-    /// The current state of the quorum.
+    /// The current state of the quorum. A controller whose thread is blocked is not active and knows no leader, so that
+    /// brokers ask the other voters.
     pub fn status(&self) -> Arc<QuorumStatus> {
-        self.status.load_full()
+        let mut status = self.status.load_full();
+        if 1 < status.voters.len() && self.status_lifetime < self.busy.elapsed() {
+            let expired = Arc::make_mut(&mut status);
+            expired.active = false;
+            expired.controller.active = false;
+            expired.leader = None;
+        }
+
+        status
+    }
+
+    /// For how long the thread has been blocked, unless it is waiting for free space.
+    pub fn blocked_for(&self) -> Duration {
+        self.busy_period().map_or(Duration::ZERO, |_| self.busy.elapsed())
     }
 
     /// Identifies the thread's current busy period; it stays the same while a disk call blocks. `None` if the thread is
@@ -289,7 +319,7 @@ impl QuorumHandle {
 
     /// The leader, if it is known.
     pub fn leader(&self) -> Option<NodeId> {
-        self.status.load().leader
+        self.status().leader
     }
 
     /// Finalized level of `kraft.version`.

@@ -72,7 +72,7 @@ pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, Quor
         runtime: Handle::current(),
         last_leader: (args.epoch, None),
         last_warning: None,
-        busy: BusyFlag::default(),
+        busy: BusyFlag::new(args.node.clock),
         cluster_id_confirmed: false,
         args,
     };
@@ -84,6 +84,7 @@ pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, Quor
         directory: driver.args.disk.directory.clone().into(),
         metrics,
         busy: driver.busy.clone(),
+        status_lifetime: Duration::MAX,
         local_voter: Arc::new(Voter::new(driver.args.replica_key, Vec::new())),
     };
     let thread = std::thread::Builder::new()

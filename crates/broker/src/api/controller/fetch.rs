@@ -33,6 +33,9 @@ use crate::api::fetch::replica_id;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
+/// The quorum thread holds the lock of the log while it writes, and a hung disk must not block the listener too.
+const LOG_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
+
 pub(crate) fn fetch(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -123,7 +126,11 @@ impl ObserverFetch {
     fn empty_partition(&self) -> PartitionData {
         PartitionData {
             high_watermark: -1,
-            log_start_offset: self.quorum.log().lock().log_start_offset().to_wire(),
+            log_start_offset: self
+                .quorum
+                .log()
+                .try_lock()
+                .map_or(-1, |log| log.log_start_offset().to_wire()),
             records: Some(RecordData::default()),
             ..Default::default()
         }
@@ -139,7 +146,14 @@ impl ObserverFetch {
         let offset = Offset::from_wire(self.requested.fetch_offset).unwrap_or_default();
         let last_epoch =
             LeaderEpoch::from_wire(self.requested.last_fetched_epoch).unwrap_or_default();
-        let mut log = self.quorum.log().lock();
+        let Some(mut log) = self.quorum.log().try_lock_for(LOG_LOCK_TIMEOUT) else {
+            // The position is unchecked, so the high watermark could commit records of a diverged log.
+            data.high_watermark = -1;
+            data.error_code = ErrorCode::NotLeaderOrFollower.code();
+            return FetchAttempt::Ready(data);
+        };
+
+        data.log_start_offset = log.log_start_offset().to_wire();
         match validate_position(&log, status, offset, last_epoch) {
             PositionStatus::Valid => {}
             PositionStatus::Snapshot(id) => {
