@@ -440,6 +440,11 @@ impl Quorum {
     /// Sets raft's voters to exactly the committed voter set. Applying only the logged change is not enough: a new
     /// voter that started from an empty set would count only itself.
     pub(crate) fn set_raft_voters(&mut self) {
+        // A joining node has no static voters, and a snapshot from before the upgrade to a dynamic quorum records none.
+        if self.voters.is_empty() {
+            return;
+        }
+
         self.observers.remove_voters(&self.voters);
         let ids = |key| self.state.ids.find(key).expect("every voter has a raft id").to_wire();
         let expected: BTreeSet<u64> = self.voters.keys().map(ids).collect();
