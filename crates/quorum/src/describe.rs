@@ -121,7 +121,7 @@ impl Quorum {
         seen.insert(key, Observer { end, last_fetch: now.mono, last_caught_up });
     }
 
-    fn has_responded_recently(&self, now: Now, key: ReplicaKey) -> bool {
+    pub(crate) fn has_responded_recently(&self, now: Now, key: ReplicaKey) -> bool {
         let peer = self.state.ids.find(key).and_then(|id| self.leading.as_ref()?.peers.get(&id));
         peer.is_some_and(|peer| now.mono.since(peer.last_response) < self.config.fetch_timeout)
     }

@@ -265,7 +265,7 @@ pub enum VoterChangeError {
     /// The voter does not support the finalized `kraft.version`.
     #[error("voter {0} does not support the finalized kraft.version")]
     Unsupported(NodeId),
-    /// The new voter did not catch up in time.
+    /// The new voter did not catch up in time, or the majority after a removal would need this voter, which is down.
     #[error("voter {0} did not catch up in time")]
     Timeout(NodeId),
 }

@@ -366,6 +366,18 @@ impl Quorum {
             return Err(VoterChangeError::LastVoter);
         }
         let id = self.state.ids.find(key).ok_or(VoterChangeError::NotFound(key))?;
+
+        // Without a running majority of the remaining voters, nothing could undo the removal.
+        let is_down = |it: &ReplicaKey| {
+            it.node != self.config.own.node && !self.has_responded_recently(self.now, *it)
+        };
+        let down = Vec::from_iter(voters.keys().filter(is_down));
+        if let Some(first) = down.first()
+            && voters.len() <= 2 * down.len()
+        {
+            return Err(VoterChangeError::Timeout(first.node));
+        }
+
         self.propose_voters(EntryKind::RemoveVoter(id), voters)
     }
 

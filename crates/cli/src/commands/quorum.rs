@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::args::{ConnectionArgs, StorageInfoArgs};
 use crate::connect::create_admin;
 use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, format_or_dash};
+use crate::output::{Render, Text, format_list, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -260,6 +260,10 @@ async fn remove(
         return Err(Failure::new(Exit::NotFound, text)
             .with_hint("Run `ottla quorum describe` to list the voters."));
     };
+    if voter.is_some() {
+        check_majority_without(&quorum.voters, NodeId(args.id))?;
+    }
+
     if !args.dry_run {
         // In a static quorum, voters have no directory ID, so the request is rejected with INVALID_REQUEST.
         let is_static = quorum.voters.iter().all(|voter| voter.directory == Uuid::ZERO);
@@ -282,6 +286,29 @@ async fn remove(
         },
     })?;
     Ok(Exit::Ok)
+}
+
+/// Fails unless most of the other voters are running. Kafka's controllers do not check that.
+fn check_majority_without(voters: &[QuorumReplica], removed: NodeId) -> Result<(), Failure> {
+    const DOWN_AFTER_MS: i64 = 5000;
+
+    // The leader reports the current time for itself.
+    let now = voters.iter().filter_map(|it| it.last_fetch).max().unwrap_or_default();
+    let is_down = |it: &&QuorumReplica| {
+        it.last_fetch.is_none_or(|last| DOWN_AFTER_MS < now.0.saturating_sub(last.0))
+    };
+
+    let remaining = voters.iter().filter(|it| it.id != removed);
+    let down = Vec::from_iter(remaining.clone().filter(is_down).map(|it| it.id));
+    if down.is_empty() || 2 * down.len() < remaining.count() {
+        return Ok(());
+    }
+
+    let text = format!(
+        "without controller {removed}, the quorum would have no majority; voters that are down: {}",
+        format_list(&down)
+    );
+    Err(Failure::new(Exit::Failed, text).with_hint("Start or remove those voters first."))
 }
 
 fn with_static_quorum_hint(error: ClientError) -> Failure {

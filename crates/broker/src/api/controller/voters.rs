@@ -234,6 +234,7 @@ fn to_kafka_error(
         let status = quorum.status();
         status.voters.keys().map(format_replica_key).collect::<Vec<_>>().join(", ")
     };
+    let node = key.node;
     let key = format_replica_key(key);
     let text = match error {
         VoterChangeError::NotLeader => None,
@@ -251,6 +252,9 @@ fn to_kafka_error(
         VoterChangeError::NotFound(_) | VoterChangeError::LastVoter => {
             Some(format!("Cannot remove voter {key} from the set of voters [{}]", voters()))
         }
+        VoterChangeError::Timeout(down) if *down != node => Some(format!(
+            "Cannot remove voter {key} while voter {down} is down: no majority would remain"
+        )),
         VoterChangeError::Timeout(_) => {
             Some(format!("Aborted add voter operation for {key} since it is lagging behind"))
         }
