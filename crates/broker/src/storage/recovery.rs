@@ -72,7 +72,7 @@ pub struct RecoverySource {
 impl RecoverySource {
     /// The end of this copy in the lost quorum's log.
     pub fn end(&self) -> SnapshotId {
-        self.copy.recovered_from().unwrap_or_else(|| self.copy.end())
+        self.copy.recovered_from().map_or_else(|| self.copy.end(), SnapshotId::without_gaps)
     }
 
     fn has_metadata(&self) -> bool {
@@ -195,7 +195,9 @@ impl<'a> StoppedNode<'a> {
                 .push(source.map_err(|error| RecoveryError::Source(path.clone(), error.into()))?);
         }
         // The sort is stable, so this node's own copy wins a tie.
-        sources.sort_by_key(|source| std::cmp::Reverse((source.end().epoch, source.end().end)));
+        sources.sort_by_key(|source| {
+            std::cmp::Reverse((source.end().epoch, source.end().without_gaps().end))
+        });
         let mut sources = sources.into_iter();
         let newest = sources.next().ok_or(RecoveryError::NoMetadata)?;
         // Controllers that ran from wiped or restored disks can have the highest epoch without the newest metadata.
@@ -223,7 +225,8 @@ impl<'a> StoppedNode<'a> {
         now: WallTime,
     ) -> Result<PathBuf, RecoveryError> {
         let copy = &plan.newest.copy;
-        let id = copy.end().after_recovery().ok_or(RecoveryError::EpochOverflow)?;
+        let branch = now.as_millis().unsigned_abs() / 10;
+        let id = copy.end().after_recovery_on_branch(branch).ok_or(RecoveryError::EpochOverflow)?;
         let image = copy
             .image
             .for_recovered_quorum(id.end, id.epoch, election)

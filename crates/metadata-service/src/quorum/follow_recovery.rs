@@ -2,12 +2,30 @@
 
 use ottla_metadata::ClusterImage;
 use ottla_node_context::BrokerPhase;
-use ottla_quorum::{SnapshotId, is_recovery_between};
+use ottla_quorum::{MetadataFetchResponse, SnapshotId, is_recovery_between};
 use ottla_types::Offset;
 
 use super::{ObserverArgs, exit_on_error};
 
 impl ObserverArgs {
+    /// Checks that the leader does not come from another recovery than the local metadata. The two have assigned the same
+    /// leader epochs and producer ids. An error is the reason why the node must stop.
+    pub(super) fn check_same_recovery(
+        &self,
+        response: &MetadataFetchResponse,
+    ) -> Result<(), &'static str> {
+        let local = SnapshotId { end: self.disk.image.end(), epoch: self.disk.image.epoch() };
+        let leader = response.high_watermark.map(|end| SnapshotId { end, epoch: response.epoch });
+        if leader.is_some_and(|leader| leader.is_on_other_branch(local)) {
+            return Err(
+                "the metadata quorum was recovered twice, and this broker has followed the other recovery; return to \
+                 that controller, or stop the current one and run `ottla quorum recover` on it once more",
+            );
+        }
+
+        Ok(())
+    }
+
     /// Backs up the local metadata if the snapshot `id` is from a recovered quorum. Call it before the download, because
     /// a restart installs any complete snapshot. An error is the reason why the node must stop instead.
     pub(super) fn prepare_for_snapshot(&self, id: SnapshotId) -> Result<(), &'static str> {

@@ -169,6 +169,10 @@ impl ObserverDriver {
             Err(error) => return self.try_another_controller(&error),
         };
         self.cluster_id_confirmed = true;
+        if let Err(reason) = self.args.check_same_recovery(&fetched.response) {
+            return self.fail_fatally(reason);
+        }
+
         for (node, address) in fetched.endpoints {
             self.args.controllers.learn_address(node, address);
         }
