@@ -1,6 +1,6 @@
 //! A node's listeners: ports, advertised addresses and connection limits.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,12 +102,28 @@ pub(super) fn local_controller_address(
     let name = config.listeners.controller_names.first()?;
     let listener = bound.iter().find(|bound| bound.name() == name)?;
     let address = listener.address();
-    // On a secured listener, prefer the advertised host: certificates usually name a host, not an IP address.
-    let advertised = config.listeners.advertised_controller.iter().find(|it| it.name == *name);
-    let advertised = advertised.filter(|_| config.security.listeners.contains_key(name));
-    if let Some(host) = advertised.and_then(|listener| listener.host.clone()) {
-        return Some(HostPort::new(host, address.port()));
+
+    // Certificates usually name a host, not an IP address. So a secured listener is reached by the name that its peers use.
+    if config.security.listeners.contains_key(name) {
+        let advertised = config
+            .listeners
+            .advertised_controller
+            .iter()
+            .find(|it| it.name == *name)
+            .and_then(|it| it.host.clone());
+        let is_named = advertised.as_ref().is_some_and(|host| host.parse::<IpAddr>().is_err());
+        let voter = config.quorum.voters.iter().find(|it| it.id == config.node_id);
+
+        if let Some(voter) =
+            voter.filter(|it| !is_named && it.address.host.parse::<IpAddr>().is_err())
+        {
+            return Some(voter.address.clone());
+        }
+        if let Some(host) = advertised {
+            return Some(HostPort::new(host, address.port()));
+        }
     }
+
     let host = match address.ip() {
         ip if ip.is_unspecified() => "127.0.0.1".to_owned(),
         ip => ip.to_string(),

@@ -6,7 +6,7 @@
 
 use ottla_client::HostPort;
 use ottla_node_context::NodeContext;
-use ottla_quorum::{Voter, VoterSet};
+use ottla_quorum::{KRaftVersion, Voter, VoterSet};
 use ottla_types::NodeId;
 
 use super::{QuorumHandle, QuorumStatus};
@@ -35,13 +35,26 @@ impl QuorumHandle {
         let registration = image.controllers().get(&leader);
         let registered =
             registration.and_then(|it| it.listeners.iter().find(|it| it.name == listener));
+
         let sources = AddressSources {
             local: &self.local_voter,
             voters: status.has_epoch_start.then_some(&status.voters),
             configured: configured.map(|voter| voter.address.clone()),
             registered: registered.map(|it| HostPort::new(it.host.clone(), it.port)),
         };
-        sources.resolve(leader, listener)
+        let mut hint = sources.resolve(leader, listener)?;
+
+        // A listener that is bound to an IP address advertises it, but the certificate has the voter's configured name.
+        let is_ip = |address: &HostPort| address.host.parse::<std::net::IpAddr>().is_ok();
+        if status.kraft_version == KRaftVersion::Static
+            && hint.address.as_ref().is_some_and(is_ip)
+            && let Some(voter) = configured.filter(|it| !is_ip(&it.address))
+            && config.security.listeners.contains_key(listener)
+        {
+            hint.address = Some(voter.address.clone());
+        }
+
+        Some(hint)
     }
 }
 
