@@ -139,7 +139,23 @@ impl AutoTopicCreator {
                     ],
                 );
             }
-            creatable_topic(name, config.topics.partitions, config.topics.replication_factor, &[])
+
+            // The controller's defaults apply unless this broker sets its own (KIP-1211).
+            let mut topic = creatable_topic(
+                name,
+                config.topics.partitions,
+                config.topics.replication_factor,
+                &[],
+            );
+            let layers = self.node.layers.load();
+            if !layers.texts().contains_key("num.partitions") {
+                topic.num_partitions = -1;
+            }
+            if !layers.texts().contains_key("default.replication.factor") {
+                topic.replication_factor = -1;
+            }
+
+            topic
         });
         topics.collect()
     }
