@@ -97,7 +97,7 @@ const UNREACHABLE: Kind = (
     Severity::Blocker,
     "Start the node, and allow this client to describe the cluster's configs. A dedicated controller may need \
      --controller-config. To replace a node that does not start, pass --node; a voter goes back to Kafka only while the \
-     other voters run.",
+     other voters run. If a broker was retired, remove its registration with `ottla broker unregister`.",
 );
 const EVEN_VOTERS: Kind = (
     "even_voters",
