@@ -42,7 +42,10 @@ impl AutoTopicCreator {
         {
             let mut in_flight = self.in_flight.lock();
             for topic in topics {
-                if in_flight.insert(topic.clone()) {
+                // Tiered storage creates its own topic; the defaults would let its records expire.
+                if topic.as_str() != ottla_tiering::METADATA_TOPIC
+                    && in_flight.insert(topic.clone())
+                {
                     new_topics.push(topic);
                 }
             }

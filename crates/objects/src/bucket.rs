@@ -129,7 +129,13 @@ impl ObjectStore for Bucket {
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
         let (path, options) = (parse_key(key)?, GetOptions::new().with_range(range));
         let to_error = |error| to_store_error(key, &error);
-        match self.store.get_opts(&path, options).await.map_err(to_error)? {
+        let response = self.store.get_opts(&path, options).await;
+        if response.is_err() {
+            // In a directory that was unmounted, every object seems to be missing.
+            self.check_directory().await?;
+        }
+
+        match response.map_err(to_error)? {
             GetResult { payload: GetResultPayload::File(file, _), range, .. } => {
                 read_file(file, range)
                     .await

@@ -38,6 +38,11 @@ pub fn is_internal(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
 }
 
+/// Whether a topic may use the reserve of a full disk. Tiered storage frees no space without writing its metadata.
+pub(crate) fn may_use_reserve(topic: &str) -> bool {
+    is_internal(topic) || topic == ottla_tier::METADATA_TOPIC
+}
+
 /// As in Kafka, the topics that brokers read themselves are never tiered.
 fn may_be_tiered(topic: &str) -> bool {
     !is_internal(topic) && topic != ottla_tier::METADATA_TOPIC
@@ -122,6 +127,14 @@ fn partition_config(
     let (mut config, ignored) = layers.topic_config(&overrides);
     let tiering = TopicTieringConfig::resolve(layers.texts(), &overrides)
         .filter(|_| may_be_tiered(topic) && TieringConfig::is_enabled(layers.texts()));
+    // It is the only index of the remote segments, so the broker's defaults must not delete its records.
+    if topic.as_str() == ottla_tier::METADATA_TOPIC {
+        config.retention_age =
+            config.retention_age.filter(|_| overrides.contains_key("retention.ms"));
+        config.retention_bytes =
+            config.retention_bytes.filter(|_| overrides.contains_key("retention.bytes"));
+        config.cleanup.compact = false;
+    }
     // The controller rejects this combination, but a change of the broker's default policy can still cause it.
     if tiering.is_some() && std::mem::take(&mut config.cleanup.compact) {
         tracing::warn!(%topic, "not compacting a topic with remote.storage.enable=true");

@@ -116,7 +116,7 @@ struct PartitionInner<S: Storage> {
     replica: Option<Replica<S>>,
     waiting: Purgatory,
     /// Upper bounds for the checkpoint entries, set while the log is about to be truncated.
-    truncating_to: Option<CheckpointLimits>,
+    truncating_to: Option<Box<CheckpointLimits>>,
     /// Followers that are lost or cannot write, and so must not join the ISR even if they have all records.
     ineligible_followers: Box<[NodeId]>,
     /// Incremented whenever the log may have been truncated, so that a waiting append can detect it.

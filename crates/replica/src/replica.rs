@@ -19,6 +19,8 @@ use crate::{Durability, EpochEnd, IsrRules, Leader};
 pub use following::{FollowError, LeaderFetchResponse, TruncateError, TruncationOutcome};
 pub use leading::NotEnoughReplicas;
 
+const UNKNOWN_START: Offset = Offset(u64::MAX);
+
 /// The settings that determine when a replica's records are committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -74,6 +76,8 @@ pub struct Replica<S: Storage> {
     truncation_pending: bool,
     /// Whether this sole replica has just lost leadership, and the sync in progress will still commit its last records.
     final_commit_pending: bool,
+    /// The current leader's last reported log start offset; [`UNKNOWN_START`] if there is none.
+    leader_log_start: Offset,
 }
 
 impl<S: Storage> Replica<S> {
@@ -99,6 +103,7 @@ impl<S: Storage> Replica<S> {
             settings,
             truncation_pending: false,
             final_commit_pending: false,
+            leader_log_start: UNKNOWN_START,
         };
         if replica.role.is_sole_replica() {
             replica.high_watermark = replica.durable_to();
@@ -226,6 +231,8 @@ impl<S: Storage> Replica<S> {
     pub fn set_settings(&mut self, settings: Settings, log: Arc<LogConfig>) -> Changes {
         self.log.set_config(log);
         self.settings = settings;
+        // If tiering was just enabled, the leader copies records that this replica may not have.
+        self.log.lower_log_start_offset(self.leader_log_start);
         // Disabling tiered storage drops the imported records, even those that were not committed yet.
         let raised = self.raise_high_watermark(self.log.log_start_offset());
         let changes = self.advance_high_watermark();
@@ -257,6 +264,10 @@ impl<S: Storage> Replica<S> {
             "leader epoch {epoch} is older than the current epoch {}",
             self.role.epoch()
         );
+        if self.role.epoch() != epoch {
+            self.leader_log_start = UNKNOWN_START;
+        }
+
         let end = self.log.end_offset();
         let transition = self.role.apply_metadata(new, end, now);
         if let Role::Leader(leader) = &mut self.role {

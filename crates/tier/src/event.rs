@@ -23,8 +23,9 @@ const FRAME_VERSION: u32 = 1;
 const SEGMENT: u32 = 0;
 const UPDATE: u32 = 1;
 const PARTITION_DELETE: u32 = 2;
+const DELETE_PARTITION_MARKED: i8 = 0;
 
-/// A change to one remote segment.
+/// A change to a partition's remote segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
@@ -39,6 +40,8 @@ pub enum Event {
         /// The plugin's custom metadata.
         custom_metadata: Option<Box<[u8]>>,
     },
+    /// The topic was deleted, so all segments may be (Kafka's `DELETE_PARTITION_MARKED`).
+    PartitionDeleted,
 }
 
 /// A record that cannot be applied.
@@ -121,11 +124,22 @@ impl Event {
                 };
                 frame(UPDATE, &record)
             }
+            Self::PartitionDeleted => {
+                use crate::generated::remote_partition_delete_metadata_record::TopicIdPartitionEntry;
+
+                let record = RemotePartitionDeleteMetadataRecord {
+                    topic_id_partition: TopicIdPartitionEntry { name, id: topic, partition },
+                    broker_id,
+                    event_timestamp_ms,
+                    remote_partition_delete_state: DELETE_PARTITION_MARKED,
+                };
+                frame(PARTITION_DELETE, &record)
+            }
         }
     }
 
-    /// Decodes the value of a record. Returns `None` for a partition deletion, which no broker writes and which changes
-    /// no segment.
+    /// Decodes the value of a record. Returns `None` for the later states of a partition deletion, which no broker
+    /// writes.
     ///
     /// # Errors
     /// The record is corrupt or of an unknown type.
@@ -154,8 +168,13 @@ impl Event {
                 Ok(Some((parse_partition(&of.name, of.id, of.partition)?, event)))
             }
             (FRAME_VERSION, PARTITION_DELETE, 0) => {
-                RemotePartitionDeleteMetadataRecord::decode(reader, 0)?;
-                Ok(None)
+                let record = RemotePartitionDeleteMetadataRecord::decode(reader, 0)?;
+                if record.remote_partition_delete_state != DELETE_PARTITION_MARKED {
+                    return Ok(None);
+                }
+
+                let of = &record.topic_id_partition;
+                Ok(Some((parse_partition(&of.name, of.id, of.partition)?, Self::PartitionDeleted)))
             }
             (frame, kind, version) => Err(InvalidEvent::Unknown(frame, kind, version)),
         }

@@ -57,6 +57,8 @@ pub struct Policy {
     /// How long a segment is kept whose records an unclean election has discarded. The election may be undone, for
     /// example if the only replica was started with an empty disk.
     pub discard_delay: Duration,
+    /// Whether no further deletion may start, because nothing shows that an operator wants it.
+    pub holds_segments: bool,
 }
 
 /// A replica's state, for metrics and tools.
@@ -99,6 +101,8 @@ pub struct Plan {
     pub next_change: Option<MonoTime>,
     /// The replica's state.
     pub stats: TierStats,
+    /// Where the finished segments start, if that is below the log start offset.
+    earlier_start: Option<Offset>,
     leader_epoch: Option<LeaderEpoch>,
     /// The local offsets that have a copy, and the leader epoch of the last one.
     copied: (Range<Offset>, Option<LeaderEpoch>),
@@ -108,7 +112,7 @@ pub struct Plan {
 
 impl Plan {
     /// Applies the parts that change the replica, as far as they still hold, and returns whether the log start offset
-    /// has advanced.
+    /// has changed.
     ///
     /// # Errors
     /// The log has failed.
@@ -116,6 +120,9 @@ impl Plan {
         let log = replica.log_mut();
         if !log.is_tiered() {
             return Ok(false);
+        }
+        if self.earlier_start.is_some_and(|start| log.restore_start_before_tiering(start)) {
+            return Ok(true);
         }
         if log.leader_epochs().first() == self.lost_epochs.1.as_ref() {
             log.prepend_leader_epochs(&self.lost_epochs.0);
@@ -159,6 +166,7 @@ pub struct Planner {
     unneeded_since: BTreeMap<Uuid, MonoTime>,
     /// Whether the last plan was made with [`Mode::Disabled`].
     was_disabled: bool,
+
     /// Until then, a deletion that started while tiering was disabled may still be committed, so no copy is relied on.
     settled_at: MonoTime,
 }
@@ -176,6 +184,7 @@ impl Planner {
         if std::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
             self.unneeded_since.clear();
         }
+
         if std::mem::replace(&mut self.was_disabled, policy.mode == Mode::Disabled) {
             self.settled_at = now.mono.after(policy.upload_timeout);
         }
@@ -189,6 +198,7 @@ impl Planner {
                 now.mono,
             );
         }
+
         let lost_epochs = lost_epochs(log, segments);
         if !lost_epochs.is_empty() {
             return Plan { lost_epochs: (lost_epochs, log.lineage.first()), ..Plan::default() };
@@ -203,6 +213,9 @@ impl Planner {
             }))
         };
         let mut plan = self.plan_deletions(segments, delay, policy, now.mono);
+        let first = segments.iter().find(|it| it.is_finished()).map(|it| it.offsets.start);
+        plan.earlier_start = first.filter(|first| *first < log.log_start);
+
         let copied_to = segments.covered_to(log.local_start, &log.lineage, Offset(u64::MAX));
         let last_epoch = copied_to.0.checked_sub(1).and_then(|it| log.lineage.epoch_at(Offset(it)));
         if self.settled_at <= now.mono {
@@ -253,7 +266,8 @@ impl Planner {
         for segment in segments.iter() {
             plan.stats.segments += 1;
             plan.stats.bytes += if segment.is_finished() { segment.bytes.into() } else { 0 };
-            let Some(delay) = delay(segment) else { continue };
+            let is_held = policy.holds_segments && segment.state < SegmentState::DeleteStarted;
+            let Some(delay) = delay(segment).filter(|_| !is_held) else { continue };
             plan.stats.delete_lag_segments += 1;
             plan.stats.delete_lag_bytes += u64::from(segment.bytes);
             let since = known.get(&segment.id).copied().unwrap_or(now);

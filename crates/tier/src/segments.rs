@@ -24,6 +24,7 @@ pub struct PartitionSegments {
     /// Deleted copies that overlap a remaining segment, by start offset and id. They may show that an unclean election
     /// has discarded its records.
     overlapping_deleted: BTreeMap<(Offset, Uuid), RemoteSegment>,
+    is_partition_deleted: bool,
     version: u64,
 }
 
@@ -48,6 +49,8 @@ impl PartitionSegments {
     /// Applies an event, and returns whether it changed anything. As in Kafka, a repeated or outdated event is dropped.
     pub fn apply(&mut self, event: Event) -> bool {
         match event {
+            Event::PartitionDeleted if self.is_partition_deleted => return false,
+            Event::PartitionDeleted => self.is_partition_deleted = true,
             Event::CopyStarted(segment) => {
                 let start = segment.offsets.start;
                 let at = self.segments.partition_point(|it| it.offsets.start <= start);
@@ -123,6 +126,11 @@ impl PartitionSegments {
     /// All segments, ordered by start offset.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &RemoteSegment> {
         self.segments.iter()
+    }
+
+    /// Whether a broker has recorded the deletion of the topic.
+    pub fn is_partition_deleted(&self) -> bool {
+        self.is_partition_deleted
     }
 
     /// Whether there is no segment.

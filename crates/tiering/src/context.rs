@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use crate::metadata::MetadataTopic;
 use crate::service::RemoteStore;
 use crate::store::{MeteredStore, Throttle};
+use crate::store_check::StoreCheck;
 
 /// A dead store fails the same way for every partition, so each kind of problem is logged at most this often.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -25,12 +26,14 @@ pub(crate) struct Context {
     /// Weak, because the partitions refer to this context.
     pub(crate) partitions: Weak<Partitions>,
     pub(crate) controller: Forwarder,
+    pub(crate) started: MonoTime,
     pub(crate) runtime: Handle,
     /// Runs copies and downloads at a lower priority, so nothing there may lock a partition or the cache. A copy locks
     /// the catalog only for a lookup.
     pub(crate) transfers: Handle,
     pub(crate) layout: Layout,
     pub(crate) store: MeteredStore,
+    pub(crate) store_check: StoreCheck,
     pub(crate) metadata: MetadataTopic,
     pub(crate) reader: RemoteReader,
     pub(crate) fetch_throttle: Arc<Throttle>,
@@ -69,8 +72,10 @@ impl Context {
             fetch_throttle: Arc::new(Throttle::new(node.clock)),
             config: Mutex::new((Arc::new(config), Weak::new())),
             warnings: Mutex::default(),
+            store_check: StoreCheck::default(),
             copy_threads: RwLock::default(),
             is_stopped: RwLock::default(),
+            started: node.clock.now(),
             node,
             controller,
             runtime,

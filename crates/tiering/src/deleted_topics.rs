@@ -1,18 +1,70 @@
 //! Finds the remote segments of deleted topics. The leader of their partition of `__remote_log_metadata` deletes them,
 //! so nothing leaks if the topic's own brokers are down or gone. Kafka does not do that, so if the segments still exist
 //! after a longer delay, any broker deletes them.
+//!
+//! A topic is also unknown after the metadata has been recovered from an older copy. So its segments are deleted only
+//! once a broker has found the deletion in its metadata log, and has recorded it in `__remote_log_metadata`.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_codec::Str;
 use ottla_protocol::DescribeQuorumRequest;
 use ottla_protocol::describe_quorum_request::{PartitionData, TopicData};
-use ottla_tier::TopicIdPartition;
-use ottla_types::{ErrorCode, Offset};
+use ottla_tier::{Event, MetadataLog, TopicIdPartition};
+use ottla_types::{ErrorCode, Offset, TopicId};
 
 use crate::context::Context;
 
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Finds the topics that a range of the metadata log removes. It may block.
+pub type FindRemovedTopics =
+    Arc<dyn Fn(Range<Offset>) -> std::io::Result<Vec<TopicId>> + Send + Sync>;
+
+pub(crate) async fn record_deletions(context: Arc<Context>, find: FindRemovedTopics) {
+    let mut removed = BTreeSet::new();
+    let mut searched_to = Offset::ZERO;
+
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let is_unmarked =
+            |it: &TopicIdPartition| !context.metadata.segments(it.id()).is_partition_deleted();
+        let unknown = find_deleted_partitions(&context);
+        let Some(first) = unknown.iter().find(|it| is_unmarked(it)) else { continue };
+
+        let end = context.node.image.load().end();
+        let find = find.clone();
+        let found = tokio::task::spawn_blocking(move || find(searched_to..end)).await;
+        match found.unwrap_or_else(|error| Err(error.into())) {
+            Ok(found) => {
+                removed.extend(found);
+                searched_to = end;
+            }
+            Err(error) => {
+                context.warn("failed to read the metadata log; will retry", first, &error)
+            }
+        }
+
+        for partition in &unknown {
+            if removed.contains(&partition.topic_id)
+                && is_unmarked(partition)
+                && let Err(error) =
+                    context.metadata.commit(partition, &[Event::PartitionDeleted]).await
+            {
+                context.warn(
+                    "failed to record the deletion of a topic; will retry",
+                    partition,
+                    &error,
+                );
+            }
+        }
+    }
+}
 
 /// The partitions with remote segments whose topic this broker does not know.
 pub(crate) fn find_deleted_partitions(context: &Context) -> Vec<TopicIdPartition> {

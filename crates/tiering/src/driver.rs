@@ -13,6 +13,7 @@ use ottla_types::{LeaderEpoch, MonoTime, WallTime};
 use crate::context::Context;
 use crate::deleted_topics::find_deleted_partitions;
 use crate::gauges::{Gauges, PartitionReport};
+use crate::hold::Hold;
 use crate::imports::Importer;
 use crate::jobs::{JobKind, JobRunner, JobSlot, Outcome};
 use crate::outage::Outage;
@@ -55,6 +56,7 @@ struct Tracked {
     planning_time: Duration,
     leader_epoch: Option<LeaderEpoch>,
     is_disabled: bool,
+    hold: Hold,
     scrub_at: MonoTime,
     copy: JobSlot,
     deletion: JobSlot,
@@ -77,6 +79,7 @@ impl Tracked {
             planning_time: Duration::ZERO,
             leader_epoch: None,
             is_disabled: false,
+            hold: Hold::default(),
             scrub_at: MonoTime::ZERO,
             copy: JobSlot::default(),
             deletion: JobSlot::default(),
@@ -153,6 +156,7 @@ impl Tracked {
         }
         (policy.upload_timeout, policy.discard_delay) = (config.upload_timeout, DISCARD_DELAY);
         let segments = context.metadata.segments(id);
+        self.hold.restrict(&mut policy, context, &self.name, &segments);
         let inputs = Some((fingerprint, segments.version(), policy));
         if inputs == self.inputs && now.mono < self.replan_at {
             return false;
@@ -217,7 +221,8 @@ impl Tracked {
 /// The jobs of one kind.
 #[derive(Default)]
 struct JobQueue {
-    ready: std::collections::BTreeSet<(WallTime, PartitionId)>,
+    /// Ordered by the last failure of the topic and of the partition, so that failing copies starve no others.
+    ready: std::collections::BTreeSet<([Option<MonoTime>; 2], WallTime, PartitionId)>,
     running: u32,
 }
 
@@ -273,6 +278,7 @@ impl Driver {
         self.context.reload_config();
         self.context.reader.expire(self.context.node.clock.now());
         self.find_partitions();
+        self.outage.retain_topics(|id| self.context.node.image.load().topic_by_id(id).is_some());
         self.queues.values_mut().for_each(|queue| queue.ready.clear());
         let ids: Vec<_> = self.tracked.keys().copied().collect();
         ids.into_iter().for_each(|id| self.replan(id));
@@ -323,7 +329,12 @@ impl Driver {
         }
         let now = self.context.node.clock.now();
         for (kind, queue) in &mut self.queues {
-            queue.ready.extend(tracked.priority(*kind, now).map(|it| (it, id)));
+            let failures = match kind {
+                JobKind::Copy => [self.outage.failed_at(id.0), tracked.copy.retry_time()],
+                JobKind::Deletion => [None, tracked.deletion.retry_time()],
+                JobKind::Import => [None, tracked.import.retry_time()],
+            };
+            queue.ready.extend(tracked.priority(*kind, now).map(|it| (failures, it, id)));
         }
     }
 
@@ -344,7 +355,7 @@ impl Driver {
             self.replicas.directories.write_checkpoints_soon();
         }
         if kind == JobKind::Copy {
-            self.outage.record(outcome, now, self.context.config().retry_backoff.1);
+            self.outage.record(id.0, outcome, now, self.context.config().retry_backoff.1);
         }
         // No later segment is copied until the scrubber has repaired this one.
         if let Some(replica) = tracked.replica.clone().filter(|_| outcome == Outcome::Unreadable)
@@ -360,15 +371,20 @@ impl Driver {
         let (config, now, may_run) =
             (self.context.config(), self.context.node.clock.now(), self.may_run_jobs());
         let limit = match kind {
-            JobKind::Copy => self.outage.copies_max(config.copies_max, now),
+            JobKind::Copy => config.copies_max,
             JobKind::Deletion => config.deletions_max,
             JobKind::Import => IMPORTS_MAX,
         };
         let queue = self.queues.entry(kind).or_default();
         while may_run
             && queue.running < limit
-            && let Some((_, id)) = queue.ready.pop_first()
+            && let Some((.., id)) = queue.ready.pop_first()
         {
+            // The next tick queues it again.
+            if kind == JobKind::Copy && self.outage.copies_max(id.0, limit, now) <= queue.running {
+                continue;
+            }
+
             let Some(tracked) = self.tracked.get_mut(&id) else { continue };
             // The plan may be a tick old, and tiered storage may have been enabled again since.
             if tracked.replan(&self.context) {

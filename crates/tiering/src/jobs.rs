@@ -64,6 +64,11 @@ impl JobSlot {
         !self.is_running && self.retry_at <= now
     }
 
+    /// The end of the backoff, if the last job has failed.
+    pub(crate) fn retry_time(&self) -> Option<MonoTime> {
+        (0 < self.failures).then_some(self.retry_at)
+    }
+
     pub(crate) fn cancel(&mut self) {
         self.cancel = None;
     }
@@ -143,7 +148,12 @@ impl JobRunner {
         let copy = slot.start(report, async move {
             context.mark(&table::REMOTE_COPY_REQUESTS, &partition, 1);
             let id = std::iter::repeat_with(ottla_sys::random_bytes).find_map(Uuid::from_random).unwrap_or_default();
-            let copied = copy_segment(job, (&partition, id), &context.layout, &context.store, &context.metadata).await;
+            let copied = match context.store_check.run(&context, &partition).await {
+                Ok(()) => copy_segment(job, (&partition, id), &context.layout, &context.store, &context.metadata).await,
+                Err(error) => Err(JobError::Store(error)),
+            };
+            context.store_check.record_copy(copied.is_ok());
+
             match &copied {
                 Ok(RemoteSegment { offsets, bytes, .. }) => {
                     context.mark(&table::REMOTE_COPY_BYTES, &partition, (*bytes).into());

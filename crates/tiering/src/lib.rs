@@ -6,6 +6,7 @@ mod context;
 mod deleted_topics;
 mod driver;
 mod gauges;
+mod hold;
 mod imports;
 mod jobs;
 mod metadata;
@@ -13,5 +14,8 @@ mod outage;
 mod reads;
 mod service;
 mod store;
+mod store_check;
 
+pub use deleted_topics::FindRemovedTopics;
+pub use ottla_tier::METADATA_TOPIC;
 pub use service::{OpenError, RemoteStore, TieredStorage};

@@ -155,6 +155,22 @@ impl RemoteStorage for RemoteReads {
         self.finish(&log.partition, &table::REMOTE_FETCH_ERRORS, found)
     }
 
+    fn find_max_timestamp(
+        &self,
+        log: &LogView,
+        floor: Timestamp,
+    ) -> Poll<Result<Option<TimestampedOffset>, ErrorCode>> {
+        let context = &*self.context;
+        let segments = context.metadata.segments(log.partition.id());
+        let found = context.reader.find_max_timestamp(
+            RemoteLog::new(log, &segments),
+            floor,
+            context.node.clock.now(),
+        );
+
+        self.finish(&log.partition, &table::REMOTE_FETCH_ERRORS, found)
+    }
+
     fn copied_to(&self, log: &LogView) -> Result<Option<Offset>, ErrorCode> {
         self.require_current_catalog(log)?;
         Ok(RemoteLog::new(log, &self.context.metadata.segments(log.partition.id())).copied_to())

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
 use crate::context::Context;
+use crate::deleted_topics::FindRemovedTopics;
 use crate::driver::{Driver, Message};
 
 /// The maximum number of threads for TLS, request signing, decompression and checksums. Copies have their own.
@@ -74,6 +75,7 @@ impl TieredStorage {
         store: RemoteStore,
         replicas: &Arc<ReplicaManager>,
         forwarder: &Forwarder,
+        find_removed_topics: FindRemovedTopics,
     ) -> std::io::Result<Self> {
         tracing::info!(store = ?store.bucket, "tiered storage is enabled");
         let threads = std::thread::available_parallelism()
@@ -89,7 +91,11 @@ impl TieredStorage {
             "remote log metadata",
             crate::metadata::consume(context.clone()),
         ));
-        runtime.spawn(crate::backup::run(context.clone()));
+        runtime.spawn(essential::task("backup", crate::backup::run(context.clone())));
+        runtime.spawn(essential::task(
+            "topic deletions",
+            crate::deleted_topics::record_deletions(context.clone(), find_removed_topics),
+        ));
         let (sender, receiver) = mpsc::channel();
         let driver = Driver::new(context.clone(), replicas.clone(), sender.clone());
         let driver =

@@ -86,8 +86,6 @@ pub(super) fn assemble(
     let forwarder = Forwarder::new(node.clone(), controllers.clone());
     let coordinators =
         Arc::new(Coordinators::start(&replicas, &forwarder.with_own_connection("coordinators")));
-    let tiering =
-        remote_store.map(|store| TieredStorage::start(store, &replicas, &forwarder)).transpose()?;
     let quotas = Arc::new(Quotas::default());
     let connections = LimitsHandle::new(listeners, connection_limits(&config, &quotas));
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(usize::MAX);
@@ -96,6 +94,13 @@ pub(super) fn assemble(
         let _entered = control_plane.enter();
         start_quorum(&node, &controllers, metadata, publisher)?
     };
+    let metadata_log = quorum.clone();
+    let find_removed_topics = Arc::new(move |offsets| {
+        metadata_log.find_removed_topics(offsets).map_err(std::io::Error::other)
+    });
+    let tiering = remote_store
+        .map(|store| TieredStorage::start(store, &replicas, &forwarder, find_removed_topics))
+        .transpose()?;
     let requests = RequestStats::new(&node.metrics, Arc::default(), request_memory(&config));
     let (for_quotas, for_sessions) = (quotas.clone(), sessions.clone());
     let metrics_source =

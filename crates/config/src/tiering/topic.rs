@@ -52,6 +52,11 @@ impl TopicTieringConfig {
         is_true(overrides, ENABLE)
     }
 
+    /// Whether a topic's overrides allow the deletion of its remote segments once tiered storage is disabled.
+    pub fn deletes_on_disable(overrides: &RawConfigs) -> bool {
+        is_true(overrides, "remote.log.delete.on.disable")
+    }
+
     /// Combines a topic's overrides with the broker's defaults; `None` if the topic is not tiered.
     pub fn resolve(broker: &RawConfigs, overrides: &RawConfigs) -> Option<Self> {
         let texts =
@@ -166,9 +171,7 @@ pub(crate) fn validate_tiered_topic(
 /// # Errors
 /// Fails if tiered storage is disabled without `remote.log.delete.on.disable=true`.
 pub fn validate_tiering_change(old: &RawConfigs, new: &RawConfigs) -> Result<(), ConfigError> {
-    if is_true(old, ENABLE)
-        && !is_true(new, ENABLE)
-        && !is_true(new, "remote.log.delete.on.disable")
+    if is_true(old, ENABLE) && !is_true(new, ENABLE) && !TopicTieringConfig::deletes_on_disable(new)
     {
         return Err(ConfigError::rule_violation(
             "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote \

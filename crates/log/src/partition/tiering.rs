@@ -46,11 +46,13 @@ pub(super) struct Tiering {
     retention: LocalRetention,
     /// All local records before this offset have a remote copy.
     copied_to: Offset,
+    /// The requested log start offset before tiering was enabled, and the one that this raised it to.
+    raised_start: Option<(Offset, Offset)>,
 }
 
 impl Tiering {
     pub(super) fn new(retention: LocalRetention) -> Box<Self> {
-        Box::new(Self { retention, copied_to: Offset::ZERO })
+        Box::new(Self { retention, copied_to: Offset::ZERO, raised_start: None })
     }
 }
 
@@ -69,10 +71,34 @@ impl<S: Storage> PartitionLog<S> {
             (Some(tiering), Some(retention)) => tiering.retention = retention,
             (_, retention) => {
                 self.tiering = retention.map(Tiering::new);
+                if let Some(tiering) = &mut self.tiering {
+                    tiering.raised_start = Some((self.requested_start, self.log_start));
+                }
+
                 self.requested_start = self.log_start;
                 self.epochs.truncate_from_start(self.log_start);
             }
         }
+    }
+
+    /// Lowers the log start offset of a tiered log, whose earlier records turn out to be in remote storage. The caller
+    /// must [restore](Self::prepend_leader_epochs) their leader epochs.
+    pub fn lower_log_start_offset(&mut self, start: Offset) {
+        if self.is_tiered() {
+            self.requested_start = self.requested_start.min(start);
+        }
+    }
+
+    /// Takes back the records from `remote_start` on that enabling tiering has skipped, although they were never deleted:
+    /// the log had been tiered before, and was recovered without that config. Returns whether there were any.
+    pub fn restore_start_before_tiering(&mut self, remote_start: Offset) -> bool {
+        let current = self.requested_start;
+        let raised = self.tiering.as_mut().and_then(|it| it.raised_start.take());
+        if let Some((before, _)) = raised.filter(|(_, after)| *after == current) {
+            self.lower_log_start_offset(before.max(remote_start));
+        }
+
+        self.requested_start < current
     }
 
     pub(super) fn local_retention(&self) -> Option<LocalRetention> {
@@ -139,7 +165,7 @@ impl<S: Storage> PartitionLog<S> {
         high_watermark: Offset,
     ) -> Result<Option<DeletedFiles<S>>, LogError> {
         self.reject_if_failed()?;
-        let Some(&Tiering { retention, copied_to }) = self.tiering.as_deref() else {
+        let Some(&Tiering { retention, copied_to, .. }) = self.tiering.as_deref() else {
             return Ok(None);
         };
         let (base, bytes) = (self.segments[0].base(), self.segments[0].size());
@@ -195,6 +221,16 @@ impl<S: Storage> PartitionLog<S> {
         {
             return Ok(Some(ExpiryReason::Age));
         }
+
+        // A producer's clock must not keep copied segments on the disk (KAFKA-20609).
+        let future = now.as_millis().saturating_add(1);
+        if !local.is_copy_disabled
+            && age_max.is_some_and(|age| first.modified() < now.minus(age))
+            && future <= first.largest_timestamp(&self.location, future, interval)?
+        {
+            return Ok(Some(ExpiryReason::Age));
+        }
+
         let is_excess = |limit| limit < size && limit <= size - first.size();
         Ok(bytes_max.is_some_and(is_excess).then_some(ExpiryReason::Size))
     }

@@ -29,6 +29,7 @@ mod bootstrap;
 mod copy;
 mod log;
 mod observer_log;
+mod removed_topics;
 mod replace;
 mod retention;
 mod role;

@@ -18,7 +18,7 @@ use super::assignments::original_directory_id;
 use super::data_dir::{FoundLog, to_open_error};
 use super::find_logs::LogOnDisk;
 use super::offline::{OfflinePartition, OfflineReason};
-use crate::config::{PartitionConfigCache, is_internal, lacks_tiered_storage, to_replication};
+use crate::config::{PartitionConfigCache, lacks_tiered_storage, may_use_reserve, to_replication};
 use crate::partition::{Partition, PartitionConfig};
 use crate::partitions::PartitionId;
 use crate::progress::Progress;
@@ -346,7 +346,7 @@ impl<S: Storage> LogDirectories<S> {
         let dir = self.dirs.get(dir_index).ok_or_else(no_online_directory_error)?;
         let opened = dir.if_online().ok_or_else(no_online_directory_error)?;
         self.finish_deletions_of(name).map_err(to_open_error)?;
-        if !is_internal(&name.topic) && !dir.handle.admits_records() {
+        if !may_use_reserve(&name.topic) && !dir.handle.admits_records() {
             let source = io::ErrorKind::StorageFull.into();
             return Err(OpenError::Disk { path: opened.path().to_owned(), source });
         }
@@ -365,7 +365,7 @@ impl<S: Storage> LogDirectories<S> {
             )
         };
         let create = || dir.handle.running_syncs().track(create);
-        let create = || match is_internal(&name.topic) {
+        let create = || match may_use_reserve(&name.topic) {
             true => dir.handle.with_reserve(Priority::InternalTopic, create),
             false => create(),
         };

@@ -124,7 +124,11 @@ impl<S: Storage> Partition<S> {
             }
             Ok((prepared.with_admission(admission), acks))
         });
-        self.append(prepared.collect(), SpacePolicy::Free, now)
+
+        // Brokers write this topic with Produce requests.
+        let is_tier_metadata = self.topic().as_str() == ottla_tier::METADATA_TOPIC;
+        let space = if is_tier_metadata { SpacePolicy::Reserved } else { SpacePolicy::Free };
+        self.append(prepared.collect(), space, now)
     }
 
     /// Checks whether the batch may be appended or must first be verified with the transaction coordinator; see

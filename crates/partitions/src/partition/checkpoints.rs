@@ -41,8 +41,10 @@ impl<S: Storage> Partition<S> {
             Checkpoint::HighWatermarks => replica.high_watermark().min(replica.durable_to()),
             Checkpoint::CleanerOffsets => self.cleaned_offset()?,
         };
-        let offset =
-            state.truncating_to.map_or(offset, |limits| offset.min(limits.for_checkpoint(which)));
+        let offset = state
+            .truncating_to
+            .as_ref()
+            .map_or(offset, |limits| offset.min(limits.for_checkpoint(which)));
         (which != Checkpoint::LogStarts || Offset::ZERO < offset).then_some(offset)
     }
 
@@ -53,11 +55,13 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));
         let mut limits = CheckpointLimits { end: to, guaranteed_end: base.unwrap_or_default() };
-        if let Some(CheckpointLimits { end, guaranteed_end }) = state.truncating_to {
+        if let Some(CheckpointLimits { end, guaranteed_end }) =
+            state.truncating_to.as_deref().copied()
+        {
             limits.end = limits.end.min(end);
             limits.guaranteed_end = limits.guaranteed_end.min(guaranteed_end);
         }
-        state.truncating_to = Some(limits);
+        state.truncating_to = Some(Box::new(limits));
         if let Some(replica) = &mut state.replica {
             replica.begin_truncation();
         }

@@ -60,6 +60,8 @@ impl<S: Storage> Partition<S> {
         self.config.store(config.clone());
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else { return };
         replica.log_mut().set_tiering(config.tiering.map(|it| it.local));
+        // Followers must learn if that has moved the log start offset.
+        waiting.replicas.mark_changed();
         let changes = replica.set_settings(config.commit_settings(), config.log.clone());
         self.notify_waiters(waiting, &changes);
         let due = replica.must_sync_immediately();

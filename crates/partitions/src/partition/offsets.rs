@@ -91,10 +91,17 @@ impl<S: Storage> Partition<S> {
             OffsetSpec::Timestamp(time) => log.offset_for_timestamp(Timestamp(time)),
         };
         let mut found = found.map_err(|error| self.handle_read_error(&error))?;
-        if let (OffsetSpec::Timestamp(time), true) = (spec, start < local_start) {
+        if start < local_start {
             let (storage, log) = state.remote()?;
             drop(state);
-            found = ready!(storage.find_timestamp(&log, Timestamp(time)))?.or(found);
+
+            let remote = match spec {
+                OffsetSpec::Timestamp(time) => storage.find_timestamp(&log, Timestamp(time)),
+                _ => {
+                    storage.find_max_timestamp(&log, found.map_or(Timestamp(0), |it| it.timestamp))
+                }
+            };
+            found = ready!(remote)?.or(found);
         }
         if high_watermark_unknown && found.is_none_or(|found| upper <= found.offset) {
             return Poll::Ready(Err(ErrorCode::OffsetNotAvailable));

@@ -17,7 +17,7 @@ use ottla_replica::{
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
 
 use super::{FollowError, LeaderFetchResponse, Partition, PartitionInner};
-use crate::config::is_internal;
+use crate::config::may_use_reserve;
 use crate::purgatory::{Purgatory, RequestWaiter};
 use crate::throttles::QuotaSide;
 
@@ -140,8 +140,8 @@ impl<S: Storage> Partition<S> {
     }
 
     fn is_followed_since(&self, time: MonoTime) -> Option<bool> {
-        let state = self.lock_for_read().ok()?;
-        // Incremental fetches would skip an idle partition.
+        let mut state = self.lock_for_read().ok()?;
+        state.forced_follower_reads = u8::MAX;
         state.waiting.replicas.mark_changed();
 
         let replica = state.replica.as_ref()?;
@@ -218,7 +218,7 @@ impl<S: Storage> Partition<S> {
         mut fetched: LeaderFetchResponse,
         now: WallTime,
     ) -> Result<bool, FollowError> {
-        let internal = is_internal(self.topic());
+        let internal = may_use_reserve(self.topic());
         let full = !fetched.records.is_empty() && !self.admits_records(internal);
         if full {
             fetched.records.clear();

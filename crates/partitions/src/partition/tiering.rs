@@ -32,6 +32,13 @@ pub trait RemoteStorage: Debug + Send + Sync {
         target: Timestamp,
     ) -> Poll<Result<Option<TimestampedOffset>, ErrorCode>>;
 
+    /// See [`RemoteReader::find_max_timestamp`](ottla_tier::RemoteReader::find_max_timestamp).
+    fn find_max_timestamp(
+        &self,
+        log: &LogView,
+        floor: Timestamp,
+    ) -> Poll<Result<Option<TimestampedOffset>, ErrorCode>>;
+
     /// The offset after the last one that has been copied; `None` if the log has no remote segment.
     fn copied_to(&self, log: &LogView) -> Result<Option<Offset>, ErrorCode>;
 

@@ -105,6 +105,10 @@ impl<S: Storage> Replica<S> {
         if let Role::Follower { lag, .. } = &mut self.role {
             *lag = Some(high_watermark.unwrap_or_default().0.saturating_sub(end.0));
         }
+        if let Some(leader_start) = log_start {
+            self.leader_log_start = leader_start;
+            self.log.lower_log_start_offset(leader_start);
+        }
         let log_start = match log_start.filter(|leader_start| start < *leader_start) {
             Some(leader_start) => self.delete_records(leader_start.min(self.high_watermark)),
             None => Ok(start),

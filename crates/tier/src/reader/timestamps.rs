@@ -49,6 +49,27 @@ impl RemoteReader {
         found
     }
 
+    /// The first record with the largest timestamp before the local log start offset, if that is at least `floor`.
+    pub fn find_max_timestamp(&self, log: RemoteLog<'_>, floor: Timestamp, now: MonoTime) -> Found {
+        let mut maxima = Vec::new();
+        let mut from = log.view.log_start;
+        while from < log.view.local_start {
+            let extent = log.locate(from)?;
+            maxima.push(extent.segment.max_timestamp);
+            from = extent.offsets.end;
+        }
+
+        // A segment's largest timestamp may belong to a record that is not part of the log.
+        maxima.sort_unstable();
+        for target in maxima.into_iter().rev().take_while(|it| floor <= *it) {
+            if let Some(found) = ready!(self.find_timestamp(log, target, now))? {
+                return Poll::Ready(Ok(Some(found)));
+            }
+        }
+
+        Poll::Ready(Ok(None))
+    }
+
     /// Advances `from` past the records that do not match.
     fn search(
         &self,

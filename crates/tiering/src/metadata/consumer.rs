@@ -85,9 +85,36 @@ fn track_topic(context: &Context, topic: Option<&TopicImage>) {
             );
         }
         *consumed = Consumed { topic: id, ..Consumed::default() };
+        topic.into_iter().for_each(|topic| warn_about_replication_factor(context, topic));
     }
     for index in topic.into_iter().flat_map(|it| it.partitions.keys()) {
         consumed.positions.entry(*index).or_default();
+    }
+}
+
+/// A client may have created the topic.
+fn warn_about_replication_factor(context: &Context, topic: &TopicImage) {
+    let configured = context.config().metadata_topic.replication_factor;
+    let replicas = topic.partitions.values().map(|it| it.replicas.len()).min().unwrap_or_default();
+
+    if usize::try_from(configured).is_ok_and(|configured| replicas < configured) {
+        tracing::warn!(
+            replicas,
+            configured,
+            "{METADATA_TOPIC} has fewer replicas than configured; add some with `ottla partition move`"
+        );
+    }
+}
+
+/// Kafka can keep the topic in another cluster. The key is no error, because Strimzi sets it to the cluster itself.
+fn warn_about_other_index(context: &Context) {
+    let names_cluster = |key: &&String| {
+        key.contains(".remote.log.metadata.") && key.ends_with(".bootstrap.servers")
+    };
+    if let Some(key) = context.node.layers.load().texts().keys().find(names_cluster) {
+        tracing::warn!(
+            "created an empty {METADATA_TOPIC}; if {key} names another cluster, the segments in its index cannot be read"
+        );
     }
 }
 
@@ -128,7 +155,11 @@ async fn create_topic(context: &Context) -> Result<(), Error> {
     let result = response.topics.first().ok_or("the controller's response is empty")?;
     let message = result.error_message.as_deref().unwrap_or_default();
     match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
+        ErrorCode::None => {
+warn_about_other_index(context);
+Ok(())
+}
+ErrorCode::TopicAlreadyExists => Ok(()),
         ErrorCode::InvalidReplicationFactor => Err(format!(
             "{message} Start more brokers, or lower rlmm.config.remote.log.metadata.topic.replication.factor"
         ).into()),
