@@ -4,9 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
 use object_store::local::LocalFileSystem;
-use object_store::{Attribute, Attributes, GetOptions, GetResult, GetResultPayload, PutOptions};
+use object_store::{
+    Attribute, Attributes, GetOptions, GetResult, GetResultPayload, ObjectMeta, PutOptions,
+};
 use ottla_config::BucketConfig;
 use ottla_tier::{ObjectStore, StoreError};
 
@@ -95,7 +98,10 @@ impl Bucket {
         self.check_directory().await?;
         // The library lists only whole directories.
         let directory = prefix.rsplit_once('/').map(|(path, _)| parse_key(path)).transpose()?;
-        let mut objects = self.store.list(directory.as_ref());
+        let mut objects = match directory {
+            None if self.directory.is_some() => self.list_file_system_root().await?,
+            directory => self.store.list(directory.as_ref()),
+        };
         while let Some(object) = objects.next().await {
             let key = String::from(object.map_err(|error| to_failure(&error))?.location);
             if key.starts_with(prefix) {
@@ -103,6 +109,17 @@ impl Bucket {
             }
         }
         Ok(())
+    }
+
+    /// Lists everything except `lost+found`, which only root may read.
+    async fn list_file_system_root(
+        &self,
+    ) -> Result<BoxStream<'_, object_store::Result<ObjectMeta>>, StoreError> {
+        let top = self.store.list_with_delimiter(None).await.map_err(|error| to_failure(&error))?;
+        let directories = top.common_prefixes.into_iter().filter(|it| it.as_ref() != "lost+found");
+        let nested = stream::iter(directories).flat_map(|it| self.store.list(Some(&it)));
+
+        Ok(stream::iter(top.objects).map(Ok).chain(nested).boxed())
     }
 
     /// Writes an object that is already in memory.

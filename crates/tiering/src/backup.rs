@@ -20,6 +20,9 @@ use crate::context::Context;
 /// The longest delay until a change of a topic or an ACL is saved.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The default of `retention.ms`.
+const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) async fn run(context: Arc<Context>) {
@@ -175,6 +178,14 @@ fn describe_topic(
     if !TopicTieringConfig::is_enabled(&saved.configs) {
         return saved;
     }
+
+    // Broker configs are not restored, and a shorter default retention would expire the records at once.
+    let inherited = context.node.config.load().topic_defaults.retention_age;
+    if inherited.is_none_or(|age| DEFAULT_RETENTION < age) {
+        let millis = inherited.map_or_else(|| "-1".to_owned(), |age| age.as_millis().to_string());
+        saved.configs.entry("retention.ms".to_owned()).or_insert(millis);
+    }
+
     let own = format!("{}{}-{}", context.layout.key_prefix, topic.name, topic.id);
     let stored = stored.filter(|it| it.id == saved.id && !it.directories.is_empty());
     saved.log_starts = stored.map(|it| it.log_starts.clone()).unwrap_or_default();

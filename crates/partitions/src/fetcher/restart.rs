@@ -20,6 +20,9 @@ use super::{FetcherTask, topic_name};
 use crate::directories::Truncation;
 use crate::partition::Partition;
 
+/// A failure is forgotten before the next attempt, so a lost object would always seem to be pending.
+const DOWNLOADS_MAX: usize = 3;
+
 impl<S: Storage> FetcherTask<S> {
     /// `remote` are the offsets that the leader has only in remote storage. Returns `None` if the restart is not
     /// possible yet.
@@ -40,6 +43,7 @@ impl<S: Storage> FetcherTask<S> {
             }
             return Ok(None);
         };
+        let mut pending = 0;
         let mut epoch_ends = BTreeMap::new();
         for segment in candidates {
             let Some(last) = segment.last_epoch() else { continue };
@@ -49,9 +53,15 @@ impl<S: Storage> FetcherTask<S> {
             };
             epoch_ends.insert(last, end);
             if end.is_some_and(|(epoch, end)| segment.is_within(epoch, end)) {
-                // The storage logs and counts a failed download.
-                let Poll::Ready(Ok(state)) = storage.restart_state(&log.partition, &segment) else {
-                    return Ok(None);
+                let state = match storage.restart_state(&log.partition, &segment) {
+                    Poll::Ready(Ok(state)) => state,
+                    // The storage logs and counts a failed download.
+                    Poll::Ready(Err(_)) => continue,
+                    Poll::Pending if pending + 1 == DOWNLOADS_MAX => return Ok(None),
+                    Poll::Pending => {
+                        pending += 1;
+                        continue;
+                    }
                 };
                 tracing::info!(partition = %name, offset = %state.offset(), "restarting the log after a remote segment");
                 return Ok(Some(Truncation::RestartAfterRemote {
@@ -60,7 +70,11 @@ impl<S: Storage> FetcherTask<S> {
                 }));
             }
         }
-        tracing::warn!(partition = %name, leader = %self.leader, local_log_start = %remote.end, "cannot replicate yet: no remote segment reaches the leader's local log");
+        if 0 < pending {
+            return Ok(None);
+        }
+
+        tracing::warn!(partition = %name, leader = %self.leader, local_log_start = %remote.end, "cannot replicate yet: no readable remote segment reaches the leader's local log");
         Ok(None)
     }
 
