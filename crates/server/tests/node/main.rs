@@ -25,6 +25,7 @@ mod directories;
 mod doctor;
 mod environment;
 mod failover;
+mod feature_pairs;
 mod format;
 mod full_disk;
 mod http;

@@ -1,0 +1,138 @@
+//! Replication with compaction, reassignment, corruption and crash detection.
+
+use std::os::unix::fs::FileExt as _;
+
+use anyhow::{Result, ensure};
+use ottla_testkit::{Signal, wait_until};
+
+use super::{
+    TIMEOUT, consume, options, ottla, start_brokers, start_cluster, wait_for_log, wait_for_state,
+};
+use crate::brokers::{start_all, start_controllers};
+use crate::support::{create_assigned_topic, run_kafka_tool, run_line, running_node};
+
+#[test]
+fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let configs =
+        "cleanup.policy=compact delete.retention.ms=1 segment.ms=1 min.cleanable.dirty.ratio=0";
+    create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", configs)?;
+    ottla(&brokers[0], "produce t -k deleted", "old\n")?;
+
+    brokers[1].stop()?;
+    ottla(&brokers[0], "produce t -k deleted --null", "\n")?;
+    for pass in 1..=4 {
+        ottla(&brokers[0], "produce t -k other", "new\n")?;
+        wait_for_log(&mut brokers[0], "compacted", pass)?;
+    }
+
+    brokers[1].restart()?;
+    wait_for_state(&brokers[0], "Isr: 11,12")?;
+    brokers[0].stop()?;
+    wait_for_state(&brokers[1], "Leader: 12")?;
+
+    let values = consume(&brokers[1], "t")?;
+    let last = values.lines().rfind(|it| *it != "new");
+    ensure!(values.contains("new") && last != Some("old"), "{values:?}");
+    Ok(())
+}
+
+#[test]
+fn recovery_point_passes_closed_segments_without_fsync() -> Result<()> {
+    let node = running_node(options("ottla.durability=os"))?;
+    ottla(&node, "topic create t -p 1 -c segment.ms=1", "")?;
+
+    let checkpoint = node.data_dir().join("recovery-point-offset-checkpoint");
+    wait_until("the recovery point to advance", TIMEOUT, || {
+        let text = std::fs::read_to_string(&checkpoint).unwrap_or_default();
+        ottla(&node, "produce t", "a\n").is_ok()
+            && text.lines().any(|it| it.starts_with("t 0 ") && it != "t 0 0")
+    })
+}
+
+#[test]
+fn intact_follower_is_elected_if_the_last_leader_is_corrupt() -> Result<()> {
+    let (mut controller, mut brokers) = start_cluster(2, &options(""))?;
+    create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "min.insync.replicas=2")?;
+    for value in ["a\n", "b\n"] {
+        ottla(&brokers[0], "produce t", value)?;
+    }
+
+    for (fenced, broker) in brokers.iter_mut().rev().enumerate() {
+        broker.kill9()?;
+        wait_for_log(&mut controller, "fencing a", fenced + 1)?;
+    }
+
+    // The journal could restore the byte.
+    let data = brokers[0].data_dir();
+    ottla_log::storage::if_exists(std::fs::remove_dir_all(data.join("ottla-journal")))?;
+    let segment =
+        std::fs::File::options().write(true).open(data.join("t-0/00000000000000000000.log"))?;
+    segment.write_all_at(b"?", 65)?;
+
+    start_all(&mut brokers)?;
+    wait_for_state(&brokers[1], "Leader: 12")?;
+    wait_until("the records", TIMEOUT, || consume(&brokers[1], "t").is_ok_and(|it| it == "a\nb\n"))
+}
+
+#[test]
+fn single_replica_accepts_writes_while_it_moves() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    create_assigned_topic(brokers[0].bootstrap(), "t", "11", "min.insync.replicas=2")?;
+
+    // A file in its place keeps the new replica from being created.
+    std::fs::write(brokers[1].data_dir().join("t-0"), "")?;
+    ottla(&brokers[0], "partition move t --to 12 --no-wait", "")?;
+    wait_for_log(&mut brokers[1], "the partition is offline", 1)?;
+    wait_for_state(&brokers[0], "Replicas: 12,11")?;
+
+    ottla(&brokers[0], "produce t", "a\n")?;
+    ensure!(consume(&brokers[0], "t")? == "a\n");
+    Ok(())
+}
+
+#[test]
+fn disconnected_leader_acknowledges_only_replicated_records() -> Result<()> {
+    let (mut controller, mut brokers) =
+        start_cluster(2, &options("broker.session.timeout.ms=600000"))?;
+    create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "")?;
+    ottla(&brokers[0], "produce t", "a\n")?;
+
+    let leader = brokers[0].bootstrap().to_owned();
+    let produce = "produce t --acks 1 --timeout 2 -X delivery.timeout.ms=3000";
+    let is_acknowledged = || run_line(&leader, produce, "b\n").is_ok_and(|it| it.code == Some(0));
+
+    controller.kill9()?;
+    wait_until("a replicated write", TIMEOUT, is_acknowledged)?;
+
+    brokers[1].kill9()?;
+    ensure!(!is_acknowledged(), "the controller may have elected the follower");
+
+    controller.restart()?;
+    wait_until("a write under the controller's lease", TIMEOUT, is_acknowledged)
+}
+
+#[test]
+fn brokers_that_disconnect_together_are_fenced_only_by_their_sessions() -> Result<()> {
+    let (mut controller, mut brokers) = start_cluster(3, &options(""))?;
+
+    controller.process()?.signal(Signal::STOP)?;
+    for broker in &mut brokers {
+        broker.kill9()?;
+    }
+    controller.process()?.signal(Signal::CONT)?;
+
+    wait_for_log(&mut controller, "sent no heartbeat", 2)
+}
+
+#[test]
+fn automatically_created_topic_has_the_defaults_of_the_controller() -> Result<()> {
+    let controllers =
+        start_controllers(1, &options("default.replication.factor=2 num.partitions=3"))?;
+    let brokers =
+        start_brokers(2, &controllers, &options("default.replication.factor= num.partitions="))?;
+
+    let produce = "--topic t --max-messages 1";
+    run_kafka_tool("kafka-verifiable-producer.sh", brokers[0].bootstrap(), produce)?;
+    wait_for_state(&brokers[0], "PartitionCount: 3\tReplicationFactor: 2")
+}

@@ -1,0 +1,178 @@
+//! Tiered storage with full disks, quorum recovery, restarts and elections.
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{DiskFiller, Node, NodeOptions, SmallDisk, TempDir, is_ci, wait_until};
+
+use super::{
+    TIMEOUT, consume, copy_directory, options, ottla, recover_quorum, start_cluster, wait_for_log,
+    wait_for_state,
+};
+use crate::support::{create_assigned_topic, run_kafka_tool, running_node};
+
+const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
+const ENABLE: &str = "config alter topic t -s remote.storage.enable=true -s local.retention.ms=1";
+
+fn tiering_options(store: &TempDir, settings: &str) -> NodeOptions {
+    let tiering = "remote.log.manager.task.interval.ms=200 remote.log.manager.task.retry.backoff.max.ms=1000 \
+                   ottla.tier.upload.timeout.ms=1000 rlmm.config.remote.log.metadata.topic.num.partitions=1 \
+                   rlmm.config.remote.log.metadata.topic.replication.factor=1";
+
+    options(&format!("{tiering} {settings}"))
+        .with_property("ottla.tier.url", &format!("file://{}", store.path().display()))
+}
+
+fn list_offset(node: &Node, topic: &str, time: &str) -> Option<u64> {
+    let found = run_kafka_tool(
+        "kafka-get-offsets.sh",
+        node.bootstrap(),
+        &format!("--topic {topic} --time {time}"),
+    )
+    .ok()?;
+    found.trim().rsplit(':').next()?.parse().ok()
+}
+
+fn wait_until_remote(node: &Node, topic: &str) -> Result<()> {
+    let is_remote = || {
+        let end = list_offset(node, topic, "latest");
+        end.is_some() && end == list_offset(node, topic, "earliest-local")
+    };
+
+    wait_until("local retention", TIMEOUT, is_remote).with_context(|| node.output_tail())
+}
+
+/// Writes one record, and waits until only the store has it.
+fn write_remote(node: &Node, topic: &str) -> Result<()> {
+    ottla(node, &format!("produce {topic}"), "a\n")?;
+    wait_until_remote(node, topic)
+}
+
+fn has_objects(store: &TempDir, topic: &str) -> bool {
+    let mut entries = std::fs::read_dir(store.path()).into_iter().flatten().flatten();
+    entries.any(|it| it.file_name().to_string_lossy().starts_with(&format!("{topic}-")))
+}
+
+#[test]
+fn quorum_recovery_deletes_no_remote_segment() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let (mut controller, mut brokers) = start_cluster(1, &tiering_options(&store, ""))?;
+    let broker = &mut brokers[0];
+    create_assigned_topic(broker.bootstrap(), "t", "11", "")?;
+    create_assigned_topic(broker.bootstrap(), "deleted", "11", TIERED)?;
+    write_remote(broker, "deleted")?;
+
+    controller.stop()?;
+    let copy = controller.dir().join("copy");
+    copy_directory(&controller.data_dir(), &copy)?;
+    controller.restart()?;
+
+    create_assigned_topic(broker.bootstrap(), "lost", "11", TIERED)?;
+    ottla(broker, ENABLE, "")?;
+    write_remote(broker, "lost")?;
+    write_remote(broker, "t")?;
+
+    broker.stop()?;
+    controller.stop()?;
+    recover_quorum(&mut controller, Some(&copy))?;
+    broker.restart()?;
+
+    // This takes longer than a deletion of the other two would.
+    write_remote(broker, "deleted")?;
+    ottla(broker, "topic delete deleted --yes", "")?;
+    wait_until("the requested deletion", TIMEOUT, || !has_objects(&store, "deleted"))?;
+    ensure!(has_objects(&store, "lost") && has_objects(&store, "t"));
+
+    ottla(broker, ENABLE, "")?;
+    wait_until("the remote record", TIMEOUT, || consume(broker, "t").is_ok_and(|it| it == "a\n"))
+}
+
+#[test]
+fn remote_records_outlive_the_default_and_a_delayed_retention() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut node = running_node(tiering_options(&store, "log.retention.ms=1"))?;
+    create_assigned_topic(node.bootstrap(), "__remote_log_metadata", "1", "")?;
+    create_assigned_topic(node.bootstrap(), "t", "1", &format!("{TIERED} segment.ms=1"))?;
+    write_remote(&node, "t")?;
+    write_remote(&node, "t")?;
+    ensure!(list_offset(&node, "t", "max-timestamp") == Some(1));
+
+    node.stop()?;
+    node.set_property("log.initial.task.delay.ms", "3600000")?;
+    node.restart()?;
+    ottla(&node, "config alter topic t -s retention.ms=1", "")?;
+
+    // The plan that copies a segment has also applied retention.
+    for value in ["b\n", "c\n"] {
+        ottla(&node, "produce t", value)?;
+    }
+    wait_for_log(&mut node, "copied a segment", 1)?;
+    ensure!(consume(&node, "t")? == "a\na\nb\nc\n");
+    Ok(())
+}
+
+#[test]
+fn broker_copies_nothing_to_a_store_without_the_segments_of_its_cluster() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut node = running_node(tiering_options(&store, ""))?;
+    create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
+    write_remote(&node, "t")?;
+
+    let empty = TempDir::new("store")?;
+    node.stop()?;
+    node.set_property("ottla.tier.url", &format!("file://{}", empty.path().display()))?;
+    node.restart()?;
+
+    ottla(&node, "produce t", "b\n")?;
+    wait_for_log(&mut node, "the store lacks this cluster's segments", 1)?;
+    ensure!(!has_objects(&empty, "t"));
+    Ok(())
+}
+
+#[test]
+fn segments_are_copied_from_a_full_disk() -> Result<()> {
+    let dir = TempDir::new("disk")?;
+    let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
+        eprintln!("SKIPPED full disk: a tmpfs cannot be mounted here (CI: {})", is_ci());
+        return Ok(());
+    };
+
+    let store = TempDir::new("store")?;
+    let data = disk.path().join("data").display().to_string();
+    let mut node = running_node(tiering_options(&store, "").with_property("log.dirs", &data))?;
+    create_assigned_topic(node.bootstrap(), "t", "1", "segment.ms=1")?;
+    for value in ["a\n", "b\n"] {
+        ottla(&node, "produce t", value)?;
+    }
+
+    let filler = DiskFiller::create(disk.path())?;
+    filler.fill_until_free(0)?;
+    ottla(&node, ENABLE, "")?;
+    wait_for_log(&mut node, "copied a segment", 1)
+}
+
+#[test]
+fn election_keeps_the_log_start_after_tiering_was_disabled_and_enabled() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let options = tiering_options(&store, "follower.fetch.last.tiered.offset.enable=true");
+    let (_controller, mut brokers) = start_cluster(2, &options)?;
+    let leader = &mut brokers[0];
+    create_assigned_topic(leader.bootstrap(), "t", "11", &format!("{TIERED} segment.ms=1"))?;
+    write_remote(leader, "t")?;
+
+    ottla(leader, "config alter topic t -s local.retention.ms=-2", "")?;
+    for value in ["b\n", "c\n"] {
+        ottla(leader, "produce t", value)?;
+    }
+    wait_for_log(leader, "copied a segment", 2)?;
+    ottla(leader, "partition move t --to 11,12", "")?;
+
+    let disable = "-s remote.storage.enable=false -s remote.log.delete.on.disable=true";
+    ottla(leader, &format!("config alter topic t {disable}"), "")?;
+    wait_until("the deletion", TIMEOUT, || !has_objects(&store, "t"))?;
+    ottla(leader, "config alter topic t -s remote.storage.enable=true", "")?;
+    wait_for_log(leader, "copied a segment", 3)?;
+
+    ottla(leader, "partition move t --to 12", "")?;
+    wait_for_state(&brokers[1], "Leader: 12")?;
+    ensure!(consume(&brokers[1], "t")? == "b\nc\n");
+    Ok(())
+}
