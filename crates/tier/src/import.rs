@@ -21,6 +21,7 @@ use crate::reader::ReadError;
 use crate::segment::{RemoteSegment, SegmentState, TopicIdPartition};
 use crate::segments::PartitionSegments;
 use crate::store::{MetadataLog, ObjectStore, StoreError};
+use crate::superseded::superseded_manifest;
 
 pub(crate) const IMPORTED_EPOCH: LeaderEpoch = LeaderEpoch(0);
 
@@ -72,8 +73,8 @@ pub struct ManifestKey<'a> {
     /// The partition.
     pub partition: PartitionIndex,
     stem: &'a str,
-    start: Offset,
-    id: Uuid,
+    pub(crate) start: Offset,
+    pub(crate) id: Uuid,
 }
 
 impl<'a> ManifestKey<'a> {
@@ -130,7 +131,10 @@ impl SourcePartition {
         layout: &Layout,
         store: &impl ObjectStore,
     ) -> Result<Option<Import>, ReadError> {
-        let listed: Vec<_> = keys.iter().filter_map(|key| ManifestKey::parse(key)).collect();
+        let superseded: BTreeSet<_> =
+            keys.iter().filter_map(|key| superseded_manifest(key)).collect();
+        let current = keys.iter().filter(|key| !superseded.contains(key.as_str()));
+        let listed: Vec<_> = current.filter_map(|key| ManifestKey::parse(key)).collect();
         self.download_manifests(&listed, store).await?;
         let (mut selected, mut end, mut limit) = (Vec::new(), None, Offset(u64::MAX));
         let mut floor = Offset::ZERO;

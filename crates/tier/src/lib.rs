@@ -31,6 +31,7 @@ mod reader;
 mod segment;
 mod segments;
 mod store;
+mod superseded;
 mod verify;
 mod view;
 
@@ -50,6 +51,7 @@ pub use reader::{ReadError, ReadRequest, RemoteLog, RemoteReader, RemoteRecords}
 pub use segment::{PartitionId, RemoteSegment, SegmentState, TopicIdPartition};
 pub use segments::{Extent, PartitionSegments};
 pub use store::{MetadataLog, ObjectStore, StoreError, Upload};
+pub use superseded::{MarkerChanges, superseded_manifest};
 pub use verify::{verify_key, verify_segment};
 pub use view::{LogView, ReplicaView};
 

@@ -149,7 +149,7 @@ impl PartitionSegments {
     }
 
     /// The finished segments that have this offset, in any lineage.
-    fn containing(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
+    pub(crate) fn containing(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
         self.overlapping(offset..offset.plus(1)).filter(|it| it.is_finished())
     }
 

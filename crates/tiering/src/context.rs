@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 
 use crate::metadata::MetadataTopic;
+use crate::rollback::RollbackCheck;
 use crate::service::RemoteStore;
 use crate::store::{MeteredStore, Throttle};
 use crate::store_check::StoreCheck;
@@ -34,6 +35,7 @@ pub(crate) struct Context {
     pub(crate) layout: Layout,
     pub(crate) store: MeteredStore,
     pub(crate) store_check: StoreCheck,
+    pub(crate) rollback_check: RollbackCheck,
     pub(crate) metadata: MetadataTopic,
     pub(crate) reader: RemoteReader,
     pub(crate) fetch_throttle: Arc<Throttle>,
@@ -73,6 +75,7 @@ impl Context {
             config: Mutex::new((Arc::new(config), Weak::new())),
             warnings: Mutex::default(),
             store_check: StoreCheck::default(),
+            rollback_check: RollbackCheck::default(),
             copy_threads: RwLock::default(),
             is_stopped: RwLock::default(),
             started: node.clock.now(),

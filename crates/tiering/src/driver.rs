@@ -278,6 +278,7 @@ impl Driver {
         self.context.reload_config();
         self.context.reader.expire(self.context.node.clock.now());
         self.find_partitions();
+        self.context.rollback_check.retain(|id| self.tracked.contains_key(id));
         self.outage.retain_topics(|id| self.context.node.image.load().topic_by_id(id).is_some());
         self.queues.values_mut().for_each(|queue| queue.ready.clear());
         let ids: Vec<_> = self.tracked.keys().copied().collect();

@@ -148,10 +148,7 @@ impl JobRunner {
         let copy = slot.start(report, async move {
             context.mark(&table::REMOTE_COPY_REQUESTS, &partition, 1);
             let id = std::iter::repeat_with(ottla_sys::random_bytes).find_map(Uuid::from_random).unwrap_or_default();
-            let copied = match context.store_check.run(&context, &partition).await {
-                Ok(()) => copy_segment(job, (&partition, id), &context.layout, &context.store, &context.metadata).await,
-                Err(error) => Err(JobError::Store(error)),
-            };
+            let copied = check_and_copy(&context, &partition, id, job).await;
             context.store_check.record_copy(copied.is_ok());
 
             match &copied {
@@ -230,4 +227,23 @@ impl JobRunner {
             Outcome::of(&deleted)
         }));
     }
+}
+
+async fn check_and_copy(
+    context: &Context,
+    partition: &TopicIdPartition,
+    id: Uuid,
+    job: ExportJob<FsStorage>,
+) -> Result<RemoteSegment, JobError> {
+    context.store_check.run(context, partition).await.map_err(JobError::Store)?;
+    let listed = context.rollback_check.list(context, partition).await;
+
+    let segment =
+        copy_segment(job, (partition, id), &context.layout, &context.store, &context.metadata)
+            .await?;
+    if let Some(keys) = listed {
+        context.rollback_check.mark(context, partition, &keys).await;
+    }
+
+    Ok(segment)
 }

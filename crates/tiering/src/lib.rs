@@ -12,6 +12,7 @@ mod jobs;
 mod metadata;
 mod outage;
 mod reads;
+mod rollback;
 mod service;
 mod store;
 mod store_check;

@@ -151,6 +151,12 @@ pub(super) async fn run(
             source.backup.cluster_id
         ));
     }
+
+    let superseded = source.listing.count_superseded();
+    if 0 < superseded {
+        terminal.warn(format!("ignoring {} that a rollback has discarded; if it was undone, delete the *.superseded objects", pluralize(superseded, "segment")));
+    }
+
     let plan = Plan::new(admin, (&store, &source), args, (&existing, &catalog), terminal).await?;
     let (report, mut exit) = (Report::new(&plan, args.dry_run), Exit::Ok);
     for topic in plan.topics.iter().filter(|it| it.is_imported()) {

@@ -7,7 +7,7 @@ use super::{
     TIMEOUT, consume, copy_directory, options, ottla, recover_quorum, start_cluster, wait_for_log,
     wait_for_state,
 };
-use crate::support::{create_assigned_topic, run_kafka_tool, running_node};
+use crate::support::{create_assigned_topic, properties_path, run_kafka_tool, running_node};
 
 const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
 const ENABLE: &str = "config alter topic t -s remote.storage.enable=true -s local.retention.ms=1";
@@ -174,5 +174,34 @@ fn election_keeps_the_log_start_after_tiering_was_disabled_and_enabled() -> Resu
     ottla(leader, "partition move t --to 12", "")?;
     wait_for_state(&brokers[1], "Leader: 12")?;
     ensure!(consume(&brokers[1], "t")? == "b\nc\n");
+    Ok(())
+}
+
+#[test]
+fn restore_skips_the_records_that_a_rollback_has_discarded() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
+    let mut node = running_node(options.clone())?;
+    create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
+    write_remote(&node, "t")?;
+
+    node.stop()?;
+    let backup = node.dir().join("backup");
+    copy_directory(&node.data_dir(), &backup)?;
+    node.restart()?;
+    ottla(&node, "produce t", "discarded\ndiscarded\ndiscarded\ndiscarded\n")?;
+    wait_until_remote(&node, "t")?;
+
+    node.stop()?;
+    std::fs::remove_dir_all(node.data_dir())?;
+    copy_directory(&backup, &node.data_dir())?;
+    node.restart()?;
+    write_remote(&node, "t")?;
+    write_remote(&node, "t")?;
+    node.stop()?;
+
+    let new = running_node(options)?;
+    ottla(&new, &format!("tier restore {} --yes", properties_path(&new)), "")?;
+    ensure!(consume(&new, "t")? == "a\na\na\n");
     Ok(())
 }

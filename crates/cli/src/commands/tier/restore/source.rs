@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_tier::{
     Backup, METADATA_TOPIC, ManifestKey, ObjectStore as _, TopicBackup, split_directory,
+    superseded_manifest,
 };
 use ottla_types::{PartitionIndex, TopicId, TopicName};
 
@@ -24,6 +25,11 @@ pub(super) struct Listing {
 }
 
 impl Listing {
+    /// The number of segments that were left out, because a rollback has discarded them.
+    pub(super) fn count_superseded(&self) -> usize {
+        self.others.iter().filter_map(|key| superseded_manifest(key)).count()
+    }
+
     async fn add(&mut self, store: &Store, prefix: &str) -> Result<(), Failure> {
         let listed = store.bucket.list(prefix, |key| match ManifestKey::parse(&key) {
             Some(found) => self
@@ -35,7 +41,15 @@ impl Listing {
                 .push(key.clone()),
             None => _ = self.others.insert(key),
         });
-        listed.await.map_err(|error| store_failure(&error))
+        listed.await.map_err(|error| store_failure(&error))?;
+
+        let superseded: BTreeSet<_> =
+            self.others.iter().filter_map(|key| superseded_manifest(key)).collect();
+        for keys in self.manifests.values_mut().flat_map(|partitions| partitions.values_mut()) {
+            keys.retain(|key| !superseded.contains(key.as_str()));
+        }
+
+        Ok(())
     }
 }
 
