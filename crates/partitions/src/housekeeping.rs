@@ -176,6 +176,7 @@ impl<S: Storage> HousekeepingComponents<S> {
         if schedule.idle_files <= now {
             schedule.idle_files = now.after(IDLE_FILE_TIMEOUT);
             self.directories.close_idle_files();
+            self.directories.forget_removed_strays();
         }
         self.directories.run_housekeeping(now);
     }

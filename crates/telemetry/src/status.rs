@@ -25,6 +25,11 @@ impl Telemetry {
         bounded_page(usages.len(), usages.iter().take(ROWS_MAX).map(quota_to_json).collect())
     }
 
+    /// Whether the log directories have `-stray` directories.
+    pub fn strays_status(&self) -> Value {
+        self.replicas.directories.has_strays().into()
+    }
+
     /// The latest events of the selected groups, oldest first.
     pub fn group_history_status(&self, is_selected: impl Fn(&str) -> bool) -> Value {
         let mut events = self.coordinators.groups.history();

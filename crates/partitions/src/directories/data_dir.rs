@@ -72,6 +72,8 @@ pub(super) struct DataDir<S: Storage> {
     /// Broker epoch in the clean-shutdown marker, if there was one.
     pub(super) previous_epoch: Option<BrokerEpoch>,
     pub(super) unclaimed: Mutex<UnclaimedLogs>,
+    /// The `-stray` directories of partitions, which only the operator removes.
+    pub(super) strays: Mutex<BTreeSet<PathBuf>>,
     pub(super) checkpoints: Mutex<Checkpoints>,
 }
 
@@ -87,6 +89,8 @@ pub(super) struct UnclaimedLogs {
     pub(super) unreachable: Vec<TopicPartition>,
     /// Log sizes recorded at the clean shutdown, kept until the logs are opened.
     pub(super) sizes: LogSizes,
+    /// Moved to [`DataDir::strays`] at startup.
+    strays: BTreeSet<PathBuf>,
 }
 
 impl UnclaimedLogs {
@@ -137,7 +141,7 @@ impl<S: Storage> DataDir<S> {
             opened.log.reserve().allocate_at_startup().map_err(disk)?;
             Ok((opened, (unclaimed, checkpoints)))
         });
-        let (opened, (unclaimed, checkpoints)) = match read {
+        let (opened, (mut unclaimed, checkpoints)) = match read {
             Ok((opened, read)) => (Some(opened), read),
             Err(DirectoryError::Disk { source, .. }) if Shortage::of(&source).is_none() => {
                 handle.report_error(&source);
@@ -166,6 +170,7 @@ impl<S: Storage> DataDir<S> {
             clean: clean_marker.is_some(),
             has_unclosed_log: AtomicBool::new(false),
             previous_epoch: clean_marker.and_then(|clean_marker| clean_marker.broker_epoch),
+            strays: Mutex::new(std::mem::take(&mut unclaimed.strays)),
             unclaimed: Mutex::new(unclaimed),
             checkpoints: Mutex::new(checkpoints),
         };
@@ -408,6 +413,7 @@ impl<S: Storage> DataDir<S> {
             Ok(path) => {
                 tracing::warn!(%partition, path = %path.display(), "renamed a directory to -stray: it is not the log of a current replica, for \
                      example because its topic was deleted while this broker was down; remove it if you do not need its records");
+                self.strays.lock().insert(path);
                 Ok(())
             }
             // The operator has removed the directory since startup.
@@ -460,7 +466,16 @@ fn scan_logs<S: Storage>(
                     tracing::warn!(path = %dir.path.display(), %error, "failed to remove the directory of a deleted partition");
                 }
             }
-            PartitionDirKind::Live(_) | PartitionDirKind::Stray => {}
+            PartitionDirKind::Stray => {
+                let is_metadata_backup = dir
+                    .path
+                    .file_name()
+                    .is_some_and(|it| it.to_string_lossy().starts_with(METADATA_TOPIC));
+                if !is_metadata_backup {
+                    unclaimed.strays.insert(dir.path);
+                }
+            }
+            PartitionDirKind::Live(_) => {}
         }
     }
 

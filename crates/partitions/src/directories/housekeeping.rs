@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ottla_log::storage::if_exists;
 use ottla_log::{Checkpoint, Storage};
 use ottla_types::{MonoTime, WallTime};
 
@@ -22,6 +23,25 @@ impl<S: Storage> LogDirectories<S> {
     /// Closes the files of partitions that have had no append since the last call.
     pub(crate) fn close_idle_files(&self) {
         self.dirs.iter().for_each(|dir| dir.handle.open_files().close_idle());
+    }
+
+    /// Whether any log directory has a partition's `-stray` directory.
+    pub fn has_strays(&self) -> bool {
+        self.dirs.iter().any(|dir| !dir.strays.lock().is_empty())
+    }
+
+    /// Forgets the `-stray` directories that the operator has removed, up to the first that still exists.
+    pub(crate) fn forget_removed_strays(&self) {
+        for dir in &self.dirs {
+            let Some(log) = dir.if_online() else { continue };
+            let first = || dir.strays.lock().first().cloned();
+
+            while let Some(path) = first()
+                && matches!(if_exists(log.storage().list(&path)), Ok(None))
+            {
+                dir.strays.lock().remove(&path);
+            }
+        }
     }
 
     /// Writes pending checkpoints, removes deleted files that are due, and returns free memory to the operating system

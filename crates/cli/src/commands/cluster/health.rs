@@ -153,6 +153,7 @@ async fn fetch_advisories(
     // An unhealthy cluster should be repaired before it is balanced, and a canary should not get a full share.
     let checks_balance = is_healthy && mixed.is_none();
     found.extend(mixed);
+    found.extend(advisories::check_strays(admin, &state.runs_ottla).await);
     match snapshot::fetch_assignments(admin).await {
         Ok(mut cluster) => {
             if checks_balance {

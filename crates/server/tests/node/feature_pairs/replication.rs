@@ -136,3 +136,20 @@ fn automatically_created_topic_has_the_defaults_of_the_controller() -> Result<()
     run_kafka_tool("kafka-verifiable-producer.sh", brokers[0].bootstrap(), produce)?;
     wait_for_state(&brokers[0], "PartitionCount: 3\tReplicationFactor: 2")
 }
+
+#[test]
+fn health_names_a_broker_with_replicas_that_moved_while_it_was_down() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "")?;
+    ottla(&brokers[0], "produce t", "a\n")?;
+    ensure!(!ottla(&brokers[0], "cluster health", "")?.contains("stray"));
+
+    brokers[1].stop()?;
+    ottla(&brokers[0], "partition move t --to 11", "")?;
+    brokers[1].restart()?;
+
+    wait_until("the warning", TIMEOUT, || {
+        ottla(&brokers[0], "cluster health", "")
+            .is_ok_and(|it| it.contains("stray directories: 12"))
+    })
+}

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use ottla_cli_support::pluralize;
-use ottla_client::QuorumDescription;
+use ottla_client::{Admin, ConfigResource, QuorumDescription, ResourceType};
 use ottla_planner::{Broker, Cluster, Goal, Liveness, Plan};
 use ottla_types::NodeId;
 
@@ -25,6 +26,29 @@ pub(super) fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
         advice,
         vec![voter.id],
     ))
+}
+
+/// Asks the brokers that run Ottla. One that does not respond in time is left out.
+pub(super) async fn check_strays(
+    admin: &Admin,
+    runs_ottla: &BTreeMap<NodeId, bool>,
+) -> Option<Finding> {
+    let ask = async |id: NodeId| {
+        let resource = ConfigResource::new(ResourceType::Broker, id.to_string());
+        let status = admin.describe_configs(&resource, Some(&["ottla.status.strays"]), false);
+        let status = tokio::time::timeout(super::mixed::TIMEOUT, status).await.ok()?.ok()?;
+
+        (status.first()?.value.as_deref() == Some("true")).then_some(id)
+    };
+
+    let asked = runs_ottla.iter().filter(|(_, is_ottla)| **is_ottla).map(|(id, _)| ask(*id));
+    let ids = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+
+    let summary = format!("{} with stray directories", pluralize(ids.len(), "broker"));
+    let advice = "The *-stray directories in log.dirs take disk space. Most are replicas that were moved or deleted while the \
+        broker was down. After corruption, a quorum recovery or an unclean election, one can be the only copy: check that \
+        its partition has the records that you need before you delete it.";
+    (!ids.is_empty()).then(|| warning("stray_directories", summary, advice, ids))
 }
 
 /// `has_disks` is false if sizes and cordons were not fetched; the balance is then not checked. `has_balancer` is

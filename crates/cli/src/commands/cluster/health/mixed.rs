@@ -25,7 +25,7 @@ pub(crate) const LEADERLESS_ADVICE: &str = "During a migration, a majority of al
 /// The key of the API between Ottla's controllers.
 const OTTLA_CONTROLLER_API: i16 = 20_000;
 /// How long a node may delay the report. One that does not respond in time stays unidentified.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether each live broker runs Ottla. Leaves out those whose configs this client may not read.
 pub(super) async fn identify_brokers(admin: &Admin, brokers: &[Node]) -> BTreeMap<NodeId, bool> {
