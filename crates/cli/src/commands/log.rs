@@ -1,6 +1,7 @@
 //! `ottla log`: inspects and repairs partition files without a broker. This module implements `dump`.
 
 mod offline;
+mod overlay;
 mod repair;
 mod verify;
 
@@ -28,7 +29,7 @@ pub(crate) enum LogCommand {
     /// Dump .log, .index, .timeindex and .txnindex files, and check the CRC of each record batch
     Dump(DumpArgs),
     /// Check the record batches, indexes and producer snapshots of partitions for corruption; replays a crashed node's
-    /// journal first, but repairs nothing
+    /// journal in memory, and changes no file
     Verify(verify::VerifyArgs),
     /// Repair a partition of a stopped node, as log recovery after a crash would
     ///

@@ -3,6 +3,7 @@
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -76,6 +77,29 @@ fn files_can_be_verified_but_not_modified_while_the_node_runs() -> Result<()> {
     check_failure("missing path", &result, 6, &["No such file"])?;
     let result = run_ottla(&["log", "repair", &node.data_dir().display().to_string()])?;
     check_failure("not a partition directory", &result, 2, &["is not a partition directory"])
+}
+
+#[test]
+fn verify_changes_no_file_of_a_crashed_node() -> Result<()> {
+    let mut node = running_node(NodeOptions::default())?;
+    run_ok(&["-b", node.bootstrap(), "topic", "create", "t", "-p", "16"], "")?;
+
+    // Concurrent writes to several partitions are synced through the journal.
+    let records: String = (0..200).map(|key| format!("{key}:value\n")).collect();
+
+    wait_until("a write through the journal", TIMEOUT, || {
+        run_ok(&["-b", node.bootstrap(), "produce", "t", "-K", ":"], &records).is_ok()
+            && node.data_dir().join("ottla-journal").exists()
+    })?;
+    node.kill9()?;
+
+    let list_files = || Command::new("ls").arg("-liRA").arg(node.data_dir()).output();
+    let before = list_files()?;
+    let result = run_ottla(&["log", "verify", &node.data_dir().display().to_string()])?;
+
+    ensure!(result.code == Some(0) && result.stderr.is_empty(), "{result:?}");
+    ensure!(before.status.success() && before == list_files()?);
+    Ok(())
 }
 
 #[test]

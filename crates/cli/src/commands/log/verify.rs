@@ -8,12 +8,13 @@ use std::sync::Arc;
 use clap::Args;
 use ottla_cli_support::pluralize;
 use ottla_log::{
-    DirectoryError, Finding, FsStorage, LogDirectory, Offsets, Remedy, VerificationReport,
+    DirectoryError, Finding, LogDirectory, Offsets, Remedy, VerificationReport,
     unclean_recovery_points, verify_unflushed,
 };
 use ottla_types::{Offset, TopicPartition};
 use serde::Serialize;
 
+use super::overlay::OverlayStorage;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_bytes};
 use crate::terminal::Terminal;
@@ -28,9 +29,10 @@ pub(crate) struct VerifyArgs {
 
 /// Prints one line per partition, followed by any corruption found.
 pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    let storage = Arc::new(OverlayStorage::default());
     let mut partitions = Vec::new();
     for dir in &args.dirs {
-        partitions.extend(find_partitions(dir, terminal)?);
+        partitions.extend(find_partitions(&storage, &std::path::absolute(dir)?, terminal)?);
     }
     let total = partitions.iter().map(|(_, bytes)| bytes).sum();
     let bar = terminal.byte_progress_bar(total);
@@ -41,8 +43,8 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
             bar.inc(read as u64);
             ControlFlow::Continue(())
         };
-        let verified = recovery_point(dir, &mut checkpoints)
-            .and_then(|point| verify_unflushed(&FsStorage::default(), dir, point, &mut on_progress))
+        let verified = recovery_point(&storage, dir, &mut checkpoints)
+            .and_then(|point| verify_unflushed(&*storage, dir, point, &mut on_progress))
             .map_err(|error| io_failure(dir, error))?;
         corrupt += usize::from(!verified.findings.is_empty());
         reports.push(PartitionReport::new(dir, &verified));
@@ -61,24 +63,31 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
 
 /// A partition's recovery point; `None` after a clean shutdown. `checkpoints` caches each log directory's checkpoint.
 fn recovery_point(
+    storage: &OverlayStorage,
     dir: &Path,
     checkpoints: &mut BTreeMap<PathBuf, Option<Offsets>>,
 ) -> std::io::Result<Option<Offset>> {
-    let dir = std::path::absolute(dir)?;
-    let log_dir = dir.parent().unwrap_or(&dir);
+    let log_dir = dir.parent().unwrap_or(dir);
     if !checkpoints.contains_key(log_dir) {
-        checkpoints
-            .insert(log_dir.to_owned(), unclean_recovery_points(&FsStorage::default(), log_dir)?);
+        checkpoints.insert(log_dir.to_owned(), unclean_recovery_points(storage, log_dir)?);
     }
-    let partition = TopicPartition::parse(&base_name(&dir));
+    let partition = TopicPartition::parse(&base_name(dir));
     let offsets = checkpoints.get(log_dir).and_then(Option::as_ref);
     Ok(offsets.map(|all| partition.and_then(|it| all.get(&it).copied()).unwrap_or_default()))
 }
 
 /// The partition directories at or directly under `dir`, each with its total segment size in bytes.
-fn find_partitions(dir: &Path, terminal: Terminal) -> Result<Vec<(PathBuf, u64)>, Failure> {
+fn find_partitions(
+    storage: &Arc<OverlayStorage>,
+    dir: &Path,
+    terminal: Terminal,
+) -> Result<Vec<(PathBuf, u64)>, Failure> {
     let own_bytes = segment_bytes(dir).map_err(|error| io_failure(dir, error))?;
-    replay_journal_or_warn(if own_bytes.is_some() { dir.parent() } else { Some(dir) }, terminal);
+    replay_journal_or_warn(
+        storage,
+        if own_bytes.is_some() { dir.parent() } else { Some(dir) },
+        terminal,
+    );
     if let Some(bytes) = own_bytes {
         return Ok(vec![(dir.to_path_buf(), bytes)]);
     }
@@ -119,12 +128,16 @@ pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<Option<u64>> {
 }
 
 /// Opens and closes the log directory, which replays the journal of a crashed node. Warns if that is not possible.
-fn replay_journal_or_warn(parent: Option<&Path>, terminal: Terminal) {
+fn replay_journal_or_warn(
+    storage: &Arc<OverlayStorage>,
+    parent: Option<&Path>,
+    terminal: Terminal,
+) {
     let Some(parent) = parent.filter(|parent| parent.join(ottla_log::format::LOCK_FILE).exists())
     else {
         return;
     };
-    match LogDirectory::open(Arc::new(FsStorage::default()), parent) {
+    match LogDirectory::open(storage.clone(), parent) {
         Ok(_) => {}
         Err(DirectoryError::Locked(_)) => terminal.warn(
             "A running node is using this directory; a log that is being written or compacted may appear corrupt.",
