@@ -3,14 +3,19 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_log::{Shortage, Storage};
 use ottla_metadata::{Changed, ClusterImage, ImageDelta, PartitionDelta};
+use ottla_types::MonoTime;
 
 use super::LogDirectories;
 use super::offline::OfflineReason;
 use crate::partition::Partition;
 use crate::partitions::PartitionId;
+
+/// The default of `log.initial.task.delay.ms`.
+const DEFAULT_INITIAL_TASK_DELAY: Duration = Duration::from_secs(30);
 
 impl<S: Storage> LogDirectories<S> {
     /// Reports the replicas that a resource shortage keeps from writing, so that the controller elects other leaders.
@@ -72,6 +77,14 @@ impl<S: Storage> LogDirectories<S> {
     /// skipping the usual intervals and delays.
     fn reclaim_space(&self, dir_indexes: &[usize]) {
         self.empty_trash(None);
+
+        // An operator raises this delay to read a restored backup, whose records may all have expired.
+        let delay = self.node.config.load().logs.initial_task_delay;
+        if DEFAULT_INITIAL_TASK_DELAY < delay && self.node.clock.now() < MonoTime::ZERO.after(delay)
+        {
+            return;
+        }
+
         let now = self.node.clock.wall();
         let is_full = |it: &&Arc<Partition<S>>| {
             let dir = self.dirs.get(it.dir_index());

@@ -87,3 +87,8 @@ fn recover_quorum(controller: &mut Node, copy: Option<&Path>) -> Result<()> {
     run_ok(&["quorum", "recover", "--config", &properties_path(controller), "--yes"], "")?;
     controller.restart().map(drop)
 }
+
+fn has_directory_of(parent: &Path, topic: &str) -> bool {
+    let mut entries = std::fs::read_dir(parent).into_iter().flatten().flatten();
+    entries.any(|it| it.file_name().to_string_lossy().starts_with(&format!("{topic}-")))
+}

@@ -3,10 +3,11 @@
 use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Signal, wait_until};
+use ottla_testkit::{DiskFiller, Signal, SmallDisk, TempDir, wait_until};
 
 use super::{
-    TIMEOUT, consume, options, ottla, start_brokers, start_cluster, wait_for_log, wait_for_state,
+    TIMEOUT, consume, has_directory_of, options, ottla, start_brokers, start_cluster, wait_for_log,
+    wait_for_state,
 };
 use crate::brokers::{start_all, start_controllers};
 use crate::support::{create_assigned_topic, run_kafka_tool, run_line, running_node};
@@ -152,4 +153,33 @@ fn health_names_a_broker_with_replicas_that_moved_while_it_was_down() -> Result<
         ottla(&brokers[0], "cluster health", "")
             .is_ok_and(|it| it.contains("stray directories: 12"))
     })
+}
+
+#[test]
+fn full_disk_does_not_end_a_raised_retention_delay() -> Result<()> {
+    let dir = TempDir::new("disk")?;
+    let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
+        eprintln!("SKIPPED full disk: a tmpfs cannot be mounted here");
+        return Ok(());
+    };
+
+    let data = disk.path().join("data");
+    let delayed = options("log.initial.task.delay.ms=3600000 log.segment.delete.delay.ms=3600000");
+    let node = running_node(delayed.with_property("log.dirs", &data.display().to_string()))?;
+    for topic in ["t", "first", "second"] {
+        create_assigned_topic(node.bootstrap(), topic, "1", "retention.ms=1")?;
+        ottla(&node, &format!("produce {topic}"), "a\n")?;
+    }
+
+    let filler = DiskFiller::create(disk.path())?;
+    filler.fill_until_free(0)?;
+
+    // The pass that removes the first topic has ended when the next one removes the second.
+    for topic in ["first", "second"] {
+        ottla(&node, &format!("topic delete {topic} --yes"), "")?;
+        wait_until("the space to be reclaimed", TIMEOUT, || !has_directory_of(&data, topic))?;
+    }
+
+    ensure!(consume(&node, "t")? == "a\n");
+    Ok(())
 }

@@ -4,8 +4,8 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{DiskFiller, Node, NodeOptions, SmallDisk, TempDir, is_ci, wait_until};
 
 use super::{
-    TIMEOUT, consume, copy_directory, options, ottla, recover_quorum, start_cluster, wait_for_log,
-    wait_for_state,
+    TIMEOUT, consume, copy_directory, has_directory_of, options, ottla, recover_quorum,
+    start_cluster, wait_for_log, wait_for_state,
 };
 use crate::support::{create_assigned_topic, properties_path, run_kafka_tool, running_node};
 
@@ -47,8 +47,7 @@ fn write_remote(node: &Node, topic: &str) -> Result<()> {
 }
 
 fn has_objects(store: &TempDir, topic: &str) -> bool {
-    let mut entries = std::fs::read_dir(store.path()).into_iter().flatten().flatten();
-    entries.any(|it| it.file_name().to_string_lossy().starts_with(&format!("{topic}-")))
+    has_directory_of(store.path(), topic)
 }
 
 #[test]
