@@ -498,7 +498,7 @@ fn supports_directories(node: &NodeContext) -> bool {
 fn rejection_reason(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::DuplicateBrokerRegistration => {
-            "another process is still registered with this broker id; if it has crashed, its session expires \
+            "another process is still registered with this broker id; if it has stopped, its session expires \
              within broker.session.timeout.ms; if it is running, two brokers have the same node.id"
         }
         ErrorCode::UnsupportedVersion => {

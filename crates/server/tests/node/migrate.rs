@@ -132,3 +132,17 @@ fn brokers_that_are_down_together_are_replaced_one_by_one() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn rehearsal_reports_a_log_directory_that_was_left_out() -> Result<()> {
+    let dir = ottla_testkit::TempDir::new("disks")?;
+    let [first, second] = ["a", "b"].map(|name| dir.path().join(name).display().to_string());
+    let mut node = running_node(
+        NodeOptions::default().with_property("log.dirs", &format!("{first},{second}")),
+    )?;
+    node.stop()?;
+
+    ensure!(run_ok(&["migrate", "rehearse", &first], "")?.contains("Not checked: 1 of"));
+    ensure!(run_ok(&["migrate", "rehearse", &first, &second], "")?.contains("all of it"));
+    Ok(())
+}

@@ -25,6 +25,11 @@ const HIDDEN: Kind = (
     Severity::Warning,
     "Run `ottla config check server.properties` on each node, with Kafka's environment. It also checks JAAS files.",
 );
+const OTTLA_CONFIG: Kind = (
+    "ottla_config_set",
+    Severity::Warning,
+    "If they are left from an earlier migration, delete them with `kafka-configs.sh`.",
+);
 const SUPER_USERS_ADVICE: &str = "Ottla's controllers accept each other's messages before they have loaded the ACLs, \
     so their principal must be in super.users. Otherwise they cannot elect a leader.";
 const NO_SUPER_USERS: Kind = ("no_super_users", Severity::Blocker, SUPER_USERS_ADVICE);
@@ -90,6 +95,17 @@ pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles
             found.add_for_node(REJECTED, text, id);
         }
     }
+
+    let dormant =
+        Vec::from_iter(configs.keys().map(String::as_str).filter(|key| key.starts_with("ottla.")));
+    if !dormant.is_empty() {
+        found.add_for_node(
+            OTTLA_CONFIG,
+            format!("these take effect with Ottla: {}", dormant.join(", ")),
+            id,
+        );
+    }
+
     let unchecked = Vec::from_iter(hidden.into_iter().filter(|key| !key.starts_with("ottla.")));
     if is_incomplete || !unchecked.is_empty() {
         let names =

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use ottla_cli_support::coordinator_records::{RecordCheck, record_checker};
 use ottla_cli_support::{MetadataFiles, pluralize};
+use ottla_log::MetaProperties;
+use ottla_log::storage::if_exists;
+use ottla_metadata::ClusterImage;
 use ottla_metadata::features::check_supported;
 use ottla_record::{Batch, DecompressLimits, Record};
 use serde::Serialize;
@@ -28,6 +31,8 @@ struct Rehearsal {
     internal_records: u64,
     /// The segments of other topics, of which only the message format is checked.
     other_segments: usize,
+    /// How many of the broker's registered log directories were not among the arguments.
+    unchecked_directories: usize,
 }
 
 impl Render for Rehearsal {
@@ -44,7 +49,15 @@ impl Render for Rehearsal {
             "other topics",
             format!("{} in message format 2", pluralize(self.other_segments, "segment")),
         );
-        text.line("Ottla understands all of it.");
+
+        if self.unchecked_directories == 0 {
+            text.line("Ottla understands all of it.");
+        } else {
+            text.line(format!(
+                "Not checked: {} of this broker's log directories. Pass all of log.dirs.",
+                self.unchecked_directories
+            ));
+        }
     }
 }
 
@@ -72,7 +85,7 @@ pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, F
         let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
         // Deleted, stray and future replicas have a suffix after the partition number.
         match name.rsplit_once('-').filter(|(_, index)| index.parse::<u32>().is_ok()) {
-            Some(_) if name == METADATA_DIRECTORY => rehearsal.read_metadata(path)?,
+            Some(_) if name == METADATA_DIRECTORY => rehearsal.read_metadata(path, directories)?,
             Some((topic, _)) => rehearsal.read_partition(topic, path)?,
             None => {}
         }
@@ -95,7 +108,7 @@ fn not_understood(path: &Path, reason: impl std::fmt::Display) -> Failure {
 }
 
 impl Rehearsal {
-    fn read_metadata(&mut self, path: &Path) -> Result<(), Failure> {
+    fn read_metadata(&mut self, path: &Path, directories: &[PathBuf]) -> Result<(), Failure> {
         let image =
             MetadataFiles::read(path, None).map_err(|it| not_understood(&it.path, it.error))?.image;
         // Loading the image ignores an incomplete last batch, but a corrupt length looks the same.
@@ -106,7 +119,10 @@ impl Rehearsal {
         for (feature, level) in image.features() {
             check_supported(feature, *level).map_err(|error| not_understood(path, error))?;
         }
-        (self.metadata_end_offset, self.topics) = (Some(image.end().0), image.topics().len());
+
+        self.metadata_end_offset = Some(image.end().0);
+        self.topics = image.topics().len();
+        self.unchecked_directories = count_unchecked_directories(&image, directories)?;
         Ok(())
     }
 
@@ -150,6 +166,28 @@ impl Rehearsal {
         }
         Ok(())
     }
+}
+
+fn count_unchecked_directories(
+    image: &ClusterImage,
+    directories: &[PathBuf],
+) -> Result<usize, Failure> {
+    let mut checked = Vec::new();
+    for directory in directories {
+        let path = directory.join(ottla_log::format::META_PROPERTIES_FILE);
+        if let Some(text) =
+            if_exists(std::fs::read(&path)).map_err(|it| not_understood(&path, it))?
+        {
+            let meta = MetaProperties::parse(&String::from_utf8_lossy(&text));
+            checked.push(meta.map_err(|it| not_understood(&path, it))?);
+        }
+    }
+
+    // A dedicated controller registers no directories.
+    let broker = checked.first().and_then(|it| image.broker(it.node_id));
+    let registered = broker.iter().flat_map(|it| &it.directories);
+
+    Ok(registered.filter(|id| checked.iter().all(|it| it.directory_id != Some(**id))).count())
 }
 
 fn list_segments(partition: &Path) -> Result<Vec<PathBuf>, Failure> {

@@ -71,7 +71,7 @@ impl Render for Status {
             }
         }
         match self.back_blockers.is_empty() {
-            true if on_ottla == 0 => {}
+            true if on_ottla == 0 || !self.has_controller => {}
             true => text.line("`ottla migrate back` can return the cluster to Kafka."),
             false => text.line("`ottla migrate back` would refuse:"),
         }

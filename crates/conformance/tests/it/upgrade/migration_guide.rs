@@ -15,7 +15,7 @@ const PAGE: &str = include_str!("../../../../../docs/migrating-from-kafka.md");
 const STAND_INS: [(&str, &str); 4] = [
     ("ssh", r#"[ -n "$1" ] && sh -c "$2""#),
     ("sudo", r#""$@""#),
-    ("systemctl", r#"case $1 in stop) sh node.sh stop ;; start) sh node.sh "$2" ;; esac"#),
+    ("systemctl", r#"case $1 in stop) sh node.sh stop ;; start) sh node.sh "$3" ;; esac"#),
     (
         "docker",
         r#"sh node.sh stop && if grep -q =ottla .env; then sh node.sh ottla; else sh node.sh kafka; fi"#,

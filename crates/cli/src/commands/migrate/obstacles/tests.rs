@@ -160,6 +160,12 @@ fn tiered_storage_blocks_only_without_the_configs_of_aivens_plugin() {
 }
 
 #[test]
+fn configs_of_an_earlier_migration_are_reported() {
+    let inventory = cluster("Xxx", Software::Kafka, "ottla.maintenance.brokers");
+    assert_eq!(problems(&to_ottla(&inventory)), ["ottla_config_set"]);
+}
+
+#[test]
 fn releases_and_feature_levels_outside_the_supported_range_block() {
     let mut inventory = cluster("Xxx", Software::Kafka, "");
     report(&mut inventory).supported = release("3.8");
