@@ -1,13 +1,13 @@
 //! The quorum's procedures with hung disks, stopped voters and earlier recoveries.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{DiskCall, HungDisk, Node, wait_for, wait_until};
+use ottla_testkit::{DiskCall, HungDisk, Node, NodeKind, free_port, wait_for, wait_until};
 
 use super::{
     TIMEOUT, copy_directory, options, ottla, recover_quorum, start_brokers, start_cluster,
 };
 use crate::brokers::start_controllers;
-use crate::support::{check_failure, run_json, run_line};
+use crate::support::{check_failure, http_get, properties_path, run_json, run_line, run_ok};
 
 /// The index of the active controller, as this broker finds it.
 fn find_leader(broker: &Node) -> Option<usize> {
@@ -73,4 +73,64 @@ fn broker_rejects_a_second_recovery_until_it_is_repeated() -> Result<()> {
     recover_quorum(&mut controller, None)?;
     broker.restart()?;
     ottla(broker, "topic create t", "").map(drop)
+}
+
+#[test]
+fn liveness_probe_fails_while_the_metadata_disk_hangs() -> Result<()> {
+    let http = format!("127.0.0.1:{}", free_port()?);
+    let settings = format!("ottla.http.listener={http} broker.session.timeout.ms=3000");
+    let controllers = start_controllers(1, &options(&settings))?;
+    let responds = |path, status| http_get(&http, path).is_ok_and(|it| it.0 == status);
+    wait_until("the end of the startup", TIMEOUT, || responds("/readyz", 200))?;
+
+    let hang = HungDisk::start(controllers[0].pid()?, &controllers[0].data_dir(), &DiskCall::ALL)?;
+    wait_until("the probe to fail", TIMEOUT, || responds("/livez", 503))?;
+
+    hang.end()?;
+    wait_until("the probe to recover", TIMEOUT, || responds("/livez", 200))
+}
+
+#[test]
+fn controller_joins_from_a_snapshot_of_the_static_quorum() -> Result<()> {
+    let (controller, brokers) =
+        start_cluster(1, &options("metadata.log.max.record.bytes.between.snapshots=20000"))?;
+    ottla(&brokers[0], "topic create t -p 1", "")?;
+
+    let has_snapshot = || {
+        let files = std::fs::read_dir(controller.data_dir().join("__cluster_metadata-0"));
+        files
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|it| it.path().extension().is_some_and(|it| it == "checkpoint"))
+    };
+    let replicas = Vec::from_iter((0..3000).map(|index| format!("{index}:11"))).join(",");
+    ottla(
+        &brokers[0],
+        &format!("config alter topic t -s leader.replication.throttled.replicas={replicas}"),
+        "",
+    )?;
+    wait_until("a snapshot", TIMEOUT, has_snapshot)?;
+    ottla(&brokers[0], "cluster features --upgrade kraft.version=1", "")?;
+
+    let joining = options("process.roles=controller node.id=2 controller.quorum.voters=")
+        .with_property("controller.quorum.bootstrap.servers", controller.controller_address());
+    let mut new = Node::prepare(joining)?;
+    let config = properties_path(&new);
+    let cluster_id = ottla(&brokers[0], "cluster id", "")?;
+    run_ok(
+        &[
+            "storage",
+            "format",
+            "--no-initial-controllers",
+            "--cluster-id",
+            cluster_id.trim(),
+            "-c",
+            &config,
+        ],
+        "",
+    )?;
+    new.start_as(NodeKind::Ottla)?;
+
+    ottla(&brokers[0], &format!("quorum add {config}"), "").map(drop)
 }

@@ -183,3 +183,25 @@ fn full_disk_does_not_end_a_raised_retention_delay() -> Result<()> {
     ensure!(consume(&node, "t")? == "a\n");
     Ok(())
 }
+
+#[test]
+fn crash_between_deleting_and_recreating_a_topic_reports_no_loss() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    create_assigned_topic(brokers[0].bootstrap(), "t", "11", "")?;
+    ottla(&brokers[0], "produce t", "a\n")?;
+    brokers[0].stop()?;
+
+    // The broker has renamed the log, but not yet rewritten its checkpoints.
+    let data = brokers[0].data_dir();
+    std::fs::rename(data.join("t-0"), data.join(format!("t-0.{:032}-delete", 1)))?;
+    std::fs::remove_file(data.join(".kafka_cleanshutdown"))?;
+
+    ottla(&brokers[1], "topic delete t --yes", "")?;
+    create_assigned_topic(brokers[1].bootstrap(), "t", "12:11", "")?;
+    brokers[0].restart()?;
+    wait_for_state(&brokers[0], "Isr: 12,11")?;
+
+    let log = brokers[0].process()?.output();
+    ensure!(!log.contains("log is missing"), "{log}");
+    Ok(())
+}

@@ -1,5 +1,7 @@
 //! Tiered storage with full disks, quorum recovery, restarts and elections.
 
+use std::process::Command;
+
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{DiskFiller, Node, NodeOptions, SmallDisk, TempDir, is_ci, wait_until};
 
@@ -203,4 +205,65 @@ fn restore_skips_the_records_that_a_rollback_has_discarded() -> Result<()> {
     ottla(&new, &format!("tier restore {} --yes", properties_path(&new)), "")?;
     ensure!(consume(&new, "t")? == "a\na\na\n");
     Ok(())
+}
+
+#[test]
+fn future_timestamp_does_not_keep_a_copied_segment_on_the_disk() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let node = running_node(tiering_options(&store, ""))?;
+    let configs = format!("{TIERED} segment.ms=1 message.timestamp.after.max.ms={}", i64::MAX);
+    create_assigned_topic(node.bootstrap(), "t", "1", &configs)?;
+
+    for timestamp in [9_000_000_000_000_u64, 9_000_000_001_000] {
+        ottla(
+            &node,
+            "produce t -i json",
+            &format!(r#"{{"value":"a","timestamp_ms":{timestamp}}}"#),
+        )?;
+    }
+
+    wait_until("local retention", TIMEOUT, || Some(0) < list_offset(&node, "t", "earliest-local"))
+}
+
+#[test]
+fn new_replica_skips_a_remote_segment_without_indexes() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let (_controller, mut brokers) = start_cluster(2, &tiering_options(&store, ""))?;
+    let leader = &mut brokers[0];
+    create_assigned_topic(leader.bootstrap(), "t", "11", &format!("{TIERED} segment.ms=1"))?;
+    write_remote(leader, "t")?;
+
+    let remove = ["-name", "*.indexes", "-print", "-delete"];
+    ensure!(!Command::new("find").arg(store.path()).args(remove).output()?.stdout.is_empty());
+
+    ottla(leader, "config alter topic t -s local.retention.ms=-2", "")?;
+    for value in ["b\n", "c\n"] {
+        ottla(leader, "produce t", value)?;
+    }
+    wait_for_log(leader, "copied a segment", 2)?;
+
+    ottla(leader, "partition move t --to 11,12 --no-wait", "")?;
+    wait_for_state(leader, "Isr: 11,12")
+}
+
+#[test]
+fn restored_topic_keeps_the_retention_that_it_inherited() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut old = running_node(tiering_options(
+        &store,
+        "ottla.tier.backup.interval.ms=200 log.retention.ms=-1",
+    ))?;
+    create_assigned_topic(
+        old.bootstrap(),
+        "t",
+        "1",
+        "remote.storage.enable=true local.retention.ms=1",
+    )?;
+    write_remote(&old, "t")?;
+    write_remote(&old, "t")?;
+    old.stop()?;
+
+    let new = running_node(tiering_options(&store, ""))?;
+    ottla(&new, &format!("tier restore {} --yes", properties_path(&new)), "")?;
+    wait_for_state(&new, "retention.ms=-1")
 }
