@@ -103,8 +103,7 @@ impl Upload for BucketUpload {
         self.wait_until_sending_at_most(0).await?;
         let multipart = self.multipart.as_mut().expect("a part was sent");
         if let Err(error) = multipart.complete().await {
-            // The response may have been lost. Also, `object_store` takes any response that contains `InternalError`
-            // for a failure, and the response contains the key. The key belongs to this upload alone.
+            // The response may have been lost, and the key belongs to this upload alone.
             // A file, however, is visible before it is durable.
             let is_complete = self.bucket.directory.is_none()
                 && self

@@ -25,9 +25,9 @@ pub(super) const KEYS: &[Key] = &[
     boolean("delete.topic.enable").default_to("true").high_importance()
         .doc("Whether topics can be deleted."),
     int("num.partitions").default_to("1").at_least(1)
-        .doc("The default number of partitions for a new topic."),
+        .doc("The default number of partitions for a new topic. Set it on the controllers; a broker's value applies only to auto-creation."),
     int("default.replication.factor").default_to("1")
-        .doc("The default replication factor for a new topic."),
+        .doc("The default replication factor for a new topic. Set it on the controllers; a broker's value applies only to auto-creation."),
     class("create.topic.policy.class.name").default_null().low_importance().unsupported("policy plug-ins")
         .doc("The Java class that validates topic creation requests."),
     class("alter.config.policy.class.name").default_null().low_importance().unsupported("policy plug-ins")
