@@ -103,6 +103,8 @@ pub struct Plan {
     pub stats: TierStats,
     /// Where the finished segments start, if that is below the log start offset.
     earlier_start: Option<Offset>,
+    /// Whether those segments were held while tiering was off, and reach the log start offset without a gap.
+    has_held_records: bool,
     leader_epoch: Option<LeaderEpoch>,
     /// The local offsets that have a copy, and the leader epoch of the last one.
     copied: (Range<Offset>, Option<LeaderEpoch>),
@@ -121,7 +123,10 @@ impl Plan {
         if !log.is_tiered() {
             return Ok(false);
         }
-        if self.earlier_start.is_some_and(|start| log.restore_start_before_tiering(start)) {
+        if self
+            .earlier_start
+            .is_some_and(|start| log.restore_start_before_tiering(start, self.has_held_records))
+        {
             return Ok(true);
         }
         if log.leader_epochs().first() == self.lost_epochs.1.as_ref() {
@@ -166,7 +171,8 @@ pub struct Planner {
     unneeded_since: BTreeMap<Uuid, MonoTime>,
     /// Whether the last plan was made with [`Mode::Disabled`].
     was_disabled: bool,
-
+    /// Whether the last plan with [`Mode::Disabled`] held the segments.
+    was_held: bool,
     /// Until then, a deletion that started while tiering was disabled may still be committed, so no copy is relied on.
     settled_at: MonoTime,
 }
@@ -189,6 +195,8 @@ impl Planner {
             self.settled_at = now.mono.after(policy.upload_timeout);
         }
         if policy.mode == Mode::Disabled {
+            self.was_held = policy.holds_segments;
+
             let is_own =
                 |it: &RemoteSegment| leader_epoch.is_some() && it.last_epoch() <= leader_epoch;
             return self.plan_deletions(
@@ -215,6 +223,17 @@ impl Planner {
         let mut plan = self.plan_deletions(segments, delay, policy, now.mono);
         let first = segments.iter().find(|it| it.is_finished()).map(|it| it.offsets.start);
         plan.earlier_start = first.filter(|first| *first < log.log_start);
+        if std::mem::take(&mut self.was_held)
+            && let Some(first) = first
+        {
+            let finished = segments.iter().filter(|it| it.is_finished());
+            let end =
+                finished.fold(
+                    first,
+                    |end, it| if it.offsets.contains(&end) { it.offsets.end } else { end },
+                );
+            plan.has_held_records = log.log_start <= end;
+        }
 
         let copied_to = segments.covered_to(log.local_start, &log.lineage, Offset(u64::MAX));
         let last_epoch = copied_to.0.checked_sub(1).and_then(|it| log.lineage.epoch_at(Offset(it)));

@@ -91,11 +91,19 @@ impl<S: Storage> PartitionLog<S> {
 
     /// Takes back the records from `remote_start` on that enabling tiering has skipped, although they were never deleted:
     /// the log had been tiered before, and was recovered without that config. Returns whether there were any.
-    pub fn restore_start_before_tiering(&mut self, remote_start: Offset) -> bool {
+    ///
+    /// A follower adopts the local log start offset of such a leader as if it were a deletion. `overrides_deletion` takes
+    /// the records back in that case too.
+    pub fn restore_start_before_tiering(
+        &mut self,
+        remote_start: Offset,
+        overrides_deletion: bool,
+    ) -> bool {
         let current = self.requested_start;
         let raised = self.tiering.as_mut().and_then(|it| it.raised_start.take());
         if let Some((before, _)) = raised.filter(|(_, after)| *after == current) {
-            self.lower_log_start_offset(before.max(remote_start));
+            let floor = if overrides_deletion && before == current { Offset::ZERO } else { before };
+            self.lower_log_start_offset(floor.max(remote_start));
         }
 
         self.requested_start < current

@@ -9,6 +9,7 @@ use super::{
     TIMEOUT, consume, copy_directory, has_directory_of, options, ottla, recover_quorum,
     start_cluster, wait_for_log, wait_for_state,
 };
+use crate::brokers::start_all;
 use crate::support::{create_assigned_topic, properties_path, run_kafka_tool, running_node};
 
 const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
@@ -266,4 +267,47 @@ fn restored_topic_keeps_the_retention_that_it_inherited() -> Result<()> {
     let new = running_node(tiering_options(&store, ""))?;
     ottla(&new, &format!("tier restore {} --yes", properties_path(&new)), "")?;
     wait_for_state(&new, "retention.ms=-1")
+}
+
+#[test]
+fn former_follower_takes_back_remote_records_after_a_lost_config() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let (mut controller, mut brokers) =
+        start_cluster(2, &tiering_options(&store, "auto.leader.rebalance.enable=false"))?;
+    create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "")?;
+    create_assigned_topic(brokers[0].bootstrap(), "other", "12", TIERED)?;
+    write_remote(&brokers[1], "other")?;
+
+    // Only the leader applies local retention, so that the two local logs start at different offsets.
+    brokers[1].stop()?;
+    brokers[1].set_property("log.initial.task.delay.ms", "3600000")?;
+    brokers[1].restart()?;
+    wait_for_state(&brokers[0], "Isr: 11,12")?;
+
+    controller.stop()?;
+    let copy = controller.dir().join("copy");
+    copy_directory(&controller.data_dir(), &copy)?;
+    controller.restart()?;
+    ottla(&brokers[0], ENABLE, "")?;
+    write_remote(&brokers[0], "t")?;
+
+    for node in brokers.iter_mut().chain([&mut controller]) {
+        node.stop()?;
+    }
+    recover_quorum(&mut controller, Some(&copy))?;
+    brokers[1].set_property("log.initial.task.delay.ms", "0")?;
+    start_all(&mut brokers)?;
+
+    wait_until("the first broker to lead", TIMEOUT, || {
+        drop(ottla(&brokers[0], "partition elect", ""));
+        list_offset(&brokers[0], "t", "earliest") == Some(1)
+    })?;
+    ottla(&brokers[0], "produce t", "b\n")?;
+    ottla(&brokers[0], "partition move t --to 12", "")?;
+    write_remote(&brokers[1], "other")?;
+
+    ottla(&brokers[1], ENABLE, "")?;
+    wait_until("the remote record", TIMEOUT, || {
+        consume(&brokers[1], "t").is_ok_and(|it| it == "a\nb\n")
+    })
 }
