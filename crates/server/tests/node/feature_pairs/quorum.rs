@@ -93,7 +93,7 @@ fn liveness_probe_fails_while_the_metadata_disk_hangs() -> Result<()> {
 #[test]
 fn controller_joins_from_a_snapshot_of_the_static_quorum() -> Result<()> {
     let (controller, brokers) =
-        start_cluster(1, &options("metadata.log.max.record.bytes.between.snapshots=20000"))?;
+        start_cluster(1, &options("metadata.log.max.record.bytes.between.snapshots=1048576"))?;
     ottla(&brokers[0], "topic create t -p 1", "")?;
 
     let has_snapshot = || {
@@ -104,12 +104,17 @@ fn controller_joins_from_a_snapshot_of_the_static_quorum() -> Result<()> {
             .flatten()
             .any(|it| it.path().extension().is_some_and(|it| it == "checkpoint"))
     };
-    let replicas = Vec::from_iter((0..3000).map(|index| format!("{index}:11"))).join(",");
-    ottla(
-        &brokers[0],
-        &format!("config alter topic t -s leader.replication.throttled.replicas={replicas}"),
-        "",
-    )?;
+
+    // The leader sends a snapshot only after 4 MiB, when it has trimmed its write-ahead log.
+    for round in 0..200 {
+        let replicas =
+            Vec::from_iter((1000..5400).map(|index| format!("{index}:{}", round % 9))).join(",");
+        ottla(
+            &brokers[0],
+            &format!("config alter topic t -s leader.replication.throttled.replicas={replicas}"),
+            "",
+        )?;
+    }
     wait_until("a snapshot", TIMEOUT, has_snapshot)?;
     ottla(&brokers[0], "cluster features --upgrade kraft.version=1", "")?;
 
