@@ -339,7 +339,9 @@ impl Node {
             })),
         ];
         if parts.node.is_broker() {
-            tasks.push(control_plane.spawn_hang_monitor(parts.replicas.clone()));
+            tasks.push(
+                control_plane.spawn_hang_monitor(parts.replicas.clone(), parts.connections.clone()),
+            );
         }
         tasks.extend(security::start_refresh_tasks(parts));
         tasks

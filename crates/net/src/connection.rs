@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -15,6 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ottla_codec::Parts;
+use ottla_sys::SocketWatch;
 use tokio::time::{Instant, Sleep};
 
 use crate::budget::{MemoryBudget, MemoryPermit};
@@ -73,11 +75,13 @@ pub(crate) enum CloseReason {
 pub(crate) struct LastActivity {
     origin: std::time::Instant,
     last_us: AtomicU64,
+    /// Covers the calls of the service, which a hung disk can block.
+    pub(crate) watch: SocketWatch,
 }
 
 impl LastActivity {
     pub(crate) fn new(origin: std::time::Instant) -> Self {
-        let activity = Self { origin, last_us: AtomicU64::new(0) };
+        let activity = Self { origin, last_us: AtomicU64::new(0), watch: SocketWatch::default() };
         activity.record(Instant::now());
         activity
     }
@@ -281,10 +285,12 @@ impl<S: Service> Connection<S> {
     /// Polls the pending requests: all of them after a wake-up, otherwise only new ones. They run concurrently, so
     /// polling only the oldest is not enough.
     fn poll_slots(&mut self, cx: &mut Context<'_>) {
+        let socket = self.stream.tcp().as_fd();
         for slot in &mut self.slots {
             if let SlotState::Pending { response, needs_poll } = &mut slot.state
                 && std::mem::take(needs_poll)
-                && let Poll::Ready(response) = response.as_mut().poll(cx)
+                && let Poll::Ready(response) =
+                    self.activity.watch.run(socket, || response.as_mut().poll(cx))
             {
                 slot.state = SlotState::Done(response);
             }
@@ -411,8 +417,10 @@ impl<S: Service> Connection<S> {
     /// true if no more frames may be read.
     fn dispatch(&mut self, limit: usize, frame: bytes::Bytes, memory: MemoryPermit) -> bool {
         let Some(session) = &mut self.session else { return true };
+        let socket = self.stream.tcp().as_fd();
         let shared = &self.shared;
         self.partial_frame = None;
+
         let accepts_many = shared.service.gathers(session);
         let mut free_slots = shared.limits.in_flight_max - self.slots.len() - 1;
         let mut next = || {
@@ -424,16 +432,23 @@ impl<S: Service> Connection<S> {
         };
         let Some(second) = next() else {
             NetStats::add(&shared.stats.traffic.local().requests, 1);
-            let handled = shared.service.call(session, &self.context, frame);
+            let handled = self
+                .activity
+                .watch
+                .run(socket, || shared.service.call(session, &self.context, frame));
             return self.push_slot(handled, memory);
         };
+
         let (mut frames, mut permits) = (vec![frame, second.0], vec![memory, second.1]);
         while let Some((frame, memory)) = next() {
             frames.push(frame);
             permits.push(memory);
         }
         NetStats::add(&shared.stats.traffic.local().requests, frames.len());
-        let results = shared.service.call_run(session, &self.context, frames);
+        let results = self
+            .activity
+            .watch
+            .run(socket, || shared.service.call_run(session, &self.context, frames));
         results.into_iter().zip(permits).any(|(handled, memory)| self.push_slot(handled, memory))
     }
 

@@ -233,6 +233,19 @@ impl LimitsHandle {
         open.filter_map(|open| open.task.as_ref()).for_each(JoinHandle::abort);
     }
 
+    /// Disconnects the peers whose request has blocked its connection's task since the previous call.
+    pub fn close_blocked_connections(&self) {
+        for (connection, open) in &self.0.table.lock().open {
+            match open.activity.watch.shut_down_if_blocked() {
+                Ok(false) => {}
+                Ok(true) => tracing::warn!(connection, "connection closed: its request is blocked"),
+                Err(error) => {
+                    tracing::debug!(connection, %error, "a blocked connection is closed already")
+                }
+            }
+        }
+    }
+
     /// Applies new limits. If more connections are open than the new `total_max` allows, the least recently used ones
     /// are closed, as in Kafka.
     pub fn set(&self, limits: ConnectionLimits) {

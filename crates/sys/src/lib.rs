@@ -26,6 +26,7 @@ mod priority;
 mod process;
 mod random;
 mod service;
+mod socket_watch;
 mod space;
 
 pub use child::{ProcessSignal, kill_on_parent_exit, send_signal};
@@ -50,6 +51,7 @@ pub use process::{
 };
 pub use random::random_bytes;
 pub use service::{RunningProgram, running_programs, tell_service_manager};
+pub use socket_watch::SocketWatch;
 pub use space::{DiskSpace, allocate, disk_space, writable_space};
 
 #[deprecated(since = "0.1.2", note = "renamed to `ProcessSignal`")]

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ottla_net::LimitsHandle;
 use ottla_partitions::{HANG_CHECK_INTERVAL, HangMonitor, ReplicaManager};
 use ottla_sys::essential;
 use tokio::runtime::{Builder, EnterGuard, Handle, Runtime};
@@ -35,7 +36,11 @@ impl ControlPlane {
     }
 
     /// Starts watching for hung disks. Must be called inside the runtime that serves the clients.
-    pub(super) fn spawn_hang_monitor(&self, replicas: Arc<ReplicaManager>) -> JoinHandle<()> {
+    pub(super) fn spawn_hang_monitor(
+        &self,
+        replicas: Arc<ReplicaManager>,
+        connections: LimitsHandle,
+    ) -> JoinHandle<()> {
         let (workers, directories) = (Handle::current(), replicas.directories.clone());
         disk_calls::install_hook(directories.paths().count());
         let mut monitor = HangMonitor::new(replicas);
@@ -44,6 +49,12 @@ impl ControlPlane {
                 tokio::time::sleep(HANG_CHECK_INTERVAL).await;
                 monitor.check();
                 disk_calls::set_all_directories_slow(directories.are_all_slow());
+
+                // Not earlier, because the retries would wait for the same disk.
+                if directories.hung_paths().next().is_some() {
+                    connections.close_blocked_connections();
+                }
+
                 // If the worker that polled the sockets is blocked, an idle one takes over only once it is woken.
                 drop(workers.spawn(async {}));
             }

@@ -233,6 +233,19 @@ fn broker_is_fenced_while_its_metadata_disk_hangs() -> Result<()> {
     })
 }
 
+#[test]
+fn producer_whose_write_is_blocked_does_not_wait_for_its_request_timeout() -> Result<()> {
+    let cluster = TestCluster::start(&["bad", "good"], "9000")?;
+    let mut options = ClientOptions::new(HostPort::parse_list(cluster.peer.bootstrap())?);
+    options.connection.request_timeout = 10 * TIMEOUT;
+    let _hang = HungDisk::start(cluster.broker.pid()?, &cluster.bad_dir, &DiskCall::ALL)?;
+
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let mut producer = Producer::new(Client::new(options), ProducerOptions::default());
+        tokio::time::timeout(TIMEOUT, send_to_all_partitions(&mut producer, "during")).await?
+    })
+}
+
 /// Sends one record to each partition, in the producer's current transaction.
 async fn send_to_all_partitions(producer: &mut Producer, value: &'static str) -> Result<()> {
     for index in 0..u32::try_from(PARTITIONS)? {
