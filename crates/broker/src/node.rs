@@ -449,7 +449,10 @@ impl Node {
         }
 
         // Resign while the other controllers can still reach this node, because they may need its vote.
-        quorum.transfer_leadership(node.config.load().quorum.election_timeout).await;
+        let election_timeout = node.config.load().quorum.election_timeout;
+        quorum.transfer_leadership(election_timeout).await;
+        quorum.withdraw(election_timeout).await;
+
         if let Some(http) = self.http {
             http.stop().await;
         }

@@ -46,8 +46,10 @@ mod raft_logger;
 mod role;
 mod snapshots;
 mod standby;
+mod status;
 mod survey;
 mod voters;
+mod withdrawal;
 
 pub use disk::{
     MetadataCopy, MetadataDisk, MetadataDiskError, MetadataSpace, QUORUM_STATE_FILE, Retention,
@@ -116,7 +118,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         start;
     let (commands, inbox) = channel();
     let status = match &role {
-        ControllerRole::Raft(quorum) => build_status(quorum, None, &disk),
+        ControllerRole::Raft(quorum) => status::build_status(quorum, None, &disk),
         ControllerRole::Standby(control) => {
             let epoch = disk.image.epoch();
             let election = QuorumState { epoch, leader: None, voted: None, voters: Vec::new() };
@@ -194,6 +196,7 @@ struct QuorumDriver {
     /// Whether Kafka is kept from starting on the metadata log, until the write-ahead log has been exported.
     has_kafka_guard: bool,
     becomes_standby: bool,
+    withdrawal: withdrawal::Withdrawal,
 }
 
 enum Event {
@@ -234,6 +237,7 @@ impl QuorumDriver {
             incarnations: Vec::new(),
             is_marked_as_voter: false,
             becomes_standby: false,
+            withdrawal: Default::default(),
             node,
             controllers,
             metrics,
@@ -331,7 +335,7 @@ impl QuorumDriver {
         }
         self.execute_crash_events();
         self.start_snapshot_if_due();
-        let mut status = build_status(&self.quorum, self.controller.as_ref(), &self.disk);
+        let mut status = status::build_status(&self.quorum, self.controller.as_ref(), &self.disk);
         status.changing_voters = self.voter_changes.is_in_progress();
         status.is_mixed = self.survey.has_kafka_voter();
         let leader = status.leader;
@@ -342,6 +346,7 @@ impl QuorumDriver {
         }
         self.controllers.set_leader_and_voters(leader, &status.voters);
         self.poll_handover();
+        self.poll_withdrawal();
     }
 
     /// Proposes the controller's pending batches and sends its released responses; returns whether there were any.
@@ -456,6 +461,7 @@ impl QuorumDriver {
                 self.notify_quorum(Input::Persisted(persist.number));
             }
             Output::Append(committed) => self.apply_committed_batch(&committed),
+            Output::Send { .. } if self.withdrawal.is_muted() => {}
             // Kafka logs an error for each Raft message.
             Output::Send { to, .. } if self.survey.is_kafka(to.node) => {}
             Output::Send { to, message } => self.peers.send(to.node, message),
@@ -463,12 +469,15 @@ impl QuorumDriver {
                 self.recorder.record_leader_change(leader.is_some(), self.clock.now());
                 match leader {
                     Some(leader) => {
+                        self.withdrawal.has_led_last = false;
                         tracing::info!(%epoch, %leader, "the metadata quorum has a leader")
                     }
                     None => tracing::info!(%epoch, "the metadata quorum has no leader"),
                 }
             }
             Output::BecameLeader { epoch } => {
+                self.withdrawal.has_led_last = true;
+
                 // The probes announce the epoch to voters that run Kafka.
                 self.survey.request_probes();
                 self.activate(epoch);
@@ -567,27 +576,3 @@ fn or_exit<T>(operation: &str, result: Result<T, MetadataDiskError>) -> T {
 /// Exit code after a metadata directory failure; see `docs/exit-codes.md`.
 const DISK_FAILURE_EXIT_CODE: i32 = 1;
 const MAX_COMMANDS_PER_BATCH: usize = 1_000;
-
-fn build_status(
-    quorum: &Quorum,
-    controller: Option<&Controller>,
-    disk: &MetadataDisk,
-) -> QuorumStatus {
-    QuorumStatus {
-        epoch: quorum.epoch(),
-        leader: quorum.leader().map(|key| key.node),
-        has_epoch_start: disk.image.epoch() == quorum.epoch(),
-        active: controller.is_some_and(Controller::is_active),
-        high_watermark: quorum.high_watermark(),
-        kraft_version: quorum.control().kraft_version,
-        voters: quorum.voters().clone(),
-        changing_voters: false,
-        is_mixed: false,
-        caught_up_until: None,
-        quorum: quorum.stats(),
-        controller: controller.map(Controller::stats).unwrap_or_default(),
-        last_timestamp: disk.last_timestamp(),
-        snapshot: disk.newest_snapshot(),
-        oldest_snapshot: disk.oldest_snapshot(),
-    }
-}

@@ -221,6 +221,11 @@ impl Quorum {
         LogId::of_index(self.raw.raft.raft_log.last_index())
     }
 
+    /// The offset after the last batch of the raft log, which may be uncommitted.
+    pub fn appended_end(&self) -> Offset {
+        self.raw.store().end()
+    }
+
     /// Whether standbys have started this raft log, and nothing has been committed in it yet. The end of the metadata log
     /// may then be uncommitted, so it must be neither published nor written to a snapshot.
     pub fn is_start_uncommitted(&self) -> bool {

@@ -90,6 +90,7 @@ impl QuorumDriver {
             Command::HandOver(waiter) => {
                 self.handover_waiter = Some(waiter).filter(|_| self.quorum.resign(now));
             }
+            Command::Withdraw(waiter) => self.withdraw(waiter),
             Command::Stop => self.stopping = true,
         }
     }

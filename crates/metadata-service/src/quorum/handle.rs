@@ -97,6 +97,8 @@ pub(crate) enum Command {
     Fetched(Box<Result<FetchResult, FetchError>>),
     /// Hand over leadership. The sender is dropped once another controller is the leader, or if none can take over.
     HandOver(oneshot::Sender<()>),
+    /// Stop acknowledging batches. The sender is dropped once the acknowledged ones are committed, or cannot be.
+    Withdraw(oneshot::Sender<()>),
     Migration(Box<HandoverCommand>),
     Stop,
 }
@@ -407,6 +409,16 @@ impl QuorumHandle {
             && tokio::time::timeout(timeout, handed_over).await.is_err()
         {
             tracing::warn!("timed out waiting for another controller to take over leadership");
+        }
+    }
+
+    /// Stops acknowledging batches, and waits up to `timeout` until the metadata log has those that were acknowledged.
+    pub async fn withdraw(&self, timeout: Duration) {
+        let (waiter, committed) = oneshot::channel();
+        if self.commands.send(Command::Withdraw(waiter)).is_ok()
+            && tokio::time::timeout(timeout, committed).await.is_err()
+        {
+            tracing::info!("timed out waiting for the last metadata batches to be committed");
         }
     }
 

@@ -56,8 +56,11 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Starts the thread.
 ///
 /// # Errors
-/// Fails if the thread cannot be spawned.
+/// Fails on an I/O error, or if the thread cannot be spawned.
 pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, QuorumThread)> {
+    // The node may have been a voter.
+    args.disk.remove_shutdown_guard().map_err(std::io::Error::other)?;
+
     let (commands, inbox) = channel();
     let committed = OffsetAndEpoch { end: args.disk.image.end(), epoch: args.disk.image.epoch() };
     let observer = Observer::new(committed, args.epoch);
@@ -76,6 +79,7 @@ pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, Quor
         cluster_id_confirmed: false,
         args,
     };
+
     let handle = QuorumHandle {
         commands,
         status: driver.status.clone(),

@@ -54,6 +54,8 @@ pub(super) fn run(
     inbox: &Receiver<Command>,
 ) -> bool {
     parts.publisher.publish(Arc::new(parts.disk.image.stable().clone()));
+    exit_on_error("removing the guard file", parts.disk.remove_shutdown_guard());
+
     let mut next = Some(role);
     while let Some(role) = next {
         (parts, next) = match role {
@@ -198,16 +200,21 @@ impl QuorumDriver {
         }
         let (mut control, is_stopping) = (self.quorum.control().clone(), self.stopping);
         let is_mixed = self.has_kafka_guard;
+        let needs_write_ahead_log = self.needs_write_ahead_log();
         let mut parts = self.into_parts();
         if !is_stopping {
             return (parts, Some(ControllerRole::Standby(control)));
         }
+
         if is_mixed {
             let now = parts.node.clock.wall();
             let exported =
                 parts.disk.become_standby(&mut control, &parts.config.static_voters, now);
             exit_on_error("exporting the write-ahead log", exported.map(drop));
+        } else if needs_write_ahead_log {
+            exit_on_error("guarding the write-ahead log", parts.disk.write_shutdown_guard());
         }
+
         (parts, None)
     }
 }

@@ -15,7 +15,7 @@ use ottla_quorum::{
     StateFile, VoterSet, is_recovery_between,
 };
 use ottla_sys::essential;
-use ottla_types::{ErrorCode, ErrorOrigin, MonoTime, NodeId};
+use ottla_types::{ErrorCode, ErrorOrigin, MonoTime, NodeId, Offset};
 
 use super::fetch_snapshot::{self, FetchError};
 use super::handle::{Command, HandoverCommand, KraftRequest, KraftResponse};
@@ -29,6 +29,8 @@ const BACKOFF: Duration = Duration::from_millis(50);
 const STATUS_LIFETIME: Duration = Duration::from_secs(2);
 /// The minimum interval between two warnings about failed requests.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+const LOGGED_TOPICS_MAX: usize = 100;
 
 /// The result of a standby's request.
 pub(crate) enum Replicated {
@@ -312,19 +314,14 @@ impl StandbyDriver {
                 self.control =
                     or_exit("truncating the metadata log", disk.truncate(agreed, now.wall));
                 exit_on_error("syncing the metadata log", disk.sync_log(now.wall));
-                let (end, committed) = (disk.image.end(), self.parts.committed_by_raft);
-                if end < committed {
-                    // This node may have applied the lost records, which only a restart undoes.
-                    self.has_failed = true;
-                    self.parts.node.report_fatal(format!(
-                        "committed metadata from offset {end} to {committed} is lost, because Kafka was started on most \
-                         controllers without `ottla migrate back`; start this node again, and repeat the last changes of \
-                         topics, configs and ACLs"
-                    ));
+                self.uncommitted = [disk.image.clone()].into();
+
+                let end = disk.image.end();
+                if end < self.parts.committed_by_raft {
+                    self.report_lost_commits(end);
                 } else {
                     tracing::info!(%end, "truncated uncommitted batches from the metadata log");
                 }
-                self.uncommitted = [disk.image.clone()].into();
             }
             Err(error) if error.blame() == ErrorOrigin::Client => self.retry_elsewhere(&error),
             Err(error) => {
@@ -332,6 +329,14 @@ impl StandbyDriver {
                 self.parts.node.report_fatal(error.to_string());
             }
         }
+    }
+
+    /// This node may have applied the lost records, which only a restart undoes.
+    fn report_lost_commits(&mut self, from: Offset) {
+        self.has_failed = true;
+        self.parts.node.report_fatal(format!(
+            "committed metadata from offset {from} to {} is lost, because Kafka was started on most controllers without \
+             `ottla migrate back`; start this node again, and repeat the last changes of topics, configs and ACLs", self.parts.committed_by_raft));
     }
 
     fn publish_committed(&mut self) {
@@ -358,9 +363,22 @@ impl StandbyDriver {
     }
 
     fn install_snapshot(&mut self, id: SnapshotId, control: ControlState) {
+        let previous = self.parts.disk.image.clone();
         exit_on_error("installing a metadata snapshot", self.parts.disk.install_snapshot(id));
         tracing::info!(%id, "installed a metadata snapshot from the leader");
         (self.control, self.uncommitted) = (control, [self.parts.disk.image.clone()].into());
+
+        // A Fetch that has matched the log has confirmed its commits already.
+        let committed = self.parts.committed_by_raft;
+        if self.standby.committed() >= committed {
+            return;
+        }
+
+        if id.end < committed {
+            self.report_lost_commits(id.end);
+        } else if id.epoch != previous.epoch() {
+            warn_about_replaced_metadata(&previous, &self.parts.disk.image);
+        }
     }
 
     fn retry_elsewhere(&mut self, error: &dyn std::error::Error) {
@@ -410,6 +428,22 @@ impl StandbyDriver {
         self.parts.controllers.set_leader_and_voters(self.standby.leader(), &status.voters);
         self.parts.status.store(Arc::new(status));
     }
+}
+
+/// A snapshot of a later epoch does not show whether it continues the log: a lost change looks like one that was undone.
+fn warn_about_replaced_metadata(previous: &ClusterImage, installed: &ClusterImage) {
+    let missing =
+        previous.topics().values().filter(|topic| installed.topic_by_id(topic.id).is_none());
+    let missing_topics: Vec<_> =
+        missing.take(LOGGED_TOPICS_MAX).map(|topic| topic.name.as_str()).collect();
+
+    tracing::warn!(
+        ?missing_topics,
+        configs_differ = previous.configs() != installed.configs(),
+        acls_differ = previous.acls() != installed.acls(),
+        "a snapshot has replaced committed metadata that the leader has not confirmed; if Kafka was started on \
+         controllers that had crashed, their last changes may be lost, so check these differences"
+    );
 }
 
 pub(super) fn standby_status(

@@ -303,7 +303,7 @@ impl Migration<'_> {
             }
             Software::Kafka => format!(
                 "See the node's log, and check the free space of its log.dirs and metadata.log.dir. If Kafka refuses the \
-                 directories because Ottla has crashed, first use `ottla migrate run --node {id}`. Then run the same command to resume."
+                 directories because Ottla must run first, first use `ottla migrate run --node {id}`. Then run the same command to resume."
             ),
         };
         self.waiter.poll_until_ok(runs_target).await.map_err(|failure| failure.with_hint(hint))

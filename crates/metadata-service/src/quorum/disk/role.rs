@@ -25,6 +25,9 @@ const STANDBY: &[u8] = b"standby\n";
 /// offset, and exits with them in its error. It exists while Kafka could win an election without the write-ahead log's records.
 const GUARD_FILE: &str = "ottla-must-run-first.checkpoint";
 
+/// Has the same effect on Kafka, but does not mark the quorum as mixed. It exists only while the node is stopped.
+const SHUTDOWN_GUARD_FILE: &str = "ottla-must-run-first-wal.checkpoint";
+
 /// Whether a controller starts as a standby. `error` is the reason why raft cannot resume from `contents`, if any.
 ///
 /// # Errors
@@ -59,6 +62,18 @@ impl MetadataDisk {
     pub(in crate::quorum) fn set_kafka_guard(&self, is_set: bool) -> Result<(), MetadataDiskError> {
         let path = self.directory.join(GUARD_FILE);
         if is_set { self.replace_file(&path, &Bytes::new()) } else { self.remove_durably(&path) }
+    }
+
+    pub(in crate::quorum) fn write_shutdown_guard(&self) -> Result<(), MetadataDiskError> {
+        self.replace_file(&self.directory.join(SHUTDOWN_GUARD_FILE), &Bytes::new())
+    }
+
+    /// Not synced: if a power loss brings the file back, it only keeps Kafka from starting.
+    pub(in crate::quorum) fn remove_shutdown_guard(&self) -> Result<(), MetadataDiskError> {
+        let path = self.directory.join(SHUTDOWN_GUARD_FILE);
+        if_exists(self.storage.remove_file(&path))
+            .map(drop)
+            .map_err(|source| io_error(&path, source))
     }
 
     fn remove_durably(&self, path: &Path) -> Result<(), MetadataDiskError> {

@@ -6,7 +6,7 @@ use ottla_testkit::{DiskCall, HungDisk, Node, NodeKind, free_port, wait_for, wai
 use super::{
     TIMEOUT, copy_directory, options, ottla, recover_quorum, start_brokers, start_cluster,
 };
-use crate::brokers::start_controllers;
+use crate::brokers::{start_all, start_controllers};
 use crate::support::{check_failure, http_get, properties_path, run_json, run_line, run_ok};
 
 /// The index of the active controller, as this broker finds it.
@@ -138,4 +138,29 @@ fn controller_joins_from_a_snapshot_of_the_static_quorum() -> Result<()> {
     new.start_as(NodeKind::Ottla)?;
 
     ottla(&brokers[0], &format!("quorum add {config}"), "").map(drop)
+}
+
+#[test]
+fn follower_that_misses_a_commit_keeps_kafka_from_starting() -> Result<()> {
+    let options = options("controller.quorum.fetch.timeout.ms=6000");
+    let mut controllers = start_controllers(4, &options)?;
+    let brokers = start_brokers(1, &controllers, &options)?;
+    let leader = wait_for("a leader", TIMEOUT, || find_leader(&brokers[0]))?;
+    controllers.swap(0, leader);
+    let [_, first, second, last] = controllers.as_mut_slice() else { unreachable!() };
+    let is_guarded = |node: &Node| {
+        node.data_dir().join("__cluster_metadata-0/ottla-must-run-first-wal.checkpoint").exists()
+    };
+
+    first.stop()?;
+    ensure!(!is_guarded(first));
+
+    // Two of four voters commit nothing, which the follower cannot distinguish from a lost notification.
+    second.kill9()?;
+    ensure!(ottla(&brokers[0], "--timeout 2 topic create t", "").is_err());
+    last.stop()?;
+    ensure!(is_guarded(last));
+
+    start_all(&mut controllers[1..])?;
+    wait_until("the guard's removal", TIMEOUT, || !controllers.iter().any(is_guarded))
 }
