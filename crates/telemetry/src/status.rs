@@ -25,6 +25,16 @@ impl Telemetry {
         bounded_page(usages.len(), usages.iter().take(ROWS_MAX).map(quota_to_json).collect())
     }
 
+    /// The free bytes of the metadata log's file system; null if they are unknown.
+    pub fn metadata_space_status(&self) -> Value {
+        let config = self.node.config.load_full();
+        let space = ottla_sys::blocking::disk_call(|| {
+            ottla_sys::disk_space(config.dirs.metadata_log_dir.as_ref())
+        });
+
+        space.ok().map(|space| space.usable).into()
+    }
+
     /// Whether the log directories have `-stray` directories.
     pub fn strays_status(&self) -> Value {
         self.replicas.directories.has_strays().into()

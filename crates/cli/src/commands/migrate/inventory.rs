@@ -100,7 +100,7 @@ pub(super) struct TopicReport {
 pub(super) struct Inventory {
     pub(super) nodes: Vec<SurveyedNode>,
     pub(super) topics: Vec<TopicReport>,
-    /// The free space of each broker's fullest log directory.
+    /// The free space of each node's fullest directory, if it reports any.
     pub(super) free_bytes: BTreeMap<NodeId, u64>,
 }
 
@@ -279,11 +279,13 @@ impl Surveyor {
         Ok(inventory)
     }
 
-    /// Adds the brokers' free space to `inventory`, and returns the topics that they host.
+    /// Adds the nodes' free space to `inventory`, and returns the topics that they host.
     pub(super) async fn query_log_dirs(
         &self,
         inventory: &mut Inventory,
     ) -> Result<BTreeSet<String>, Failure> {
+        inventory.free_bytes.clear();
+
         let mut hosted = BTreeSet::new();
         for broker in inventory.nodes.iter().filter(|it| it.node.is_broker && it.report.is_ok()) {
             let request = DescribeLogDirsRequest { topics: None };
@@ -304,7 +306,30 @@ impl Surveyor {
                 response.results.iter().flat_map(|dir| &dir.topics).map(|it| it.name.to_string()),
             );
         }
+
+        for SurveyedNode { node, .. } in
+            inventory.nodes.iter().filter(|it| it.runs(Software::Ottla))
+        {
+            if let Some(free) = self.query_metadata_space(node).await? {
+                let least = inventory.free_bytes.entry(node.id).or_insert(free);
+                *least = free.min(*least);
+            }
+        }
+
         Ok(hosted)
+    }
+
+    /// DescribeLogDirs omits `metadata.log.dir`, and controllers do not serve it. Returns `None` before release 0.1.3.
+    async fn query_metadata_space(&self, node: &ClusterNode) -> Result<Option<u64>, Failure> {
+        let mut resource = config_resource(ResourceType::Broker, &node.id.to_string());
+        resource.configuration_keys = Some(vec!["ottla.status.metadata.space".into()]);
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+
+        let failed = |reason| Failure::new(Exit::Connection, format!("node {}: {reason}", node.id));
+        let response = self.connect(node).await.map_err(failed)?.send(&request).await?;
+
+        let mut entries = response.results.iter().flat_map(|result| &result.configs);
+        Ok(entries.find_map(|entry| entry.value.as_deref()?.parse().ok()))
     }
 }
 

@@ -120,6 +120,11 @@ const DISK_FULL: Kind = (
     Severity::Blocker,
     "Free space first. On a full disk, Kafka erases a log that it fails to recover, and Ottla cannot reserve space.",
 );
+const DISK_UNKNOWN: Kind = (
+    "disk_unknown",
+    Severity::Warning,
+    "Check with `df` that its metadata.log.dir has 256 MiB free.",
+);
 const OLD_RELEASE: Kind =
     ("kafka_too_old", Severity::Blocker, "Upgrade to Kafka 3.9 or later first.");
 const OLD_METADATA: Kind = (
@@ -219,7 +224,17 @@ fn check_restarts(inventory: &Inventory, target: Software) -> Obstacles {
         }
     }
     let steps = inventory.steps(target);
-    steps.iter().for_each(|node| check_free_space(inventory, node.id, &mut found));
+    for node in &steps {
+        check_free_space(inventory, node.id, &mut found);
+        if !node.is_broker && !inventory.free_bytes.contains_key(&node.id) {
+            found.add_for_node(
+                DISK_UNKNOWN,
+                "a dedicated controller does not report its free space".to_owned(),
+                node.id.0,
+            );
+        }
+    }
+
     let voters = inventory.nodes.iter().filter(|it| it.node.is_voter).count();
     if steps.iter().any(|node| node.is_voter) {
         let detail = format!("the quorum has {}", pluralize(voters, "voter"));

@@ -1,7 +1,9 @@
 //! The quorum's procedures with hung disks, stopped voters and earlier recoveries.
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{DiskCall, HungDisk, Node, NodeKind, free_port, wait_for, wait_until};
+use ottla_testkit::{
+    DiskCall, HungDisk, Node, NodeKind, SmallDisk, TempDir, free_port, wait_for, wait_until,
+};
 
 use super::{
     TIMEOUT, copy_directory, options, ottla, recover_quorum, start_brokers, start_cluster,
@@ -163,4 +165,22 @@ fn follower_that_misses_a_commit_keeps_kafka_from_starting() -> Result<()> {
 
     start_all(&mut controllers[1..])?;
     wait_until("the guard's removal", TIMEOUT, || !controllers.iter().any(is_guarded))
+}
+
+#[test]
+fn migration_checks_the_disk_of_a_dedicated_controller() -> Result<()> {
+    let dir = TempDir::new("disk")?;
+    let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
+        eprintln!("SKIPPED small disk: a tmpfs cannot be mounted here");
+        return Ok(());
+    };
+
+    let small =
+        options("").with_property("log.dirs", &disk.path().join("data").display().to_string());
+    let controllers = start_controllers(1, &small)?;
+    let brokers = start_brokers(1, &controllers, &options(""))?;
+
+    let status = ottla(&brokers[0], "migrate status --json", "")?;
+    ensure!(status.contains("disk_full"), "{status}");
+    Ok(())
 }

@@ -63,7 +63,7 @@ fn quorum_size_is_checked_only_while_a_voter_is_left_to_replace() {
     let check = |shape, software| problems(&to_ottla(&cluster(shape, software, "")));
     assert_eq!(check("Xxx", Software::Kafka), [""; 0]);
     assert_eq!(check("Xxxx", Software::Kafka), ["even_voters"]);
-    assert_eq!(check("Cbbb", Software::Kafka), ["single_voter"]);
+    assert_eq!(check("Cbbb", Software::Kafka), ["single_voter", "disk_unknown"]);
     assert_eq!(check("Xxxx", Software::Ottla), [""; 0]);
 }
 
@@ -136,9 +136,12 @@ fn authorizer_needs_super_users_on_the_controllers() {
     let authorizer =
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let found = to_ottla(&cluster("Cccb", Software::Kafka, authorizer));
-    assert_eq!((problems(&found), found[0].affected.len()), (vec!["no_super_users"], 3));
+    assert_eq!(
+        (problems(&found), found[0].affected.len()),
+        (vec!["no_super_users", "disk_unknown"], 3)
+    );
     let found = to_ottla(&cluster("Cccb", Software::Kafka, &format!("{authorizer} super.users")));
-    assert_eq!(problems(&found), ["config_hidden", "super_users_unchecked"]);
+    assert_eq!(problems(&found), ["disk_unknown", "config_hidden", "super_users_unchecked"]);
 }
 
 #[test]
