@@ -59,6 +59,8 @@ pub struct Policy {
     pub discard_delay: Duration,
     /// Whether no further deletion may start, because nothing shows that an operator wants it.
     pub holds_segments: bool,
+    /// Whether local retention must wait, because this broker has not found the copies in its store.
+    pub keeps_local_segments: bool,
 }
 
 /// A replica's state, for metrics and tools.
@@ -101,6 +103,8 @@ pub struct Plan {
     pub next_change: Option<MonoTime>,
     /// The replica's state.
     pub stats: TierStats,
+    /// The copy that local retention relies on next.
+    pub first_copy: Option<RemoteSegment>,
     /// Where the finished segments start, if that is below the log start offset.
     earlier_start: Option<Offset>,
     /// Whether those segments were held while tiering was off, and reach the log start offset without a gap.
@@ -226,20 +230,17 @@ impl Planner {
         if std::mem::take(&mut self.was_held)
             && let Some(first) = first
         {
-            let finished = segments.iter().filter(|it| it.is_finished());
-            let end =
-                finished.fold(
-                    first,
-                    |end, it| if it.offsets.contains(&end) { it.offsets.end } else { end },
-                );
-            plan.has_held_records = log.log_start <= end;
+            plan.has_held_records = log.log_start <= contiguous_end(segments, first);
         }
 
         let copied_to = segments.covered_to(log.local_start, &log.lineage, Offset(u64::MAX));
         let last_epoch = copied_to.0.checked_sub(1).and_then(|it| log.lineage.epoch_at(Offset(it)));
-        if self.settled_at <= now.mono {
+        if self.settled_at <= now.mono && !policy.keeps_local_segments {
             plan.copied = (log.local_start..copied_to, last_epoch);
         }
+        plan.first_copy =
+            segments.locate(log.local_start, &log.lineage).map(|it| it.segment.clone());
+
         let extents = segments.extents(log.log_start, &log.lineage);
         let extents: Vec<_> = extents.take_while(|it| it.offsets.start < copied_to).collect();
         let gaps = gaps(log, &extents);
@@ -304,6 +305,12 @@ impl Planner {
         }
         plan
     }
+}
+
+/// Where the finished segments from `start` on have their first gap, in any lineage.
+fn contiguous_end(segments: &PartitionSegments, start: Offset) -> Offset {
+    let finished = segments.iter().filter(|it| it.is_finished());
+    finished.fold(start, |end, it| if it.offsets.contains(&end) { it.offsets.end } else { end })
 }
 
 /// The leader epochs that the log lacks, because its checkpoint file was lost or its first offsets have no records.

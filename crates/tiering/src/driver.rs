@@ -11,6 +11,7 @@ use ottla_tier::{Mode, PartitionId, Plan, Planner, Policy, TopicIdPartition};
 use ottla_types::{LeaderEpoch, MonoTime, WallTime};
 
 use crate::context::Context;
+use crate::copy_check::CopyCheck;
 use crate::deleted_topics::find_deleted_partitions;
 use crate::gauges::{Gauges, PartitionReport};
 use crate::hold::Hold;
@@ -33,6 +34,9 @@ const DISCARD_DELAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The maximum number of concurrent imports.
 const IMPORTS_MAX: u32 = 16;
+
+/// The maximum number of concurrent [copy checks](CopyCheck).
+const COPY_CHECKS_MAX: u32 = 64;
 
 pub(crate) enum Message {
     JobEnded { partition: PartitionId, kind: JobKind, outcome: Outcome },
@@ -61,6 +65,8 @@ struct Tracked {
     copy: JobSlot,
     deletion: JobSlot,
     import: JobSlot,
+    check: JobSlot,
+    copy_check: CopyCheck,
     /// While this broker leads a read-only partition: its importer, and when that runs next.
     importer: Option<(Importer, MonoTime)>,
 }
@@ -84,6 +90,8 @@ impl Tracked {
             copy: JobSlot::default(),
             deletion: JobSlot::default(),
             import: JobSlot::default(),
+            check: JobSlot::default(),
+            copy_check: CopyCheck::Pending,
             importer: None,
         }
     }
@@ -95,7 +103,10 @@ impl Tracked {
     }
 
     fn has_running_job(&self) -> bool {
-        self.copy.is_running() || self.deletion.is_running() || self.import.is_running()
+        self.copy.is_running()
+            || self.deletion.is_running()
+            || self.import.is_running()
+            || self.check.is_running()
     }
 
     /// Cancels the jobs if the leader epoch has changed, or tiering was enabled or disabled.
@@ -156,7 +167,9 @@ impl Tracked {
         }
         (policy.upload_timeout, policy.discard_delay) = (config.upload_timeout, DISCARD_DELAY);
         let segments = context.metadata.segments(id);
+        policy.keeps_local_segments = self.copy_check.keeps_local_segments();
         self.hold.restrict(&mut policy, context, &self.name, &segments);
+
         let inputs = Some((fingerprint, segments.version(), policy));
         if inputs == self.inputs && now.mono < self.replan_at {
             return false;
@@ -191,6 +204,10 @@ impl Tracked {
                 .filter(|_| self.copy.may_start(now)),
             JobKind::Deletion => (!self.plan.delete.is_empty() && self.deletion.may_start(now))
                 .then(WallTime::default),
+            JobKind::CopyCheck => {
+                let is_due = self.copy_check != CopyCheck::Found && self.plan.first_copy.is_some();
+                (is_due && self.check.may_start(now)).then(WallTime::default)
+            }
             JobKind::Import => {
                 let (_, due) = self
                     .importer
@@ -334,6 +351,7 @@ impl Driver {
                 JobKind::Copy => [self.outage.failed_at(id.0), tracked.copy.retry_time()],
                 JobKind::Deletion => [None, tracked.deletion.retry_time()],
                 JobKind::Import => [None, tracked.import.retry_time()],
+                JobKind::CopyCheck => [None, tracked.check.retry_time()],
             };
             queue.ready.extend(tracked.priority(*kind, now).map(|it| (failures, it, id)));
         }
@@ -345,9 +363,14 @@ impl Driver {
             JobKind::Copy => &mut tracked.copy,
             JobKind::Deletion => &mut tracked.deletion,
             JobKind::Import => &mut tracked.import,
+            JobKind::CopyCheck => {
+                tracked.copy_check.record(outcome);
+                &mut tracked.check
+            }
         };
         slot.finish(outcome == Outcome::Succeeded, &self.context);
         self.queues.entry(kind).or_default().running -= 1;
+
         let now = self.context.node.clock.now();
         if let (JobKind::Import, Outcome::Succeeded, Some((_, due))) =
             (kind, outcome, &mut tracked.importer)
@@ -375,6 +398,7 @@ impl Driver {
             JobKind::Copy => config.copies_max,
             JobKind::Deletion => config.deletions_max,
             JobKind::Import => IMPORTS_MAX,
+            JobKind::CopyCheck => COPY_CHECKS_MAX,
         };
         let queue = self.queues.entry(kind).or_default();
         while may_run
@@ -405,6 +429,11 @@ fn start_job(runner: &JobRunner, tracked: &mut Tracked, kind: JobKind) -> bool {
         runner.start_import(&mut tracked.import, name, importer.clone());
         return true;
     }
+    if let (JobKind::CopyCheck, Some(copy)) = (kind, &tracked.plan.first_copy) {
+        runner.start_copy_check(&mut tracked.check, name, copy.clone());
+        return true;
+    }
+
     if kind == JobKind::Deletion {
         runner.start_deletion(
             &mut tracked.deletion,

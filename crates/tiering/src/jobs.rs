@@ -10,6 +10,7 @@ use ottla_types::{MonoTime, Uuid};
 use tokio::sync::oneshot;
 
 use crate::context::Context;
+use crate::copy_check::find_copy;
 use crate::driver::Message;
 use crate::imports::Importer;
 
@@ -18,10 +19,11 @@ pub(crate) enum JobKind {
     Copy,
     Deletion,
     Import,
+    CopyCheck,
 }
 
 impl JobKind {
-    pub(crate) const ALL: [Self; 3] = [Self::Copy, Self::Deletion, Self::Import];
+    pub(crate) const ALL: [Self; 4] = [Self::Copy, Self::Deletion, Self::Import, Self::CopyCheck];
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +32,8 @@ pub(crate) enum Outcome {
     /// The local segment of a copy cannot be read, or is corrupt.
     Unreadable,
     StoreFailed,
+    /// The store lacks a segment that the catalog has.
+    NotFound,
     /// Failed for another reason, or was cancelled.
     Failed,
 }
@@ -169,6 +173,20 @@ impl JobRunner {
             let _running = context.copy_threads.read();
             context.transfers.block_on(copy);
         });
+    }
+
+    pub(crate) fn start_copy_check(
+        &self,
+        slot: &mut JobSlot,
+        partition: TopicIdPartition,
+        copy: RemoteSegment,
+    ) {
+        let context = self.context.clone();
+        let report = self.report(&partition, JobKind::CopyCheck);
+
+        self.context
+            .runtime
+            .spawn(slot.start(report, async move { find_copy(&context, &partition, &copy).await }));
     }
 
     pub(crate) fn start_import(

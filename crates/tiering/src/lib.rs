@@ -3,6 +3,7 @@
 
 mod backup;
 mod context;
+mod copy_check;
 mod deleted_topics;
 mod driver;
 mod gauges;

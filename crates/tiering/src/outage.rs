@@ -38,7 +38,7 @@ impl Outage {
                 self.probe_at = now.after(longest_backoff / 6);
                 self.failing_topics.insert(topic, now);
             }
-            Outcome::Unreadable | Outcome::Failed => {}
+            Outcome::Unreadable | Outcome::NotFound | Outcome::Failed => {}
         }
     }
 

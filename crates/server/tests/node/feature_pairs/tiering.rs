@@ -311,3 +311,25 @@ fn former_follower_takes_back_remote_records_after_a_lost_config() -> Result<()>
         consume(&brokers[1], "t").is_ok_and(|it| it == "a\nb\n")
     })
 }
+
+#[test]
+fn follower_keeps_segments_that_its_leader_has_copied_to_another_store() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let (_controller, mut brokers) = start_cluster(2, &tiering_options(&store, ""))?;
+    let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
+
+    let wrong = TempDir::new("store")?;
+    leader.stop()?;
+    leader.set_property("ottla.tier.url", &format!("file://{}", wrong.path().display()))?;
+    leader.restart()?;
+
+    create_assigned_topic(leader.bootstrap(), "t", "11:12", TIERED)?;
+    write_remote(leader, "t")?;
+    wait_for_log(follower, "copy is not in this broker's store", 1)?;
+    write_remote(leader, "t")?;
+    ottla(leader, "partition move t --to 12", "")?;
+    ensure!(consume(follower, "t")? == "a\na\n");
+
+    copy_directory(&wrong.path().join("."), store.path())?;
+    wait_until_remote(follower, "t")
+}
