@@ -131,10 +131,7 @@ impl SourcePartition {
         layout: &Layout,
         store: &impl ObjectStore,
     ) -> Result<Option<Import>, ReadError> {
-        let superseded: BTreeSet<_> =
-            keys.iter().filter_map(|key| superseded_manifest(key)).collect();
-        let current = keys.iter().filter(|key| !superseded.contains(key.as_str()));
-        let listed: Vec<_> = current.filter_map(|key| ManifestKey::parse(key)).collect();
+        let listed = current_manifests(keys);
         self.download_manifests(&listed, store).await?;
         let (mut selected, mut end, mut limit) = (Vec::new(), None, Offset(u64::MAX));
         let mut floor = Offset::ZERO;
@@ -180,6 +177,25 @@ impl SourcePartition {
         Ok(end.and_then(|end| Import::new(selected, end)))
     }
 
+    /// Describes the segments among `keys` that have all their objects, as their own cluster has recorded them.
+    ///
+    /// # Errors
+    /// The store failed, or a manifest is corrupt.
+    pub async fn describe_segments(
+        keys: &[String],
+        store: &impl ObjectStore,
+    ) -> Result<Vec<RemoteSegment>, ReadError> {
+        let existing: BTreeSet<_> = keys.iter().collect();
+        let mut listed = current_manifests(keys);
+        listed.retain(|key| {
+            ObjectKeys::with_stem(key.stem).all().iter().all(|key| existing.contains(key))
+        });
+
+        let mut source = Self::default();
+        source.download_manifests(&listed, store).await?;
+        Ok(source.segments.into_values().collect())
+    }
+
     async fn download_manifests(
         &mut self,
         listed: &[ManifestKey<'_>],
@@ -195,6 +211,14 @@ impl SourcePartition {
         }
         Ok(())
     }
+}
+
+/// The manifests among `keys` that no rollback has discarded.
+fn current_manifests(keys: &[String]) -> Vec<ManifestKey<'_>> {
+    let superseded: BTreeSet<_> = keys.iter().filter_map(|key| superseded_manifest(key)).collect();
+    let current = keys.iter().filter(|key| !superseded.contains(key.as_str()));
+
+    current.filter_map(|key| ManifestKey::parse(key)).collect()
 }
 
 /// Returns `None` if the source has deleted the segment since it was listed.

@@ -1,7 +1,8 @@
-//! `ottla tier`: status, check, restore.
+//! `ottla tier`: status, check, rebuild, restore.
 
 mod catalog;
 mod check;
+mod rebuild;
 mod restore;
 mod status;
 mod store;
@@ -46,6 +47,11 @@ pub(crate) enum TierCommand {
         #[arg(long)]
         write: bool,
     },
+    /// Rebuild lost metadata of this cluster's remote segments from the bucket
+    ///
+    /// Adds the segments whose offsets are neither local nor known to __remote_log_metadata. Changes no object, and can be
+    /// interrupted and repeated. Exits with code 3 if offsets remain missing.
+    Rebuild(rebuild::RebuildArgs),
     /// Restore topics, ACLs and group offsets of another cluster from its bucket
     ///
     /// The topics refer to the existing objects: no record is downloaded, and no object is changed or ever deleted.
@@ -64,6 +70,7 @@ pub(crate) async fn run(
     let admin = create_admin(connection)?;
     match command {
         TierCommand::Status { topics } => status::run(&admin, &topics, terminal).await,
+        TierCommand::Rebuild(args) => rebuild::run(&admin, &args, terminal).await,
         TierCommand::Restore(args) => restore::run(&admin, &args, terminal).await,
         TierCommand::Check { file, checksums, write } => {
             let store = Store::from_file(&file)?;

@@ -81,7 +81,7 @@ fn track_topic(context: &Context, topic: Option<&TopicImage>) {
     if consumed.topic != id {
         if !consumed.topic.0.is_zero() {
             tracing::error!(
-                "{METADATA_TOPIC} was deleted; the records that are only in remote storage cannot be read"
+                "{METADATA_TOPIC} was deleted; the records that are only in remote storage cannot be read until you run `ottla tier rebuild`"
             );
         }
         *consumed = Consumed { topic: id, ..Consumed::default() };
@@ -156,10 +156,10 @@ async fn create_topic(context: &Context) -> Result<(), Error> {
     let message = result.error_message.as_deref().unwrap_or_default();
     match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => {
-warn_about_other_index(context);
-Ok(())
-}
-ErrorCode::TopicAlreadyExists => Ok(()),
+            warn_about_other_index(context);
+            Ok(())
+        }
+        ErrorCode::TopicAlreadyExists => Ok(()),
         ErrorCode::InvalidReplicationFactor => Err(format!(
             "{message} Start more brokers, or lower rlmm.config.remote.log.metadata.topic.replication.factor"
         ).into()),
@@ -269,7 +269,7 @@ async fn restart_at_log_start(
         .ok_or("the response is empty")?;
     check_code(found.error_code)?;
     let next = Offset::from_wire(found.offset).unwrap_or_default();
-    tracing::warn!(partition = %index, log_start = %next, "records of {METADATA_TOPIC} were deleted; remote segments that they describe cannot be read");
+    tracing::warn!(partition = %index, log_start = %next, "records of {METADATA_TOPIC} were deleted; remote segments that they describe cannot be read until you run `ottla tier rebuild`");
     context
         .metadata
         .consumed

@@ -242,7 +242,7 @@ pub(super) async fn run(
     };
     terminal.print(&report)?;
     if !report.problems.is_empty() {
-        terminal.info("Before you delete anything, check that the file has the brokers' bucket and key prefix. If offsets are in no segment, their records may be in the orphaned objects.");
+        terminal.info("Before you delete anything, check that the file has the brokers' bucket and key prefix. If offsets are in no segment, `ottla tier rebuild` may find them in the orphaned objects.");
     }
     Ok(if report.problems.is_empty() { exit } else { Exit::Unhealthy })
 }

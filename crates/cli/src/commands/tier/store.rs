@@ -71,6 +71,12 @@ impl Store {
         probe.await.map_err(|error| store_failure(&error))
     }
 
+    pub(super) async fn list(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        let mut keys = Vec::new();
+        self.bucket.list(prefix, |key| keys.push(key)).await?;
+        Ok(keys)
+    }
+
     pub(super) async fn exists(&self, key: &str) -> Result<bool, Failure> {
         let read = match self.bucket.get(key, Some(0..1)).await {
             // An empty object has no first byte.

@@ -333,3 +333,31 @@ fn follower_keeps_segments_that_its_leader_has_copied_to_another_store() -> Resu
     copy_directory(&wrong.path().join("."), store.path())?;
     wait_until_remote(follower, "t")
 }
+
+#[test]
+fn deleted_metadata_of_own_and_restored_segments_is_rebuilt() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
+    let mut old = running_node(options.clone())?;
+    create_assigned_topic(old.bootstrap(), "t", "1", TIERED)?;
+    write_remote(&old, "t")?;
+    write_remote(&old, "t")?;
+    old.stop()?;
+
+    let mut node = running_node(options)?;
+    let file = properties_path(&node);
+    ottla(&node, &format!("tier restore {file} --yes"), "")?;
+    write_remote(&node, "t")?;
+
+    run_kafka_tool("kafka-topics.sh", node.bootstrap(), "--delete --topic __remote_log_metadata")?;
+    wait_for_log(&mut node, "until you run `ottla tier rebuild`", 1)?;
+    write_remote(&node, "t")?;
+
+    for (flags, expected) in [(" --dry-run", "Would add 3 "), ("", "Added 3 "), ("", "Added 0 ")] {
+        let output = ottla(&node, &format!("tier rebuild {file}{flags}"), "")?;
+        ensure!(output.contains(expected), "{output}");
+    }
+
+    ensure!(consume(&node, "t")? == "a\na\na\na\n");
+    ottla(&node, &format!("tier check {file} --checksums"), "").map(drop)
+}

@@ -1,0 +1,131 @@
+//! Finds the segments in the bucket that fill a partition's gaps.
+
+use std::collections::BTreeMap;
+
+use ottla_client::TopicMetadata;
+use ottla_tier::{
+    Backup, Catalog, Event, ObjectStore as _, PartitionSegments, ReadError, RemoteSegment,
+    SegmentState, SourcePartition, TopicIdPartition,
+};
+use ottla_types::{PartitionIndex, TopicId, TopicName, TopicPartition, format_with_causes};
+
+use crate::commands::tier::Offsets;
+use crate::commands::tier::catalog::gaps;
+use crate::commands::tier::store::{Store, store_failure};
+use crate::exit::Failure;
+use crate::terminal::Terminal;
+
+/// The directories that each topic was restored from, oldest first, by topic id.
+type Sources = BTreeMap<String, Vec<String>>;
+
+pub(super) struct Search {
+    pub(super) store: Store,
+    pub(super) catalog: Catalog,
+    pub(super) starts: Offsets,
+    pub(super) local_starts: Offsets,
+    pub(super) sources: Sources,
+}
+
+pub(super) struct Repair {
+    pub(super) partition: TopicIdPartition,
+    /// The start and the end of each segment's copy.
+    pub(super) events: Vec<[Event; 2]>,
+    pub(super) missing_offsets: u64,
+}
+
+impl Search {
+    /// Returns `None` if the partition has no gap.
+    pub(super) async fn find_repair(
+        &self,
+        topic: &TopicMetadata,
+        index: PartitionIndex,
+    ) -> Result<Option<Repair>, String> {
+        let name = TopicName::parse(&topic.name).map_err(|error| error.to_string())?;
+        let partition = TopicIdPartition::new(TopicId(topic.id), TopicPartition::new(name, index));
+        let start = self.starts.get(&topic.name, index)?.unwrap_or_default();
+        let end = self.local_starts.get(&topic.name, index)?.unwrap_or_default();
+
+        let mut known = PartitionSegments::clone(&self.catalog.segments(partition.id()));
+        let missing = gaps(start..end, &known);
+        if missing.is_empty() {
+            return Ok(None);
+        }
+
+        let mut found = self.read_segments(&partition).await.map_err(|error| {
+            format!("cannot rebuild {partition}: {}", format_with_causes(&error))
+        })?;
+        found.retain(|it| {
+            missing.iter().any(|gap| gap.start < it.offsets.end && it.offsets.start < gap.end)
+        });
+
+        let mut events = Vec::new();
+        for segment in found {
+            let finished = Event::update(&segment, SegmentState::CopyFinished);
+            let started = Event::CopyStarted(segment);
+
+            // The catalog rejects a segment that is being deleted.
+            known.apply(started.clone());
+            if known.apply(finished.clone()) {
+                events.push([started, finished]);
+            }
+        }
+
+        let missing_offsets =
+            gaps(start..end, &known).iter().map(|gap| gap.end.since(gap.start)).sum();
+        Ok(Some(Repair { partition, events, missing_offsets }))
+    }
+
+    /// The imported segments, and then the partition's own.
+    async fn read_segments(
+        &self,
+        partition: &TopicIdPartition,
+    ) -> Result<Vec<RemoteSegment>, ReadError> {
+        let TopicIdPartition { topic_id, name, .. } = partition;
+        let Store { bucket, layout } = &self.store;
+        let list = async |directory: &str| {
+            self.store
+                .list(&format!("{directory}/{}/", name.partition))
+                .await
+                .map_err(ReadError::Store)
+        };
+
+        let sources = self.sources.get(&topic_id.to_string()).cloned().unwrap_or_default();
+        let mut keys = Vec::new();
+        for directory in &sources {
+            keys.extend(list(directory).await?);
+        }
+        let import =
+            SourcePartition::default().scan((*topic_id, &sources), &keys, layout, bucket).await?;
+        let mut segments = import.map(|it| it.segments).unwrap_or_default();
+
+        let own = list(&format!("{}{}-{topic_id}", layout.key_prefix, name.topic)).await?;
+        segments.extend(SourcePartition::describe_segments(&own, bucket).await?);
+        Ok(segments)
+    }
+}
+
+/// Reads all backups below the key prefix, because a new metadata topic starts a new one.
+pub(super) async fn read_sources(store: &Store, terminal: Terminal) -> Result<Sources, Failure> {
+    let prefix = &store.layout.key_prefix;
+    let keys =
+        store.list(&Backup::directory(prefix)).await.map_err(|error| store_failure(&error))?;
+    let mut sources = Sources::new();
+
+    for key in keys.iter().filter(|key| Backup::parse_key(prefix, key).is_some()) {
+        let object = store.bucket.get(key, None).await.map_err(|error| store_failure(&error))?;
+        let backup = Backup::decode(&object).unwrap_or_else(|reason| {
+            terminal.warn(format!("skipping backup {key}: {reason}"));
+            Backup::default()
+        });
+
+        for mut topic in backup.topics.into_values() {
+            topic.directories.retain(|directory| !directory.ends_with(&topic.id));
+            let longest = sources.entry(topic.id).or_default();
+            if topic.directories.len() > longest.len() {
+                *longest = topic.directories;
+            }
+        }
+    }
+
+    Ok(sources)
+}
