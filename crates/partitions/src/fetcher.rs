@@ -431,6 +431,7 @@ impl<S: Storage> FetcherTask<S> {
                 return FetchOutcome::Nothing;
             }
         }
+
         if let Some(end) = Offset::from_wire(data.diverging_epoch.end_offset) {
             let epoch = LeaderEpoch::from_wire(data.diverging_epoch.epoch);
             // An end offset without an epoch means that the two logs have no epoch in common.
@@ -442,6 +443,11 @@ impl<S: Storage> FetcherTask<S> {
             log_start: Offset::from_wire(data.log_start_offset),
             records: records.unwrap_or_default(),
         };
+
+        if partition.may_have_missed_tombstones(sent, &fetched, self.node.clock.wall()) {
+            tracing::warn!(partition = %partition.topic_partition(), "the compacted log is older than delete.retention.ms; replicating it again");
+            return FetchOutcome::Diverged(None);
+        }
         self.append(partition, sent, fetched)
     }
 

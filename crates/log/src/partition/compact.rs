@@ -156,6 +156,22 @@ impl<S: Storage> PartitionLog<S> {
         })))
     }
 
+    /// Whether the last records are older than `delete.retention.ms`, so that another replica may have removed a later
+    /// tombstone. Their timestamps count too, because a copy or a recovery renews the file's modification time.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn is_older_than_delete_retention(&mut self, now: WallTime) -> std::io::Result<bool> {
+        let horizon = now.minus(self.config.delete_retention);
+        let Some(last) = self.segments.iter_mut().rfind(|segment| segment.size() > 0) else {
+            return Ok(false);
+        };
+
+        let newest = last.max_timestamp(&self.location)?;
+        Ok(last.modified() <= horizon
+            || newest.is_some_and(|it| it.timestamp <= horizon.timestamp()))
+    }
+
     /// Whether a compaction job exists and has not been aborted.
     pub fn is_compacting(&self) -> bool {
         let control = self.compaction.upgrade();

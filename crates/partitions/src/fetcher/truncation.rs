@@ -143,10 +143,21 @@ impl<S: Storage> FetcherTask<S> {
         offset.ok_or_else(|| partition_error(partition, found.map(|it| it.error_code)))
     }
 
-    async fn truncate_logs(&mut self, truncations: Truncations<S>) {
+    async fn truncate_logs(&mut self, mut truncations: Truncations<S>) {
         if truncations.is_empty() {
             return;
         }
+
+        // Compaction has removed the values that the truncated records had replaced, and only the leader still has them.
+        for (partition, sent, truncation) in &mut truncations {
+            if let Truncation::To(to) = truncation
+                && *to < sent.offset
+                && partition.cleaned_offset().is_some_and(|cleaned| *to < cleaned)
+            {
+                *to = sent.log_start.min(*to);
+            }
+        }
+
         let keys: Vec<_> = truncations.iter().map(|(partition, ..)| partition.id()).collect();
         let directories = self.directories.clone();
         let truncate = move || directories.truncate_logs(truncations);

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use ottla_log::{
     Cleanable, CleanedSegments, CompactionError, CompactionJob, DeletedFiles, LogError, Storage,
 };
+use ottla_record::Batches;
+use ottla_replica::{LeaderFetchResponse, Position};
 use ottla_types::{Offset, WallTime};
 
 use super::Partition;
@@ -21,14 +23,22 @@ pub(super) struct CompactionState {
     uncleanable: AtomicBool,
     /// Whether compaction is paused because the log is being copied to another directory.
     paused: AtomicBool,
+    /// Whether this follower has started with an empty log or has caught up, since the log was opened.
+    has_all_tombstones: AtomicBool,
 }
 
 const NEVER_CLEANED: u64 = u64::MAX;
 
 impl Default for CompactionState {
     fn default() -> Self {
-        let (busy, uncleanable, paused) = Default::default();
-        Self { cleaned_to: AtomicU64::new(NEVER_CLEANED), busy, uncleanable, paused }
+        let (busy, uncleanable, paused, has_all_tombstones) = Default::default();
+        Self {
+            cleaned_to: AtomicU64::new(NEVER_CLEANED),
+            busy,
+            uncleanable,
+            paused,
+            has_all_tombstones,
+        }
     }
 }
 
@@ -77,6 +87,39 @@ impl<S: Storage> Partition<S> {
         if self.cleaned_offset().is_some_and(|cleaned| end < cleaned) {
             self.set_cleaned_offset(end);
         }
+    }
+
+    /// Whether the leader may have removed a tombstone or a marker that this follower's records need. A leader keeps them
+    /// for a replica that is out of sync, but not for one that is restored from a backup, and Kafka never does.
+    ///
+    /// Only committed records are compacted, so a follower that fetches a gap is neither in sync nor eligible to lead.
+    pub(crate) fn may_have_missed_tombstones(
+        &self,
+        sent: &Position,
+        fetched: &LeaderFetchResponse,
+        now: WallTime,
+    ) -> bool {
+        let has_all = &self.compaction.has_all_tombstones;
+        if has_all.load(Ordering::Relaxed) {
+            return false;
+        }
+        if sent.offset == sent.log_start
+            || fetched.high_watermark.is_some_and(|end| sent.offset >= end)
+        {
+            has_all.store(true, Ordering::Relaxed);
+            return false;
+        }
+
+        if !self.is_or_was_compacted() || !has_gap(sent.offset, fetched) {
+            return false;
+        }
+
+        let mut state = self.state.lock();
+        let Some(log) = state.healthy_log() else { return false };
+        log.is_older_than_delete_retention(now).unwrap_or_else(|error| {
+tracing::warn!(partition = %self.topic_partition, %error, "failed to read the age of the log; assuming that it is old");
+true
+})
     }
 
     /// Whether the disk is too full to start or continue a pass.
@@ -187,4 +230,18 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn report_compaction_error(&self, error: &std::io::Error) {
         self.directory.load().report_partition_error(self, error);
     }
+}
+
+/// Whether the fetched batches lack a record, from offset `next` on.
+fn has_gap(mut next: Offset, fetched: &LeaderFetchResponse) -> bool {
+    // The append reports an invalid batch.
+    for batch in Batches::new(fetched.records.clone()).map_while(Result::ok) {
+        let header = batch.header();
+        if header.next_offset() > next.plus(header.record_count.into()) {
+            return true;
+        }
+        next = header.next_offset();
+    }
+
+    false
 }

@@ -329,7 +329,7 @@ impl<S: Storage> Partition<S> {
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         let partition = &self.topic_partition;
         if removed && lost > 0 {
-            tracing::warn!(%partition, %end, %before, lost, "truncated committed records after an unclean leader election");
+            tracing::warn!(%partition, %end, %before, lost, "truncated committed records, after an unclean leader election or to replicate a compacted log again");
         } else if removed {
             tracing::info!(%partition, %end, %before, "truncated uncommitted records");
         }

@@ -2,6 +2,7 @@
 
 mod quorum;
 mod replication;
+mod rollbacks;
 mod tiering;
 
 use std::path::Path;

@@ -1,0 +1,80 @@
+//! Logs and metadata that go back in time, through a backup, an unclean election or a quorum recovery.
+
+use anyhow::{Result, ensure};
+use ottla_testkit::Node;
+
+use super::{consume, copy_directory, options, ottla, start_cluster, wait_for_log, wait_for_state};
+use crate::support::create_assigned_topic;
+
+const COMPACTED: &str = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
+const UNCLEAN: &str = "unclean.leader.election.enable=true";
+
+fn back_up(node: &mut Node) -> Result<()> {
+    node.stop()?;
+    copy_directory(&node.data_dir(), &node.dir().join("backup"))?;
+    node.restart().map(drop)
+}
+
+fn restore(node: &mut Node) -> Result<()> {
+    node.stop()?;
+    std::fs::remove_dir_all(node.data_dir())?;
+    copy_directory(&node.dir().join("backup"), &node.data_dir())?;
+    node.restart().map(drop)
+}
+
+fn compact(leader: &mut Node, passes: usize) -> Result<()> {
+    for pass in 1..=passes {
+        ottla(leader, "produce t -k other", "new\n")?;
+        wait_for_log(leader, "compacted", pass)?;
+    }
+    Ok(())
+}
+
+/// Reads topic `t` from `follower`, once it has caught up.
+fn consume_from(follower: &Node, id: u32) -> Result<String> {
+    ottla(follower, &format!("partition move t --to {id}"), "")?;
+    consume(follower, "t")
+}
+
+#[test]
+fn deleted_key_stays_deleted_on_a_restored_follower() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(
+        leader.bootstrap(),
+        "t",
+        "11:12",
+        &format!("{COMPACTED} delete.retention.ms=1"),
+    )?;
+    ottla(leader, "produce t -k deleted", "old\n")?;
+    back_up(follower)?;
+    wait_for_state(leader, "Isr: 11,12")?;
+
+    ottla(leader, "produce t -k deleted --null", "\n")?;
+    compact(leader, 4)?;
+    restore(follower)?;
+
+    let values = consume_from(follower, 12)?;
+    ensure!(values.contains("new") && !values.contains("old"), "{values:?}");
+    Ok(())
+}
+
+#[test]
+fn compacted_value_returns_if_an_election_discards_its_replacement() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [first, second] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(first.bootstrap(), "t", "11:12", &format!("{COMPACTED} {UNCLEAN}"))?;
+    ottla(first, "produce t -k key", "replicated\n")?;
+    ottla(first, "produce t -k last", "last\n")?;
+
+    second.stop()?;
+    ottla(first, "produce t -k key", "discarded\n")?;
+    compact(first, 3)?;
+    first.stop()?;
+    second.restart()?;
+    wait_for_state(second, "Leader: 12")?;
+    first.restart()?;
+
+    ensure!(consume_from(first, 11)? == "replicated\nlast\n");
+    Ok(())
+}
