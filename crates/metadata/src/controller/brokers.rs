@@ -63,11 +63,7 @@ impl ControllerOperation<'_> {
         }
         self.check_registered_features(&request)?;
         if !same_incarnation {
-            let previous = existing.as_ref().map(|old| old.epoch);
-            let clean = request.knows_clean_shutdown
-                && previous.is_some()
-                && previous == request.previous_epoch;
-            self.handle_previous_shutdown(node, clean, &request.log_dirs);
+            self.handle_previous_shutdown(&request);
         }
         let epoch = match &existing {
             Some(old) if same_incarnation => old.epoch,
@@ -159,7 +155,20 @@ impl ControllerOperation<'_> {
 
     /// Removes a broker from all leaderships and ISRs because a new incarnation has registered with its id. After an
     /// unclean shutdown, also removes it from all ELRs.
-    fn handle_previous_shutdown(&mut self, node: NodeId, clean: bool, directories: &[DirectoryId]) {
+    fn handle_previous_shutdown(&mut self, request: &RegisterBroker) {
+        let node = request.node;
+        let registered = self.image.broker(node).map(|broker| broker.epoch);
+        if request.previous_epoch.is_some() && request.previous_epoch < registered {
+            self.hints.restored.insert(node);
+        } else if self.hints.restored.contains(&node)
+            && !self.is_last_leader_of_offline_partition(node)
+        {
+            self.hints.restored.remove(&node);
+        }
+
+        let clean = request.knows_clean_shutdown
+            && registered.is_some()
+            && registered == request.previous_epoch;
         let in_isr = self.image.partitions_with_isr_member(node);
         if clean || !self.image.elr_enabled() {
             self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);
@@ -167,11 +176,19 @@ impl ControllerOperation<'_> {
         }
         let in_elr = self.image.partitions_with_elr_member(node);
         for key in in_isr.iter().chain(&in_elr) {
-            self.record_formerly_eligible(*key, node, directories);
+            self.record_formerly_eligible(*key, node, &request.log_dirs);
         }
 
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_isr);
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_elr);
+    }
+
+    fn is_last_leader_of_offline_partition(&self, node: NodeId) -> bool {
+        self.image.indexes().leaderless().iter().any(|(topic, index)| {
+            let state =
+                self.image.topic_by_id(*topic).and_then(|topic| topic.partitions.get(index));
+            state.is_some_and(|state| state.replicas.len() > 1 && state.last_known_elr == [node])
+        })
     }
 
     /// ControllerRegistration.
@@ -203,6 +220,8 @@ impl ControllerOperation<'_> {
             return Err(ApiError::new(ErrorCode::StaleBrokerEpoch, text));
         };
         self.check_broker_epoch(node, request.epoch)?;
+        let is_first = self.hints.heartbeat_senders.insert(node);
+
         let has_leaderships = self.image.indexes().has_leaderships(node);
         let state = self.sessions.state(node);
         let next = self.sessions.next_state(request, registered_at, has_leaderships);
@@ -223,6 +242,12 @@ impl ControllerOperation<'_> {
             && let Some(cordoned) = &request.cordoned_dirs
         {
             self.handle_cordoned_directories(node, request.epoch, cordoned);
+        }
+
+        // A broker without log reports may be the last known leader that an election has waited for.
+        if is_first && next == state && self.image.is_active(node) {
+            let leaderless = self.image.indexes().leaderless().iter().copied().collect();
+            self.update_leaders_and_isrs(BrokerEvent::Unfenced(node), leaderless);
         }
         self.run_unclean_recovery();
         self.enforce_maintenance(node);

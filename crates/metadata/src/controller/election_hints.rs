@@ -1,7 +1,7 @@
 //! What the active controller remembers for the next election of a partition, beyond the metadata. A new controller
 //! starts without it, and then elects by the reported logs alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{BrokerEpoch, DirectoryId, MonoTime, NodeId, Uuid};
 
@@ -15,6 +15,10 @@ pub(super) struct ElectionHints {
     formerly_eligible: BTreeMap<PartitionKey, Vec<NodeId>>,
     /// Brokers that were fenced as crashed, and when their sessions would have expired.
     crash_verdicts: BTreeMap<NodeId, (BrokerEpoch, MonoTime)>,
+    /// Brokers whose disks are from before their previous registration, so their logs only seem intact.
+    pub(super) restored: BTreeSet<NodeId>,
+    /// Brokers that have sent this controller a heartbeat, and with it any log reports.
+    pub(super) heartbeat_senders: BTreeSet<NodeId>,
     /// Until when each unclean election waits.
     deferred: BTreeMap<PartitionKey, MonoTime>,
     next_deadline: Option<MonoTime>,
@@ -117,7 +121,9 @@ impl ControllerOperation<'_> {
             let inverted = DirectoryId(Uuid(id.0.bytes().map(|byte| !byte)));
             directories.contains(&id) || directories.contains(&inverted)
         };
-        if state.and_then(|it| it.directory(node)).is_some_and(is_present) {
+        if state.and_then(|it| it.directory(node)).is_some_and(is_present)
+            && !self.hints.restored.contains(&node)
+        {
             self.hints.formerly_eligible.entry(key).or_default().push(node);
         }
     }

@@ -121,7 +121,11 @@ impl<'a> PartitionChangeBuilder<'a> {
             let partition = ((self.topic, self.partition), self.state);
             op.recoveries.reported_log(&op.image, partition, *node).is_some()
         };
-        let use_last_known = elr_enabled && !self.state.last_known_elr.iter().any(is_reported);
+        let may_report =
+            |node: &NodeId| op.image.is_active(*node) && !op.hints.heartbeat_senders.contains(node);
+        let use_last_known = elr_enabled
+            && !self.state.last_known_elr.iter().any(|node| is_reported(node) || may_report(node));
+
         let mut elected = self.elect(use_last_known, &may_lead);
         let in_maintenance = |node| BrokerMode::Maintenance.applies_to(&op.image, node);
         if elected.0.is_some_and(in_maintenance) {

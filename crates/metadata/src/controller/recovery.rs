@@ -218,7 +218,11 @@ impl ControllerOperation<'_> {
         if state.has_eligible_replica() && !unclean {
             return None;
         }
-        let last_leader = state.last_known_elr.first().filter(|_| !state.has_eligible_replica());
+
+        let last_leader = state
+            .last_known_elr
+            .first()
+            .filter(|node| !state.has_eligible_replica() && !self.hints.restored.contains(node));
         let may_elect = match last_leader.and_then(log) {
             Some(intact) if intact.condition == LogCondition::Intact => {
                 let complete = |other: &ReplicaLog| {

@@ -78,3 +78,23 @@ fn compacted_value_returns_if_an_election_discards_its_replacement() -> Result<(
     ensure!(consume_from(first, 11)? == "replicated\nlast\n");
     Ok(())
 }
+
+#[test]
+fn restored_last_leader_does_not_truncate_a_replica_that_is_down() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [first, restored] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(first.bootstrap(), "t", "11:12", "")?;
+    create_assigned_topic(first.bootstrap(), "single", "12", "")?;
+    ottla(first, "produce t", "a\n")?;
+    back_up(restored)?;
+    wait_for_state(first, "Isr: 11,12")?;
+    ottla(first, "produce t", "b\n")?;
+
+    first.stop()?;
+    restore(restored)?;
+    ottla(restored, "produce single", "elected\n")?;
+    first.restart()?;
+
+    ensure!(consume(first, "t")? == "a\nb\n");
+    Ok(())
+}
