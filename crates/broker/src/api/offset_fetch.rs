@@ -197,9 +197,13 @@ fn group_response(
     ctx: &RequestContext,
 ) -> OffsetFetchResponseGroup {
     let version = ctx.version;
-    let Response::OffsetFetch(result) = response else {
+    let Response::OffsetFetch(mut result) = response else {
         unreachable!("expected an OffsetFetch response")
     };
+    for topic in result.iter_mut().flatten() {
+        hide_offsets_of_earlier_topic(image, topic);
+    }
+
     let result = match plan.denied {
         Some(code) => Err(code.code()),
         None => result.map_err(|error| group_wire_code(Some(error))),
@@ -210,7 +214,12 @@ fn group_response(
             return OffsetFetchResponseGroup { group_id, error_code, ..Default::default() };
         }
         (Err(code), _) => repeat_group_error(plan.requested, code),
-        (Ok(found), None) => {
+        (Ok(mut found), None) => {
+            found.retain_mut(|topic| {
+                topic.partitions.retain(|(_, offset)| !matches!(offset, Ok(None)));
+                !topic.partitions.is_empty()
+            });
+
             let visible = found.into_iter().filter(|topic| ctx.may_describe_topic(&topic.topic));
             visible.filter_map(|topic| topic_to_wire(image, topic, version)).collect()
         }
@@ -224,6 +233,16 @@ fn group_response(
         }
     };
     OffsetFetchResponseGroup { group_id, topics, error_code: 0 }
+}
+
+/// Offsets outlive their topic if the coordinator is down at its deletion, or a quorum recovery loses it. Consumers of a
+/// new topic with the same name would skip records.
+fn hide_offsets_of_earlier_topic(image: &ClusterImage, found: &mut OffsetFetchTopicResult) {
+    let Some(current) = image.topic(&found.topic) else { return };
+
+    for offset in found.partitions.iter_mut().flat_map(|(_, result)| result) {
+        offset.take_if(|it| !it.topic_id.0.is_zero() && it.topic_id != current.id);
+    }
 }
 
 /// Repeats a group-level error for every partition, as versions before 2 require.

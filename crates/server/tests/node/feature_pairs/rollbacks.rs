@@ -98,3 +98,22 @@ fn restored_last_leader_does_not_truncate_a_replica_that_is_down() -> Result<()>
     ensure!(consume(first, "t")? == "a\nb\n");
     Ok(())
 }
+
+#[test]
+fn recreated_topic_does_not_inherit_offsets_from_a_coordinator_that_was_down() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [leader, coordinator] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(leader.bootstrap(), "__consumer_offsets", "12", "")?;
+    create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
+    ottla(leader, "produce t", "old\n")?;
+    ottla(leader, "group reset-offsets g -t t --to-latest --yes", "")?;
+
+    coordinator.stop()?;
+    ottla(leader, "topic delete t --yes", "")?;
+    create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
+    ottla(leader, "produce t", "a\nb\n")?;
+    coordinator.restart()?;
+
+    ensure!(ottla(leader, "consume t --group g --from-beginning --exit-at-end", "")? == "a\nb\n");
+    Ok(())
+}
