@@ -222,6 +222,9 @@ impl ShareStore {
                 let (store, operation) = (self.clone(), make_operation(*topic, *partition));
                 calls.spawn(async move {
                     let result = store.call_with_retry(&key, &operation, deadline).await;
+                    if result.is_ok() && matches!(operation, StateRequest::Initialize(_, Some(_))) {
+                        store.raise_leader_epoch(&key, deadline).await;
+                    }
                     (key, result)
                 });
             }
@@ -229,6 +232,18 @@ impl ShareStore {
         results.extend(calls.join_all().await);
         results.sort_by(|left, right| left.0.cmp(&right.0));
         results
+    }
+
+    /// Dates a reset offset, which would otherwise seem older than the last unclean election, and be rewound.
+    async fn raise_leader_epoch(&self, key: &ShareKey, deadline: Instant) {
+        let image = self.replicas.node.image.load_full();
+        let state =
+            image.topic_by_id(key.topic).and_then(|topic| topic.partitions.get(&key.partition));
+        let read = StateRequest::Read(state.map(|it| it.leader_epoch));
+
+        if let Err(Rejection { code, .. }) = self.call_with_retry(key, &read, deadline).await {
+            tracing::warn!(%key, %code, "failed to store the leader epoch of a reset offset");
+        }
     }
 
     async fn call_with_retry(

@@ -163,8 +163,7 @@ impl SharePartitionTask {
 
     async fn load(&self) -> Result<ExpectedState, Rejection> {
         let (handle, started) = (&self.handle, Instant::now());
-        let PersistedState { state_epoch, records, .. } =
-            self.call_coordinator(StateRequest::Read(Some(handle.epoch))).await?;
+        let PersistedState { state_epoch, records, .. } = self.read_state().await?;
         let start = match records.start {
             Some(start) => start,
             None => {
@@ -181,6 +180,7 @@ impl SharePartitionTask {
                 start
             }
         };
+
         self.manager.register_group_meters(handle);
         let mut state = handle.state.lock();
         state.active_partition()?;
@@ -194,6 +194,35 @@ impl SharePartitionTask {
         let mut stored = ExpectedState { epoch: state_epoch, start, end: start };
         stored.apply(&records);
         Ok(stored)
+    }
+
+    /// Reads the state, and rewinds it if it covers offsets that the log has lost. Their new records would be skipped.
+    async fn read_state(&self) -> Result<PersistedState, Rejection> {
+        let handle = &self.handle;
+        let log_end = handle.partition.with_log_unless_hung(|log| log.end_offset());
+        let mut valid_to = log_end.ok_or(ErrorCode::NotLeaderOrFollower)?;
+
+        // Before the read, which raises the stored leader epoch.
+        if let Some((epoch, reused_from)) = handle.partition.last_rollback(&handle.key.group)?
+            && self.call_coordinator(StateRequest::Summarize).await?.leader_epoch < epoch
+        {
+            valid_to = valid_to.min(reused_from);
+        }
+
+        let read = StateRequest::Read(Some(handle.epoch));
+        let stored = self.call_coordinator(read.clone()).await?;
+        let Some(start) = stored.records.start else { return Ok(stored) };
+        let end = stored.records.batches.iter().map(|it| it.offsets.end).fold(start, Offset::max);
+        if end <= valid_to {
+            return Ok(stored);
+        }
+
+        let start = start.min(valid_to);
+        tracing::warn!(key = %handle.key, %end, %start, "the log has lost records that the share group has received; rewinding the group");
+        self.call_coordinator(StateRequest::Initialize(Some(stored.state_epoch), Some(start)))
+            .await?;
+        handle.partition.record_rewind(&handle.key.group)?;
+        self.call_coordinator(read).await
     }
 
     async fn initial_start_offset(&self) -> Result<Offset, Rejection> {

@@ -3,6 +3,7 @@
 //! The `replica` crate makes the decisions and modifies the log; this file wakes the requests that are waiting for the
 //! results. Communication with other brokers is left to `fetcher` and `alter_partition`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use ottla_replica::{
     Changes, EpochEnd, IsrRequest, IsrResponse, Position, Replica, Replication, RoleChange,
     TruncateError, TruncationOutcome,
 };
-use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
+use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, WallTime};
 
 use super::{FollowError, LeaderFetchResponse, Partition, PartitionInner};
 use crate::config::may_use_reserve;
@@ -25,7 +26,8 @@ impl<S: Storage> Partition<S> {
     /// Applies a newer partition state from the metadata. Returns true if an ISR change must be requested.
     pub fn set_replication(&self, new: &Replication, joining: &[NodeId], now: MonoTime) -> bool {
         let mut state = self.state.lock();
-        let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
+        let PartitionInner { replica: Some(replica), waiting, last_rollback, .. } = &mut *state
+        else {
             return false;
         };
         waiting.replicas.mark_changed();
@@ -33,7 +35,12 @@ impl<S: Storage> Partition<S> {
         self.notify_waiters(waiting, &changes);
         match transition {
             RoleChange::LeadsOn => {}
-            RoleChange::Leads => waiting.wake_fetches(),
+            RoleChange::Leads => {
+                if let Some(rollback) = rollback_of(new, replica.log().end_offset()) {
+                    *last_rollback = Some(rollback);
+                }
+                waiting.wake_fetches();
+            }
             // This broker is no longer the leader, but as the sole replica it still commits its last records with the
             // pending sync. So their producers keep waiting.
             RoleChange::Follows { .. } if replica.may_commit() => {
@@ -165,6 +172,23 @@ impl<S: Storage> Partition<S> {
             waiting.replicas.mark_changed();
             replica.on_broker_inactive(node)
         });
+    }
+
+    /// The leader epoch of the last unclean election that this replica has won, and the first offset that it may have reused.
+    /// Returns `None` once the share group has handled it.
+    pub fn last_rollback(&self, group: &str) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+        let state = self.lock_for_read()?;
+        let rollback =
+            state.last_rollback.as_deref().filter(|it| !it.rewound_groups.contains(group));
+        Ok(rollback.map(|it| (it.epoch, it.reused_from)))
+    }
+
+    /// Records that a share group was rewound. Kafka's coordinator forgets the leader epoch that would show it.
+    pub fn record_rewind(&self, group: &str) -> Result<(), ErrorCode> {
+        if let Some(rollback) = &mut self.lock_for_read()?.last_rollback {
+            rollback.rewound_groups.insert(group.to_owned());
+        }
+        Ok(())
     }
 
     /// The ISR change to request from the controller, if any.
@@ -335,6 +359,26 @@ impl<S: Storage> Partition<S> {
         }
         Ok(())
     }
+}
+
+/// See [`Partition::last_rollback`].
+#[derive(Debug)]
+pub(super) struct Rollback {
+    epoch: LeaderEpoch,
+    reused_from: Offset,
+    rewound_groups: BTreeSet<String>,
+}
+
+/// `end` is the log end offset.
+pub(super) fn rollback_of(replication: &Replication, end: Offset) -> Option<Box<Rollback>> {
+    let assignment = &replication.assignment;
+    (replication.leads() && assignment.recovering).then(|| {
+        Box::new(Rollback {
+            epoch: assignment.leader_epoch,
+            reused_from: end,
+            rewound_groups: BTreeSet::new(),
+        })
+    })
 }
 
 #[cfg(test)]

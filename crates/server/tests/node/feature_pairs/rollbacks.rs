@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use ottla_testkit::Node;
 
 use super::{consume, copy_directory, options, ottla, start_cluster, wait_for_log, wait_for_state};
-use crate::support::create_assigned_topic;
+use crate::support::{create_assigned_topic, run_kafka_tool};
 
 const COMPACTED: &str = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
 const UNCLEAN: &str = "unclean.leader.election.enable=true";
@@ -115,5 +115,37 @@ fn recreated_topic_does_not_inherit_offsets_from_a_coordinator_that_was_down() -
     coordinator.restart()?;
 
     ensure!(ottla(leader, "consume t --group g --from-beginning --exit-at-end", "")? == "a\nb\n");
+    Ok(())
+}
+
+#[test]
+fn share_group_gets_the_records_at_reused_offsets() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [leader, coordinator] = brokers.as_mut_slice() else { unreachable!() };
+    for (topic, assignment) in
+        [("t", "11"), ("__consumer_offsets", "12"), ("__share_group_state", "12")]
+    {
+        create_assigned_topic(leader.bootstrap(), topic, assignment, "")?;
+    }
+    ottla(leader, "config alter group g -s share.auto.offset.reset=earliest", "")?;
+    ottla(leader, "produce t", "kept\n")?;
+
+    back_up(leader)?;
+    ottla(leader, "produce t", "lost\n")?;
+    ottla(coordinator, "consume t --share-group g --count 2", "")?;
+    restore(leader)?;
+
+    ottla(leader, "produce t", "a\nb\n")?;
+    ensure!(ottla(coordinator, "consume t --share-group g --count 1", "")? == "a\n");
+
+    // A reset after the rollback stands.
+    ottla(leader, "config alter group late -s share.auto.offset.reset=earliest", "")?;
+    run_kafka_tool(
+        "kafka-share-groups.sh",
+        leader.bootstrap(),
+        "--reset-offsets --group late --topic t --to-latest --execute",
+    )?;
+    ottla(leader, "produce t", "c\n")?;
+    ensure!(ottla(coordinator, "consume t --share-group late --count 1", "")? == "c\n");
     Ok(())
 }
