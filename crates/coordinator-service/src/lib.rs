@@ -56,7 +56,7 @@ impl Coordinators {
         let links = Arc::new(BrokerLinks::new(replicas.node.clone(), "transactions"));
         let producer_ids = ProducerIds::new(replicas.node.clone(), forwarder.clone());
         let groups = GroupHandle::start(replicas);
-        let transactions = TransactionHandle::start(replicas, &groups, &links, &producer_ids);
+        let transactions = TransactionHandle::start(replicas, &groups, &producer_ids);
         let verifier = TransactionVerifier::new(transactions.clone(), links);
         let shares = ShareHandle::start(replicas, &groups, forwarder);
         let (node, applied_config) = (replicas.node.clone(), ArcSwapOption::empty());

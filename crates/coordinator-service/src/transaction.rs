@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_config::BrokerConfig;
 use ottla_metadata::{ClusterImage, ImageDelta};
-use ottla_node_context::{BrokerLinks, NodeContext};
+use ottla_node_context::NodeContext;
 use ottla_partitions::ReplicaManager;
 use ottla_txn::{Request, Response, TransactionVersion, TransactionalId, TxnConfig};
 use ottla_types::PartitionIndex;
@@ -63,16 +63,12 @@ impl TransactionHandle {
     pub fn start(
         replicas: &Arc<ReplicaManager>,
         groups: &GroupHandle,
-        links: &Arc<BrokerLinks>,
+
         producer_ids: &ProducerIds,
     ) -> Self {
         let node = &replicas.node;
         let settings = TransactionSettings::from_config(&node.config.load(), &node.image.load());
-        let marker_sender = MarkerSender {
-            replicas: replicas.clone(),
-            groups: groups.clone(),
-            links: links.clone(),
-        };
+        let marker_sender = MarkerSender::new(replicas.clone(), groups.clone());
         let marker_sender = Arc::new(marker_sender);
         let context = TransactionContext::new(settings, &marker_sender, producer_ids.clone());
         let shards = Coordinator::start(node, context);

@@ -1,6 +1,10 @@
-//! Completes transactions by sending markers to the leaders of their partitions. At most one request is in flight to
-//! each broker, and markers are retried until every partition has written its marker.
+//! Completes transactions by sending markers to the leaders of their partitions. Markers are retried until every partition
+//! has written its marker.
+//!
+//! One request is in flight to each broker, and its response waits for replication. While it is overdue, further markers
+//! use spare channels, chosen by the ISR, because partitions with the same ISR wait for the same follower.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -16,6 +20,7 @@ use ottla_txn::{Markers, Outcome};
 use ottla_types::{ErrorCode, NodeId, TopicName, TopicPartition};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::kind::TransactionContext;
 use crate::coordinator::Shard;
@@ -24,6 +29,13 @@ use crate::write_markers::write_markers;
 
 /// Backoff before resending a marker that the leader did not write.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+
+/// The age at which a request no longer delays other markers.
+const OVERDUE_AFTER: Duration = Duration::from_millis(500);
+
+/// Each channel has its own connection to a broker, opened on first use. All but the main one are spare.
+const CHANNELS: usize = 18;
+const MAIN_CHANNEL: usize = 0;
 
 /// One transaction's unwritten markers, and the shard to notify once they are written.
 pub(super) struct PendingMarkers {
@@ -55,11 +67,17 @@ impl PendingMarkers {
 /// The destination broker; `None` while the partitions have no leader.
 type TargetBroker = Option<NodeId>;
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Channel {
+    target: TargetBroker,
+    index: usize,
+}
+
 /// Sends markers to local and remote partition leaders.
 pub(super) struct MarkerSender {
-    pub(super) replicas: Arc<ReplicaManager>,
-    pub(super) groups: GroupHandle,
-    pub(super) links: Arc<BrokerLinks>,
+    replicas: Arc<ReplicaManager>,
+    groups: GroupHandle,
+    links: [BrokerLinks; CHANNELS],
 }
 
 /// Sends markers for as long as the coordinator exists.
@@ -69,17 +87,21 @@ pub(super) async fn run(
     without_leader: Arc<AtomicUsize>,
 ) {
     let mut queued: BTreeMap<TargetBroker, Vec<PendingMarkers>> = BTreeMap::new();
-    let mut in_flight: BTreeSet<TargetBroker> = BTreeSet::new();
-    let mut deliveries: JoinSet<(TargetBroker, Vec<PendingMarkers>)> = JoinSet::new();
+    let mut in_flight: BTreeMap<Channel, Instant> = BTreeMap::new();
+    let mut deliveries: JoinSet<(Channel, Vec<PendingMarkers>)> = JoinSet::new();
+    let mut overdue_checks = tokio::time::interval(OVERDUE_AFTER);
+    overdue_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let incoming = tokio::select! {
             pending = inbox.recv() => match pending {
                 Some(pending) => vec![pending],
                 None => return,
             },
+            _ = overdue_checks.tick(), if !queued.is_empty() => Vec::new(),
             Some(delivered) = deliveries.join_next() => match delivered {
-                Ok((target, retries)) => {
-                    in_flight.remove(&target);
+                Ok((channel, retries)) => {
+                    in_flight.remove(&channel);
                     retries
                 }
                 Err(error) => {
@@ -88,21 +110,68 @@ pub(super) async fn run(
                 }
             },
         };
+
         let Some(sender) = sender.upgrade() else { return };
         for pending in incoming {
             group_by_leader(&sender.replicas.node, &pending, &mut queued);
         }
         let leaderless = queued.get(&None).map_or(0, Vec::len);
         without_leader.store(leaderless, Ordering::Relaxed);
+
         for (target, pending) in std::mem::take(&mut queued) {
-            if in_flight.insert(target) {
-                let sender = sender.clone();
-                deliveries.spawn(async move { (target, sender.deliver(target, pending).await) });
-            } else {
-                queued.insert(target, pending);
+            let main = Channel { target, index: MAIN_CHANNEL };
+            let by_channel = match in_flight.get(&main) {
+                None => BTreeMap::from([(MAIN_CHANNEL, pending)]),
+                Some(sent) if sent.elapsed() >= OVERDUE_AFTER => {
+                    group_by_spare_channel(&sender.replicas.node, &pending)
+                }
+                Some(_) => {
+                    queued.insert(target, pending);
+                    continue;
+                }
+            };
+
+            for (index, pending) in by_channel {
+                let channel = Channel { target, index };
+                if let Entry::Vacant(idle) = in_flight.entry(channel) {
+                    idle.insert(Instant::now());
+                    let sender = sender.clone();
+                    deliveries
+                        .spawn(async move { (channel, sender.deliver(channel, pending).await) });
+                } else {
+                    queued.entry(target).or_default().extend(pending);
+                }
             }
         }
     }
+}
+
+fn group_by_spare_channel(
+    node: &NodeContext,
+    pending: &[PendingMarkers],
+) -> BTreeMap<usize, Vec<PendingMarkers>> {
+    let image = node.image.load();
+    let mut grouped: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+
+    for markers in pending {
+        let mut by_channel: BTreeMap<usize, BTreeSet<_>> = BTreeMap::new();
+        for partition in &markers.markers.partitions {
+            let state = image
+                .topic(&partition.topic)
+                .and_then(|topic| topic.partitions.get(&partition.partition));
+            let sum: usize = state
+                .iter()
+                .flat_map(|state| state.isr.iter())
+                .map(|node| node.0 as usize + 1)
+                .sum();
+            by_channel.entry(1 + sum % (CHANNELS - 1)).or_default().insert(partition.clone());
+        }
+        for (index, partitions) in by_channel {
+            grouped.entry(index).or_default().push(markers.for_partitions(partitions));
+        }
+    }
+
+    grouped
 }
 
 /// Groups markers by partition leader. Deleted partitions need no marker.
@@ -137,10 +206,16 @@ fn group_by_leader(
 type ResultsByProducer = HashMap<i64, Vec<WritableTxnMarkerResult>>;
 
 impl MarkerSender {
+    pub(super) fn new(replicas: Arc<ReplicaManager>, groups: GroupHandle) -> Self {
+        let links =
+            std::array::from_fn(|_| BrokerLinks::new(replicas.node.clone(), "transactions"));
+        Self { replicas, groups, links }
+    }
+
     /// Sends markers to a broker; returns those that must be retried.
     async fn deliver(
         &self,
-        target: TargetBroker,
+        channel: Channel,
         mut pending: Vec<PendingMarkers>,
     ) -> Vec<PendingMarkers> {
         let mut is_blocked = BTreeMap::new();
@@ -156,14 +231,16 @@ impl MarkerSender {
             markers.extend(epoch.map(|epoch| to_wire_marker(&pending.markers, epoch.to_wire())));
             epoch.is_some()
         });
-        let written = match target.filter(|_| !pending.is_empty()) {
+
+        let written = match channel.target.filter(|_| !pending.is_empty()) {
             None => None,
             Some(node) if node == self.replicas.node.id() => {
                 Some(write_markers(&self.replicas, &self.groups, markers).await)
             }
             Some(node) => {
                 let request = WriteTxnMarkersRequest { markers };
-                let sent = self.links.send(node, &request).await;
+                let links = self.links.get(channel.index).expect("each channel has links");
+                let sent = links.send(node, &request).await;
                 sent.inspect_err(
                     |error| tracing::debug!(%node, %error, "failed to send transaction markers"),
                 )

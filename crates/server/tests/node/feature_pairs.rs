@@ -1,5 +1,6 @@
 //! Features that each work alone, but where one broke an assumption of the other.
 
+mod isolation;
 mod quorum;
 mod replication;
 mod rollbacks;
