@@ -96,6 +96,16 @@ impl<S: Storage> Cleaner<S> {
         // The claim was only needed to learn that a log is due. Release it, because each thread claims its own.
         let Some(LogToClean { due, claimed, .. }) = self.claim_dirtiest_log() else { return };
         drop(claimed);
+
+        // A thread that a hung disk has blocked does not count.
+        let blocked = self
+            .partitions
+            .all()
+            .iter()
+            .filter(|it| it.is_hung() && it.is_being_compacted())
+            .count();
+        let threads = threads.saturating_add(blocked);
+
         let mut pool = self.threads.lock();
         let is_free = |slot: &Option<Thread>| slot.as_ref().is_none_or(Thread::is_finished);
         let size = threads.max(pool.running.len());
@@ -117,7 +127,7 @@ impl<S: Storage> Cleaner<S> {
         let mut due = Vec::new();
         let (mut max_dirty_ratio, mut delay) = (0.0_f64, Duration::ZERO);
         for partition in self.partitions.all() {
-            if !partition.may_be_compacted() {
+            if !partition.may_be_compacted() || partition.is_hung() || partition.is_stuck() {
                 continue;
             }
             let cleanable = match partition.cleanable_range(now) {
@@ -284,7 +294,7 @@ fn compact<S: Storage>(
     }
     replaced?;
     partition.record_cleaned_offset(&job);
-    cleaner.directories.write_checkpoint(Checkpoint::CleanerOffsets);
+    cleaner.directories.write_checkpoint(Checkpoint::CleanerOffsets, partition.dir_index());
     Ok(job.stats())
 }
 
@@ -306,8 +316,7 @@ fn replace_segments<S: Storage>(
     job.build_offset_map(map, pace)?;
     while let Some(cleaned) = job.clean_next(map, pace)? {
         let deleted = partition.complete_compaction(cleaned)?;
-        let due = cleaner.node.clock.now().after(partition.file_delete_delay());
-        cleaner.directories.schedule_file_removal(due, deleted);
+        cleaner.directories.schedule_file_removal(partition, deleted);
     }
     Ok(())
 }

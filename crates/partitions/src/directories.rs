@@ -14,7 +14,7 @@ use ottla_metadata::controller::LogCondition;
 use ottla_metrics::table;
 use ottla_node_context::NodeContext;
 use ottla_sys::threads::Mutex;
-use ottla_types::{BrokerEpoch, DirectoryId, MonoTime};
+use ottla_types::{BrokerEpoch, DirectoryId};
 use tokio::sync::Notify;
 
 use crate::config::IoThreads;
@@ -46,7 +46,7 @@ pub use assignments::Assignment;
 pub(crate) use assignments::{lost_replicas, write_blocked_replicas};
 pub use data_dir::{ConfiguredDirectory, METADATA_TOPIC, OpenedDirectory};
 use data_dir::{DataDir, DataDirSetup};
-use delete::Trash;
+use delete::TrashQueue;
 pub use leader_checks::LeaderCheck;
 pub(crate) use moves::MoveProgress;
 pub use moves::{MoveError, MoveView};
@@ -144,10 +144,11 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     /// One entry for each directory.
     deletions: Vec<delete::Deletions>,
     bulk_sync_min: usize,
-    trash: Mutex<Vec<(MonoTime, Trash<S>)>>,
+    /// One entry for each directory.
+    trash: Vec<Mutex<TrashQueue<S>>>,
     /// For each directory: held from collecting a checkpoint's entries until the file is written.
     checkpointing: Vec<Mutex<()>>,
-    checkpoints_due: AtomicBool,
+    checkpoints_due: Vec<AtomicBool>,
     /// Whether the first metadata image has been applied.
     has_metadata: AtomicBool,
     /// Whether logs that are not in the metadata have been renamed to `-stray`.
@@ -219,7 +220,11 @@ impl<S: Storage> LogDirectories<S> {
         }
         let checkpointing = opened.iter().map(|_| Mutex::default()).collect();
         let failure_handled = Mutex::new(vec![false; opened.len()]);
+
         let deletions = opened.iter().map(|_| Default::default()).collect();
+        let trash = opened.iter().map(|_| Mutex::default()).collect();
+        let checkpoints_due = opened.iter().map(|_| AtomicBool::new(false)).collect();
+
         Ok(Self {
             node,
             partitions,
@@ -235,9 +240,9 @@ impl<S: Storage> LogDirectories<S> {
             retry_due: Notify::new(),
             deletions,
             bulk_sync_min: host.bulk_sync_min,
-            trash: Mutex::default(),
+            trash,
             checkpointing,
-            checkpoints_due: AtomicBool::new(false),
+            checkpoints_due,
             has_metadata: AtomicBool::new(false),
             strays_renamed: AtomicBool::new(false),
             assignments: assignments::Assignments::default(),
@@ -410,7 +415,7 @@ impl<S: Storage> LogDirectories<S> {
         for dir_index in self.finish_deletions() {
             clean.get_mut(dir_index).into_iter().for_each(|clean| *clean = false);
         }
-        self.write_checkpoints();
+        (0..self.dirs.len()).for_each(|dir_index| self.write_checkpoints(dir_index));
         for ((dir_index, dir), _) in
             self.dirs.iter().enumerate().zip(clean).filter(|(_, clean)| *clean)
         {

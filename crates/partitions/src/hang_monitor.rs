@@ -68,7 +68,7 @@ impl<S: Storage> HangMonitor<S> {
             directories.set_responsiveness(dir_index, !age.is_zero(), self.timeout <= age);
         }
         if directories.hung_paths().next().is_some() {
-            // Housekeeping normally does this, but it may be blocked on the hung disk.
+            // Housekeeping normally does this, but the cleaner's scan may have blocked it on the hung disk.
             for partition in partitions.all().iter().filter(|partition| !partition.is_hung()) {
                 if partition.check_lagging_followers(node.clock.now()) {
                     isr_changes.enqueue(partition);

@@ -150,7 +150,6 @@ impl<S: Storage> ReplicaManager<S> {
     pub fn housekeeping(&self) -> Housekeeping<S> {
         Housekeeping::new(HousekeepingComponents {
             node: self.node.clone(),
-            partitions: self.partitions.clone(),
             directories: self.directories.clone(),
             fetchers: self.fetchers.clone(),
             isr_changes: self.isr_changes.clone(),

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use ottla_config::Layers;
-use ottla_log::{DirectoryError, LogDirectory, Shortage};
+use ottla_log::{DirectoryError, LogDirectory, Shortage, Storage};
 use ottla_metadata::{ClusterImage, ImageDelta};
 use ottla_node_context::{Clock, NodeContext, NodeIdentity, OutgoingSecurity};
 use ottla_partitions::{
-    ConfiguredDirectory, HostInfo, MoverThread, OpenedDirectory, ReplicaManager,
+    ConfiguredDirectory, HostInfo, Housekeeping, MoverThread, OpenedDirectory, ReplicaManager,
 };
 use ottla_sys::threads::Thread;
 use ottla_types::{DirectoryId, IncarnationId, NodeId, Uuid};
@@ -231,10 +231,18 @@ fn serve(world: &Arc<World>, broker: &Arc<Broker>) {
     }
     let mut workers = vec![
         spawn("publisher", Box::new(run_metadata_publisher)),
-        spawn("housekeeping", Box::new(|_, broker| run_housekeeping(broker))),
         spawn("isr", Box::new(lifecycle::run_isr_changes)),
         spawn("leader-checks", Box::new(follower::run_leader_checks)),
     ];
+
+    let housekeeping = Arc::new(broker.replicas.housekeeping());
+    for dir_index in 0..broker.replicas.directories.paths().count() {
+        let housekeeping = housekeeping.clone();
+        let work =
+            move |_: &World, broker: &Broker| run_housekeeping(broker, &housekeeping, dir_index);
+        workers.push(spawn("housekeeping", Box::new(work)));
+    }
+
     for leader in world.broker_ids().into_iter().filter(|other| *other != process.id) {
         let work =
             move |world: &World, broker: &Broker| follower::run_follower(world, broker, leader);
@@ -303,12 +311,15 @@ fn run_metadata_publisher(world: &World, broker: &Broker) {
     }
 }
 
-fn run_housekeeping(Broker { process, replicas }: &Broker) {
-    let housekeeping = replicas.housekeeping();
+fn run_housekeeping(
+    Broker { process, replicas }: &Broker,
+    housekeeping: &Housekeeping<impl Storage>,
+    dir_index: usize,
+) {
     let mut due = now() + Duration::from_secs(1);
     while process.is_serving() {
         if due <= now() {
-            housekeeping.tick();
+            housekeeping.tick(dir_index);
             due = now() + Duration::from_secs(1);
         } else if process
             .wait_for(due - now(), replicas.directories.wait_for_failure_or_shortage())

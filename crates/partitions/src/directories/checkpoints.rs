@@ -117,20 +117,24 @@ impl Checkpoints {
 }
 
 impl<S: Storage> LogDirectories<S> {
-    /// Writes all checkpoints of every directory.
-    pub(crate) fn write_checkpoints(&self) {
-        self.checkpoints_due.store(false, Ordering::Release);
-        ALL.into_iter().for_each(|which| self.write_checkpoint(which));
+    /// Writes all checkpoints of a directory.
+    pub(crate) fn write_checkpoints(&self, dir_index: usize) {
+        if let Some(due) = self.checkpoints_due.get(dir_index) {
+            due.store(false, Ordering::Release);
+        }
+        ALL.into_iter().for_each(|which| self.write_checkpoint(which, dir_index));
     }
 
     /// Schedules all checkpoints to be written by housekeeping within a second.
     pub fn write_checkpoints_soon(&self) {
-        self.checkpoints_due.store(true, Ordering::Release);
+        self.checkpoints_due.iter().for_each(|due| due.store(true, Ordering::Release));
     }
 
-    /// Writes one checkpoint of every directory. Errors are reported to the directories.
-    pub(crate) fn write_checkpoint(&self, which: Checkpoint) {
-        for (dir_index, (dir, writing)) in self.dirs.iter().zip(&self.checkpointing).enumerate() {
+    /// Writes one checkpoint of a directory. Errors are reported to the directory.
+    pub(crate) fn write_checkpoint(&self, which: Checkpoint, dir_index: usize) {
+        if let Some((dir, writing)) =
+            self.dirs.get(dir_index).zip(self.checkpointing.get(dir_index))
+        {
             let _writing = writing.lock();
             drop(dir.write_checkpoint(which, self.live_offsets(which, dir_index)));
         }
@@ -156,7 +160,7 @@ impl<S: Storage> LogDirectories<S> {
         let is_covered =
             || self.is_checkpointed_up_to(Checkpoint::RecoveryPoints, partition, until);
         is_covered() || {
-            self.write_checkpoint(Checkpoint::RecoveryPoints);
+            self.write_checkpoint(Checkpoint::RecoveryPoints, partition.dir_index());
             is_covered()
         }
     }
@@ -173,7 +177,7 @@ impl<S: Storage> LogDirectories<S> {
             })
         };
         is_stored() || {
-            self.write_checkpoint(which);
+            self.write_checkpoint(which, target);
             is_stored()
         }
     }

@@ -13,6 +13,7 @@ use ottla_types::{MonoTime, PartitionIndex, TopicPartition, Uuid};
 
 use super::LogDirectories;
 use super::offline::OfflineReason;
+use crate::partition::Partition;
 
 /// The longest that removing files may delay the other housekeeping, such as the check for lagging followers.
 const REMOVAL_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
@@ -20,9 +21,12 @@ const REMOVAL_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 /// Renamed files that are scheduled for removal.
 pub(super) enum Trash<S: Storage> {
     Segments(DeletedFiles<S>),
-    /// A partition directory, with the index of its log directory.
-    Directory(usize, PathBuf),
+    /// A partition directory.
+    Directory(PathBuf),
 }
+
+/// Each entry has the time of its removal.
+pub(super) type TrashQueue<S> = Vec<(MonoTime, Trash<S>)>;
 
 /// A deleted log whose directory has not been renamed yet.
 struct PendingDeletion {
@@ -131,7 +135,7 @@ impl<S: Storage> LogDirectories<S> {
         Ok(())
     }
 
-    fn finish_deletions_in(&self, dir_index: usize) -> Result<(), DirectoryError> {
+    pub(super) fn finish_deletions_in(&self, dir_index: usize) -> Result<(), DirectoryError> {
         let Some(deletions) = self.deletions.get(dir_index) else { return Ok(()) };
         let mut state = deletions.state.lock();
         let retried = self.retry_renames(dir_index, &mut state, |_| true);
@@ -225,33 +229,42 @@ impl<S: Storage> LogDirectories<S> {
     pub(super) fn schedule_dir_removal(&self, dir_index: usize, path: PathBuf) {
         let delay = self.node.config.load().topic_defaults.file_delete_delay;
         let due = self.node.clock.now().after(delay);
-        self.trash.lock().push((due, Trash::Directory(dir_index, path)));
+        self.add_to_trash(dir_index, due, Trash::Directory(path));
     }
 
-    /// Schedules renamed segment files for removal at `due`.
-    pub(crate) fn schedule_file_removal(&self, due: MonoTime, files: DeletedFiles<S>) {
-        self.trash.lock().push((due, Trash::Segments(files)));
+    /// Schedules a partition's renamed segment files for removal after `file.delete.delay.ms`.
+    pub(crate) fn schedule_file_removal(&self, partition: &Partition<S>, files: DeletedFiles<S>) {
+        let due = self.node.clock.now().after(partition.file_delete_delay());
+        self.add_to_trash(partition.dir_index(), due, Trash::Segments(files));
+    }
+
+    fn add_to_trash(&self, dir_index: usize, due: MonoTime, trash: Trash<S>) {
+        if let Some(queue) = self.trash.get(dir_index) {
+            queue.lock().push((due, trash));
+        }
     }
 
     /// Removes the deleted files that are due at `now`, or all of them if `now` is `None`. Reads in progress are not
     /// affected, because they already have their files open. With `now`, stops after [`REMOVAL_TIME_MAX`].
-    pub(super) fn empty_trash(&self, now: Option<MonoTime>) {
+    pub(crate) fn empty_trash(&self, dir_index: usize, now: Option<MonoTime>) {
+        let Some(queue) = self.trash.get(dir_index) else { return };
         let is_due = |(due, _): &mut (MonoTime, _)| now.is_none_or(|now| *due <= now);
-        let due: Vec<_> = self.trash.lock().extract_if(.., is_due).collect();
+        let due: Vec<_> = queue.lock().extract_if(.., is_due).collect();
         let deadline = now.map(|_| self.node.clock.now().after(REMOVAL_TIME_MAX));
+
         let mut remaining = due.into_iter();
         while deadline.is_none_or(|deadline| self.node.clock.now() < deadline)
             && let Some((due, trash)) = remaining.next()
         {
             let removed = match trash {
                 Trash::Segments(files) => files.remove(),
-                Trash::Directory(dir_index, path) => {
+                Trash::Directory(path) => {
                     let Some(log) = self.dirs.get(dir_index).and_then(|dir| dir.if_online()) else {
                         continue;
                     };
                     match log.storage().remove_dir_all(&path) {
                         Err(error) if Shortage::of(&error).is_some() => {
-                            self.trash.lock().push((due, Trash::Directory(dir_index, path)));
+                            self.add_to_trash(dir_index, due, Trash::Directory(path));
                             continue;
                         }
                         removed => removed,
@@ -262,7 +275,7 @@ impl<S: Storage> LogDirectories<S> {
                 tracing::warn!(%error, "failed to remove deleted files");
             }
         }
-        self.trash.lock().splice(0..0, remaining);
+        queue.lock().splice(0..0, remaining);
     }
 }
 

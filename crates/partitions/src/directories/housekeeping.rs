@@ -1,5 +1,6 @@
 //! Periodic log directory tasks: retention, closing idle files, and removing deleted files.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_log::storage::if_exists;
@@ -13,16 +14,25 @@ use crate::partition::Partition;
 const MANY_PRODUCERS: usize = 1000;
 
 impl<S: Storage> LogDirectories<S> {
+    /// The partitions in a log directory.
+    pub(crate) fn partitions_in(&self, dir_index: usize) -> Vec<Arc<Partition<S>>> {
+        let mut partitions = self.partitions.all();
+        partitions.retain(|partition| partition.dir_index() == dir_index);
+        partitions
+    }
+
     /// Syncs closed segments, and records that have been unsynced for `flush.ms`.
-    pub(crate) fn sync_old_records(&self, now: MonoTime) {
-        for dir in &self.dirs {
+    pub(crate) fn sync_old_records(&self, dir_index: usize, now: MonoTime) {
+        if let Some(dir) = self.dirs.get(dir_index) {
             dir.handle.open_files().sync_old_records(now);
         }
     }
 
     /// Closes the files of partitions that have had no append since the last call.
-    pub(crate) fn close_idle_files(&self) {
-        self.dirs.iter().for_each(|dir| dir.handle.open_files().close_idle());
+    pub(crate) fn close_idle_files(&self, dir_index: usize) {
+        if let Some(dir) = self.dirs.get(dir_index) {
+            dir.handle.open_files().close_idle();
+        }
     }
 
     /// Whether any log directory has a partition's `-stray` directory.
@@ -31,51 +41,49 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Forgets the `-stray` directories that the operator has removed, up to the first that still exists.
-    pub(crate) fn forget_removed_strays(&self) {
-        for dir in &self.dirs {
-            let Some(log) = dir.if_online() else { continue };
-            let first = || dir.strays.lock().first().cloned();
+    pub(crate) fn forget_removed_strays(&self, dir_index: usize) {
+        let Some(dir) = self.dirs.get(dir_index) else { return };
+        let Some(log) = dir.if_online() else { return };
+        let first = || dir.strays.lock().first().cloned();
 
-            while let Some(path) = first()
-                && matches!(if_exists(log.storage().list(&path)), Ok(None))
-            {
-                dir.strays.lock().remove(&path);
-            }
+        while let Some(path) = first()
+            && matches!(if_exists(log.storage().list(&path)), Ok(None))
+        {
+            dir.strays.lock().remove(&path);
         }
     }
 
     /// Writes pending checkpoints, removes deleted files that are due, and returns free memory to the operating system
     /// after a large metadata change.
-    pub(crate) fn run_housekeeping(&self, now: MonoTime) {
+    pub(crate) fn run_housekeeping(&self, dir_index: usize, now: MonoTime) {
         if self.should_release_memory.swap(false, Ordering::AcqRel) {
             ottla_sys::release_free_memory();
         }
-        if self.checkpoints_due.load(Ordering::Acquire) {
-            self.write_checkpoints();
+        if self.checkpoints_due.get(dir_index).is_some_and(|due| due.load(Ordering::Acquire)) {
+            self.write_checkpoints(dir_index);
         }
-        self.empty_trash(Some(now));
+        self.empty_trash(dir_index, Some(now));
+
         let is_recovered =
             self.strays_renamed.load(Ordering::Acquire) && self.count_awaiting_resources() == 0;
         if is_recovered && !self.has_incomplete_replicas() {
             // Keep the old boot id while a log has failed to open, so that it still gets power-loss recovery later.
-            let all_logs_open = |dir_index| {
-                self.offline.lock().values().all(|it| it.dir_index() != Some(dir_index))
-            };
-            for (dir_index, dir) in self.dirs.iter().enumerate() {
-                if dir.has_unstored_boot_id()
-                    && dir.are_all_logs_accounted_for()
-                    && all_logs_open(dir_index)
-                {
-                    dir.store_boot_id();
-                }
+            let all_logs_open =
+                || self.offline.lock().values().all(|it| it.dir_index() != Some(dir_index));
+            if let Some(dir) = self.dirs.get(dir_index)
+                && dir.has_unstored_boot_id()
+                && dir.are_all_logs_accounted_for()
+                && all_logs_open()
+            {
+                dir.store_boot_id();
             }
         }
     }
 
-    /// Applies retention and producer id expiration to all partitions.
-    pub(crate) fn delete_expired(&self) {
+    /// Applies retention and producer id expiration to a directory's partitions.
+    pub(crate) fn delete_expired(&self, dir_index: usize) {
         let now = self.node.clock.wall();
-        let all = self.partitions.all();
+        let all = self.partitions_in(dir_index);
         if MANY_PRODUCERS <= all.iter().map(|it| it.expire_producers(now)).sum() {
             self.should_release_memory.store(true, Ordering::Release);
         }
@@ -88,8 +96,9 @@ impl<S: Storage> LogDirectories<S> {
         if expired.is_empty() {
             return;
         }
+
         // Checkpoint the new log start offsets first: they hide any deleted segments that a power loss brings back.
-        self.write_checkpoint(Checkpoint::LogStarts);
+        self.write_checkpoint(Checkpoint::LogStarts, dir_index);
         for (start, partition, expiry) in expired {
             let name = partition.topic_partition();
             if !start.is_some_and(|start| {
@@ -103,8 +112,7 @@ impl<S: Storage> LogDirectories<S> {
                 let count = deleted.segments.len();
                 tracing::info!(partition = %name, count, "deleted segments due to retention");
             }
-            let due = self.node.clock.now().after(partition.file_delete_delay());
-            self.schedule_file_removal(due, deleted);
+            self.schedule_file_removal(&partition, deleted);
         }
     }
 
@@ -114,10 +122,7 @@ impl<S: Storage> LogDirectories<S> {
         // Each segment requires syncs, so the partition is unlocked in between.
         while let Some(deleted) = partition.delete_local_segment(now) {
             count += deleted.segments.len();
-            self.schedule_file_removal(
-                self.node.clock.now().after(partition.file_delete_delay()),
-                deleted,
-            );
+            self.schedule_file_removal(partition, deleted);
         }
         if 0 < count {
             tracing::info!(partition = %partition.topic_partition(), count, "deleted local segments due to local retention");

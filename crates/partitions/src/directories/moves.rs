@@ -443,7 +443,8 @@ impl<S: Storage> LogDirectories<S> {
                 self.schedule_dir_removal(source_index, deleted);
                 self.unregister_move(entry);
                 // Checkpoint now, or power-loss recovery would truncate the log at a gap of more than 2^31 offsets.
-                self.write_checkpoint(Checkpoint::RecoveryPoints);
+                self.write_checkpoint(Checkpoint::RecoveryPoints, entry.target);
+                self.write_checkpoint(Checkpoint::RecoveryPoints, source_index);
                 self.write_checkpoints_soon();
                 self.reconcile_directory(&entry.partition);
                 // If the target directory has just failed, its failure handling may have missed this partition.

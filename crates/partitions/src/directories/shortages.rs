@@ -27,15 +27,15 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Frees space where it is low, and retries the operations that failed because of a shortage. Called every second.
-    pub(crate) fn recover_from_shortages(&self) {
-        self.finish_deletions();
-        let online = || self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline());
-        let low_on_space: Vec<_> =
-            online().filter(|(_, dir)| dir.handle.is_low_on_space()).map(|it| it.0).collect();
-        if !low_on_space.is_empty() || self.has_full_symlink_targets() {
-            self.reclaim_space(&low_on_space);
-        }
-        for (_, dir) in online() {
+    pub(crate) fn recover_from_shortages(&self, dir_index: usize) {
+        // The next call retries a deletion that fails again.
+        drop(self.finish_deletions_in(dir_index));
+
+        if let Some(dir) = self.dirs.get(dir_index).filter(|dir| !dir.is_offline()) {
+            if dir.handle.is_low_on_space() || !dir.handle.full_symlink_targets().is_empty() {
+                self.reclaim_space(dir_index);
+            }
+
             dir.handle.check_shortages();
             for partition in dir
                 .handle
@@ -73,10 +73,12 @@ impl<S: Storage> LogDirectories<S> {
             .count()
     }
 
-    /// Applies retention to these directories and to partitions linked to a full disk, and removes deleted files,
+    /// Applies retention to the directory's partitions that are on a full disk, and removes deleted files,
     /// skipping the usual intervals and delays.
-    fn reclaim_space(&self, dir_indexes: &[usize]) {
-        self.empty_trash(None);
+    fn reclaim_space(&self, dir_index: usize) {
+        let Some(dir) = self.dirs.get(dir_index) else { return };
+        let is_low = dir.handle.is_low_on_space();
+        self.empty_trash(dir_index, None);
 
         // An operator raises this delay to read a restored backup, whose records may all have expired.
         let delay = self.node.config.load().logs.initial_task_delay;
@@ -86,13 +88,10 @@ impl<S: Storage> LogDirectories<S> {
         }
 
         let now = self.node.clock.wall();
-        let is_full = |it: &&Arc<Partition<S>>| {
-            let dir = self.dirs.get(it.dir_index());
-            dir_indexes.contains(&it.dir_index())
-                || dir.is_some_and(|dir| dir.handle.is_symlink_target_full(it.id()))
-        };
-        for partition in self.partitions.all().iter().filter(is_full) {
-            self.purge_expired(partition, now);
+        for partition in self.partitions_in(dir_index) {
+            if is_low || dir.handle.is_symlink_target_full(partition.id()) {
+                self.purge_expired(&partition, now);
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Truncates follower logs. The checkpoints are lowered first, so that a crash never leaves a checkpoint that refers to
 //! removed records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_log::{Checkpoint, RestartState, Storage};
@@ -65,9 +66,11 @@ impl<S: Storage> LogDirectories<S> {
         let limits: Vec<_> = truncations.iter().map(announce).collect();
         let now = self.node.clock.wall();
         let mut failed = Vec::new();
-        let may_empty_tiered_log = truncations.iter().any(|(partition, _, truncation)| {
+        let tiered = truncations.iter().filter(|(partition, _, truncation)| {
             partition.is_tiered() && !matches!(truncation, Truncation::RebuildEpochs)
         });
+        let tiered: Vec<_> = tiered.map(|(partition, ..)| partition.clone()).collect();
+
         for ((partition, fetch_position, truncation), limits) in truncations.into_iter().zip(limits)
         {
             let result = match truncation {
@@ -95,9 +98,12 @@ impl<S: Storage> LogDirectories<S> {
         }
         // The first segment of a tiered log does not show where it starts. After a crash with an older checkpoint, it
         // would adopt remote segments that may not precede the records that it is about to fetch.
-        if may_empty_tiered_log {
-            self.write_checkpoint(Checkpoint::LogStarts);
+        let dir_indexes =
+            tiered.iter().flat_map(|it| self.move_target(it).into_iter().chain([it.dir_index()]));
+        for dir_index in BTreeSet::from_iter(dir_indexes) {
+            self.write_checkpoint(Checkpoint::LogStarts, dir_index);
         }
+
         failed
     }
 

@@ -154,6 +154,10 @@ true
         (!busy).then(|| CompactionClaim(self.clone()))
     }
 
+    pub(crate) fn is_being_compacted(&self) -> bool {
+        self.compaction.busy.load(Ordering::Acquire)
+    }
+
     pub(crate) fn is_uncleanable(&self) -> bool {
         self.compaction.uncleanable.load(Ordering::Acquire)
     }

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use ottla_client::{Client, ClientOptions, HostPort, OutgoingRecord, Producer, ProducerOptions};
-use ottla_testkit::{Node, Signal, wait_until};
+use ottla_testkit::{DiskCall, HungDisk, Node, Signal, TempDir, wait_until};
 
-use super::{TIMEOUT, options, ottla, start_cluster};
-use crate::support::create_assigned_topic;
+use super::{TIMEOUT, options, ottla, start_cluster, wait_for_log};
+use crate::support::{create_assigned_topic, running_node};
 
 async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
     let client = Client::new(ClientOptions::new(HostPort::parse_list(node.bootstrap())?));
@@ -35,4 +35,33 @@ fn stalled_marker_does_not_delay_the_commit_on_another_topic() -> Result<()> {
 
     let consume = "consume t --from-beginning --exit-at-end -X isolation.level=read_committed";
     wait_until("the commit", TIMEOUT, || ottla(leader, consume, "").is_ok_and(|it| it == "a\n"))
+}
+
+#[test]
+fn retention_and_compaction_continue_beside_a_hung_disk() -> Result<()> {
+    let disks = TempDir::new("disks")?;
+    let [bad, good, metadata] = ["bad", "good", "metadata"].map(|name| disks.path().join(name));
+    let options = options("ottla.log.dir.hang.timeout.ms=2000")
+        .with_property("log.dirs", &format!("{},{}", bad.display(), good.display()))
+        .with_property("metadata.log.dir", &metadata.display().to_string());
+    let mut node = running_node(options)?;
+    let configs = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
+    create_assigned_topic(node.bootstrap(), "t", "1,1", configs)?;
+    let healthy = u8::from(bad.join("t-0").exists());
+
+    let _hang = HungDisk::start(node.pid()?, &bad, &DiskCall::ALL)?;
+    ensure!(
+        ottla(&node, &format!("--timeout 3 produce t -k k --partition {}", 1 - healthy), "a\n")
+            .is_err()
+    );
+    wait_for_log(&mut node, "the log directory is hung", 1)?;
+
+    for _ in 0..2 {
+        ottla(&node, &format!("produce t -k k --partition {healthy}"), "a\n")?;
+    }
+    wait_for_log(&mut node, "compacted", 1)?;
+
+    create_assigned_topic(node.bootstrap(), "expiring", "1", "retention.ms=1")?;
+    ottla(&node, "produce expiring", "a\n")?;
+    wait_for_log(&mut node, "deleted segments due to retention", 1)
 }
