@@ -121,6 +121,11 @@ impl<S: Storage> Reserve<S> {
         self.is_disk_full() || self.free_space().is_ok_and(|free| free < self.size)
     }
 
+    /// The space that work may use temporarily if it frees more: half of what is free, or none if that is unknown.
+    pub fn scratch_bytes(&self) -> u64 {
+        if self.is_critically_low() { 0 } else { self.free_space().map_or(0, |free| free / 2) }
+    }
+
     /// Records that a write failed because the disk is full. The first call releases an eighth of the reserve, for
     /// small writes that are not retried.
     ///

@@ -4,6 +4,7 @@
 //! `max.compaction.lag.ms`. Up to `log.cleaner.threads` threads run, and only while there are such logs: each compacts
 //! the dirtiest log, then the next, and exits when none is left. An uncleanable log is skipped until the next restart.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -21,7 +22,10 @@ use ottla_types::MonoTime;
 use crate::directories::LogDirectories;
 use crate::io_throttle::Throttle;
 use crate::partition::{CompactionClaim, Partition};
-use crate::partitions::Partitions;
+use crate::partitions::{PartitionId, Partitions};
+
+/// A pass reads the whole dirty section before it finds out that it needs more space.
+const LOW_SPACE_BACKOFF: Duration = Duration::from_secs(300);
 
 /// Metrics of a cleaner thread's most recent pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -49,6 +53,8 @@ pub struct Cleaner<S: Storage = FsStorage> {
     /// Dirty ratio of the dirtiest log, as the bits of an `f64`.
     max_dirty_ratio: AtomicU64,
     last_scan_time: Mutex<Option<MonoTime>>,
+    /// When each log may next try a pass on a nearly full disk.
+    low_space_retries: Mutex<BTreeMap<PartitionId, MonoTime>>,
 }
 
 /// Cleaner threads, indexed by thread number. A thread's metrics remain after it exits.
@@ -83,6 +89,7 @@ impl<S: Storage> Cleaner<S> {
             dead_threads: AtomicUsize::new(0),
             max_dirty_ratio: AtomicU64::new(0),
             last_scan_time: Mutex::default(),
+            low_space_retries: Mutex::default(),
         }
     }
 
@@ -124,6 +131,8 @@ impl<S: Storage> Cleaner<S> {
     fn claim_dirtiest_log(&self) -> Option<LogToClean<S>> {
         let now = self.node.clock.wall();
         *self.last_scan_time.lock() = Some(self.node.clock.now());
+        self.low_space_retries.lock().retain(|_, at| self.node.clock.now() < *at);
+
         let mut due = Vec::new();
         let (mut max_dirty_ratio, mut delay) = (0.0_f64, Duration::ZERO);
         for partition in self.partitions.all() {
@@ -141,7 +150,7 @@ impl<S: Storage> Cleaner<S> {
             max_dirty_ratio = max_dirty_ratio.max(cleanable.ratio());
             delay = delay.max(cleanable.delay);
             if cleanable.is_due(partition.min_cleanable_dirty_ratio())
-                && !partition.is_low_on_space()
+                && self.has_space_for(&partition)
             {
                 due.push((cleanable.ratio(), partition));
             }
@@ -151,6 +160,12 @@ impl<S: Storage> Cleaner<S> {
         let count = due.len();
         let mut claimed = due.into_iter().filter_map(|(_, found)| found.claim_for_compaction());
         claimed.next().map(|claimed| LogToClean { claimed, delay, due: count })
+    }
+
+    fn has_space_for(&self, partition: &Partition<S>) -> bool {
+        !partition.is_low_on_space()
+            || partition.scratch_bytes() > 0
+                && !self.low_space_retries.lock().contains_key(&partition.id())
     }
 
     /// Stops all threads, aborting any passes in progress.
@@ -278,10 +293,20 @@ fn compact<S: Storage>(
     let settings =
         MapSettings { memory: per_thread(limits.dedupe_bytes), load: limits.load_factor, seed };
     let mut map = job.offset_map(settings);
-    // Abort the pass before it uses up the free space that producers need.
+
+    // Compaction may be the only way to free space, so it runs on a full disk too, as long as it needs little.
+    let mut is_limited = partition.is_low_on_space();
+    if is_limited {
+        job.limit_extra_space(partition.scratch_bytes());
+    }
+
+    // Abort any other pass before it uses up the free space that producers need.
     let mut low_on_space = false;
     let mut pace = |bytes| {
-        low_on_space = partition.is_low_on_space();
+        let is_low = partition.is_low_on_space();
+        // Producers resume once the pass has freed enough.
+        is_limited &= is_low;
+        low_on_space = is_low && !is_limited;
         if low_on_space || !cleaner.wait_for_throttle(bytes) {
             ControlFlow::Break(())
         } else {
@@ -292,7 +317,12 @@ fn compact<S: Storage>(
     if low_on_space {
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
+    if is_limited && matches!(replaced, Err(CompactionError::Write(_))) {
+        let retry = cleaner.node.clock.now().after(LOW_SPACE_BACKOFF);
+        cleaner.low_space_retries.lock().insert(partition.id(), retry);
+    }
     replaced?;
+
     partition.record_cleaned_offset(&job);
     cleaner.directories.write_checkpoint(Checkpoint::CleanerOffsets, partition.dir_index());
     Ok(job.stats())
@@ -317,6 +347,9 @@ fn replace_segments<S: Storage>(
     while let Some(cleaned) = job.clean_next(map, pace)? {
         let deleted = partition.complete_compaction(cleaned)?;
         cleaner.directories.schedule_file_removal(partition, deleted);
+        if partition.is_low_on_space() {
+            cleaner.directories.empty_trash(partition.dir_index(), None);
+        }
     }
     Ok(())
 }

@@ -137,6 +137,10 @@ pub struct CompactionJob<S: Storage> {
     filter: BatchFilter,
     cleaned_to: Offset,
     buffer_bytes: usize,
+    /// See [`CompactionJob::limit_extra_space`].
+    extra_bytes_max: u64,
+    /// Size of the segments of the completed groups.
+    replaced_bytes: u64,
     stats: CompactionStats,
 }
 
@@ -194,6 +198,8 @@ impl<S: Storage> CompactionJob<S> {
             filter: BatchFilter::default(),
             cleaned_to: cleanable.first_dirty,
             buffer_bytes: BUFFER_BYTES,
+            extra_bytes_max: u64::MAX,
+            replaced_bytes: 0,
             stats: CompactionStats::default(),
         }
     }
@@ -207,6 +213,12 @@ impl<S: Storage> CompactionJob<S> {
     /// not fetched them yet would otherwise keep deleted keys and aborted records.
     pub fn retain_tombstones(&mut self) {
         self.params.retains_tombstones = true;
+    }
+
+    /// Makes this pass fail as on a full disk before it has written `bytes` more than it has replaced. The caller must
+    /// remove each group's old files at once while space is low.
+    pub fn limit_extra_space(&mut self, bytes: u64) {
+        self.extra_bytes_max = bytes;
     }
 
     /// The part of the log that this pass compacts.
@@ -357,6 +369,7 @@ impl<S: Storage> CompactionJob<S> {
         match self.clean_group(map, &segments, &mut created_bases, pace) {
             Ok(new) => {
                 cleaned.new = new;
+                self.replaced_bytes = self.stats.read_bytes;
                 Ok(Some(cleaned))
             }
             Err(error) => {

@@ -129,6 +129,11 @@ impl<S: Storage> CompactionJob<S> {
         header: &BatchHeader,
         batch: &[u8],
     ) -> Result<(), CompactionError> {
+        let written = self.stats.written_bytes + batch.len() as u64;
+        if written.saturating_sub(self.replaced_bytes) > self.extra_bytes_max {
+            return Err(CompactionError::Write(std::io::ErrorKind::StorageFull.into()));
+        }
+
         if !output.writer.can_append(header) {
             output.created_bases.push(header.base_offset);
             let next =

@@ -122,7 +122,16 @@ true
 })
     }
 
-    /// Whether the disk is too full to start or continue a pass.
+    /// The extra space that a pass may use on a nearly full disk.
+    pub(crate) fn scratch_bytes(&self) -> u64 {
+        let directory = self.directory.load();
+        if directory.is_symlink_target_full(self.id()) {
+            return 0;
+        }
+        directory.disk_reserve().map_or(0, |reserve| reserve.scratch_bytes())
+    }
+
+    /// Whether the disk is too full for an unlimited pass.
     pub(crate) fn is_low_on_space(&self) -> bool {
         let directory = self.directory.load();
         directory.is_low_on_space() || directory.is_symlink_target_full(self.id())

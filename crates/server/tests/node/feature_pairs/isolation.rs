@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use ottla_client::{Client, ClientOptions, HostPort, OutgoingRecord, Producer, ProducerOptions};
-use ottla_testkit::{DiskCall, HungDisk, Node, Signal, TempDir, wait_until};
+use ottla_testkit::{DiskCall, HungDisk, Node, Signal, SmallDisk, TempDir, wait_until};
 
 use super::{TIMEOUT, options, ottla, start_cluster, wait_for_log};
 use crate::support::{create_assigned_topic, running_node};
@@ -64,4 +64,25 @@ fn retention_and_compaction_continue_beside_a_hung_disk() -> Result<()> {
     create_assigned_topic(node.bootstrap(), "expiring", "1", "retention.ms=1")?;
     ottla(&node, "produce expiring", "a\n")?;
     wait_for_log(&mut node, "deleted segments due to retention", 1)
+}
+
+#[test]
+fn compaction_frees_the_disk_that_its_topic_has_filled() -> Result<()> {
+    let dir = TempDir::new("disk")?;
+    let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
+        eprintln!("SKIPPED full disk: a tmpfs cannot be mounted here");
+        return Ok(());
+    };
+
+    let node = running_node(
+        options("ottla.durability=os")
+            .with_property("log.dirs", &disk.path().join("data").display().to_string()),
+    )?;
+    let configs = "cleanup.policy=compact segment.bytes=1048576 min.compaction.lag.ms=3600000";
+    create_assigned_topic(node.bootstrap(), "t", "1", configs)?;
+    let record = "x".repeat(100_000) + "\n";
+    ensure!(ottla(&node, "--timeout 3 produce t -k k", &record.repeat(330)).is_err());
+
+    ottla(&node, "config alter topic t -s min.compaction.lag.ms=0", "")?;
+    ottla(&node, "produce t -k k", &record).map(drop)
 }
