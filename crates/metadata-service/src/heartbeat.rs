@@ -30,6 +30,8 @@ pub struct HeartbeatWithLogReports {
 
 /// Tag of the logs field, far above the tags that Kafka uses. A new layout requires a new tag.
 const LOGS_TAG: u32 = 20_000;
+/// The same layout, for logs that cannot be opened. Release 0.1.2 would elect a stale replica after such a report.
+const UNREADABLE_LOGS_TAG: u32 = 20_003;
 /// Tag of the balancer's field, in both the request and the response.
 pub(crate) const USAGE_TAG: u32 = 20_001;
 /// Position of the tagged field count in all versions: after broker id, epoch, metadata offset and two flags.
@@ -51,18 +53,23 @@ impl Message for HeartbeatWithLogReports {
         let (mut logs, mut usage) = (Vec::new(), None);
         tags.skip("heartbeat", TAG_COUNT_POSITION)?;
         tags.tags("tags", |tag, field| {
-            if tag == LOGS_TAG {
-                logs = wire::array(field, "Logs", true, LOG_LEN, decode_log_report)?;
+            if tag == LOGS_TAG || tag == UNREADABLE_LOGS_TAG {
+                let reports: Vec<_> = wire::array(field, "Logs", true, LOG_LEN, decode_log_report)?;
+                logs.extend(reports);
             } else if tag == USAGE_TAG {
                 usage = Some(take_opaque_field(field)?);
             }
-            Ok(tag == LOGS_TAG || tag == USAGE_TAG)
+            Ok(matches!(tag, LOGS_TAG | USAGE_TAG | UNREADABLE_LOGS_TAG))
         })?;
         Ok(Self { heartbeat, logs, usage })
     }
 
     fn encode<S: Sink>(&self, version: i16, sink: &mut S) -> Result<(), EncodeError> {
-        let own_fields = u8::from(!self.logs.is_empty()) + u8::from(self.usage.is_some());
+        let (unreadable, readable): (Vec<_>, Vec<_>) =
+            self.logs.iter().cloned().partition(|log| log.directory == DirectoryId::LOST);
+        let own_fields = u8::from(!readable.is_empty())
+            + u8::from(!unreadable.is_empty())
+            + u8::from(self.usage.is_some());
         if own_fields == 0 {
             return self.heartbeat.encode(version, sink);
         }
@@ -70,14 +77,26 @@ impl Message for HeartbeatWithLogReports {
         // Kafka defines only two tagged fields, so their count still fits in one byte.
         *encoded.get_mut(TAG_COUNT_POSITION).expect("the request has tagged fields") += own_fields;
         sink.put(&encoded);
-        if !self.logs.is_empty() {
-            let mut size = Counter::default();
-            wire::put_array(&mut size, "Logs", true, &self.logs, encode_log_report)?;
-            wire::put_tag(sink, "Logs", LOGS_TAG, size)?;
-            wire::put_array(sink, "Logs", true, &self.logs, encode_log_report)?;
-        }
-        self.usage.iter().try_for_each(|usage| put_opaque_field(sink, USAGE_TAG, usage))
+
+        put_log_reports(sink, LOGS_TAG, &readable)?;
+        self.usage.iter().try_for_each(|usage| put_opaque_field(sink, USAGE_TAG, usage))?;
+        put_log_reports(sink, UNREADABLE_LOGS_TAG, &unreadable)
     }
+}
+
+fn put_log_reports<S: Sink>(
+    sink: &mut S,
+    tag: u32,
+    logs: &[ReplicaLog],
+) -> Result<(), EncodeError> {
+    if logs.is_empty() {
+        return Ok(());
+    }
+
+    let mut size = Counter::default();
+    wire::put_array(&mut size, "Logs", true, logs, encode_log_report)?;
+    wire::put_tag(sink, "Logs", tag, size)?;
+    wire::put_array(sink, "Logs", true, logs, encode_log_report)
 }
 
 impl Request for HeartbeatWithLogReports {
@@ -183,5 +202,22 @@ mod tests {
                 sent
             );
         }
+    }
+
+    #[test]
+    fn unreadable_log_is_not_in_the_field_that_older_controllers_read() {
+        let log = ReplicaLog::new(
+            TopicId::default(),
+            PartitionIndex(0),
+            LeaderEpoch(1),
+            DirectoryId::LOST,
+        );
+        let sent = HeartbeatWithLogReports { logs: vec![log], ..Default::default() };
+        let mut reader = Reader::new(encode_to_bytes(&sent, 1).unwrap());
+        assert_eq!(HeartbeatWithLogReports::decode(&mut reader.clone(), 1).unwrap(), sent);
+
+        reader.skip("heartbeat", TAG_COUNT_POSITION).unwrap();
+        assert_eq!(reader.uvarint("count").unwrap(), 1);
+        assert_eq!(reader.uvarint("tag").unwrap(), 20_003);
     }
 }
