@@ -134,6 +134,8 @@ fn partition_config(
         config.retention_bytes =
             config.retention_bytes.filter(|_| overrides.contains_key("retention.bytes"));
         config.cleanup.compact = false;
+        // Local segments are deleted as soon as their copies are committed here.
+        config.durability = ConfiguredDurability::Fsync;
     }
     // The controller rejects this combination, but a change of the broker's default policy can still cause it.
     if tiering.is_some() && std::mem::take(&mut config.cleanup.compact) {
