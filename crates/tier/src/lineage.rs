@@ -32,6 +32,11 @@ impl Lineage {
         self.first().map_or(self.end, |(_, start)| start)
     }
 
+    /// The log end offset.
+    pub(crate) fn end(&self) -> Offset {
+        self.end
+    }
+
     /// The leader epoch of the record at `offset`.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         epoch_at(&self.epochs, offset).map(|(epoch, _)| epoch)

@@ -4,6 +4,7 @@ use ottla_log::{ClosedSegment, PartitionLog, Storage};
 use ottla_replica::Replica;
 use ottla_types::{LeaderEpoch, Offset, TopicId};
 
+use crate::import::FIRST_OWN_EPOCH;
 use crate::lineage::Lineage;
 use crate::segment::TopicIdPartition;
 
@@ -22,6 +23,13 @@ pub struct LogView {
 }
 
 impl LogView {
+    /// Whether a log that imports segments has accepted records since.
+    pub fn has_own_records(&self) -> bool {
+        let last =
+            self.lineage.end().0.checked_sub(1).map(Offset).filter(|last| *last >= self.log_start);
+        last.and_then(|last| self.lineage.epoch_at(last)) >= Some(FIRST_OWN_EPOCH)
+    }
+
     /// Takes a snapshot of a log.
     pub fn of<S: Storage>(log: &PartitionLog<S>) -> Self {
         let topic_id: TopicId = log.topic_id().unwrap_or_default();

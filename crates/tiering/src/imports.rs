@@ -47,7 +47,12 @@ impl Importer {
         let mut import = source
             .scan((partition.topic_id, &directories), &keys, &context.layout, &context.store)
             .await?;
+
         let log = self.replica.tier_view().ok_or("the replica is unavailable")?.log;
+        if log.has_own_records() {
+            return Err("it has records of its own, as if a quorum recovery had made it read-only again; delete its config ottla.tier.source".into());
+        }
+
         if let Some(import) = &mut import {
             import.skip_deleted(&known);
             import.commit((partition, log.log_start), &known, &context.metadata).await?;

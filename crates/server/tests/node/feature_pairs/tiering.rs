@@ -361,3 +361,38 @@ fn deleted_metadata_of_own_and_restored_segments_is_rebuilt() -> Result<()> {
     ensure!(consume(&node, "t")? == "a\na\na\na\n");
     ottla(&node, &format!("tier check {file} --checksums"), "").map(drop)
 }
+
+#[test]
+fn topic_that_a_recovery_makes_read_only_again_keeps_its_own_records() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
+    let mut old = running_node(options.clone())?;
+    for topic in ["t", "other"] {
+        create_assigned_topic(old.bootstrap(), topic, "1", TIERED)?;
+    }
+    write_remote(&old, "other")?;
+    old.stop()?;
+
+    let (mut controller, mut brokers) = start_cluster(1, &options)?;
+    let broker = &mut brokers[0];
+    let restore = format!("tier restore {} --yes", properties_path(broker));
+    ottla(broker, &format!("{restore} --read-only"), "")?;
+
+    controller.stop()?;
+    let copy = controller.dir().join("copy");
+    copy_directory(&controller.data_dir(), &copy)?;
+    controller.restart()?;
+    ottla(broker, &restore, "")?;
+    write_remote(broker, "t")?;
+
+    broker.stop()?;
+    controller.stop()?;
+    recover_quorum(&mut controller, Some(&copy))?;
+    broker.restart()?;
+    wait_for_log(broker, "has records of its own", 1)?;
+    ensure!(ottla(broker, &restore, "").is_err());
+
+    ottla(broker, "config alter topic t --delete ottla.tier.source", "")?;
+    ensure!(consume(broker, "t")? == "a\n");
+    Ok(())
+}

@@ -6,8 +6,8 @@ use ottla_tier::{Catalog, TopicIdPartition, source_directories};
 use ottla_types::{TopicId, TopicName, TopicPartition};
 
 use super::plan::{TopicPlan, Unfinished};
-use crate::commands::tier::Offsets;
 use crate::commands::tier::store::Store;
+use crate::commands::tier::{EARLIEST_LOCAL, Offsets};
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
@@ -32,6 +32,7 @@ pub(super) async fn find_unfinished(
     let (name, id, configs) =
         (&topic.name, TopicId(topic.id), overrides(admin, &topic.name).await?);
     if let Some(source) = TopicTieringConfig::sources(&configs).last() {
+        reject_own_records(admin, topic, catalog).await?;
         if Some(source) == directories.last() {
             return Ok(Some(Unfinished {
                 partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
@@ -44,6 +45,7 @@ pub(super) async fn find_unfinished(
         return Err(Failure::new(Exit::Conflict, text)
             .with_hint("Delete it, which deletes no object, and repeat the command."));
     }
+
     let partitions = topic.partitions.iter().filter_map(|it| {
         let partition =
             TopicIdPartition::new(id, TopicPartition::new(TopicName::parse(name).ok()?, it.index));
@@ -70,6 +72,37 @@ pub(super) async fn find_unfinished(
     Err(Failure::new(Exit::Conflict, text).with_hint(
         "Name only the other topics, or delete this one if a client has created it automatically.",
     ))
+}
+
+/// A quorum recovery can make a restored topic read-only again. Repeating its restore would delete the new records.
+async fn reject_own_records(
+    admin: &Admin,
+    topic: &TopicMetadata,
+    catalog: &Catalog,
+) -> Result<(), Failure> {
+    // In this order, a concurrent import does not look like local records.
+    let ends = Offsets::look_up(admin, std::slice::from_ref(topic), OffsetSpec::Latest).await;
+    let local_starts = Offsets::look_up(admin, std::slice::from_ref(topic), EARLIEST_LOCAL).await;
+    let name = &topic.name;
+
+    for index in topic.partitions.iter().map(|it| it.index) {
+        let get = |offsets: &Offsets| {
+            offsets.get(name, index).map_err(|text| Failure::new(Exit::Failed, text))
+        };
+        let has_copies =
+            catalog.segments((TopicId(topic.id), index)).iter().any(|it| !it.is_imported());
+
+        if has_copies || get(&local_starts)? < get(&ends)? {
+            let text =
+                format!("topic {name} is read-only, but has accepted records since its restore");
+            let hint = format!(
+                "Make it writable again: ottla config alter topic {name} --delete ottla.tier.source"
+            );
+            return Err(Failure::new(Exit::Conflict, text).with_hint(hint));
+        }
+    }
+
+    Ok(())
 }
 
 /// Takes the topics that the backup does not have.
