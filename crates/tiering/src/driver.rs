@@ -197,6 +197,8 @@ impl Tracked {
     /// The job's place in its queue, if it is ready to start. The oldest records are copied first.
     fn priority(&self, kind: JobKind, now: MonoTime) -> Option<WallTime> {
         match kind {
+            // Its copies would block, and leave no slot for the other disks.
+            JobKind::Copy if self.replica.as_ref().is_some_and(|it| it.is_hung()) => None,
             JobKind::Copy => self
                 .plan
                 .copy
@@ -443,18 +445,8 @@ fn start_job(runner: &JobRunner, tracked: &mut Tracked, kind: JobKind) -> bool {
         );
         return true;
     }
-    match tracked
-        .replica
-        .as_ref()
-        .map_or(Ok(None), |replica| replica.prepare_tier_copy(&tracked.plan))
-    {
-        Ok(Some(job)) => runner.start_copy(&mut tracked.copy, name, job),
-        Ok(None) => {}
-        Err(error) => {
-            runner.context.mark(&ottla_metrics::table::REMOTE_COPY_ERRORS, &name, 1);
-            runner.context.warn("failed to open a segment for its copy; will retry", &name, &error);
-            tracked.copy.finish(false, &runner.context);
-        }
-    }
-    tracked.copy.is_running()
+
+    let Some(replica) = tracked.replica.clone() else { return false };
+    runner.start_copy(&mut tracked.copy, name, replica, tracked.plan.clone());
+    true
 }

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use ottla_log::{ExportJob, FsStorage};
 use ottla_metrics::table;
-use ottla_tier::{JobError, RemoteSegment, TopicIdPartition, copy_segment, delete_segments};
+use ottla_partitions::Partition;
+use ottla_sys::blocking::on_blocking_thread;
+use ottla_sys::essential;
+use ottla_tier::{JobError, Plan, RemoteSegment, TopicIdPartition, copy_segment, delete_segments};
 use ottla_types::{MonoTime, Uuid};
 use tokio::sync::oneshot;
 
@@ -77,7 +80,7 @@ impl JobSlot {
         self.cancel = None;
     }
 
-    /// Records the end of a job, or a failure to prepare one.
+    /// Records the end of a job.
     pub(crate) fn finish(&mut self, has_succeeded: bool, context: &Context) {
         let was_cancelled = std::mem::take(&mut self.is_running) && self.cancel.take().is_none();
         if has_succeeded || was_cancelled {
@@ -146,10 +149,15 @@ impl JobRunner {
         &self,
         slot: &mut JobSlot,
         partition: TopicIdPartition,
-        job: ExportJob<FsStorage>,
+        replica: Arc<Partition>,
+        plan: Plan,
     ) {
         let (context, report) = (self.context.clone(), self.report(&partition, JobKind::Copy));
         let copy = slot.start(report, async move {
+            let Some(job) = prepare_copy(&context, &partition, replica, plan).await else {
+                return Outcome::Failed;
+            };
+
             context.mark(&table::REMOTE_COPY_REQUESTS, &partition, 1);
             let id = std::iter::repeat_with(ottla_sys::random_bytes).find_map(Uuid::from_random).unwrap_or_default();
             let copied = check_and_copy(&context, &partition, id, job).await;
@@ -245,6 +253,24 @@ impl JobRunner {
             Outcome::of(&deleted)
         }));
     }
+}
+
+/// Opens the segment on a thread of its own, because its disk may hang, and at normal priority, because that takes the
+/// partition's lock. Returns `None` if it fails or the plan is outdated.
+async fn prepare_copy(
+    context: &Context,
+    partition: &TopicIdPartition,
+    replica: Arc<Partition>,
+    plan: Plan,
+) -> Option<ExportJob<FsStorage>> {
+    let prepare = move || essential::run("tiering", || replica.prepare_tier_copy(&plan));
+    let prepared = context.runtime.spawn_blocking(|| on_blocking_thread(prepare)).await.ok()?;
+
+    prepared.unwrap_or_else(|error| {
+        context.mark(&table::REMOTE_COPY_ERRORS, partition, 1);
+        context.warn("failed to open a segment for its copy; will retry", partition, &error);
+        None
+    })
 }
 
 async fn check_and_copy(
