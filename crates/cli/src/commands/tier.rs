@@ -13,7 +13,7 @@ use clap::Subcommand;
 use ottla_cli_support::leader_requests::{PartitionResults, list_offsets};
 use ottla_client::{Admin, OffsetSpec, TopicMetadata};
 use ottla_tier::{Catalog, METADATA_TOPIC};
-use ottla_types::{Offset, Timestamp};
+use ottla_types::{Offset, Timestamp, TopicId};
 
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
@@ -104,6 +104,22 @@ pub(crate) async fn protect_metadata_topic(
             Err(Failure::new(Exit::Conflict, text).with_hint(hint))
         }
     }
+}
+
+/// The names of the existing topics that refer to another cluster's objects.
+pub(crate) async fn restored_topics(
+    admin: &Admin,
+    terminal: Terminal,
+) -> Result<Vec<String>, Failure> {
+    let catalog = catalog::CatalogReader::read(admin, terminal).await?.catalog;
+    let has_imports = |topic: &TopicMetadata| {
+        topic.partitions.iter().any(|partition| {
+            catalog.segments((TopicId(topic.id), partition.index)).iter().any(|it| it.is_imported())
+        })
+    };
+
+    let topics = tiered_topics(admin, &catalog).await?;
+    Ok(topics.into_iter().filter(has_imports).map(|topic| topic.name).collect())
 }
 
 /// The existing topics that have remote segments, ordered by name.

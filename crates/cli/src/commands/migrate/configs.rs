@@ -2,7 +2,7 @@
 
 use ottla_config::{Input, NoLookup, Notice, load, table, validate_topic_config};
 
-use super::inventory::{Configs, TopicReport};
+use super::inventory::{Configs, Inventory, TopicReport};
 use super::obstacles::{Kind, Obstacles, Severity};
 
 const REJECTED: Kind = (
@@ -54,6 +54,11 @@ const REVOCATION: Kind = (
     "certificate_revocation",
     Severity::Blocker,
     "Kafka would accept revoked certificates. Enable revocation checks in its JVM, then remove the config.",
+);
+const RESTORED_UNKNOWN: Kind = (
+    "restored_topics_unknown",
+    Severity::Warning,
+    "Allow this principal to read __remote_log_metadata, or make sure that no topic is from `ottla tier restore`.",
 );
 const RESTORED_TOPIC: Kind = (
     "restored_topic",
@@ -199,5 +204,22 @@ pub(super) fn check_ottla_topic(topic: &TopicReport, found: &mut Obstacles) {
             _ => (TOPIC_NOT_IN_KAFKA, format!("Kafka ignores the topic config {key}")),
         };
         found.add(kind, detail, Some(topic.name.clone()));
+    }
+}
+
+/// A finished restore leaves no topic config.
+pub(super) fn check_restored_topics(inventory: &Inventory, found: &mut Obstacles) {
+    match &inventory.restored_topics {
+        None => {}
+        Some(Err(reason)) => found.add(RESTORED_UNKNOWN, reason.clone(), None),
+        Some(Ok(names)) => {
+            for name in names {
+                found.add(
+                    RESTORED_TOPIC,
+                    "Kafka cannot read the segments of another cluster".to_owned(),
+                    Some(name.clone()),
+                );
+            }
+        }
     }
 }

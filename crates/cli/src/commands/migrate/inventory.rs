@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::args::ConnectionArgs;
 use crate::commands::cluster::LEADERLESS_ADVICE;
 use crate::commands::cluster::nodes::{ClusterNode, list_nodes, ottla_release};
+use crate::commands::tier::restored_topics;
 use crate::connect::{build_client_options, create_admin};
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
@@ -102,6 +103,8 @@ pub(super) struct Inventory {
     pub(super) topics: Vec<TopicReport>,
     /// The free space of each node's fullest directory, if it reports any.
     pub(super) free_bytes: BTreeMap<NodeId, u64>,
+    /// The topics that `ottla tier restore` has created, or why that is unknown. `None` if there can be none.
+    pub(super) restored_topics: Option<Result<Vec<String>, String>>,
 }
 
 impl Inventory {
@@ -149,6 +152,7 @@ impl Inventory {
 pub(super) struct Surveyor {
     pub(super) admin: Admin,
     controller_options: ConnectionOptions,
+    terminal: Terminal,
 }
 
 impl Surveyor {
@@ -160,7 +164,7 @@ impl Surveyor {
         let own = controller_config.map(|path| connection.with_config_file(path, terminal));
         let controller_options =
             build_client_options(own.transpose()?.as_ref().unwrap_or(connection))?.connection;
-        Ok(Self { admin: create_admin(connection)?, controller_options })
+        Ok(Self { admin: create_admin(connection)?, controller_options, terminal })
     }
 
     /// All brokers and voters. Needs an active controller.
@@ -248,6 +252,14 @@ impl Surveyor {
         let topics = self.admin.client().metadata(None, false).await?.topics;
         let hosted = self.query_log_dirs(&mut inventory).await?;
         check_no_topic_is_hidden(hosted, &topics, &connection).await?;
+
+        if inventory.reports(Software::Ottla).next().is_some()
+            && topics.iter().any(|it| it.name == ottla_tier::METADATA_TOPIC)
+        {
+            let restored = restored_topics(&self.admin, self.terminal).await;
+            inventory.restored_topics = Some(restored.map_err(|failure| failure.message));
+        }
+
         for chunk in topics.chunks(TOPICS_PER_REQUEST) {
             let resources =
                 chunk.iter().map(|it| config_resource(ResourceType::Topic, &it.name)).collect();

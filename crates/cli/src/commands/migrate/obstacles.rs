@@ -200,6 +200,7 @@ pub(super) fn to_kafka(inventory: &Inventory, kafka: Option<&FeatureRanges>) -> 
     for (id, report) in inventory.reports(Software::Ottla) {
         configs::check_ottla_node(id, &report.configs, &mut found);
     }
+    configs::check_restored_topics(inventory, &mut found);
     inventory.topics.iter().for_each(|topic| configs::check_ottla_topic(topic, &mut found));
     found.into_sorted()
 }

@@ -266,6 +266,7 @@ fn restored_topic_keeps_the_retention_that_it_inherited() -> Result<()> {
 
     let new = running_node(tiering_options(&store, ""))?;
     ottla(&new, &format!("tier restore {} --yes", properties_path(&new)), "")?;
+    ensure!(ottla(&new, "migrate status --json", "")?.contains(r#""restored_topic""#));
     wait_for_state(&new, "retention.ms=-1")
 }
 
