@@ -1,7 +1,7 @@
 //! `cargo xtask ci`: the suites that CI runs after `cargo xtask test`.
 //!
 //! The required suites always run. The others follow: first those whose paths have changed, then the rest. Within both
-//! groups, the order rotates with the commit. All but the first must fit in the time budget.
+//! groups, the order rotates with the commit. They start only if they fit in the time budget.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ const RECENT_SECONDS: u64 = 12 * 3600;
 /// Options of `cargo xtask ci`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// After the first optional suite, start none that would end later than this.
+    /// Start no optional suite that would end later than this.
     #[arg(long, value_name = "SECONDS", default_value_t = 1500)]
     budget: u64,
     /// The revision that was last tested [default: the last commit that is 12 hours older than HEAD].
@@ -108,11 +108,11 @@ fn is_affected(suite: &Suite, changed: &[String]) -> bool {
     changed.iter().any(|file| suite.covers(file))
 }
 
-/// The first suite always starts, or a slow machine would never run the longest ones. The others need a fifth more than
-/// their usual time, for downloads and variance.
+/// A suite needs a fifth more than its usual time, for downloads and variance. The first gets no such margin, or the
+/// longest ones would rarely run.
 fn may_start(suite: &Suite, position: usize, elapsed: Duration, budget_seconds: u64) -> bool {
-    let end = elapsed.as_secs() + suite.seconds + suite.seconds / 5;
-    position == 0 || end <= budget_seconds
+    let margin = if position == 0 { 0 } else { suite.seconds / 5 };
+    elapsed.as_secs() + suite.seconds + margin <= budget_seconds
 }
 
 #[cfg(test)]
@@ -142,10 +142,11 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_suite_may_exceed_the_budget() {
+    fn only_the_first_suite_needs_no_margin() {
         let suite = Suite { seconds: 100, ..SUITES[0] };
         assert!(may_start(&suite, 1, Duration::from_secs(880), 1000));
         assert!(!may_start(&suite, 1, Duration::from_secs(881), 1000));
-        assert!(may_start(&suite, 0, Duration::from_secs(881), 1000));
+        assert!(may_start(&suite, 0, Duration::from_secs(900), 1000));
+        assert!(!may_start(&suite, 0, Duration::from_secs(901), 1000));
     }
 }
