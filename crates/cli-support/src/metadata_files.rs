@@ -61,7 +61,16 @@ impl MetadataFiles {
         };
         if let Some(newest) = files.iter().rfind(is_usable_snapshot) {
             read.load_snapshot(newest).map_err(error_at(newest))?;
+        } else if let Some((oldest, _)) =
+            files.iter().filter_map(|path| snapshot_id(path)).find(|(end, _)| *end > limit)
+            && let Some(first) = files.iter().find(|path| is_log(path))
+            && !first.ends_with("00000000000000000000.log")
+        {
+            let text =
+                format!("offset {limit} is before the oldest snapshot; choose {oldest} or later");
+            return Err(error_at(first)(io::Error::new(io::ErrorKind::NotFound, text)));
         }
+
         for log in files.iter().filter(|path| is_log(path)) {
             read.replay(log, limit).map_err(error_at(log))?;
         }

@@ -56,7 +56,7 @@ pub(crate) fn run(args: &HashArgs, terminal: Terminal) -> Result<Exit, Failure> 
     let image = read?.image;
     if let Some(limit) = limit.filter(|limit| image.end() != *limit) {
         let text = format!(
-            "offset {limit} is not a batch boundary; the last batch before it ends at offset {}",
+            "offset {limit} is beyond this log or not a batch boundary; the last batch before it ends at offset {}",
             image.end()
         );
         return Err(Failure::new(Exit::NotFound, text));
