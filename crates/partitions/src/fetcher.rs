@@ -444,7 +444,7 @@ impl<S: Storage> FetcherTask<S> {
             records: records.unwrap_or_default(),
         };
 
-        if partition.may_have_missed_tombstones(sent, &fetched, self.node.clock.wall()) {
+        if partition.may_have_missed_tombstones(sent, &fetched, &self.node) {
             tracing::warn!(partition = %partition.topic_partition(), "the compacted log is older than delete.retention.ms; replicating it again");
             return FetchOutcome::Diverged(None);
         }

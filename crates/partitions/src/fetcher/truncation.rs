@@ -152,7 +152,7 @@ impl<S: Storage> FetcherTask<S> {
         for (partition, sent, truncation) in &mut truncations {
             if let Truncation::To(to) = truncation
                 && *to < sent.offset
-                && partition.cleaned_offset().is_some_and(|cleaned| *to < cleaned)
+                && partition.may_be_compacted_beyond(*to)
             {
                 *to = sent.log_start.min(*to);
             }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use ottla_log::{
     Cleanable, CleanedSegments, CompactionError, CompactionJob, DeletedFiles, LogError, Storage,
 };
+use ottla_node_context::NodeContext;
 use ottla_record::Batches;
 use ottla_replica::{LeaderFetchResponse, Position};
 use ottla_types::{Offset, WallTime};
@@ -89,6 +90,13 @@ impl<S: Storage> Partition<S> {
         }
     }
 
+    /// Whether compaction may have removed values because of records from `offset` on. The cleaned offset alone would
+    /// miss an unfinished pass.
+    pub(crate) fn may_be_compacted_beyond(&self, offset: Offset) -> bool {
+        self.is_or_was_compacted()
+            && offset < self.high_watermark().max(self.cleaned_offset().unwrap_or_default())
+    }
+
     /// Whether the leader may have removed a tombstone or a marker that this follower's records need. A leader keeps them
     /// for a replica that is out of sync, but not for one that is restored from a backup, and Kafka never does.
     ///
@@ -97,7 +105,7 @@ impl<S: Storage> Partition<S> {
         &self,
         sent: &Position,
         fetched: &LeaderFetchResponse,
-        now: WallTime,
+        node: &NodeContext,
     ) -> bool {
         let has_all = &self.compaction.has_all_tombstones;
         if has_all.load(Ordering::Relaxed) {
@@ -110,16 +118,20 @@ impl<S: Storage> Partition<S> {
             return false;
         }
 
-        if !self.is_or_was_compacted() || !has_gap(sent.offset, fetched) {
+        let now = node.clock.wall();
+        let horizon = now.minus(self.config.load().log.delete_retention).timestamp();
+        let ran_recently = node.last_ran.get().is_some_and(|time| *time > horizon);
+        if ran_recently || !self.is_or_was_compacted() || !has_gap(sent.offset, fetched) {
             return false;
         }
 
         let mut state = self.state.lock();
         let Some(log) = state.healthy_log() else { return false };
         log.is_older_than_delete_retention(now).unwrap_or_else(|error| {
-tracing::warn!(partition = %self.topic_partition, %error, "failed to read the age of the log; assuming that it is old");
-true
-})
+            let partition = &self.topic_partition;
+            tracing::warn!(%partition, %error, "failed to read the age of the log");
+            true
+        })
     }
 
     /// The extra space that a pass may use on a nearly full disk.
