@@ -322,7 +322,7 @@ impl Surveyor {
         for SurveyedNode { node, .. } in
             inventory.nodes.iter().filter(|it| it.runs(Software::Ottla))
         {
-            if let Some(free) = self.query_metadata_space(node).await? {
+            if let Some(free) = self.query_metadata_space(node).await {
                 let least = inventory.free_bytes.entry(node.id).or_insert(free);
                 *least = free.min(*least);
             }
@@ -331,17 +331,17 @@ impl Surveyor {
         Ok(hosted)
     }
 
-    /// DescribeLogDirs omits `metadata.log.dir`, and controllers do not serve it. Returns `None` before release 0.1.3.
-    async fn query_metadata_space(&self, node: &ClusterNode) -> Result<Option<u64>, Failure> {
+    /// DescribeLogDirs omits `metadata.log.dir`, and controllers do not serve it. Returns `None` if the node does not
+    /// respond, or is older than 0.1.3.
+    async fn query_metadata_space(&self, node: &ClusterNode) -> Option<u64> {
         let mut resource = config_resource(ResourceType::Broker, &node.id.to_string());
         resource.configuration_keys = Some(vec!["ottla.status.metadata.space".into()]);
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
 
-        let failed = |reason| Failure::new(Exit::Connection, format!("node {}: {reason}", node.id));
-        let response = self.connect(node).await.map_err(failed)?.send(&request).await?;
+        let response = self.connect(node).await.ok()?.send(&request).await.ok()?;
 
         let mut entries = response.results.iter().flat_map(|result| &result.configs);
-        Ok(entries.find_map(|entry| entry.value.as_deref()?.parse().ok()))
+        entries.find_map(|entry| entry.value.as_deref()?.parse().ok())
     }
 }
 

@@ -121,7 +121,7 @@ pub(super) async fn run(
 
     terminal.print(&report)?;
     if report.partitions.iter().any(|it| it.missing_offsets > 0) {
-        terminal.warn("some offsets are in no complete segment; check that the file has the brokers' bucket and key prefix. `ottla tier check` lists them");
+        terminal.warn("some offsets are in no complete segment; check that the file has the brokers' bucket and key prefix, and that no *.superseded object hides one. `ottla tier check` lists them");
         exit = Exit::PartialFailure;
     }
 

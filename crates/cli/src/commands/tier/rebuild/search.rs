@@ -58,6 +58,9 @@ impl Search {
             missing.iter().any(|gap| gap.start < it.offsets.end && it.offsets.start < gap.end)
         });
 
+        // In Kafka's catalog, a segment replaces the earlier ones with its start offset.
+        found.sort_by_key(|it| (it.offsets.start, it.last_epoch(), it.offsets.end));
+
         let mut events = Vec::new();
         for segment in found {
             let finished = Event::update(&segment, SegmentState::CopyFinished);
