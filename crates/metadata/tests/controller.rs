@@ -122,6 +122,34 @@ fn the_longest_log_is_elected_when_no_replica_is_eligible() {
     check_golden("longest_log", &run(include_str!("testdata/longest_log.script")));
 }
 
+/// Both replicas restart uncleanly, and broker 2 was the last leader.
+const LAST_LEADER_RESTARTS: &str = "activate 1\nregister 1\nregister 2\nregister 3\nheartbeat 1\nheartbeat 2\n\
+    create t assign=1,2\nat 20000\nregister 1 as=2\nregister 2 as=2";
+
+fn elects_last_leader(script: &str) -> bool {
+    let output = run(&format!("{LAST_LEADER_RESTARTS}\n{script}"));
+    output.split_once("register 2 as=2").unwrap().1.contains("t-0 leader=2")
+}
+
+#[test]
+fn new_controller_waits_for_the_heartbeat_of_the_last_leader() {
+    let failover =
+        "log t-0 by=2 epochs=0:5 uncertain\nheartbeat 2\nresign\nactivate 2\nheartbeat 3";
+    assert!(!elects_last_leader(failover));
+
+    // Without a report, as from Kafka.
+    assert!(elects_last_leader(&format!("{failover}\nheartbeat 2")));
+    assert!(elects_last_leader("resign\nactivate 2\nheartbeat 2"));
+}
+
+#[test]
+fn restored_last_leader_stays_suspect_after_another_restart() {
+    let restart = "at 60000\nregister 2 as=4\nlog t-0 by=2 epochs=0:5\nheartbeat 2";
+
+    assert!(elects_last_leader(restart));
+    assert!(!elects_last_leader(&format!("at 40000\nregister 2 as=3 after=1\n{restart}")));
+}
+
 /// A cancelled reassignment has removed the last known leader from the replicas. Kafka would still elect it.
 #[test]
 fn removed_last_known_leader_is_not_elected() {

@@ -201,3 +201,19 @@ async fn gcs_and_azure_send_their_credentials_and_never_show_them() {
         assert!(!rejected.unwrap_err().to_string().contains("hunter2"));
     }
 }
+
+#[tokio::test]
+async fn listing_does_not_enter_lost_and_found() {
+    let dir = TempDir::new("bucket").unwrap();
+    for name in ["lost+found", "topic"] {
+        std::fs::create_dir(dir.path().join(name)).unwrap();
+        std::fs::write(dir.path().join(name).join("k"), "").unwrap();
+    }
+
+    let bucket =
+        Bucket::open(&BucketConfig::Directory(dir.path().display().to_string()), &|_| None)
+            .unwrap();
+    let mut keys = Vec::new();
+    bucket.list("", |key| keys.push(key)).await.unwrap();
+    assert_eq!(keys, ["topic/k"]);
+}

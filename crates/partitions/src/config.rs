@@ -291,4 +291,19 @@ mod tests {
         assert!((0..100).all(|_| jitter(max) <= max));
         assert_eq!(jitter(Duration::ZERO), Duration::ZERO);
     }
+
+    #[tokio::test]
+    async fn remote_log_metadata_is_always_fsynced() {
+        let node = crate::testing::empty_manager().node.clone();
+        node.layers.store(Arc::new(Layers::new(
+            [("ottla.durability".to_owned(), "os".to_owned())].into(),
+        )));
+        let durability = |name| {
+            partition_config(&node, &ClusterImage::new(), &TopicName::parse(name).unwrap())
+                .durability
+        };
+
+        assert_eq!(durability("t"), Durability::Os);
+        assert_eq!(durability(ottla_tier::METADATA_TOPIC), Durability::Fsync);
+    }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ottla_log::Storage as _;
 use ottla_log::storage::CrashMode;
-use ottla_tier::{JobError, Mode, ReadError, SegmentState};
-use ottla_types::Offset;
+use ottla_tier::{JobError, MarkerChanges, Mode, ReadError, SegmentState};
+use ottla_types::{Offset, Uuid};
 
 use crate::fixture::{Consumer, Fixture};
 
@@ -282,4 +282,18 @@ fn leader_keeps_the_segments_of_later_leaders() {
     assert_eq!(fixture.plan().delete.len(), 1);
     fixture.policy.mode = Mode::Disabled;
     assert_eq!(fixture.plan().delete.len(), 4);
+}
+
+#[test]
+fn unknown_segment_in_a_gap_of_the_catalog_is_not_marked_as_superseded() {
+    let mut fixture = Fixture::new();
+    fixture.add_foreign(0..10, &[(0, 0)], 1);
+    fixture.add_foreign(20..30, &[(0, 20)], 1);
+
+    let id = Uuid::from_parts(9, 9);
+    let keys = [10, 20].map(|start| format!("t-{id}/0/{start:020}-{id}.rsm-manifest"));
+    assert_eq!(
+        MarkerChanges::find(&keys, &fixture.segments()).write,
+        [format!("{}.superseded", keys[1])]
+    );
 }

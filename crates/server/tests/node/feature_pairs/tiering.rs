@@ -3,7 +3,9 @@
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{DiskFiller, Node, NodeOptions, SmallDisk, TempDir, is_ci, wait_until};
+use ottla_testkit::{
+    DiskCall, DiskFiller, HungDisk, Node, NodeOptions, SmallDisk, TempDir, is_ci, wait_until,
+};
 
 use super::{
     TIMEOUT, consume, copy_directory, has_directory_of, options, ottla, recover_quorum,
@@ -396,4 +398,40 @@ fn topic_that_a_recovery_makes_read_only_again_keeps_its_own_records() -> Result
     ottla(broker, "config alter topic t --delete ottla.tier.source", "")?;
     ensure!(consume(broker, "t")? == "a\n");
     Ok(())
+}
+
+#[test]
+fn segments_are_copied_beside_a_disk_that_cannot_open_a_file() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let disks = TempDir::new("disks")?;
+    let [good, bad] = ["good", "bad"].map(|name| disks.path().join(name));
+    let mut node = running_node(
+        tiering_options(&store, "")
+            .with_property("log.dirs", &format!("{},{}", good.display(), bad.display())),
+    )?;
+
+    create_assigned_topic(node.bootstrap(), "__remote_log_metadata", "1", "")?;
+    create_assigned_topic(
+        node.bootstrap(),
+        "t",
+        "1",
+        "segment.ms=1 remote.storage.enable=true remote.log.copy.disable=true",
+    )?;
+    create_assigned_topic(
+        node.bootstrap(),
+        "other",
+        "1",
+        "segment.ms=1 remote.storage.enable=true",
+    )?;
+    for topic in ["t", "t", "other"] {
+        ottla(&node, &format!("produce {topic}"), "a\n")?;
+    }
+    ensure!(has_directory_of(&bad, "t") && has_directory_of(&good, "other"));
+
+    let hang = HungDisk::start(node.pid()?, &bad.join("t-0"), &[DiskCall::Open])?;
+    ottla(&node, "config alter topic t -s remote.log.copy.disable=false", "")?;
+    wait_until("a blocked copy", TIMEOUT, || hang.blocked_threads() > 0)?;
+
+    ottla(&node, "produce other", "b\n")?;
+    wait_for_log(&mut node, "copied a segment", 1)
 }
