@@ -11,7 +11,7 @@ use ottla_testkit::{
 };
 
 use crate::support::{
-    binary, check_failure, command, formatted_node, properties_path, run_ok_with_config,
+    binary, check_failure, command, formatted_node, properties_path, run_ok, run_ok_with_config,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -373,4 +373,22 @@ fn nodes_form_a_cluster_over_sasl_ssl_with_reauthentication() -> Result<()> {
     let read = succeeds(&["consume", "t", "--from-beginning", "--exit-at-end"], "")?;
     ensure!(read == sent, "{read}");
     Ok(())
+}
+
+#[test]
+fn static_voter_is_reached_by_the_name_in_its_certificate() -> Result<()> {
+    // The certificate has no IP address.
+    let options = NodeOptions::default()
+        .with_property("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL")
+        .with_property("ssl.keystore.type", "PEM")
+        .with_property("ssl.keystore.location", &store_path("self-signed.pem"))
+        .with_property("ssl.truststore.type", "PEM")
+        .with_property("ssl.truststore.location", &store_path("self-signed.pem"));
+    let mut node = formatted_node(options)?;
+
+    let voter = format!("1@{}", node.controller_address().replace("127.0.0.1", "localhost"));
+    node.set_property("controller.quorum.voters", &voter)?;
+    node.start_as(NodeKind::Ottla)?;
+
+    run_ok(&["-b", node.bootstrap(), "topic", "create", "t"], "").map(drop)
 }
