@@ -303,6 +303,16 @@ impl<S: Storage> PartitionLog<S> {
         self.producers.start_verification(write, bumps_epochs, now)
     }
 
+    /// The marker that aborts an open transaction of the producer's earlier epoch, if there is one. Call it only after the
+    /// coordinator has verified `write`. It has then ended that transaction, so an unclean election has lost its marker.
+    pub fn abort_marker_before(
+        &self,
+        write: TransactionalWrite,
+        guard: TransactionGuard,
+    ) -> Option<ottla_record::TransactionMarker> {
+        self.producers.abort_marker_before(write, guard)
+    }
+
     /// Deprecated alias of [`Self::start_transaction_verification`].
     #[deprecated(since = "0.1.2", note = "renamed to `start_transaction_verification`")]
     pub fn ask_transaction(

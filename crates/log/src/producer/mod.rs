@@ -253,6 +253,26 @@ impl ProducerStateManager {
         Err(AppendError::NoTransaction(producer_id))
     }
 
+    /// See [`PartitionLog::abort_marker_before`](crate::PartitionLog::abort_marker_before).
+    pub(crate) fn abort_marker_before(
+        &self,
+        write: TransactionalWrite,
+        guard: TransactionGuard,
+    ) -> Option<ottla_record::TransactionMarker> {
+        let producer = write.producer;
+        let entry =
+            self.entries.get(&producer).filter(|entry| entry.transaction_start.is_some())?;
+        let epoch = entry.epoch.filter(|epoch| *epoch < write.epoch)?;
+
+        let marker = ottla_record::TransactionMarker {
+            producer,
+            epoch,
+            committed: false,
+            coordinator_epoch: entry.coordinator_epoch.max(0),
+        };
+        self.verifications()?.is_guard_valid(producer, Some(guard)).then_some(marker)
+    }
+
     /// Creates a verification guard for a producer that begins a transaction; `None` if its transaction is already
     /// open.
     pub(crate) fn start_verification(

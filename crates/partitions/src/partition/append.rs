@@ -122,6 +122,13 @@ impl<S: Storage> Partition<S> {
                     text,
                 ));
             }
+
+            let admission = match (admission, TransactionalWrite::of(prepared.header())) {
+                (Admission::Guarded(Some(guard)), Some(write)) => {
+                    self.abort_hanging_transaction(write, guard, now)?
+                }
+                _ => admission,
+            };
             Ok((prepared.with_admission(admission), acks))
         });
 
@@ -129,6 +136,29 @@ impl<S: Storage> Partition<S> {
         let is_tier_metadata = self.topic().as_str() == ottla_tier::METADATA_TOPIC;
         let space = if is_tier_metadata { SpacePolicy::Reserved } else { SpacePolicy::Free };
         self.append(prepared.collect(), space, now)
+    }
+
+    /// Keeps a verified transaction from continuing one whose marker is lost, and whose records may have been aborted.
+    fn abort_hanging_transaction(
+        self: &Arc<Self>,
+        write: TransactionalWrite,
+        guard: TransactionGuard,
+        now: WallTime,
+    ) -> Result<Admission, Rejection> {
+        let marker =
+            self.lock_unless_hung()?.log().and_then(|log| log.abort_marker_before(write, guard));
+        let Some(marker) = marker else { return Ok(Admission::Guarded(Some(guard))) };
+
+        let records = marker.batch(now.timestamp()).map_err(|_| ErrorCode::UnknownServerError)?;
+        let origin = AppendOrigin::Marker { bumps_epochs: false };
+        self.append_from_coordinator(
+            CoordinatorBatch { records, origin, admission: Admission::default() },
+            now,
+        )?;
+        tracing::warn!(partition = %self.topic_partition, producer = %write.producer, "aborted a hanging transaction, because its producer has begun another");
+
+        // The marker has invalidated the guard.
+        Ok(Admission::Free)
     }
 
     /// Checks whether the batch may be appended or must first be verified with the transaction coordinator; see

@@ -7,7 +7,7 @@ use ottla_testkit::{DiskCall, HungDisk, Node, Signal, SmallDisk, TempDir, wait_u
 use super::{TIMEOUT, options, ottla, start_cluster, wait_for_log};
 use crate::support::{create_assigned_topic, running_node};
 
-async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
+pub(super) async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
     let client = Client::new(ClientOptions::new(HostPort::parse_list(node.bootstrap())?));
     let mut options = ProducerOptions::default();
     options.transactional_id = Some(topic.into());

@@ -1,9 +1,12 @@
 //! Logs and metadata that go back in time, through a backup, an unclean election or a quorum recovery.
 
 use anyhow::{Result, ensure};
-use ottla_testkit::Node;
+use ottla_testkit::{Node, wait_for};
 
-use super::{consume, copy_directory, options, ottla, start_cluster, wait_for_log, wait_for_state};
+use super::isolation::begin_transaction;
+use super::{
+    TIMEOUT, consume, copy_directory, options, ottla, start_cluster, wait_for_log, wait_for_state,
+};
 use crate::support::{create_assigned_topic, run_kafka_tool};
 
 const COMPACTED: &str = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
@@ -147,5 +150,32 @@ fn share_group_gets_the_records_at_reused_offsets() -> Result<()> {
     )?;
     ottla(leader, "produce t", "c\n")?;
     ensure!(ottla(coordinator, "consume t --share-group late --count 1", "")? == "c\n");
+    Ok(())
+}
+
+#[test]
+fn aborted_record_whose_marker_is_lost_is_not_committed_with_the_next_transaction() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [leader, coordinator] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
+    create_assigned_topic(leader.bootstrap(), "__transaction_state", "12", "")?;
+    let read_committed = || {
+        let line = "consume t --from-beginning --exit-at-end -X isolation.level=read_committed";
+        wait_for("a record", TIMEOUT, || {
+            ottla(coordinator, line, "").ok().filter(|it| !it.is_empty())
+        })
+    };
+
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mut aborted = runtime.block_on(begin_transaction(coordinator, "t"))?;
+    back_up(leader)?;
+    runtime.block_on(aborted.abort())?;
+    ottla(leader, "produce t", "after the marker\n")?;
+    read_committed()?;
+    restore(leader)?;
+
+    let mut committed = runtime.block_on(begin_transaction(coordinator, "t"))?;
+    runtime.block_on(committed.commit())?;
+    ensure!(read_committed()? == "a\n");
     Ok(())
 }
