@@ -102,6 +102,7 @@ final class Transactions {
         private int copied;
         private int transactions;
         private boolean done;
+        private long lastTransactionAt = System.currentTimeMillis();
 
         Copier(JsonNode arguments) {
             this.arguments = arguments;
@@ -122,8 +123,16 @@ final class Transactions {
                     ConsumerRecords<byte[], byte[]> polled = consumer.poll(Duration.ofMillis(200));
                     if (!polled.isEmpty()) {
                         transact(producer, consumer, polled);
+                        lastTransactionAt = System.currentTimeMillis();
                     }
                     done = arguments.has("count") ? arguments.get("count").asInt() <= copied : polled.isEmpty() && isAtEnd(consumer);
+                }
+
+                if (!done) {
+                    failures.put("no transaction for " + (System.currentTimeMillis() - lastTransactionAt) + " ms", 1);
+                    for (TopicPartition partition : consumer.assignment()) {
+                        failures.put(partition + " at offset " + consumer.position(partition, Duration.ofSeconds(1)), 1);
+                    }
                 }
             }
         }
