@@ -499,6 +499,9 @@ async fn a_broker_whose_directories_are_all_cordoned_gets_no_replicas() {
         )
         .await;
     broker.set_config(4, "1", "cordoned.log.dirs", "").await;
+    broker
+        .wait_for_placement_errors("orders", [ErrorCode::None, ErrorCode::None, unknown, unknown])
+        .await;
     broker.create_topic("orders", &[]).await;
     broker.stop().await;
 }
