@@ -123,6 +123,14 @@ impl TransactionHandle {
         self.shards.submit(self.partition_for(id), request)
     }
 
+    /// Whether this broker is the coordinator of a transactional id, but cannot commit its writes.
+    pub fn is_stalled(&self, id: &str) -> bool {
+        let shard = self.shards.shard(self.partition_for(id)).filter(|shard| !shard.is_blocked());
+        let now = self.replicas.node.clock.mono_and_wall();
+
+        shard.is_some_and(|shard| shard.read_machine(|it| it.is_stalled(now, &id.into())))
+    }
+
     /// The `__transaction_state` partition for a transactional id.
     pub fn partition_for(&self, id: &str) -> PartitionIndex {
         partition_for(&self.replicas.node, id)

@@ -230,6 +230,11 @@ impl TxnShard {
         }
     }
 
+    /// Whether a record or the markers of `id` have been pending for longer than `commit_patience`.
+    pub fn is_stalled(&self, now: Now, id: &TransactionalId) -> bool {
+        self.busy_error(now, Some(id)) == TxnError::CoordinatorNotAvailable
+    }
+
     /// The error for a request that is blocked by a pending change or by markers: `ConcurrentTransactions`, or after
     /// `commit_patience`, `CoordinatorNotAvailable`, which makes the client rediscover the coordinator.
     fn busy_error(&self, now: Now, id: Option<&TransactionalId>) -> TxnError {

@@ -35,6 +35,15 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: FindCoordinatorRequest,
 ) -> Reply<FindCoordinatorResponse> {
+    // After any response, a producer may keep asking this broker, and never learn that another has taken over.
+    let is_stalled = |key: &Str| !key.is_empty() && coordinators.transactions.is_stalled(key);
+    if request.key_type == TRANSACTION
+        && node.may_be_fenced()
+        && request.coordinator_keys.iter().chain([&request.key]).any(is_stalled)
+    {
+        return Reply::Close("this transaction coordinator is isolated; ask another broker".into());
+    }
+
     let find = |key: &str| {
         let partition = coordinator_partition(coordinators, ctx, request.key_type, key)?;
         find_leader(node, topic_creation, &ctx.listener, partition)

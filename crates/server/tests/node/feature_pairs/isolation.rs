@@ -86,3 +86,23 @@ fn compaction_frees_the_disk_that_its_topic_has_filled() -> Result<()> {
     ottla(&node, "config alter topic t -s min.compaction.lag.ms=0", "")?;
     ottla(&node, "produce t -k k", &record).map(drop)
 }
+
+#[test]
+fn isolated_coordinator_does_not_name_itself() -> Result<()> {
+    let options = options("broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500");
+    let (mut controller, mut brokers) = start_cluster(2, &options)?;
+    let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(leader.bootstrap(), "__transaction_state", "11:12", "")?;
+    create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
+
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mut producer = runtime.block_on(begin_transaction(leader, "t"))?;
+    controller.kill9()?;
+    follower.kill9()?;
+    runtime.spawn(async move { producer.commit().await });
+
+    wait_until("a closed lookup", TIMEOUT, || {
+        drop(ottla(leader, "--timeout 1 txn describe t", ""));
+        leader.output_tail().contains("coordinator is isolated")
+    })
+}
