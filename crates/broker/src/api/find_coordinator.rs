@@ -36,7 +36,11 @@ pub(crate) fn handle(
     request: FindCoordinatorRequest,
 ) -> Reply<FindCoordinatorResponse> {
     // After any response, a producer may keep asking this broker, and never learn that another has taken over.
-    let is_stalled = |key: &Str| !key.is_empty() && coordinators.transactions.is_stalled(key);
+    let is_stalled = |key: &Str| {
+        !key.is_empty()
+            && coordinators.transactions.is_stalled(key)
+            && ctx.check_transactional_id(key).is_ok()
+    };
     if request.key_type == TRANSACTION
         && node.may_be_fenced()
         && request.coordinator_keys.iter().chain([&request.key]).any(is_stalled)
