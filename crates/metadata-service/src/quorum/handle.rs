@@ -176,8 +176,11 @@ pub(super) struct BusyFlag {
 }
 
 impl BusyFlag {
+    /// The thread counts as busy from its start, because it writes before it first waits for an event.
     pub(super) fn new(clock: Clock) -> Self {
-        Self { clock, since: Arc::default() }
+        let flag = Self { clock, since: Arc::default() };
+        flag.set(true);
+        flag
     }
 
     pub(super) fn set(&self, is_busy: bool) {
@@ -426,5 +429,19 @@ impl QuorumHandle {
     pub fn stop(&self) {
         self.space.stop();
         let _ = self.commands.send(Command::Stop);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thread_is_busy_until_it_first_waits() {
+        let flag = BusyFlag::new(Clock::start());
+        assert!(flag.busy_period().is_some());
+
+        flag.set(false);
+        assert_eq!((flag.busy_period(), flag.elapsed()), (None, Duration::ZERO));
     }
 }

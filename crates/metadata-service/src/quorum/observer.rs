@@ -118,6 +118,8 @@ impl ObserverDriver {
     fn run(mut self, inbox: &Receiver<Command>) -> bool {
         self.publish_image();
         self.send_fetch(Duration::ZERO);
+        self.busy.set(false);
+
         while let Ok(command) = inbox.recv() {
             self.busy.set(true);
             match command {
