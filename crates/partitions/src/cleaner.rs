@@ -4,7 +4,7 @@
 //! `max.compaction.lag.ms`. Up to `log.cleaner.threads` threads run, and only while there are such logs: each compacts
 //! the dirtiest log, then the next, and exits when none is left. An uncleanable log is skipped until the next restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub struct Cleaner<S: Storage = FsStorage> {
     /// Dirty ratio of the dirtiest log, as the bits of an `f64`.
     max_dirty_ratio: AtomicU64,
     last_scan_time: Mutex<Option<MonoTime>>,
-    /// When each log may next try a pass on a nearly full disk.
+    /// When each log whose pass has failed on a nearly full disk may try again.
     low_space_retries: Mutex<BTreeMap<PartitionId, MonoTime>>,
 }
 
@@ -131,11 +131,15 @@ impl<S: Storage> Cleaner<S> {
     fn claim_dirtiest_log(&self) -> Option<LogToClean<S>> {
         let now = self.node.clock.wall();
         *self.last_scan_time.lock() = Some(self.node.clock.now());
-        self.low_space_retries.lock().retain(|_, at| self.node.clock.now() < *at);
+
+        let partitions = self.partitions.all();
+        let low_on_space: BTreeSet<_> =
+            partitions.iter().filter(|it| it.is_low_on_space()).map(|it| it.id()).collect();
+        self.low_space_retries.lock().retain(|id, _| low_on_space.contains(id));
 
         let mut due = Vec::new();
         let (mut max_dirty_ratio, mut delay) = (0.0_f64, Duration::ZERO);
-        for partition in self.partitions.all() {
+        for partition in partitions {
             if !partition.may_be_compacted() || partition.is_hung() || partition.is_stuck() {
                 continue;
             }
@@ -152,20 +156,36 @@ impl<S: Storage> Cleaner<S> {
             if cleanable.is_due(partition.min_cleanable_dirty_ratio())
                 && self.has_space_for(&partition)
             {
-                due.push((cleanable.ratio(), partition));
+                due.push((self.retry_time(&partition), cleanable.ratio(), partition));
             }
         }
         self.max_dirty_ratio.store(max_dirty_ratio.to_bits(), Ordering::Release);
-        due.sort_by(|(a, _), (b, _)| b.total_cmp(a));
+
+        // Logs that have run out of space come last and take turns, so that they starve no other log.
+        due.sort_by(|(retry_a, ratio_a, _), (retry_b, ratio_b, _)| {
+            retry_a.cmp(retry_b).then(ratio_b.total_cmp(ratio_a))
+        });
         let count = due.len();
-        let mut claimed = due.into_iter().filter_map(|(_, found)| found.claim_for_compaction());
+        let mut claimed = due.into_iter().filter_map(|(.., found)| found.claim_for_compaction());
         claimed.next().map(|claimed| LogToClean { claimed, delay, due: count })
     }
 
     fn has_space_for(&self, partition: &Partition<S>) -> bool {
         !partition.is_low_on_space()
-            || partition.scratch_bytes() > 0
-                && !self.low_space_retries.lock().contains_key(&partition.id())
+            || partition.scratch_bytes() > 0 && !self.is_waiting_for_space(partition)
+    }
+
+    fn retry_time(&self, partition: &Partition<S>) -> Option<MonoTime> {
+        self.low_space_retries.lock().get(&partition.id()).copied()
+    }
+
+    fn is_waiting_for_space(&self, partition: &Partition<S>) -> bool {
+        self.retry_time(partition).is_some_and(|retry| self.node.clock.now() < retry)
+    }
+
+    fn wait_for_space(&self, partition: &Partition<S>) {
+        let retry = self.node.clock.now().after(LOW_SPACE_BACKOFF);
+        self.low_space_retries.lock().insert(partition.id(), retry);
     }
 
     /// Stops all threads, aborting any passes in progress.
@@ -260,8 +280,11 @@ fn run<S: Storage>(cleaner: &Cleaner<S>, number: usize) {
             Err(CompactionError::Aborted) => {}
             Err(error) => {
                 handle_failure(&claimed, &error);
-                // Exit the thread. As in Kafka, the next scan happens after `log.cleaner.backoff.ms`.
-                return;
+
+                // The log would be claimed again at once. As in Kafka, the next scan happens after `log.cleaner.backoff.ms`.
+                if !cleaner.is_waiting_for_space(&claimed) {
+                    return;
+                }
             }
         }
     }
@@ -275,6 +298,10 @@ fn compact<S: Storage>(
         return Err(CompactionError::Aborted);
     };
     if !cleaner.directories.ensure_recovery_point(partition, job.cleanable().until) {
+        if partition.is_low_on_space() {
+            cleaner.wait_for_space(partition);
+        }
+
         // The checkpoint write failed and has been reported. `StorageFull` makes the caller postpone the pass.
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
@@ -318,8 +345,7 @@ fn compact<S: Storage>(
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
     if is_limited && matches!(replaced, Err(CompactionError::Write(_))) {
-        let retry = cleaner.node.clock.now().after(LOW_SPACE_BACKOFF);
-        cleaner.low_space_retries.lock().insert(partition.id(), retry);
+        cleaner.wait_for_space(partition);
     }
     replaced?;
 
