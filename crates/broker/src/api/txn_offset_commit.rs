@@ -7,7 +7,9 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator_service::{Coordinators, OFFSETS_TOPIC, PartitionVerification};
+use ottla_coordinator_service::{
+    Coordinators, OFFSETS_TOPIC, PartitionVerification, write_markers,
+};
 use ottla_group::{GroupId, OffsetCommit, Request, TransactionProducer, TxnOffsetCommit};
 use ottla_log::{Admission, TransactionalWrite};
 use ottla_node_context::NodeContext;
@@ -21,9 +23,11 @@ use ottla_protocol::txn_offset_commit_request::{
 use ottla_protocol::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
+use ottla_protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use ottla_protocol::{ApiKey, OffsetCommitResponse};
+use ottla_record::TransactionMarker;
 use ottla_txn::TransactionalId;
-use ottla_types::{ErrorCode, Generation, ProducerEpoch, ProducerId, Sequence};
+use ottla_types::{ErrorCode, Generation, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 
 use super::offset_commit::{CommitResponseBuilder, error_response, resolve_topic, to_response};
 use crate::error_code::downgrade_error;
@@ -111,7 +115,7 @@ pub(crate) fn handle(
 /// Checks that the group's offsets topic partition is part of the transaction.
 async fn verify_partition(
     node: &NodeContext,
-    replicas: &ReplicaManager,
+    replicas: &Arc<ReplicaManager>,
     coordinators: &Coordinators,
     version: i16,
     id: TransactionalId,
@@ -141,9 +145,46 @@ async fn verify_partition(
         supports_abortable: ABORTABLE_VERSION <= version,
     };
     match entry.verify(&coordinators.verifier).await.into_values().next() {
-        Some(ErrorCode::None) => Ok(Admission::Guarded(Some(guard))),
-        other => Err(to_coordinator_error(other.unwrap_or(ErrorCode::UnknownServerError))),
+        Some(ErrorCode::None) => {}
+        other => return Err(to_coordinator_error(other.unwrap_or(ErrorCode::UnknownServerError))),
     }
+
+    let marker = partition.with_log_unless_hung(|log| log.abort_marker_before(write, guard));
+    if let Some(marker) = marker.ok_or(ErrorCode::NotCoordinator)? {
+        abort_hanging_transaction(replicas, coordinators, partition.topic_partition(), marker)
+            .await;
+
+        // The marker invalidates the guard. The client's retry is verified again, and also repeats a failed abort.
+        return Err(ErrorCode::CoordinatorLoadInProgress);
+    }
+
+    Ok(Admission::Guarded(Some(guard)))
+}
+
+/// Discards the offsets of a transaction whose marker is lost. The producer's next commit would publish them.
+async fn abort_hanging_transaction(
+    replicas: &Arc<ReplicaManager>,
+    coordinators: &Coordinators,
+    partition: &TopicPartition,
+    marker: TransactionMarker,
+) {
+    let topic = WritableTxnMarkerTopic {
+        name: OFFSETS_TOPIC.into(),
+        partition_indexes: vec![partition.partition.to_wire()],
+    };
+    let abort = WritableTxnMarker {
+        producer_id: marker.producer.to_wire(),
+        producer_epoch: marker.epoch.to_wire(),
+        transaction_result: false,
+        topics: vec![topic],
+        coordinator_epoch: marker.coordinator_epoch,
+        transaction_version: 0,
+    };
+
+    let results = write_markers(replicas, &coordinators.groups, vec![abort]).await;
+    let mut partitions = results.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions);
+    let result = partitions.next().and_then(|it| ErrorCode::from_code(it.error_code));
+    tracing::warn!(%partition, producer = %marker.producer, ?result, "aborting a hanging transaction, because its producer has begun another");
 }
 
 /// Maps a partition leader error to the corresponding group coordinator error.
