@@ -119,9 +119,10 @@ impl<S: Storage> Partition<S> {
         }
 
         let now = node.clock.wall();
-        let horizon = now.minus(self.config.load().log.delete_retention).timestamp();
-        let ran_recently = node.last_ran.get().is_some_and(|time| *time > horizon);
-        if ran_recently || !self.is_or_was_compacted() || !has_gap(sent.offset, fetched) {
+        if !self.is_or_was_compacted()
+            || !has_gap(sent.offset, fetched)
+            || self.is_resuming_reassignment(node, now)
+        {
             return false;
         }
 
@@ -132,6 +133,19 @@ impl<S: Storage> Partition<S> {
             tracing::warn!(%partition, %error, "failed to read the age of the log");
             true
         })
+    }
+
+    /// Whether a short restart has interrupted the first copy of this replica, whose last records are old for that reason.
+    /// For any other replica, the node's downtime proves nothing: its directory may come from an older backup.
+    fn is_resuming_reassignment(&self, node: &NodeContext, now: WallTime) -> bool {
+        let horizon = now.minus(self.config.load().log.delete_retention).timestamp();
+        let ran_recently = node.last_ran.get().is_some_and(|time| *time > horizon);
+
+        let image = node.image.load();
+        let (topic, index) = self.id();
+        let state = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
+
+        ran_recently && state.is_some_and(|state| state.adding.contains(&node.id()))
     }
 
     /// The extra space that a pass may use on a nearly full disk.
