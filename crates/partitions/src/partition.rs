@@ -121,8 +121,8 @@ struct PartitionInner<S: Storage> {
     ineligible_followers: Box<[NodeId]>,
     /// Incremented whenever the log may have been truncated, so that a waiting append can detect it.
     truncations: u64,
-    /// See [`Partition::last_rollback`].
-    last_rollback: Option<Box<replication::Rollback>>,
+    /// See [`Partition::rollbacks`].
+    rollbacks: Option<Box<replication::Rollbacks>>,
     /// End offset of the last append that was acknowledged without waiting for the high watermark.
     early_ack_end: Offset,
     /// For this many more reads by followers, incremental fetches do not skip the partition although it is idle.
@@ -177,7 +177,8 @@ impl<S: Storage> Partition<S> {
         log.set_tiering(config.tiering.map(|it| it.local));
         let topic_partition = log.topic_partition().clone();
         let topic_id = log.topic_id().unwrap_or_default();
-        let last_rollback = replication::rollback_of(replication, log.end_offset());
+        let mut rollbacks = None;
+        replication::record_rollback(&mut rollbacks, replication, log.end_offset());
         let replica = Replica::new(log, replication, config.commit_settings(), checkpoint, now);
         dir_handle.partition_count.fetch_add(1, Ordering::Relaxed);
 
@@ -198,7 +199,7 @@ impl<S: Storage> Partition<S> {
                 truncating_to: None,
                 ineligible_followers: Box::default(),
                 truncations: 0,
-                last_rollback,
+                rollbacks,
                 early_ack_end: Offset::ZERO,
                 forced_follower_reads: 0,
                 needs_recovery: false,

@@ -200,21 +200,42 @@ impl SharePartitionTask {
     async fn read_state(&self) -> Result<PersistedState, Rejection> {
         let handle = &self.handle;
         let log_end = handle.partition.with_log_unless_hung(|log| log.end_offset());
-        let mut valid_to = log_end.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let log_end = log_end.ok_or(ErrorCode::NotLeaderOrFollower)?;
 
-        // Before the read, which raises the stored leader epoch.
-        if let Some((epoch, reused_from)) = handle.partition.last_rollback(&handle.key.group)?
-            && self.call_coordinator(StateRequest::Summarize).await?.leader_epoch < epoch
-        {
-            valid_to = valid_to.min(reused_from);
-        }
+        // Before the stored leader epoch is raised, so that the next load repeats a rewind that was interrupted.
+        self.rewind_after_rollbacks().await?;
 
         let read = StateRequest::Read(Some(handle.epoch));
         let stored = self.call_coordinator(read.clone()).await?;
-        let Some(start) = stored.records.start else { return Ok(stored) };
+        if self.rewind(&stored, log_end).await? {
+            return self.call_coordinator(read).await;
+        }
+
+        Ok(stored)
+    }
+
+    /// Rewinds the state to the first offset that an unclean election has reused since the state was last read.
+    async fn rewind_after_rollbacks(&self) -> Result<(), Rejection> {
+        let rollbacks = self.handle.partition.rollbacks(&self.handle.key.group)?;
+        if rollbacks.is_empty() {
+            return Ok(());
+        }
+
+        let stored_epoch = self.call_coordinator(StateRequest::Summarize).await?.leader_epoch;
+        let later = rollbacks.into_iter().filter(|(epoch, _)| stored_epoch < *epoch);
+        let Some(reused_from) = later.map(|(_, offset)| offset).min() else { return Ok(()) };
+
+        let stored = self.call_coordinator(StateRequest::Read(Some(stored_epoch))).await?;
+        self.rewind(&stored, reused_from).await.map(drop)
+    }
+
+    /// Returns whether `stored` has reached beyond `valid_to`, and was rewound.
+    async fn rewind(&self, stored: &PersistedState, valid_to: Offset) -> Result<bool, Rejection> {
+        let handle = &self.handle;
+        let Some(start) = stored.records.start else { return Ok(false) };
         let end = stored.records.batches.iter().map(|it| it.offsets.end).fold(start, Offset::max);
         if end <= valid_to {
-            return Ok(stored);
+            return Ok(false);
         }
 
         let start = start.min(valid_to);
@@ -222,7 +243,8 @@ impl SharePartitionTask {
         self.call_coordinator(StateRequest::Initialize(Some(stored.state_epoch), Some(start)))
             .await?;
         handle.partition.record_rewind(&handle.key.group)?;
-        self.call_coordinator(read).await
+
+        Ok(true)
     }
 
     async fn initial_start_offset(&self) -> Result<Offset, Rejection> {

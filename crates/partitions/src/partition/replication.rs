@@ -26,8 +26,7 @@ impl<S: Storage> Partition<S> {
     /// Applies a newer partition state from the metadata. Returns true if an ISR change must be requested.
     pub fn set_replication(&self, new: &Replication, joining: &[NodeId], now: MonoTime) -> bool {
         let mut state = self.state.lock();
-        let PartitionInner { replica: Some(replica), waiting, last_rollback, .. } = &mut *state
-        else {
+        let PartitionInner { replica: Some(replica), waiting, rollbacks, .. } = &mut *state else {
             return false;
         };
         waiting.replicas.mark_changed();
@@ -36,9 +35,7 @@ impl<S: Storage> Partition<S> {
         match transition {
             RoleChange::LeadsOn => {}
             RoleChange::Leads => {
-                if let Some(rollback) = rollback_of(new, replica.log().end_offset()) {
-                    *last_rollback = Some(rollback);
-                }
+                record_rollback(rollbacks, new, replica.log().end_offset());
                 waiting.wake_fetches();
             }
             // This broker is no longer the leader, but as the sole replica it still commits its last records with the
@@ -174,19 +171,19 @@ impl<S: Storage> Partition<S> {
         });
     }
 
-    /// The leader epoch of the last unclean election that this replica has won, and the first offset that it may have reused.
-    /// Returns `None` once the share group has handled it.
-    pub fn last_rollback(&self, group: &str) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+    /// The leader epoch of each unclean election that this replica has won, and the first offset that it may have reused.
+    /// Returns none once the share group has handled them.
+    pub fn rollbacks(&self, group: &str) -> Result<Vec<(LeaderEpoch, Offset)>, ErrorCode> {
         let state = self.lock_for_read()?;
-        let rollback =
-            state.last_rollback.as_deref().filter(|it| !it.rewound_groups.contains(group));
-        Ok(rollback.map(|it| (it.epoch, it.reused_from)))
+        let pending = state.rollbacks.as_deref().filter(|it| !it.rewound_groups.contains(group));
+
+        Ok(pending.map(|it| it.elections.clone()).unwrap_or_default())
     }
 
     /// Records that a share group was rewound. Kafka's coordinator forgets the leader epoch that would show it.
     pub fn record_rewind(&self, group: &str) -> Result<(), ErrorCode> {
-        if let Some(rollback) = &mut self.lock_for_read()?.last_rollback {
-            rollback.rewound_groups.insert(group.to_owned());
+        if let Some(rollbacks) = &mut self.lock_for_read()?.rollbacks {
+            rollbacks.rewound_groups.insert(group.to_owned());
         }
         Ok(())
     }
@@ -361,24 +358,26 @@ impl<S: Storage> Partition<S> {
     }
 }
 
-/// See [`Partition::last_rollback`].
-#[derive(Debug)]
-pub(super) struct Rollback {
-    epoch: LeaderEpoch,
-    reused_from: Offset,
+/// See [`Partition::rollbacks`].
+#[derive(Debug, Default)]
+pub(super) struct Rollbacks {
+    elections: Vec<(LeaderEpoch, Offset)>,
+    /// The share groups that were rewound since the last election.
     rewound_groups: BTreeSet<String>,
 }
 
-/// `end` is the log end offset.
-pub(super) fn rollback_of(replication: &Replication, end: Offset) -> Option<Box<Rollback>> {
+/// Call this when the replica gets its role. `end` is the log end offset.
+pub(super) fn record_rollback(
+    rollbacks: &mut Option<Box<Rollbacks>>,
+    replication: &Replication,
+    end: Offset,
+) {
     let assignment = &replication.assignment;
-    (replication.leads() && assignment.recovering).then(|| {
-        Box::new(Rollback {
-            epoch: assignment.leader_epoch,
-            reused_from: end,
-            rewound_groups: BTreeSet::new(),
-        })
-    })
+    if replication.leads() && assignment.recovering {
+        let rollbacks = rollbacks.get_or_insert_default();
+        rollbacks.elections.push((assignment.leader_epoch, end));
+        rollbacks.rewound_groups.clear();
+    }
 }
 
 #[cfg(test)]
