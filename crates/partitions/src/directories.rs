@@ -161,6 +161,8 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     pub heartbeat_soon: Notify,
     /// Whether the failure of each directory has been handled.
     failure_handled: Mutex<Vec<bool>>,
+    /// Failed directories with a partition or a move that a blocked write keeps locked.
+    unfinished_failures: Mutex<BTreeSet<usize>>,
     /// Set after applying a large metadata change, so that free memory is returned to the operating system.
     should_release_memory: AtomicBool,
 }
@@ -250,6 +252,7 @@ impl<S: Storage> LogDirectories<S> {
             alarm,
             heartbeat_soon: Notify::new(),
             failure_handled,
+            unfinished_failures: Mutex::default(),
             should_release_memory: AtomicBool::new(false),
         })
     }
@@ -355,10 +358,14 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.iter().map(view).collect()
     }
 
-    /// Broker epoch of the previous run, if it closed every directory cleanly.
+    /// Broker epoch of the previous run, if it closed every directory cleanly. If the directories are from different runs,
+    /// it is the oldest epoch, which shows the controller that one of them was restored.
     pub fn clean_shutdown_epoch(&self) -> Option<BrokerEpoch> {
-        let first = self.dirs.first()?.previous_epoch?;
-        self.dirs.iter().all(|dir| dir.previous_epoch == Some(first)).then_some(first)
+        let epochs = self.dirs.iter().filter_map(|dir| dir.previous_epoch);
+        let oldest = epochs.clone().min()?;
+
+        let is_restored = epochs.clone().any(|epoch| epoch != oldest);
+        (is_restored || epochs.count() == self.dirs.len()).then_some(oldest)
     }
 
     /// Closes every partition, and writes the clean-shutdown marker to each directory where this succeeded. The

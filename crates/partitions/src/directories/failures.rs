@@ -17,8 +17,13 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Takes the partitions of newly failed directories offline and returns them. Returns `None` if no directory has
-    /// failed since the last call.
+    /// failed since the last call. Later calls finish what a blocked write has delayed.
     pub(crate) fn fail_partitions_in_offline_dirs(&self) -> Option<Vec<Arc<Partition<S>>>> {
+        let unfinished = std::mem::take(&mut *self.unfinished_failures.lock());
+        for dir_index in unfinished {
+            self.take_directory_offline(dir_index);
+        }
+
         let mut newly_failed = Vec::new();
         for (dir_index, handled) in self.failure_handled.lock().iter_mut().enumerate() {
             let failed = self.dirs.get(dir_index).is_some_and(DataDir::is_offline);
@@ -29,20 +34,36 @@ impl<S: Storage> LogDirectories<S> {
         if newly_failed.is_empty() {
             return None;
         }
-        let mut failed = self.partitions.all();
-        failed.retain(|partition| newly_failed.contains(&partition.dir_index()));
-        failed.iter().for_each(|partition| partition.take_offline());
+
+        let mut failed = Vec::new();
         for dir_index in newly_failed {
-            let partitions = failed.iter().filter(|it| it.dir_index() == dir_index).count();
-            self.abandon_moves(dir_index);
+            let partitions = self.take_directory_offline(dir_index);
             let dir = self.dirs.get(dir_index).map(|dir| dir.path.as_str());
             tracing::error!(
                 dir,
-                partitions,
+                partitions = partitions.len(),
                 "stopped serving the partitions in a failed log directory"
             );
+            failed.extend(partitions);
         }
         Some(failed)
+    }
+
+    /// Returns the directory's partitions. A dying disk often hangs too, and the caller also serves a healthy one.
+    fn take_directory_offline(&self, dir_index: usize) -> Vec<Arc<Partition<S>>> {
+        let mut partitions = self.partitions.all();
+        partitions.retain(|partition| partition.dir_index() == dir_index);
+
+        let mut is_finished = true;
+        for partition in &partitions {
+            is_finished &= partition.take_offline_unless_stuck();
+        }
+        is_finished &= self.abandon_moves(dir_index);
+
+        if !is_finished {
+            self.unfinished_failures.lock().insert(dir_index);
+        }
+        partitions
     }
 
     /// Returns the reason why the broker must exit because of failed directories, if any.

@@ -13,12 +13,12 @@ use crate::error_code;
 impl<S: Storage> Partition<S> {
     /// Takes the log offline, because its directory has failed.
     pub(crate) fn take_offline(&self) {
-        let mut state = self.state.lock();
-        if let Some(log) = state.log_mut() {
-            log.fail();
-        }
-        state.needs_recovery = false;
-        state.waiting.wake_all();
+        self.state.lock().take_offline();
+    }
+
+    /// Like [`Self::take_offline`]; returns false if a blocked write holds the lock.
+    pub(crate) fn take_offline_unless_stuck(&self) -> bool {
+        self.state.lock_unless_stuck().map(|mut state| state.take_offline()).is_some()
     }
 
     /// Whether the log failed because of a resource shortage, so that [`Partition::recover`] can bring it back online.
@@ -158,5 +158,15 @@ impl<S: Storage> Partition<S> {
         self.notify_waiters(waiting, &changes);
         waiting.replicas.mark_changed();
         Ok(true)
+    }
+}
+
+impl<S: Storage> PartitionInner<S> {
+    fn take_offline(&mut self) {
+        if let Some(log) = self.log_mut() {
+            log.fail();
+        }
+        self.needs_recovery = false;
+        self.waiting.wake_all();
     }
 }

@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use ottla_log::{PartitionLog, Storage};
 
 use super::{LogDirectories, Move, MoveState, assignment};
 use crate::partition::Partition;
+
+/// Much longer than a step of a move, unless its disk hangs.
+const MOVE_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<S: Storage> LogDirectories<S> {
     /// Cancels the move of a deleted replica.
@@ -47,16 +51,24 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Abandons all moves from or to a failed directory.
-    pub(in crate::directories) fn abandon_moves(&self, dir_index: usize) {
+    /// Abandons all moves from or to a failed directory. Returns false if one of them is blocked.
+    pub(in crate::directories) fn abandon_moves(&self, dir_index: usize) -> bool {
+        let mut is_finished = true;
         for entry in self.active_moves() {
-            let mut state = entry.state.lock();
-            let affected = entry.target == dir_index || entry.partition.dir_index() == dir_index;
-            if affected && state.relocation.is_some() {
+            let is_affected =
+                || entry.target == dir_index || entry.partition.dir_index() == dir_index;
+            let Some(mut state) = entry.state.try_lock_for(MOVE_LOCK_TIMEOUT) else {
+                is_finished &= !is_affected();
+                continue;
+            };
+
+            if is_affected() && state.relocation.is_some() {
                 self.abandon_move(&entry, &mut state);
                 self.report_source_to_controller(&entry);
             }
         }
+
+        is_finished
     }
 
     /// Ends a move and leaves its future log untouched for the next startup.
