@@ -7,6 +7,8 @@ mod script;
 
 use std::collections::BTreeMap;
 
+use ottla_metadata::controller::{CrashEvent, ProbeOutcome};
+use ottla_types::{MonoTime, NodeId};
 use script::ScriptRunner;
 
 #[test]
@@ -150,6 +152,20 @@ fn restored_last_leader_stays_suspect_after_another_restart() {
     assert!(!elects_last_leader(&format!("at 40000\nregister 2 as=3 after=1\n{restart}")));
 }
 
+#[test]
+fn restored_replica_is_trusted_again_once_it_has_been_in_sync() {
+    let restore = "activate 1\nregister 1\nregister 2\nheartbeat 1\nheartbeat 2\ncreate t assign=1,2\n\
+        heartbeat 2 fence\nat 5000\nheartbeat 1\nat 11000\nheartbeat 1\nregister 2 as=2 after=1\nheartbeat 2";
+    let lose_other_replica = "isr t-0 by=1 to=1,2\nheartbeat 1 fence";
+    let crash = "at 60000\nregister 2 as=3\nlog t-0 by=2 epochs=0:5\nheartbeat 2";
+
+    // The first script restores a replica that is still in the ISR.
+    for restore in [restore.replace("heartbeat 2 fence\n", ""), restore.to_owned()] {
+        let output = run(&format!("{restore}\n{lose_other_replica}\n{crash}"));
+        assert!(output.split_once("as=3").unwrap().1.contains("t-0 leader=2"), "{output}");
+    }
+}
+
 /// A cancelled reassignment has removed the last known leader from the replicas. Kafka would still elect it.
 #[test]
 fn removed_last_known_leader_is_not_elected() {
@@ -206,6 +222,53 @@ fn upgrade_from_old_metadata_version_matches_golden_file() {
 #[test]
 fn leadership_and_commits_match_golden_file() {
     check_golden("leadership", &run(include_str!("testdata/leadership.script")));
+}
+
+/// Returns the brokers that are fenced as crashed if all three lose their connections, and these ports close later.
+fn crash_verdicts(closed_ports: &[u32]) -> Vec<NodeId> {
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
+    runner.controller.enable_crash_detection("");
+    runner.run_line("activate 1");
+    for broker in 1..=4 {
+        runner.run_line(&format!("register {broker}"));
+    }
+    for broker in 2..=4 {
+        runner.run_line(&format!("heartbeat {broker}"));
+    }
+
+    let (controller, start) = (&mut runner.controller, MonoTime::from_millis(1_000));
+    controller.watch_brokers(start, &runner.committed);
+    for broker in runner.committed.brokers().values() {
+        controller.on_heartbeat_connection(start, (broker.id, broker.epoch), 1);
+    }
+    controller.on_connection_closed(start, 1);
+
+    let mut verdicts = Vec::new();
+    for millis in (1_000..6_000).step_by(10) {
+        let now = MonoTime::from_millis(millis);
+        controller.handle_timeout(now);
+
+        while let Some(event) = controller.poll_crash_event() {
+            match event {
+                CrashEvent::Probe(probe) => {
+                    let is_closed = millis >= 3_000 && closed_ports.contains(&probe.broker.0);
+                    let accepted = ProbeOutcome::Accepted([127, 0, 0, 1].into());
+                    let outcome = if is_closed { ProbeOutcome::Refused } else { accepted };
+                    controller.on_probe_result(now, &probe, outcome);
+                }
+                CrashEvent::PortClosed(broker) => verdicts.push(broker),
+                _ => {}
+            }
+        }
+    }
+
+    verdicts
+}
+
+#[test]
+fn ports_that_close_together_after_the_connections_fence_no_broker() {
+    assert_eq!(crash_verdicts(&[2]), [NodeId(2)]);
+    assert_eq!(crash_verdicts(&[2, 3, 4]), []);
 }
 
 /// Runs a script; returns a transcript in which each script line is followed by its records and response.

@@ -159,11 +159,7 @@ impl ControllerOperation<'_> {
         let node = request.node;
         let registered = self.image.broker(node).map(|broker| broker.epoch);
         if request.previous_epoch.is_some() && request.previous_epoch < registered {
-            self.hints.restored.insert(node);
-        } else if self.hints.restored.contains(&node)
-            && !self.is_last_leader_of_offline_partition(node)
-        {
-            self.hints.restored.remove(&node);
+            self.record_restored_replicas(node);
         }
 
         let clean = request.knows_clean_shutdown
@@ -183,12 +179,21 @@ impl ControllerOperation<'_> {
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(node), in_elr);
     }
 
-    fn is_last_leader_of_offline_partition(&self, node: NodeId) -> bool {
-        self.image.indexes().leaderless().iter().any(|(topic, index)| {
+    /// Covers the partitions in which an election might take the broker's log for complete.
+    fn record_restored_replicas(&mut self, node: NodeId) {
+        let has_replica = |(topic, index): &(TopicId, PartitionIndex)| {
             let state =
                 self.image.topic_by_id(*topic).and_then(|topic| topic.partitions.get(index));
-            state.is_some_and(|state| state.replicas.len() > 1 && state.last_known_elr == [node])
-        })
+            state.is_some_and(|state| state.replicas.contains(&node))
+        };
+
+        let mut keys = self.image.partitions_with_isr_member(node);
+        keys.extend(self.image.partitions_with_elr_member(node));
+        keys.extend(self.image.indexes().leaderless().iter().copied().filter(has_replica));
+
+        for key in keys {
+            self.hints.record_restored(key, node);
+        }
     }
 
     /// ControllerRegistration.

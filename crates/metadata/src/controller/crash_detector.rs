@@ -237,7 +237,15 @@ impl CrashDetector {
         let is_correlated = self.are_most_brokers_unreachable();
         let watched = self.watched(probe.broker, probe.epoch)?;
         watched.is_probing = false;
+        let was_open = watched.has_open_port;
         watched.has_open_port = matches!(outcome, ProbeOutcome::Accepted(_));
+
+        // The other ports may have closed too since their last probes.
+        if was_open && outcome == ProbeOutcome::Refused {
+            self.probe_suspects_again(now);
+            return None;
+        }
+
         // The broker may have changed its listeners during the probe.
         let (host, _) = watched.endpoint.as_ref().filter(|(_, port)| *port == probe.port)?;
         let is_suspect = watched.is_suspect_at(probe.started) && !is_correlated;
@@ -272,6 +280,14 @@ impl CrashDetector {
         let old = &watched.registration;
         let has_same_directory = request.log_dirs.iter().any(|dir| old.directories.contains(dir));
         (old.incarnation != request.incarnation && has_same_directory).then_some(old.epoch)
+    }
+
+    fn probe_suspects_again(&mut self, now: MonoTime) {
+        for watched in self.brokers.values_mut().filter(|it| it.is_suspect_at(now)) {
+            watched.has_open_port = false;
+            watched.next_probe = now;
+            watched.backoff = PROBE_BACKOFF;
+        }
     }
 
     fn are_most_brokers_unreachable(&self) -> bool {

@@ -15,8 +15,9 @@ pub(super) struct ElectionHints {
     formerly_eligible: BTreeMap<PartitionKey, Vec<NodeId>>,
     /// Brokers that were fenced as crashed, and when their sessions would have expired.
     crash_verdicts: BTreeMap<NodeId, (BrokerEpoch, MonoTime)>,
-    /// Brokers whose disks are from before their previous registration, so their logs only seem intact.
-    pub(super) restored: BTreeSet<NodeId>,
+    /// Replicas on a disk from before their broker's previous registration. Until they are in sync again, their logs only
+    /// seem intact.
+    restored: BTreeSet<(PartitionKey, NodeId)>,
     /// Brokers that have sent this controller a heartbeat, and with it any log reports.
     pub(super) heartbeat_senders: BTreeSet<NodeId>,
     /// Until when each unclean election waits.
@@ -33,6 +34,24 @@ impl ElectionHints {
     pub(super) fn forget_formerly_eligible(&mut self, key: PartitionKey, node: NodeId) {
         if let Some(nodes) = self.formerly_eligible.get_mut(&key) {
             nodes.retain(|it| *it != node);
+        }
+    }
+
+    pub(super) fn record_restored(&mut self, key: PartitionKey, node: NodeId) {
+        self.restored.insert((key, node));
+        self.forget_formerly_eligible(key, node);
+    }
+
+    pub(super) fn is_restored(&self, key: PartitionKey, node: NodeId) -> bool {
+        self.restored.contains(&(key, node))
+    }
+
+    /// Call this after each change of a partition.
+    pub(super) fn update_restored(&mut self, key: PartitionKey, state: &PartitionState) {
+        if state.leader.is_some() {
+            for node in &state.isr {
+                self.restored.remove(&(key, *node));
+            }
         }
     }
 
@@ -67,6 +86,7 @@ impl ElectionHints {
     /// Drops what has expired or concerns deleted topics.
     pub(super) fn prune(&mut self, image: &ClusterImage, now: MonoTime) {
         self.formerly_eligible.retain(|(topic, _), _| image.topic_by_id(*topic).is_some());
+        self.restored.retain(|((topic, _), _)| image.topic_by_id(*topic).is_some());
         self.crash_verdicts.retain(|_, (_, until)| now < *until);
         self.deferred.retain(|_, until| now < *until);
         self.next_deadline = self.deferred.values().copied().min();
@@ -122,7 +142,7 @@ impl ControllerOperation<'_> {
             directories.contains(&id) || directories.contains(&inverted)
         };
         if state.and_then(|it| it.directory(node)).is_some_and(is_present)
-            && !self.hints.restored.contains(&node)
+            && !self.hints.is_restored(key, node)
         {
             self.hints.formerly_eligible.entry(key).or_default().push(node);
         }

@@ -64,6 +64,7 @@ impl ControllerOperation<'_> {
         if let Some(((key, old), (_, new))) = before.zip(self.changed_partition(&record)) {
             new.assert_valid_transition(&old);
             self.update_formerly_eligible(key, &new);
+            self.hints.update_restored(key, &new);
         }
         match record.message() {
             MetadataRecord::RegisterBroker(record) => self.track_session(record.broker_id),

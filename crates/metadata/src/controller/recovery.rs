@@ -222,7 +222,7 @@ impl ControllerOperation<'_> {
         let last_leader = state
             .last_known_elr
             .first()
-            .filter(|node| !state.has_eligible_replica() && !self.hints.restored.contains(node));
+            .filter(|node| !state.has_eligible_replica() && !self.hints.is_restored(key, **node));
         let may_elect = match last_leader.and_then(log) {
             Some(intact) if intact.condition == LogCondition::Intact => {
                 let complete = |other: &ReplicaLog| {
