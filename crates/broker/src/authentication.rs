@@ -436,7 +436,11 @@ impl Authentication {
         loop {
             let listeners = self.listeners.load_full();
             let issuers = listeners.values().flatten().filter_map(|auth| auth.issuer.clone());
-            let _fetching: JoinSet<()> = issuers.map(|issuer| issuer.refresh_keys(clock)).collect();
+            let _fetching: JoinSet<()> = issuers
+                .map(|issuer| {
+                    ottla_sys::essential::task("JWKS refresh", issuer.refresh_keys(clock))
+                })
+                .collect();
             self.replaced.notified().await;
         }
     }

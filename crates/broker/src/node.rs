@@ -313,9 +313,9 @@ impl Node {
         };
         tasks.extend(catch_up::spawn_acl_loading_task(parts));
         let server = listeners::serve(parts, bound);
-        tasks.push(tokio::spawn(listeners::close_connections_on_stall(
-            parts.node.clone(),
-            server.listeners(),
+        tasks.push(tokio::spawn(essential::task(
+            "metadata stall monitor",
+            listeners::close_connections_on_stall(parts.node.clone(), server.listeners()),
         )));
         tasks.push(dynamic_listeners::start_reconciler(
             parts,

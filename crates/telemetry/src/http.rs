@@ -154,7 +154,7 @@ impl HttpServer {
             .route("/readyz/in-sync", get(in_sync_probe))
             .with_state(telemetry.clone());
         let (stop, mut stopped) = watch::channel(false);
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(ottla_sys::essential::task("HTTP listener", async move {
             let stopping = async move {
                 // An error means that the sender was dropped, which also stops the server.
                 let _ = stopped.wait_for(|stop| *stop).await;
@@ -164,7 +164,7 @@ impl HttpServer {
             if let Err(error) = served.await {
                 tracing::error!(%error, "the HTTP listener failed");
             }
-        });
+        }));
         Self { address, stop, task }
     }
 

@@ -13,13 +13,13 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Starts the task that marks the ACLs as loaded once the node has caught up.
 pub(super) fn spawn_acl_loading_task(parts: &Arc<NodeParts>) -> Option<JoinHandle<()>> {
     let parts = parts.authorization.is_enabled().then(|| parts.clone())?;
-    Some(tokio::spawn(async move {
+    Some(tokio::spawn(ottla_sys::essential::task("ACL loading", async move {
         let mut published = parts.node.published.subscribe();
         while !has_caught_up(&parts) {
             let _ = tokio::time::timeout(STATUS_POLL_INTERVAL, published.changed()).await;
         }
         parts.authorization.complete_loading();
-    }))
+    })))
 }
 
 /// Whether the node has applied all records committed before it started. Seeing its own registration proves this,

@@ -169,7 +169,7 @@ fn to_epoch_seconds(time: WallTime) -> f64 {
 pub(super) fn spawn_reload_task(parts: &Arc<NodeParts>) -> JoinHandle<()> {
     register_expiry_metrics(&parts.certificates.load(), &parts.node.metrics);
     let parts = parts.clone();
-    tokio::spawn(async move {
+    tokio::spawn(ottla_sys::essential::task("certificate reload", async move {
         let mut warnings = ExpiryWarnings::default();
         loop {
             warn_about_expiry(&parts, &mut warnings);
@@ -183,7 +183,7 @@ pub(super) fn spawn_reload_task(parts: &Arc<NodeParts>) -> JoinHandle<()> {
                 tracing::error!("failed to check certificates for changes");
             }
         }
-    })
+    }))
 }
 
 fn reload_changed(parts: &NodeParts) {

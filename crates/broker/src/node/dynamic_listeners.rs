@@ -84,7 +84,7 @@ pub(super) fn start_reconciler(
     advertised: watch::Sender<Vec<AdvertisedListener>>,
 ) -> JoinHandle<()> {
     let mut reconciler = ListenerReconciler { parts: parts.clone(), server, open, advertised };
-    tokio::spawn(async move {
+    tokio::spawn(ottla_sys::essential::task("listener updates", async move {
         loop {
             let is_complete = reconciler.reconcile().await;
             let changed = reconciler.parts.listeners_changed.notified();
@@ -94,7 +94,7 @@ pub(super) fn start_reconciler(
                 apply_security(&reconciler.parts);
             }
         }
-    })
+    }))
 }
 
 struct ListenerReconciler {

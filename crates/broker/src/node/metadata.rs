@@ -273,7 +273,7 @@ pub(super) fn spawn_partition_retries(parts: &NodeParts, publisher: Publisher) -
 pub(super) fn spawn_reserved_space_task(directory: &OpenedDirectory) -> JoinHandle<()> {
     let (reserve, dir) =
         (directory.log.reserve().clone(), directory.log.path().display().to_string());
-    tokio::spawn(async move {
+    tokio::spawn(essential::task("metadata disk reserve", async move {
         let (mut action, mut was_full): (fn(&Reserve<_>) -> _, _) =
             (Reserve::allocate_at_startup, false);
         loop {
@@ -294,7 +294,7 @@ pub(super) fn spawn_reserved_space_task(directory: &OpenedDirectory) -> JoinHand
             action = |reserve| reserve.replenish().map(drop);
             tokio::time::sleep(RESERVE_CHECK_INTERVAL).await;
         }
-    })
+    }))
 }
 
 const RESERVE_CHECK_INTERVAL: Duration = Duration::from_secs(1);

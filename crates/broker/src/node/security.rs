@@ -38,9 +38,8 @@ impl NodeSecurity {
 /// Starts the tasks that reload changed certificates and refresh the JWKS of identity providers.
 pub(super) fn start_refresh_tasks(parts: &Arc<NodeParts>) -> impl Iterator<Item = JoinHandle<()>> {
     let task_parts = parts.clone();
-    let keys =
-        tokio::spawn(
-            async move { task_parts.authentication.refresh_keys(task_parts.node.clock).await },
-        );
+    let keys = tokio::spawn(ottla_sys::essential::task("JWKS refresh", async move {
+        task_parts.authentication.refresh_keys(task_parts.node.clock).await
+    }));
     [certificates::spawn_reload_task(parts), keys].into_iter()
 }

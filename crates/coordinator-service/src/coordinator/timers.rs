@@ -64,7 +64,9 @@ pub(super) async fn run<K: CoordinatorKind>(inner: Weak<Inner<K>>, env: Arc<Shar
             let shard = inner.shards.get(&index).map(|shard| shard.clone());
             if let Some(shard) = shard {
                 // In its own task, because the shard may be blocked on a hung disk.
-                env.runtime.spawn(async move { shard.handle_timeout() });
+                env.runtime.spawn(ottla_sys::essential::task("coordinator timeout", async move {
+                    shard.handle_timeout()
+                }));
             }
         }
     }

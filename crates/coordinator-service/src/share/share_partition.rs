@@ -130,7 +130,10 @@ impl SharePartitionHandle {
             group_meters: OnceLock::new(),
             persisted: watch::Sender::default(),
         });
-        tokio::spawn(task::run(manager.clone(), handle.clone()));
+        tokio::spawn(ottla_sys::essential::task(
+            "share-partition",
+            task::run(manager.clone(), handle.clone()),
+        ));
         handle
     }
 

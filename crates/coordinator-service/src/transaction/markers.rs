@@ -104,10 +104,9 @@ pub(super) async fn run(
                     in_flight.remove(&channel);
                     retries
                 }
-                Err(error) => {
-                    tracing::error!(%error, "the marker send task failed");
-                    return;
-                }
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down.
+                Err(_) => return,
             },
         };
 

@@ -51,7 +51,7 @@ impl BalancerHandle {
     ) -> JoinHandle<()> {
         self.register_metrics(&node.metrics);
         let handle = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(ottla_sys::essential::task("balancer", async move {
             loop {
                 tokio::time::sleep(TICK).await;
                 if quorum.status().active {
@@ -60,7 +60,7 @@ impl BalancerHandle {
                     *handle.0.lock() = Mailbox::default();
                 }
             }
-        })
+        }))
     }
 
     /// Takes the report in an accepted heartbeat, and returns the request for its response.
