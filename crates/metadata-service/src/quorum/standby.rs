@@ -377,7 +377,33 @@ impl StandbyDriver {
         if id.end < committed {
             self.report_lost_commits(id.end);
         } else if id.epoch != previous.epoch() {
-            warn_about_replaced_metadata(&previous, &self.parts.disk.image);
+            self.report_replaced_metadata(&previous);
+        }
+    }
+
+    /// A snapshot of a later epoch does not show whether it continues the log: a lost change looks like one that was undone.
+    fn report_replaced_metadata(&mut self, previous: &ClusterImage) {
+        let installed = &self.parts.disk.image;
+        let missing =
+            previous.topics().values().filter(|topic| installed.topic_by_id(topic.id).is_none());
+        let missing_topics: Vec<_> =
+            missing.take(LOGGED_TOPICS_MAX).map(|topic| topic.name.as_str()).collect();
+
+        tracing::warn!(
+            ?missing_topics,
+            configs_differ = previous.configs() != installed.configs(),
+            acls_differ = previous.acls() != installed.acls(),
+            "a snapshot has replaced committed metadata that the leader has not confirmed; if Kafka was started on \
+             controllers that had crashed, their last changes may be lost, so check these differences"
+        );
+
+        // A running broker deletes the partitions that leave the metadata; a starting one only renames them.
+        let node = &self.parts.node;
+        if previous.is_registered(node.id(), node.identity.incarnation) {
+            self.has_failed = true;
+            node.report_fatal(
+                "a snapshot has replaced metadata that this broker has applied; start this node again".to_owned(),
+            );
         }
     }
 
@@ -428,22 +454,6 @@ impl StandbyDriver {
         self.parts.controllers.set_leader_and_voters(self.standby.leader(), &status.voters);
         self.parts.status.store(Arc::new(status));
     }
-}
-
-/// A snapshot of a later epoch does not show whether it continues the log: a lost change looks like one that was undone.
-fn warn_about_replaced_metadata(previous: &ClusterImage, installed: &ClusterImage) {
-    let missing =
-        previous.topics().values().filter(|topic| installed.topic_by_id(topic.id).is_none());
-    let missing_topics: Vec<_> =
-        missing.take(LOGGED_TOPICS_MAX).map(|topic| topic.name.as_str()).collect();
-
-    tracing::warn!(
-        ?missing_topics,
-        configs_differ = previous.configs() != installed.configs(),
-        acls_differ = previous.acls() != installed.acls(),
-        "a snapshot has replaced committed metadata that the leader has not confirmed; if Kafka was started on \
-         controllers that had crashed, their last changes may be lost, so check these differences"
-    );
 }
 
 pub(super) fn standby_status(
