@@ -252,9 +252,12 @@ fn to_kafka_error(
         VoterChangeError::NotFound(_) | VoterChangeError::LastVoter => {
             Some(format!("Cannot remove voter {key} from the set of voters [{}]", voters()))
         }
-        VoterChangeError::Timeout(down) if *down != node => Some(format!(
-            "Cannot remove voter {key} while voter {down} is down: no majority would remain"
-        )),
+        // Clients would retry a timeout.
+        VoterChangeError::Timeout(down) if *down != node => {
+            return invalid_request(&format!(
+                "Cannot remove voter {key} while voter {down} is down: no majority would remain"
+            ));
+        }
         VoterChangeError::Timeout(_) => {
             Some(format!("Aborted add voter operation for {key} since it is lagging behind"))
         }
