@@ -177,23 +177,31 @@ impl SourcePartition {
         Ok(end.and_then(|end| Import::new(selected, end)))
     }
 
-    /// Describes the segments among `keys` that have all their objects, as their own cluster has recorded them.
-    ///
-    /// # Errors
-    /// The store failed, or a manifest is corrupt.
+    /// Describes the segments among `keys` that have all their objects, as their own cluster has recorded them. A corrupt
+    /// manifest is an error in its place; a failure of the store is the last result.
     pub async fn describe_segments(
         keys: &[String],
         store: &impl ObjectStore,
-    ) -> Result<Vec<RemoteSegment>, ReadError> {
+    ) -> Vec<Result<RemoteSegment, ReadError>> {
         let existing: BTreeSet<_> = keys.iter().collect();
         let mut listed = current_manifests(keys);
         listed.retain(|key| {
             ObjectKeys::with_stem(key.stem).all().iter().all(|key| existing.contains(key))
         });
 
-        let mut source = Self::default();
-        source.download_manifests(&listed, store).await?;
-        Ok(source.segments.into_values().collect())
+        let downloads: Vec<_> = listed.iter().map(|key| download_manifest(*key, store)).collect();
+        let mut downloads = stream::iter(downloads).buffered(CONCURRENT_DOWNLOADS);
+        let mut described = Vec::new();
+
+        while let Some(downloaded) = downloads.next().await {
+            let is_store_failing = matches!(downloaded, Err(ReadError::Store(_)));
+            described.extend(downloaded.map(|it| it.map(|(_, segment)| segment)).transpose());
+            if is_store_failing {
+                break;
+            }
+        }
+
+        described
     }
 
     async fn download_manifests(

@@ -59,8 +59,9 @@ pub struct Policy {
     pub discard_delay: Duration,
     /// Whether no further deletion may start, because nothing shows that an operator wants it.
     pub holds_segments: bool,
-    /// Whether local retention must wait, because this broker has not found the copies in its store.
-    pub keeps_local_segments: bool,
+    /// Local retention stops at this offset, because this broker has not found the later copies in its store. With `None`,
+    /// it relies on the catalog.
+    pub copies_found_to: Option<Offset>,
 }
 
 /// A replica's state, for metrics and tools.
@@ -103,8 +104,10 @@ pub struct Plan {
     pub next_change: Option<MonoTime>,
     /// The replica's state.
     pub stats: TierStats,
-    /// The copy that local retention relies on next.
-    pub first_copy: Option<RemoteSegment>,
+    /// The first copy of local records from [`Policy::copies_found_to`] on.
+    pub next_copy: Option<RemoteSegment>,
+    /// The offset up to which the catalog has copies of the local log, if that is known.
+    pub copied_to: Option<Offset>,
     /// Where the finished segments start, if that is below the log start offset.
     earlier_start: Option<Offset>,
     /// Whether those segments were held while tiering was off, and reach the log start offset without a gap.
@@ -234,12 +237,16 @@ impl Planner {
         }
 
         let copied_to = segments.covered_to(log.local_start, &log.lineage, Offset(u64::MAX));
-        let last_epoch = copied_to.0.checked_sub(1).and_then(|it| log.lineage.epoch_at(Offset(it)));
-        if self.settled_at <= now.mono && !policy.keeps_local_segments {
-            plan.copied = (log.local_start..copied_to, last_epoch);
+        let found_to = policy.copies_found_to.map(|it| it.max(log.local_start).min(copied_to));
+        let usable_to = found_to.unwrap_or(copied_to);
+        let last_epoch = usable_to.0.checked_sub(1).and_then(|it| log.lineage.epoch_at(Offset(it)));
+        if self.settled_at <= now.mono {
+            plan.copied = (log.local_start..usable_to, last_epoch);
         }
-        plan.first_copy =
-            segments.locate(log.local_start, &log.lineage).map(|it| it.segment.clone());
+
+        let next_copy = segments.locate(found_to.unwrap_or(log.local_start), &log.lineage);
+        plan.next_copy = next_copy.filter(Extent::is_complete).map(|it| it.segment.clone());
+        plan.copied_to = Some(copied_to);
 
         let extents = segments.extents(log.log_start, &log.lineage);
         let extents: Vec<_> = extents.take_while(|it| it.offsets.start < copied_to).collect();
@@ -308,7 +315,7 @@ impl Planner {
 }
 
 /// Where the finished segments from `start` on have their first gap, in any lineage.
-fn contiguous_end(segments: &PartitionSegments, start: Offset) -> Offset {
+pub(crate) fn contiguous_end(segments: &PartitionSegments, start: Offset) -> Offset {
     let finished = segments.iter().filter(|it| it.is_finished());
     finished.fold(start, |end, it| if it.offsets.contains(&end) { it.offsets.end } else { end })
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::import::ManifestKey;
+use crate::planner::contiguous_end;
 use crate::segments::PartitionSegments;
 
 const SUFFIX: &str = ".superseded";
@@ -27,12 +28,12 @@ pub struct MarkerChanges {
 
 impl MarkerChanges {
     /// Compares the directory's `keys` with a catalog that has caught up since they were listed. Unknown segments before
-    /// or between the known ones are not marked: the catalog may have lost them, and nothing has replaced them.
+    /// a gap in the known ones are not marked: the catalog may have lost them, and nothing has replaced them.
     pub fn find(keys: &[String], known: &PartitionSegments) -> Self {
         let mut changes = Self::default();
         let ends = known.iter().filter(|it| it.is_finished()).map(|it| it.offsets.end);
         let Some(end) = ends.max() else { return changes };
-        let is_replaced = |start| end <= start || known.containing(start).next().is_some();
+        let is_replaced = |start| end <= start || contiguous_end(known, start) == end;
 
         let ids: BTreeSet<_> = known.iter().map(|it| it.id).collect();
         let marked: BTreeSet<_> = keys.iter().filter_map(|key| superseded_manifest(key)).collect();

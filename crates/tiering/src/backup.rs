@@ -203,10 +203,25 @@ fn describe_topic(
                 .keys()
                 .map(|it| (name(*it), context.metadata.segments((topic.id, *it))))
                 .collect();
-            source_directories(
+            let in_catalog = source_directories(
                 &context.layout,
                 partitions.iter().map(|(name, segments)| (name, &**segments)),
-            )
+            );
+
+            // If the catalog has lost the entries of a directory, only the backup can lead a rebuild to it.
+            let lacks_start = partitions.iter().any(|(name, segments)| {
+                let start = saved.log_starts.get(&name.name.partition.0).copied();
+                let first = segments.iter().next().map(|it| it.offsets.start.0);
+                first.is_none_or(|first| first > start.unwrap_or_default())
+            });
+            let kept = stored.filter(|_| lacks_start);
+            let mut directories = kept.map(|it| it.directories.clone()).unwrap_or_default();
+            for directory in in_catalog {
+                if !directories.contains(&directory) {
+                    directories.push(directory);
+                }
+            }
+            directories
         }
     };
     saved.configs.remove(TopicTieringConfig::SOURCE);

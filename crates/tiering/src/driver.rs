@@ -91,7 +91,7 @@ impl Tracked {
             deletion: JobSlot::default(),
             import: JobSlot::default(),
             check: JobSlot::default(),
-            copy_check: CopyCheck::Pending,
+            copy_check: CopyCheck::default(),
             importer: None,
         }
     }
@@ -100,6 +100,10 @@ impl Tracked {
         self.copy.cancel();
         self.deletion.cancel();
         self.import.cancel();
+    }
+
+    fn is_hung(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.is_hung())
     }
 
     fn has_running_job(&self) -> bool {
@@ -167,7 +171,10 @@ impl Tracked {
         }
         (policy.upload_timeout, policy.discard_delay) = (config.upload_timeout, DISCARD_DELAY);
         let segments = context.metadata.segments(id);
-        policy.keeps_local_segments = self.copy_check.keeps_local_segments();
+        if policy.mode == Mode::Disabled {
+            self.copy_check = CopyCheck::default();
+        }
+        policy.copies_found_to = self.copy_check.found_to();
         self.hold.restrict(&mut policy, context, &self.name, &segments);
 
         let inputs = Some((fingerprint, segments.version(), policy));
@@ -182,6 +189,10 @@ impl Tracked {
                 self.planner.plan(&view, &segments, &policy, now)
             }
         };
+        if let Some(copied_to) = self.plan.copied_to {
+            self.copy_check.truncate(copied_to);
+        }
+
         self.planning_time = context.node.clock.now().since(now.mono);
         let interval_end = now.mono.after(config.task_interval);
         (self.inputs, self.replan_at) =
@@ -198,7 +209,7 @@ impl Tracked {
     fn priority(&self, kind: JobKind, now: MonoTime) -> Option<WallTime> {
         match kind {
             // Its copies would block, and leave no slot for the other disks.
-            JobKind::Copy if self.replica.as_ref().is_some_and(|it| it.is_hung()) => None,
+            JobKind::Copy if self.is_hung() => None,
             JobKind::Copy => self
                 .plan
                 .copy
@@ -207,8 +218,7 @@ impl Tracked {
             JobKind::Deletion => (!self.plan.delete.is_empty() && self.deletion.may_start(now))
                 .then(WallTime::default),
             JobKind::CopyCheck => {
-                let is_due = self.copy_check != CopyCheck::Found && self.plan.first_copy.is_some();
-                (is_due && self.check.may_start(now)).then(WallTime::default)
+                (self.plan.next_copy.is_some() && self.check.may_start(now)).then(WallTime::default)
             }
             JobKind::Import => {
                 let (_, due) = self
@@ -253,6 +263,8 @@ pub(crate) struct Driver {
     tracked: BTreeMap<PartitionId, Tracked>,
     queues: BTreeMap<JobKind, JobQueue>,
     outage: Outage,
+    /// The running copies from hung disks at the last tick. They cannot be cancelled, and must leave their slots to others.
+    blocked_copies: u32,
     gauges: Gauges,
 }
 
@@ -268,6 +280,7 @@ impl Driver {
             tracked: BTreeMap::new(),
             queues: JobKind::ALL.map(|kind| (kind, JobQueue::default())).into(),
             outage: Outage::default(),
+            blocked_copies: 0,
             gauges: Gauges::register(&context),
             context,
             replicas,
@@ -299,6 +312,10 @@ impl Driver {
         self.find_partitions();
         self.context.rollback_check.retain(|id| self.tracked.contains_key(id));
         self.outage.retain_topics(|id| self.context.node.image.load().topic_by_id(id).is_some());
+
+        let blocked = self.tracked.values().filter(|it| it.copy.is_running() && it.is_hung());
+        self.blocked_copies = blocked.count().try_into().unwrap_or(u32::MAX);
+
         self.queues.values_mut().for_each(|queue| queue.ready.clear());
         let ids: Vec<_> = self.tracked.keys().copied().collect();
         ids.into_iter().for_each(|id| self.replan(id));
@@ -402,13 +419,16 @@ impl Driver {
             JobKind::Import => IMPORTS_MAX,
             JobKind::CopyCheck => COPY_CHECKS_MAX,
         };
+        let blocked = if kind == JobKind::Copy { self.blocked_copies } else { 0 };
+
         let queue = self.queues.entry(kind).or_default();
         while may_run
-            && queue.running < limit
+            && let active = queue.running.saturating_sub(blocked)
+            && active < limit
             && let Some((.., id)) = queue.ready.pop_first()
         {
             // The next tick queues it again.
-            if kind == JobKind::Copy && self.outage.copies_max(id.0, limit, now) <= queue.running {
+            if kind == JobKind::Copy && self.outage.copies_max(id.0, limit, now) <= active {
                 continue;
             }
 
@@ -431,7 +451,8 @@ fn start_job(runner: &JobRunner, tracked: &mut Tracked, kind: JobKind) -> bool {
         runner.start_import(&mut tracked.import, name, importer.clone());
         return true;
     }
-    if let (JobKind::CopyCheck, Some(copy)) = (kind, &tracked.plan.first_copy) {
+    if let (JobKind::CopyCheck, Some(copy)) = (kind, &tracked.plan.next_copy) {
+        tracked.copy_check.start(copy.offsets.end);
         runner.start_copy_check(&mut tracked.check, name, copy.clone());
         return true;
     }

@@ -13,11 +13,17 @@ use crate::context::Context;
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(60);
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
+/// How long a broker keeps the segments of a topic that was already disabled at its start. A quorum recovery, which restarts
+/// all brokers, may have lost the change that enabled tiering.
+const UNSEEN_DISABLE_DELAY: Duration = Duration::from_secs(24 * 3600);
+
 /// The state of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     /// Whether the topic has had `remote.log.delete.on.disable=true` since tiering was disabled.
     deletes_on_disable: bool,
+    /// Whether this broker has seen the topic with tiering enabled.
+    was_enabled: bool,
     warn_at: Option<MonoTime>,
 }
 
@@ -37,7 +43,7 @@ impl Hold {
         }
 
         if policy.mode != Mode::Disabled {
-            *self = Self::default();
+            *self = Self { was_enabled: true, ..Self::default() };
             return;
         }
 
@@ -50,15 +56,19 @@ impl Hold {
             self.deletes_on_disable |= TopicTieringConfig::deletes_on_disable(configs);
         }
 
-        let may_delete =
-            if is_known { self.deletes_on_disable } else { segments.is_partition_deleted() };
+        let may_delete = if is_known {
+            self.deletes_on_disable
+                && (self.was_enabled || now.since(context.started) >= UNSEEN_DISABLE_DELAY)
+        } else {
+            segments.is_partition_deleted()
+        };
         policy.holds_segments = !may_delete;
 
         if !may_delete && *self.warn_at.get_or_insert_with(|| now.after(FIRST_WARNING_DELAY)) <= now
         {
             self.warn_at = Some(now.after(WARNING_INTERVAL));
             tracing::warn!(%partition, topic_id = %partition.topic_id, "keeping the remote segments of a topic that is unknown or not tiered, \
-                because no deletion was requested; see \"Deletion\" in docs/tiered-storage.md");
+                because this broker has seen no request to delete them; see \"Deletion\" in docs/tiered-storage.md");
         }
     }
 }

@@ -97,6 +97,28 @@ fn leader_with_an_empty_disk_keeps_the_history_for_the_discard_delay() {
 }
 
 #[test]
+fn local_retention_stops_at_the_first_copy_that_was_not_found() {
+    let mut fixture = Fixture::new();
+    fixture.append_segments(3, 10, 30);
+    fixture.policy.copies_found_to = Some(Offset(10));
+    fixture.copy_all();
+
+    let next_end = fixture.plan().next_copy.map(|it| it.offsets.end);
+    fixture.apply_local_retention().unwrap();
+    assert_eq!((fixture.log().local_log_start_offset(), next_end), (Offset(10), Some(Offset(20))));
+}
+
+#[test]
+fn copy_that_reaches_beyond_the_log_is_not_looked_for() {
+    let mut fixture = Fixture::new();
+    fixture.append_segments(1, 10, 30);
+    fixture.add_foreign(0..15, &[(0, 0)], 1);
+
+    fixture.policy.copies_found_to = Some(Offset::ZERO);
+    assert_eq!(fixture.plan().next_copy, None);
+}
+
+#[test]
 fn highest_copied_offset_is_no_proof_of_earlier_copies() {
     let mut fixture = Fixture::new();
     fixture.append_segments(3, 10, 30);
@@ -291,9 +313,9 @@ fn unknown_segment_in_a_gap_of_the_catalog_is_not_marked_as_superseded() {
     fixture.add_foreign(20..30, &[(0, 20)], 1);
 
     let id = Uuid::from_parts(9, 9);
-    let keys = [10, 20].map(|start| format!("t-{id}/0/{start:020}-{id}.rsm-manifest"));
+    let keys = [5, 10, 20].map(|start| format!("t-{id}/0/{start:020}-{id}.rsm-manifest"));
     assert_eq!(
         MarkerChanges::find(&keys, &fixture.segments()).write,
-        [format!("{}.superseded", keys[1])]
+        [format!("{}.superseded", keys[2])]
     );
 }

@@ -15,7 +15,7 @@ use ottla_types::{NodeId, WallTime};
 use serde::Serialize;
 
 use super::catalog::CatalogReader;
-use super::{EARLIEST_LOCAL, Offsets, Store};
+use super::{EARLIEST_LOCAL, LATEST_TIERED, Offsets, Store};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::table::Table;
@@ -81,10 +81,11 @@ pub(super) async fn run(
 
     // In this order, neither a concurrent copy nor a deletion looks like a gap.
     let local_starts = Offsets::look_up(admin, &topics, EARLIEST_LOCAL).await;
+    let last_copied = Offsets::look_up(admin, &topics, LATEST_TIERED).await;
     let catalog = CatalogReader::read(admin, terminal).await?.catalog;
     let starts = Offsets::look_up(admin, &topics, OffsetSpec::Earliest).await;
     let sources = search::read_sources(&store, terminal).await?;
-    let search = Search { store, catalog, starts, local_starts, sources };
+    let search = Search { store, catalog, starts, local_starts, last_copied, sources };
 
     let partitions: Vec<_> = topics
         .iter()
@@ -101,6 +102,10 @@ pub(super) async fn run(
         match search.find_repair(topic, index).await {
             Ok(None) => {}
             Ok(Some(repair)) => {
+                for problem in &repair.problems {
+                    terminal.warn(problem);
+                    exit = Exit::PartialFailure;
+                }
                 if !args.dry_run {
                     commit(admin, metadata_topic, &repair).await?;
                 }
@@ -120,6 +125,9 @@ pub(super) async fn run(
     progress.finish_and_clear();
 
     terminal.print(&report)?;
+    if report.partitions.is_empty() && exit == Exit::Ok {
+        terminal.info("no partition has a gap; segments below a log start offset are not added, but `ottla tier check` lists them as orphaned, and a topic with ottla.tier.source can read them");
+    }
     if report.partitions.iter().any(|it| it.missing_offsets > 0) {
         terminal.warn("some offsets are in no complete segment; check that the file has the brokers' bucket and key prefix, and that no *.superseded object hides one. `ottla tier check` lists them");
         exit = Exit::PartialFailure;

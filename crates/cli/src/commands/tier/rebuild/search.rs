@@ -23,6 +23,7 @@ pub(super) struct Search {
     pub(super) catalog: Catalog,
     pub(super) starts: Offsets,
     pub(super) local_starts: Offsets,
+    pub(super) last_copied: Offsets,
     pub(super) sources: Sources,
 }
 
@@ -31,6 +32,8 @@ pub(super) struct Repair {
     /// The start and the end of each segment's copy.
     pub(super) events: Vec<[Event; 2]>,
     pub(super) missing_offsets: u64,
+    /// Objects that could not be read. The other segments are added all the same.
+    pub(super) problems: Vec<String>,
 }
 
 impl Search {
@@ -43,7 +46,11 @@ impl Search {
         let name = TopicName::parse(&topic.name).map_err(|error| error.to_string())?;
         let partition = TopicIdPartition::new(TopicId(topic.id), TopicPartition::new(name, index));
         let start = self.starts.get(&topic.name, index)?.unwrap_or_default();
-        let end = self.local_starts.get(&topic.name, index)?.unwrap_or_default();
+        let local_start = self.local_starts.get(&topic.name, index)?.unwrap_or_default();
+
+        // A leader that still has the lost entries in memory does not copy their local segments again.
+        let last_copied = self.last_copied.get(&topic.name, index)?;
+        let end = last_copied.map_or(local_start, |last| local_start.max(last.plus(1)));
 
         let mut known = PartitionSegments::clone(&self.catalog.segments(partition.id()));
         let missing = gaps(start..end, &known);
@@ -51,9 +58,18 @@ impl Search {
             return Ok(None);
         }
 
-        let mut found = self.read_segments(&partition).await.map_err(|error| {
-            format!("cannot rebuild {partition}: {}", format_with_causes(&error))
-        })?;
+        let mut found = Vec::new();
+        let mut problems = Vec::new();
+        for result in self.read_segments(&partition).await {
+            match result {
+                Ok(segment) => found.push(segment),
+                Err(error) => problems.push(format!(
+                    "cannot rebuild all of {partition}: {}",
+                    format_with_causes(&error)
+                )),
+            }
+        }
+
         found.retain(|it| {
             missing.iter().any(|gap| gap.start < it.offsets.end && it.offsets.start < gap.end)
         });
@@ -75,35 +91,53 @@ impl Search {
 
         let missing_offsets =
             gaps(start..end, &known).iter().map(|gap| gap.end.since(gap.start)).sum();
-        Ok(Some(Repair { partition, events, missing_offsets }))
+        Ok(Some(Repair { partition, events, missing_offsets, problems }))
     }
 
     /// The imported segments, and then the partition's own.
     async fn read_segments(
         &self,
         partition: &TopicIdPartition,
-    ) -> Result<Vec<RemoteSegment>, ReadError> {
-        let TopicIdPartition { topic_id, name, .. } = partition;
-        let Store { bucket, layout } = &self.store;
-        let list = async |directory: &str| {
-            self.store
-                .list(&format!("{directory}/{}/", name.partition))
-                .await
-                .map_err(ReadError::Store)
+    ) -> Vec<Result<RemoteSegment, ReadError>> {
+        let mut segments = match self.read_imported_segments(partition).await {
+            Ok(imported) => imported.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
         };
 
+        let Store { bucket, layout } = &self.store;
+        let own = format!("{}{}-{}", layout.key_prefix, partition.name.topic, partition.topic_id);
+        match self.list(&own, partition).await {
+            Ok(keys) => segments.extend(SourcePartition::describe_segments(&keys, bucket).await),
+            Err(error) => segments.push(Err(error)),
+        }
+
+        segments
+    }
+
+    async fn read_imported_segments(
+        &self,
+        partition: &TopicIdPartition,
+    ) -> Result<Vec<RemoteSegment>, ReadError> {
+        let topic_id = partition.topic_id;
         let sources = self.sources.get(&topic_id.to_string()).cloned().unwrap_or_default();
         let mut keys = Vec::new();
         for directory in &sources {
-            keys.extend(list(directory).await?);
+            keys.extend(self.list(directory, partition).await?);
         }
-        let import =
-            SourcePartition::default().scan((*topic_id, &sources), &keys, layout, bucket).await?;
-        let mut segments = import.map(|it| it.segments).unwrap_or_default();
 
-        let own = list(&format!("{}{}-{topic_id}", layout.key_prefix, name.topic)).await?;
-        segments.extend(SourcePartition::describe_segments(&own, bucket).await?);
-        Ok(segments)
+        let Store { bucket, layout } = &self.store;
+        let import =
+            SourcePartition::default().scan((topic_id, &sources), &keys, layout, bucket).await?;
+        Ok(import.map(|it| it.segments).unwrap_or_default())
+    }
+
+    async fn list(
+        &self,
+        directory: &str,
+        partition: &TopicIdPartition,
+    ) -> Result<Vec<String>, ReadError> {
+        let prefix = format!("{directory}/{}/", partition.name.partition);
+        self.store.list(&prefix).await.map_err(ReadError::Store)
     }
 }
 
