@@ -1,8 +1,8 @@
 //! A stalled partition or a lack of space does not stop the work that could proceed.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use ottla_client::{Client, ClientOptions, HostPort, OutgoingRecord, Producer, ProducerOptions};
-use ottla_testkit::{DiskCall, HungDisk, Node, Signal, SmallDisk, TempDir, wait_until};
+use ottla_testkit::{DiskCall, DiskFiller, HungDisk, Node, Signal, SmallDisk, TempDir, wait_until};
 
 use super::{TIMEOUT, options, ottla, start_cluster, wait_for_log};
 use crate::support::{create_assigned_topic, running_node};
@@ -13,7 +13,8 @@ pub(super) async fn begin_transaction(node: &Node, topic: &str) -> Result<Produc
     options.transactional_id = Some(topic.into());
 
     let mut producer = Producer::new(client, options);
-    let record = OutgoingRecord { value: Some("a".into()), ..Default::default() };
+    let record =
+        OutgoingRecord { key: Some("key".into()), value: Some("a".into()), ..Default::default() };
     producer.send(topic, record).await?.await??;
     Ok(producer)
 }
@@ -85,6 +86,75 @@ fn compaction_frees_the_disk_that_its_topic_has_filled() -> Result<()> {
 
     ottla(&node, "config alter topic t -s min.compaction.lag.ms=0", "")?;
     ottla(&node, "produce t -k k", &record).map(drop)
+}
+
+#[test]
+fn logs_that_a_full_disk_cannot_compact_do_not_starve_another_disk() -> Result<()> {
+    let dir = TempDir::new("disk")?;
+    let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
+        eprintln!("SKIPPED full disk: a tmpfs cannot be mounted here");
+        return Ok(());
+    };
+
+    let good = TempDir::new("disk")?;
+    let mut node =
+        running_node(options("ottla.durability=os log.cleaner.enable=false").with_property(
+            "log.dirs",
+            &format!("{0},{1}/data", good.path().display(), disk.path().display()),
+        ))?;
+    let configs = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
+    create_assigned_topic(node.bootstrap(), "t", "1,1,1,1,1,1", configs)?;
+
+    // Every key is unique, so a pass needs as much space as the segment.
+    let value = "x".repeat(500_000);
+    let records: String = (0..8)
+        .map(|key| format!(r#"{{"key":"{key}","value":"{value}","timestamp_ms":1}}"#) + "\n")
+        .collect();
+    for partition in 0..6 {
+        ottla(&node, &format!("produce t -i json --partition {partition}"), &records)?;
+        ottla(&node, &format!("produce t -k last --partition {partition}"), "a\n")?;
+    }
+
+    node.stop()?;
+    let filler = DiskFiller::create(disk.path())?;
+    filler.fill_until_free(0)?;
+
+    // The timeout allows for two scans, so one of them must get past a failure.
+    node.set_property("log.cleaner.enable", "true")?;
+    node.set_property("log.cleaner.backoff.ms", "40000")?;
+    node.restart()?;
+
+    wait_for_log(&mut node, "compaction postponed", 3)?;
+    wait_for_log(&mut node, "compacted", 3)
+}
+
+#[test]
+fn directory_that_fails_during_a_blocked_write_goes_offline() -> Result<()> {
+    let disks = TempDir::new("disks")?;
+    let [bad, good, metadata] = ["bad", "good", "metadata"].map(|name| disks.path().join(name));
+    let options = options("ottla.log.dir.hang.timeout.ms=600000")
+        .with_property("log.dirs", &format!("{},{}", bad.display(), good.display()))
+        .with_property("metadata.log.dir", &metadata.display().to_string());
+    let mut node = running_node(options)?;
+    create_assigned_topic(node.bootstrap(), "t", "1,1,1,1", "segment.ms=1")?;
+
+    let on_bad_disk = Vec::from_iter((0..4).filter(|it| bad.join(format!("t-{it}")).exists()));
+    let [blocked, failing] = on_bad_disk[..] else { bail!("{on_bad_disk:?}") };
+    let produce =
+        |partition| ottla(&node, &format!("--timeout 2 produce t --partition {partition}"), "a\n");
+    produce(failing)?;
+
+    let hang = HungDisk::start(node.pid()?, &bad.join(format!("t-{blocked}")), &DiskCall::ALL)?;
+    ensure!(produce(blocked).is_err());
+
+    // The next segment cannot be created.
+    std::fs::rename(bad.join(format!("t-{failing}")), disks.path().join("lost"))?;
+    ensure!(produce(failing).is_err());
+    wait_for_log(&mut node, "stopped serving the partitions in a failed log directory", 1)?;
+
+    hang.end()?;
+    ensure!(ottla(&node, &format!("--timeout 2 produce t --partition {blocked}"), "a\n").is_err());
+    Ok(())
 }
 
 #[test]

@@ -9,7 +9,9 @@ use super::{
     TIMEOUT, copy_directory, options, ottla, recover_quorum, start_brokers, start_cluster,
 };
 use crate::brokers::{start_all, start_controllers};
-use crate::support::{check_failure, http_get, properties_path, run_json, run_line, run_ok};
+use crate::support::{
+    check_failure, http_get, properties_path, run_json, run_kafka_tool, run_line, run_ok,
+};
 
 /// The index of the active controller, as this broker finds it.
 fn find_leader(broker: &Node) -> Option<usize> {
@@ -49,6 +51,15 @@ fn voter_that_the_majority_needs_is_not_removed() -> Result<()> {
         ottla(broker, &format!("{remove} --dry-run"), "").is_err()
     })?;
     check_failure(&remove, &run_line(broker.bootstrap(), &remove, "")?, 1, &["no majority"])?;
+
+    // Kafka's tool leaves that check to the controller.
+    let described = run_json(&["-b", broker.bootstrap(), "quorum", "describe"])?;
+    let voters = described["replicas"].as_array().context("no replicas")?;
+    let voter = voters.iter().find(|it| it["id"] == leader + 1).context("no such voter")?;
+    let directory = voter["directory"].as_str().context("no directory id")?;
+    let line = format!("remove-controller -i {} --controller-directory-id={directory}", leader + 1);
+    let error = run_kafka_tool("kafka-metadata-quorum.sh", broker.bootstrap(), &line).err();
+    ensure!(format!("{error:?}").contains("no majority would remain"), "{error:?}");
 
     ottla(broker, &format!("quorum remove {}", down + 1), "").map(drop)
 }
@@ -182,5 +193,15 @@ fn migration_checks_the_disk_of_a_dedicated_controller() -> Result<()> {
 
     let status = ottla(&brokers[0], "migrate status --json", "")?;
     ensure!(status.contains("disk_full"), "{status}");
+    Ok(())
+}
+
+#[test]
+fn migration_names_the_remedy_for_a_retired_broker() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    brokers[1].stop()?;
+
+    let status = run_line(brokers[0].bootstrap(), "--timeout 3 migrate status", "")?.stdout;
+    ensure!(status.contains("unregister"), "{status}");
     Ok(())
 }

@@ -3,13 +3,16 @@
 use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{DiskFiller, Signal, SmallDisk, TempDir, wait_until};
+use ottla_client::{Admin, Client, ClientOptions, TopicPartition};
+use ottla_testkit::{DiskFiller, Signal, SmallDisk, TempDir, wait_for, wait_until};
+use ottla_types::{NodeId, PartitionIndex};
 
+use super::isolation::begin_transaction;
 use super::{
     TIMEOUT, consume, has_directory_of, options, ottla, start_brokers, start_cluster, wait_for_log,
     wait_for_state,
 };
-use crate::brokers::{start_all, start_controllers};
+use crate::brokers::{formatted_broker, start_all, start_controllers};
 use crate::support::{create_assigned_topic, run_kafka_tool, run_line, running_node};
 
 #[test]
@@ -35,6 +38,69 @@ fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
     let values = consume(&brokers[1], "t")?;
     let last = values.lines().rfind(|it| *it != "new");
     ensure!(values.contains("new") && last != Some("old"), "{values:?}");
+    Ok(())
+}
+
+#[test]
+fn abort_marker_outlives_its_retention_while_a_follower_is_down() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
+    let configs =
+        "cleanup.policy=compact delete.retention.ms=1 segment.ms=1 min.cleanable.dirty.ratio=0";
+    create_assigned_topic(leader.bootstrap(), "t", "11:12", configs)?;
+    create_assigned_topic(leader.bootstrap(), "__transaction_state", "11", "")?;
+
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mut aborted = runtime.block_on(begin_transaction(leader, "t"))?;
+    follower.stop()?;
+    runtime.block_on(aborted.abort())?;
+    for pass in 1..=5 {
+        ottla(leader, "produce t -k other", "new\n")?;
+        wait_for_log(leader, "compacted partition=t-0", pass)?;
+    }
+
+    let mut committed = runtime.block_on(begin_transaction(leader, "t"))?;
+    runtime.block_on(committed.commit())?;
+    follower.restart()?;
+    ottla(leader, "partition move t --to 12", "")?;
+
+    let line = "consume t --from-beginning --exit-at-end -X isolation.level=read_committed";
+    let values = wait_for("the committed record", TIMEOUT, || {
+        ottla(follower, line, "").ok().filter(|it| it.ends_with("a\n"))
+    })?;
+    ensure!(values.starts_with("new"), "{values:?}");
+    Ok(())
+}
+
+#[test]
+fn move_between_the_disks_of_a_follower_does_not_stall_producers() -> Result<()> {
+    let (controller, brokers) = start_cluster(1, &options(""))?;
+    let leader = &brokers[0];
+    let disks = TempDir::new("disks")?;
+    let [one, two] = ["one", "two"].map(|name| disks.path().join(name));
+    let long_polls = options("replica.fetch.wait.max.ms=25000")
+        .with_property("log.dirs", &format!("{},{}", one.display(), two.display()));
+    let mut follower = formatted_broker(12, std::slice::from_ref(&controller), long_polls)?;
+    follower.restart()?;
+
+    // Each disk has a fetcher, which waits for records of its own partition.
+    create_assigned_topic(leader.bootstrap(), "t", "11:12,11:12", "")?;
+    for partition in 0..2 {
+        ottla(leader, &format!("produce t --partition {partition}"), "a\n")?;
+    }
+
+    let target = if one.join("t-0").exists() { &two } else { &one };
+    let moves = [(TopicPartition::new("t", PartitionIndex(0)), target.display().to_string())];
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let admin = Admin::new(Client::new(ClientOptions::new(vec![leader.bootstrap().parse()?])));
+        admin.move_replicas_to_dirs(NodeId(12), &moves).await?;
+        anyhow::Ok(())
+    })?;
+    wait_until("the move", TIMEOUT, || target.join("t-0").exists())?;
+
+    for _ in 0..2 {
+        ottla(leader, "--timeout 12 produce t --partition 0", "b\n")?;
+    }
     Ok(())
 }
 

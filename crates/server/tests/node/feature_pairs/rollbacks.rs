@@ -1,12 +1,20 @@
 //! Logs and metadata that go back in time, through a backup, an unclean election or a quorum recovery.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
-use ottla_testkit::{Node, wait_for};
+use ottla_client::{
+    Admin, Client, ClientOptions, ConsumerOptions, GroupConsumer, GroupOptions, HostPort,
+    OffsetSpec,
+};
+use ottla_testkit::{Node, Signal, TempDir, wait_for, wait_until};
+use tokio::time::timeout;
 
 use super::isolation::begin_transaction;
 use super::{
     TIMEOUT, consume, copy_directory, options, ottla, start_cluster, wait_for_log, wait_for_state,
 };
+use crate::brokers::formatted_broker;
 use crate::support::{create_assigned_topic, run_kafka_tool};
 
 const COMPACTED: &str = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
@@ -63,6 +71,37 @@ fn deleted_key_stays_deleted_on_a_restored_follower() -> Result<()> {
 }
 
 #[test]
+fn deleted_key_stays_deleted_on_a_restored_disk_beside_current_metadata() -> Result<()> {
+    let (controller, mut brokers) = start_cluster(1, &options(""))?;
+    let leader = &mut brokers[0];
+    let metadata = TempDir::new("metadata")?;
+    let two_disks =
+        options("").with_property("metadata.log.dir", &metadata.path().display().to_string());
+    let follower = &mut formatted_broker(12, std::slice::from_ref(&controller), two_disks)?;
+    follower.restart()?;
+
+    let configs = format!("{COMPACTED} delete.retention.ms=4000");
+    create_assigned_topic(leader.bootstrap(), "t", "11:12", &configs)?;
+    ottla(leader, "produce t -k deleted", "old\n")?;
+    back_up(follower)?;
+    wait_for_state(leader, "Isr: 11,12")?;
+
+    ottla(leader, "produce t -k deleted --null", "\n")?;
+    wait_until("the tombstone to expire", TIMEOUT, || {
+        let keys = ottla(leader, "consume t --from-beginning --exit-at-end --json", "");
+        ottla(leader, "produce t -k other", "new\n").is_ok()
+            && keys.is_ok_and(|it| !it.contains("deleted"))
+    })?;
+
+    // The broker is down for much less than `delete.retention.ms`.
+    restore(follower)?;
+
+    let values = consume_from(follower, 12)?;
+    ensure!(values.contains("new") && !values.contains("old"), "{values:?}");
+    Ok(())
+}
+
+#[test]
 fn compacted_value_returns_if_an_election_discards_its_replacement() -> Result<()> {
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [first, second] = brokers.as_mut_slice() else { unreachable!() };
@@ -96,6 +135,40 @@ fn restored_last_leader_does_not_truncate_a_replica_that_is_down() -> Result<()>
     first.stop()?;
     restore(restored)?;
     ottla(restored, "produce single", "elected\n")?;
+    first.restart()?;
+
+    ensure!(consume(first, "t")? == "a\nb\n");
+    Ok(())
+}
+
+#[test]
+fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down() -> Result<()> {
+    let (controller, mut brokers) = start_cluster(1, &options(""))?;
+    let first = &mut brokers[0];
+    let disks = TempDir::new("disks")?;
+    let [one, two, backup] = ["one", "two", "backup"].map(|name| disks.path().join(name));
+    let two_disks =
+        options("").with_property("log.dirs", &format!("{},{}", one.display(), two.display()));
+    let mut restored = formatted_broker(12, std::slice::from_ref(&controller), two_disks)?;
+    restored.restart()?;
+
+    create_assigned_topic(first.bootstrap(), "t", "11:12", "")?;
+    create_assigned_topic(first.bootstrap(), "single", "12", "")?;
+    ottla(first, "produce t", "a\n")?;
+    let disk = if one.join("t-0").exists() { &one } else { &two };
+
+    restored.stop()?;
+    copy_directory(disk, &backup)?;
+    restored.restart()?;
+    wait_for_state(first, "Isr: 11,12")?;
+    ottla(first, "produce t", "b\n")?;
+
+    first.stop()?;
+    restored.stop()?;
+    std::fs::remove_dir_all(disk)?;
+    copy_directory(&backup, disk)?;
+    restored.restart()?;
+    ottla(&restored, "produce single", "elected\n")?;
     first.restart()?;
 
     ensure!(consume(first, "t")? == "a\nb\n");
@@ -150,6 +223,90 @@ fn share_group_gets_the_records_at_reused_offsets() -> Result<()> {
     )?;
     ottla(leader, "produce t", "c\n")?;
     ensure!(ottla(coordinator, "consume t --share-group late --count 1", "")? == "c\n");
+    Ok(())
+}
+
+#[test]
+fn idle_share_group_goes_back_to_the_first_of_two_rollbacks() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(4, &options(""))?;
+    let [first, second, third, coordinator] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(first.bootstrap(), "t", "11:12", UNCLEAN)?;
+    for topic in ["__consumer_offsets", "__share_group_state"] {
+        create_assigned_topic(first.bootstrap(), topic, "14", "")?;
+    }
+    ottla(first, "config alter group g -s share.auto.offset.reset=earliest", "")?;
+    ottla(first, "produce t", "kept\n")?;
+
+    second.stop()?;
+    ottla(first, "produce t", "lost\n")?;
+    ottla(coordinator, "consume t --share-group g --count 2", "")?;
+    first.stop()?;
+    second.restart()?;
+    ottla(coordinator, "produce t", "a\nb\n")?;
+
+    // Broker 12 leaves the ISR without a restart, and wins a second unclean election.
+    ottla(coordinator, "partition move t --to 13,12", "")?;
+    ottla(coordinator, "partition elect", "")?;
+    wait_for_state(coordinator, "Leader: 13")?;
+    second.process()?.signal(Signal::STOP)?;
+    wait_for_state(coordinator, "Isr: 13\t")?;
+    third.stop()?;
+    second.process()?.signal(Signal::CONT)?;
+    wait_for_state(coordinator, "Leader: 12")?;
+
+    ottla(coordinator, "produce t", "c\n")?;
+    ensure!(ottla(coordinator, "consume t --share-group g --count 1", "")? == "a\n");
+    Ok(())
+}
+
+#[test]
+fn aborted_offset_whose_marker_is_lost_is_not_committed_with_the_next_transaction() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [group_coordinator, other] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(other.bootstrap(), "__consumer_offsets", "11", "")?;
+    for topic in ["__transaction_state", "t", "aborted", "committed"] {
+        create_assigned_topic(other.bootstrap(), topic, "12", "")?;
+    }
+
+    let runtime = tokio::runtime::Runtime::new()?;
+    let client = Client::new(ClientOptions::new(HostPort::parse_list(other.bootstrap())?));
+    let consume_in_transaction = async |topic: &str| {
+        ottla(other, &format!("produce {topic}"), "a\n")?;
+        let mut consumer = ConsumerOptions::default();
+        consumer.reset = Some(OffsetSpec::Earliest);
+        let mut group = GroupOptions::default();
+        group.commit_interval = None;
+
+        let mut member =
+            GroupConsumer::new(client.clone(), "g", vec![topic.into()], consumer, group);
+        timeout(TIMEOUT, async {
+            while member.poll(Duration::from_secs(1)).await?.is_empty() {}
+            anyhow::Ok(())
+        })
+        .await??;
+
+        let mut producer = begin_transaction(other, "t").await?;
+        producer.send_offsets(&member.position()).await?;
+        member.leave().await?;
+        anyhow::Ok(producer)
+    };
+
+    let mut aborted = runtime.block_on(consume_in_transaction("aborted"))?;
+    back_up(group_coordinator)?;
+    runtime.block_on(aborted.abort())?;
+    wait_until("the markers", TIMEOUT, || {
+        ottla(other, "txn describe t", "").is_ok_and(|it| it.contains("CompleteAbort"))
+    })?;
+    restore(group_coordinator)?;
+
+    let mut committed = runtime.block_on(consume_in_transaction("committed"))?;
+    runtime.block_on(committed.commit())?;
+
+    let admin = Admin::new(client.clone());
+    let offsets = wait_for("the commit", TIMEOUT, || {
+        runtime.block_on(admin.group_offsets("g")).ok().filter(|it| !it.is_empty())
+    })?;
+    ensure!(offsets.keys().all(|(topic, _)| topic == "committed"), "{offsets:?}");
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_client::{Client, ClientOptions};
 use ottla_testkit::{
     DiskCall, DiskFiller, HungDisk, Node, NodeOptions, SmallDisk, TempDir, is_ci, wait_until,
 };
@@ -12,7 +13,9 @@ use super::{
     start_cluster, wait_for_log, wait_for_state,
 };
 use crate::brokers::start_all;
-use crate::support::{create_assigned_topic, properties_path, run_kafka_tool, running_node};
+use crate::support::{
+    create_assigned_topic, properties_path, run_kafka_tool, run_line, running_node,
+};
 
 const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
 const ENABLE: &str = "config alter topic t -s remote.storage.enable=true -s local.retention.ms=1";
@@ -49,6 +52,12 @@ fn wait_until_remote(node: &Node, topic: &str) -> Result<()> {
 fn write_remote(node: &Node, topic: &str) -> Result<()> {
     ottla(node, &format!("produce {topic}"), "a\n")?;
     wait_until_remote(node, topic)
+}
+
+fn delete_objects(store: &TempDir, pattern: &str) -> Result<()> {
+    let remove = ["-name", pattern, "-print", "-delete"];
+    ensure!(!Command::new("find").arg(store.path()).args(remove).output()?.stdout.is_empty());
+    Ok(())
 }
 
 fn has_objects(store: &TempDir, topic: &str) -> bool {
@@ -236,8 +245,7 @@ fn new_replica_skips_a_remote_segment_without_indexes() -> Result<()> {
     create_assigned_topic(leader.bootstrap(), "t", "11", &format!("{TIERED} segment.ms=1"))?;
     write_remote(leader, "t")?;
 
-    let remove = ["-name", "*.indexes", "-print", "-delete"];
-    ensure!(!Command::new("find").arg(store.path()).args(remove).output()?.stdout.is_empty());
+    delete_objects(&store, "*.indexes")?;
 
     ottla(leader, "config alter topic t -s local.retention.ms=-2", "")?;
     for value in ["b\n", "c\n"] {
@@ -338,6 +346,167 @@ fn follower_keeps_segments_that_its_leader_has_copied_to_another_store() -> Resu
 }
 
 #[test]
+fn local_segment_whose_copy_is_lost_is_kept_despite_later_copies() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut node = running_node(tiering_options(&store, ""))?;
+    create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;
+    for value in ["a\n", "b\n", "c\n"] {
+        ottla(&node, "produce t", value)?;
+    }
+    wait_for_log(&mut node, "copied a segment", 2)?;
+
+    node.stop()?;
+    delete_objects(&store, &format!("{:020}-*", 0))?;
+    node.restart()?;
+    ottla(&node, ENABLE, "")?;
+    wait_for_log(&mut node, "copy is not in this broker's store", 1)?;
+
+    create_assigned_topic(node.bootstrap(), "other", "1", TIERED)?;
+    write_remote(&node, "other")?;
+    ensure!(consume(&node, "t")? == "a\nb\nc\n");
+
+    ottla(&node, "topic trim t --before 1 --yes", "")?;
+    wait_until_remote(&node, "t")
+}
+
+#[test]
+fn topic_that_the_store_rejects_does_not_stall_another() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut node = running_node(tiering_options(
+        &store,
+        "remote.log.manager.task.retry.backoff.max.ms=30000",
+    ))?;
+
+    // With its id, the name is too long for a directory.
+    let rejected = "r".repeat(240);
+    create_assigned_topic(node.bootstrap(), &rejected, &["1"; 24].join(","), TIERED)?;
+    for partition in 0..24 {
+        ottla(&node, &format!("produce {rejected} --partition {partition}"), "a\n")?;
+    }
+    wait_for_log(&mut node, "File name too long", 1)?;
+
+    create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
+    write_remote(&node, "t")?;
+    write_remote(&node, "t")
+}
+
+#[test]
+fn client_does_not_create_the_metadata_topic_automatically() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let node = running_node(tiering_options(&store, ""))?;
+
+    let client = Client::new(ClientOptions::new(vec![node.bootstrap().parse()?]));
+    let runtime = tokio::runtime::Runtime::new()?;
+    for topic in ["__remote_log_metadata", "t"] {
+        runtime.block_on(client.metadata(Some(&[topic]), true))?;
+    }
+
+    wait_for_state(&node, "PartitionCount")?;
+    ensure!(run_kafka_tool("kafka-topics.sh", node.bootstrap(), "--list")? == "t\n");
+    Ok(())
+}
+
+#[test]
+fn lost_config_deletes_no_segment_of_a_topic_that_deletes_on_disable() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let (mut controller, mut brokers) = start_cluster(1, &tiering_options(&store, ""))?;
+    let broker = &mut brokers[0];
+    create_assigned_topic(broker.bootstrap(), "t", "11", "remote.log.delete.on.disable=true")?;
+    create_assigned_topic(broker.bootstrap(), "other", "11", TIERED)?;
+    write_remote(broker, "other")?;
+
+    controller.stop()?;
+    let copy = controller.dir().join("copy");
+    copy_directory(&controller.data_dir(), &copy)?;
+    controller.restart()?;
+    ottla(broker, ENABLE, "")?;
+    write_remote(broker, "t")?;
+
+    broker.stop()?;
+    controller.stop()?;
+    recover_quorum(&mut controller, Some(&copy))?;
+    broker.restart()?;
+
+    // This takes longer than a deletion would.
+    write_remote(broker, "other")?;
+    write_remote(broker, "other")?;
+    ottla(broker, ENABLE, "")?;
+    wait_until("the remote record", TIMEOUT, || consume(broker, "t").is_ok_and(|it| it == "a\n"))
+}
+
+/// Deletes all records of the metadata topic, which the running brokers do not notice.
+fn trim_metadata(node: &Node) -> Result<()> {
+    let file = node.dir().join("offsets.json");
+    let partition = r#"{"topic":"__remote_log_metadata","partition":0,"offset":-1}"#;
+    std::fs::write(&file, format!(r#"{{"version":1,"partitions":[{partition}]}}"#))?;
+
+    let line = format!("--offset-json-file {}", file.display());
+    run_kafka_tool("kafka-delete-records.sh", node.bootstrap(), &line).map(drop)
+}
+
+#[test]
+fn rebuild_adds_the_copies_of_segments_that_are_still_local() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut node = running_node(tiering_options(&store, ""))?;
+    create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;
+    for value in ["a\n", "b\n"] {
+        ottla(&node, "produce t", value)?;
+    }
+    wait_until("the copy", TIMEOUT, || list_offset(&node, "t", "latest-tiered") == Some(0))?;
+
+    trim_metadata(&node)?;
+    ottla(&node, &format!("tier rebuild {}", properties_path(&node)), "")?;
+    ottla(&node, ENABLE, "")?;
+    wait_until_remote(&node, "t")?;
+
+    node.stop()?;
+    node.restart()?;
+    ensure!(consume(&node, "t")? == "a\nb\n");
+    Ok(())
+}
+
+#[test]
+fn rebuild_finds_the_source_after_a_restart_and_skips_a_corrupt_manifest() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
+    let mut old = running_node(options.clone())?;
+    create_assigned_topic(old.bootstrap(), "t", "1", TIERED)?;
+    write_remote(&old, "t")?;
+    write_remote(&old, "t")?;
+    old.stop()?;
+
+    let mut node = running_node(options)?;
+    let file = properties_path(&node);
+    ottla(&node, &format!("tier restore {file} --yes"), "")?;
+    write_remote(&node, "t")?;
+    write_remote(&node, "t")?;
+
+    trim_metadata(&node)?;
+    node.stop()?;
+    node.restart()?;
+    create_assigned_topic(node.bootstrap(), "new", "1", TIERED)?;
+    write_remote(&node, "new")?;
+    wait_until("a new backup", TIMEOUT, || {
+        let checked = run_line(node.bootstrap(), &format!("tier check {file}"), "");
+        checked.is_ok_and(|it| it.stdout.contains("backup has 2 topics"))
+    })?;
+
+    let last_manifest = format!("{:020}-*.rsm-manifest", 3);
+    let corrupt = ["-name", &last_manifest, "-exec", "truncate", "-s", "1", "{}", "+"];
+    ensure!(Command::new("find").arg(store.path()).args(corrupt).status()?.success());
+
+    let rebuilt = run_line(node.bootstrap(), &format!("tier rebuild {file}"), "")?;
+    ensure!(
+        rebuilt.code != Some(0) && rebuilt.stdout.contains("Added 3 "),
+        "{}{}",
+        rebuilt.stdout,
+        rebuilt.stderr
+    );
+    ensure!(ottla(&node, "consume t --from-beginning --count 3", "")? == "a\na\na\n");
+    Ok(())
+}
+
+#[test]
 fn deleted_metadata_of_own_and_restored_segments_is_rebuilt() -> Result<()> {
     let store = TempDir::new("store")?;
     let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
@@ -402,11 +571,27 @@ fn topic_that_a_recovery_makes_read_only_again_keeps_its_own_records() -> Result
 
 #[test]
 fn segments_are_copied_beside_a_disk_that_cannot_open_a_file() -> Result<()> {
+    copy_beside_a_blocked_copy("", "t-0", &[DiskCall::Open])
+}
+
+#[test]
+fn copy_from_a_hung_disk_leaves_its_slot_to_the_others() -> Result<()> {
+    let settings =
+        "remote.log.manager.copier.thread.pool.size=1 ottla.log.dir.hang.timeout.ms=5000";
+    copy_beside_a_blocked_copy(settings, "", &DiskCall::ALL)
+}
+
+/// Blocks these calls below `hung_path` of one disk.
+fn copy_beside_a_blocked_copy(
+    settings: &str,
+    hung_path: &str,
+    calls: &'static [DiskCall],
+) -> Result<()> {
     let store = TempDir::new("store")?;
     let disks = TempDir::new("disks")?;
     let [good, bad] = ["good", "bad"].map(|name| disks.path().join(name));
     let mut node = running_node(
-        tiering_options(&store, "")
+        tiering_options(&store, settings)
             .with_property("log.dirs", &format!("{},{}", good.display(), bad.display())),
     )?;
 
@@ -428,9 +613,12 @@ fn segments_are_copied_beside_a_disk_that_cannot_open_a_file() -> Result<()> {
     }
     ensure!(has_directory_of(&bad, "t") && has_directory_of(&good, "other"));
 
-    let hang = HungDisk::start(node.pid()?, &bad.join("t-0"), &[DiskCall::Open])?;
+    let hang = HungDisk::start(node.pid()?, &bad.join(hung_path), calls)?;
     ottla(&node, "config alter topic t -s remote.log.copy.disable=false", "")?;
     wait_until("a blocked copy", TIMEOUT, || hang.blocked_threads() > 0)?;
+    if calls.contains(&DiskCall::Sync) {
+        wait_for_log(&mut node, "the log directory is hung", 1)?;
+    }
 
     ottla(&node, "produce other", "b\n")?;
     wait_for_log(&mut node, "copied a segment", 1)
