@@ -23,6 +23,8 @@ use crate::request::{Reply, RequestContext};
 /// Error code and message of a rejected request.
 type VoterError = (ErrorCode, Option<String>);
 
+const MAJORITY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Handles AddRaftVoter. The new voter catches up first, then the voter set change is committed. The response is sent
 /// after the commit or, if `ack_when_committed` is false, once the voter has caught up.
 pub(crate) fn add(
@@ -113,8 +115,45 @@ async fn remove_voter(
     let key = replica_key(request.voter_id, request.voter_directory_id);
     let key =
         key.ok_or_else(|| invalid_request("Remove voter request didn't include a valid voter"))?;
-    let outcome = quorum.change_voters(VoterRequest::Remove(key)).await;
+
+    let outcome = match confirm_majority_without(node, quorum, key).await {
+        Ok(()) => quorum.change_voters(VoterRequest::Remove(key)).await,
+        Err(error) => Err(error),
+    };
     outcome.map_err(|error| to_kafka_error(quorum, &error, key, "removing"))
+}
+
+/// Waits until a majority of the remaining voters have responded after the request. The quorum itself takes a voter for
+/// running until its fetch timeout has passed, and nothing could undo a removal that leaves no majority.
+async fn confirm_majority_without(
+    node: &NodeContext,
+    quorum: &QuorumHandle,
+    removed: ReplicaKey,
+) -> Result<(), VoterChangeError> {
+    // The margin covers the rounding of the reported times.
+    let requested = node.clock.wall().plus(Duration::from_millis(10));
+    let deadline = node.clock.now().after(node.config.load().quorum.fetch_timeout);
+
+    loop {
+        let view = quorum.describe().await.ok_or(VoterChangeError::NotLeader)?;
+        let remaining = Vec::from_iter(view.voters.iter().filter(|it| it.key != removed));
+
+        // The quorum rejects an unknown voter, and the last one.
+        if remaining.len() == view.voters.len() || remaining.is_empty() {
+            return Ok(());
+        }
+
+        let silent = Vec::from_iter(remaining.iter().filter(|it| it.last_fetch < Some(requested)));
+        let Some(first) = silent.first() else { return Ok(()) };
+        if 2 * silent.len() < remaining.len() {
+            return Ok(());
+        }
+        if node.clock.now() >= deadline {
+            return Err(VoterChangeError::Timeout(first.key.node));
+        }
+
+        tokio::time::sleep(MAJORITY_POLL_INTERVAL).await;
+    }
 }
 
 /// Handles UpdateRaftVoter, in which a voter reports its endpoints.

@@ -9,9 +9,7 @@ use super::{
     TIMEOUT, copy_directory, options, ottla, recover_quorum, start_brokers, start_cluster,
 };
 use crate::brokers::{start_all, start_controllers};
-use crate::support::{
-    check_failure, http_get, properties_path, run_json, run_kafka_tool, run_line, run_ok,
-};
+use crate::support::{check_failure, http_get, properties_path, run_json, run_line, run_ok};
 
 /// The index of the active controller, as this broker finds it.
 fn find_leader(broker: &Node) -> Option<usize> {
@@ -46,20 +44,15 @@ fn voter_that_the_majority_needs_is_not_removed() -> Result<()> {
     let down = (leader + 1) % 3;
     controllers[down].kill9()?;
 
+    // The voter still counts as running, so only the controller can reject this.
     let remove = format!("quorum remove {}", leader + 1);
+    let rejected = run_line(broker.bootstrap(), &remove, "")?;
+    ensure!(rejected.stderr.contains("no majority"), "{}", rejected.stdout);
+
     wait_until("the voter to count as down", TIMEOUT, || {
         ottla(broker, &format!("{remove} --dry-run"), "").is_err()
     })?;
     check_failure(&remove, &run_line(broker.bootstrap(), &remove, "")?, 1, &["no majority"])?;
-
-    // Kafka's tool leaves that check to the controller.
-    let described = run_json(&["-b", broker.bootstrap(), "quorum", "describe"])?;
-    let voters = described["replicas"].as_array().context("no replicas")?;
-    let voter = voters.iter().find(|it| it["id"] == leader + 1).context("no such voter")?;
-    let directory = voter["directory"].as_str().context("no directory id")?;
-    let line = format!("remove-controller -i {} --controller-directory-id={directory}", leader + 1);
-    let error = run_kafka_tool("kafka-metadata-quorum.sh", broker.bootstrap(), &line).err();
-    ensure!(format!("{error:?}").contains("no majority would remain"), "{error:?}");
 
     ottla(broker, &format!("quorum remove {}", down + 1), "").map(drop)
 }
