@@ -1,14 +1,14 @@
 //! The context shared by all components of a node: its identity, clock, configuration and metadata.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ottla_config::{BrokerConfig, Layers};
 use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::HEARTBEAT_LEASE;
 use ottla_metrics::Registry;
-use ottla_types::{BrokerEpoch, DirectoryId, IncarnationId, MonoTime, NodeId, Offset, Timestamp};
+use ottla_types::{BrokerEpoch, DirectoryId, IncarnationId, MonoTime, NodeId, Offset};
 use tokio::sync::{Notify, watch};
 
 use crate::{Clock, OutgoingSecurity, QuorumConflict};
@@ -58,8 +58,6 @@ pub struct NodeContext {
     pub registration: Registration,
     /// Other quorums with this cluster's id.
     pub quorum_conflict: QuorumConflict,
-    /// The time of the last metadata record that this node had at its start, which is about when it last ran.
-    pub last_ran: OnceLock<Timestamp>,
 }
 
 impl NodeContext {
@@ -83,7 +81,6 @@ impl NodeContext {
             fatal: watch::channel(None).0,
             registration: Registration::default(),
             quorum_conflict: QuorumConflict::default(),
-            last_ran: OnceLock::new(),
         }
     }
 

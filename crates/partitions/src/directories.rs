@@ -358,14 +358,10 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.iter().map(view).collect()
     }
 
-    /// Broker epoch of the previous run, if it closed every directory cleanly. If the directories are from different runs,
-    /// it is the oldest epoch, which shows the controller that one of them was restored.
+    /// Broker epoch of the previous run, if it closed every directory cleanly.
     pub fn clean_shutdown_epoch(&self) -> Option<BrokerEpoch> {
-        let epochs = self.dirs.iter().filter_map(|dir| dir.previous_epoch);
-        let oldest = epochs.clone().min()?;
-
-        let is_restored = epochs.clone().any(|epoch| epoch != oldest);
-        (is_restored || epochs.count() == self.dirs.len()).then_some(oldest)
+        let first = self.dirs.first()?.previous_epoch?;
+        self.dirs.iter().all(|dir| dir.previous_epoch == Some(first)).then_some(first)
     }
 
     /// Closes every partition, and writes the clean-shutdown marker to each directory where this succeeded. The

@@ -139,7 +139,6 @@ pub(super) fn start_quorum(
 ) -> std::io::Result<(QuorumHandle, Option<ControllerHandle>, QuorumThread)> {
     let (node, controllers, publisher) = (node.clone(), controllers.clone(), publisher.clone());
     let OpenedMetadata { disk, replica_key, role } = opened;
-    node.last_ran.get_or_init(|| disk.last_timestamp());
 
     match role {
         QuorumRole::Member { role, config, controller, bootstrap } => {

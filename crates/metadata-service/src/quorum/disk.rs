@@ -260,7 +260,7 @@ impl MetadataDisk {
     }
 
     /// Append time of the last applied record.
-    pub fn last_timestamp(&self) -> Timestamp {
+    pub(super) fn last_timestamp(&self) -> Timestamp {
         self.last_timestamp
     }
 

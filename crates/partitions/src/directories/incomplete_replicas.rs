@@ -11,6 +11,7 @@ use ottla_types::{DirectoryId, NodeId, Offset, TopicPartition};
 
 use super::LogDirectories;
 use super::assignments::original_directory_id;
+use super::data_dir::DataDir;
 use super::offline::{OfflineReason, can_refetch_from_leader};
 use super::open::OpenRequest;
 use crate::partition::{Durability, fill_end_offsets};
@@ -64,12 +65,24 @@ impl<S: Storage> LogDirectories<S> {
         if log.is_none() && Offset::ZERO < checkpointed && !request.accepts_loss {
             tracing::error!(partition = %request.name, %checkpointed, "the replica's log is missing; creating an empty log");
         }
-        if is_short || request.accepts_loss || log.is_none() && replaced {
+
+        // A restored directory agrees with its own checkpoints.
+        let may_be_restored = was_trusted
+            && state.replicas.len() > 1
+            && dir.is_some_and(|dir| self.is_from_earlier_run(dir));
+
+        if is_short || request.accepts_loss || log.is_none() && replaced || may_be_restored {
             self.incomplete.lock().insert(request.id, LogCondition::Incomplete);
         } else if has_gap || lost_power && request.config.durability == Durability::Os {
             self.incomplete.lock().insert(request.id, LogCondition::Uncertain);
         }
         false
+    }
+
+    /// Whether another directory was closed by a later run of this broker.
+    fn is_from_earlier_run(&self, dir: &DataDir<S>) -> bool {
+        dir.previous_epoch.is_some()
+            && self.dirs.iter().any(|it| it.previous_epoch > dir.previous_epoch)
     }
 
     /// The offset that a partition's log had reached, according to the previous run's checkpoints.

@@ -118,16 +118,20 @@ impl<S: Storage> Partition<S> {
             return false;
         }
 
-        let now = node.clock.wall();
-        if !self.is_or_was_compacted()
-            || !has_gap(sent.offset, fetched)
-            || self.is_resuming_reassignment(node, now)
-        {
+        if !self.is_or_was_compacted() || !has_gap(sent.offset, fetched) {
             return false;
         }
 
+        let now = node.clock.wall();
+        let is_being_added = self.is_being_added(node);
         let mut state = self.state.lock();
         let Some(log) = state.healthy_log() else { return false };
+
+        // The records of an interrupted first copy are old too. Any other log may be a fresh copy of an old backup.
+        if is_being_added && log.was_written_within_delete_retention(now) {
+            return false;
+        }
+
         log.is_older_than_delete_retention(now).unwrap_or_else(|error| {
             let partition = &self.topic_partition;
             tracing::warn!(%partition, %error, "failed to read the age of the log");
@@ -135,17 +139,12 @@ impl<S: Storage> Partition<S> {
         })
     }
 
-    /// Whether a short restart has interrupted the first copy of this replica, whose last records are old for that reason.
-    /// For any other replica, the node's downtime proves nothing: its directory may come from an older backup.
-    fn is_resuming_reassignment(&self, node: &NodeContext, now: WallTime) -> bool {
-        let horizon = now.minus(self.config.load().log.delete_retention).timestamp();
-        let ran_recently = node.last_ran.get().is_some_and(|time| *time > horizon);
-
+    fn is_being_added(&self, node: &NodeContext) -> bool {
         let image = node.image.load();
         let (topic, index) = self.id();
         let state = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
 
-        ran_recently && state.is_some_and(|state| state.adding.contains(&node.id()))
+        state.is_some_and(|state| state.adding.contains(&node.id()))
     }
 
     /// The extra space that a pass may use on a nearly full disk.
@@ -158,7 +157,7 @@ impl<S: Storage> Partition<S> {
     }
 
     /// Whether the disk is too full for an unlimited pass.
-    pub(crate) fn is_low_on_space(&self) -> bool {
+    pub fn is_low_on_space(&self) -> bool {
         let directory = self.directory.load();
         directory.is_low_on_space() || directory.is_symlink_target_full(self.id())
     }

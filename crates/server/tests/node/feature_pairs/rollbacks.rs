@@ -5,9 +5,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use ottla_client::{
     Admin, Client, ClientOptions, ConsumerOptions, GroupConsumer, GroupOptions, HostPort,
-    OffsetSpec,
+    OffsetSpec, TopicPartition,
 };
 use ottla_testkit::{Node, Signal, TempDir, wait_for, wait_until};
+use ottla_types::{NodeId, PartitionIndex};
 use tokio::time::timeout;
 
 use super::isolation::begin_transaction;
@@ -39,6 +40,16 @@ fn compact(leader: &mut Node, passes: usize) -> Result<()> {
         wait_for_log(leader, "compacted", pass)?;
     }
     Ok(())
+}
+
+fn delete_key_and_expire_tombstone(leader: &Node) -> Result<()> {
+    ottla(leader, "produce t -k deleted --null", "\n")?;
+
+    wait_until("the tombstone to expire", TIMEOUT, || {
+        let keys = ottla(leader, "consume t --from-beginning --exit-at-end --json", "");
+        ottla(leader, "produce t -k other", "new\n").is_ok()
+            && keys.is_ok_and(|it| !it.contains("deleted"))
+    })
 }
 
 /// Reads topic `t` from `follower`, once it has caught up.
@@ -86,15 +97,44 @@ fn deleted_key_stays_deleted_on_a_restored_disk_beside_current_metadata() -> Res
     back_up(follower)?;
     wait_for_state(leader, "Isr: 11,12")?;
 
-    ottla(leader, "produce t -k deleted --null", "\n")?;
-    wait_until("the tombstone to expire", TIMEOUT, || {
-        let keys = ottla(leader, "consume t --from-beginning --exit-at-end --json", "");
-        ottla(leader, "produce t -k other", "new\n").is_ok()
-            && keys.is_ok_and(|it| !it.contains("deleted"))
-    })?;
+    delete_key_and_expire_tombstone(leader)?;
 
     // The broker is down for much less than `delete.retention.ms`.
     restore(follower)?;
+
+    let values = consume_from(follower, 12)?;
+    ensure!(values.contains("new") && !values.contains("old"), "{values:?}");
+    Ok(())
+}
+
+#[test]
+fn deleted_key_stays_deleted_on_a_replica_that_was_removed_and_added_while_it_was_down()
+-> Result<()> {
+    let (_controller, mut brokers) = start_cluster(3, &options(""))?;
+    let [leader, follower, other] = brokers.as_mut_slice() else { unreachable!() };
+    let configs = format!("{COMPACTED} delete.retention.ms=4000");
+    create_assigned_topic(leader.bootstrap(), "t", "11:12", &configs)?;
+    ottla(leader, "produce t -k deleted", "old\n")?;
+
+    follower.stop()?;
+    ottla(leader, "partition move t --to 11", "")?;
+    delete_key_and_expire_tombstone(leader)?;
+
+    // The tools reject a broker that is down.
+    let target = (TopicPartition::new("t", PartitionIndex(0)), Some(vec![NodeId(11), NodeId(12)]));
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let admin = Admin::new(Client::new(ClientOptions::new(vec![other.bootstrap().parse()?])));
+        admin.alter_reassignments(&[target], true).await?;
+        anyhow::Ok(())
+    })?;
+
+    // The follower runs once without a leader to fetch from.
+    leader.stop()?;
+    follower.restart()?;
+    follower.stop()?;
+    leader.restart()?;
+    follower.restart()?;
+    wait_for_state(other, "Isr: 11,12")?;
 
     let values = consume_from(follower, 12)?;
     ensure!(values.contains("new") && !values.contains("old"), "{values:?}");
@@ -153,14 +193,17 @@ fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down()
     restored.restart()?;
 
     create_assigned_topic(first.bootstrap(), "t", "11:12", "")?;
-    create_assigned_topic(first.bootstrap(), "single", "12", "")?;
+    create_assigned_topic(first.bootstrap(), "other-disk", "11:12", "")?;
     ottla(first, "produce t", "a\n")?;
     let disk = if one.join("t-0").exists() { &one } else { &two };
 
     restored.stop()?;
     copy_directory(disk, &backup)?;
     restored.restart()?;
-    wait_for_state(first, "Isr: 11,12")?;
+    wait_until("both replicas to be in sync", TIMEOUT, || {
+        run_kafka_tool("kafka-topics.sh", first.bootstrap(), "--describe")
+            .is_ok_and(|it| it.matches("Isr: 11,12").count() == 2)
+    })?;
     ottla(first, "produce t", "b\n")?;
 
     first.stop()?;
@@ -168,7 +211,7 @@ fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down()
     std::fs::remove_dir_all(disk)?;
     copy_directory(&backup, disk)?;
     restored.restart()?;
-    ottla(&restored, "produce single", "elected\n")?;
+    ottla(&restored, "produce other-disk", "elected\n")?;
     first.restart()?;
 
     ensure!(consume(first, "t")? == "a\nb\n");
