@@ -1,7 +1,10 @@
 //! The history of a replica's log, as its leader epochs describe it.
 //!
-//! Two logs that have the same leader epoch at an offset have the same records up to that offset. So epochs show which
-//! part of a remote segment belongs to a log, and which part an unclean election has discarded.
+//! Two logs that both have a leader epoch have the same records until it ends in one of them. So epochs show which part of
+//! a remote segment belongs to a log, and which part an unclean election has discarded.
+//!
+//! The start offsets of the epochs may differ all the same. A replica that has fetched a compacted log knows each epoch
+//! only from its first remaining record.
 
 use std::ops::Range;
 
@@ -46,15 +49,12 @@ impl Lineage {
     pub fn common_offsets(&self, segment: &RemoteSegment) -> Range<Offset> {
         let first = segment.epochs().first().map_or(segment.offsets.end, |(_, first)| *first);
         let (start, limit) = (first.max(self.start()), segment.offsets.end.min(self.end));
-        let mut end = start;
-        while end < limit
-            && let Some((own, own_end)) = epoch_at(&self.epochs, end)
-            && let Some((other, other_end)) = epoch_at(segment.epochs(), end)
-            && own == other
-        {
-            end = own_end.into_iter().chain(other_end).fold(limit, Offset::min);
-        }
-        start..end
+
+        let last_common_end = segment.epochs().iter().rev().find_map(|(epoch, _)| {
+            let own = end_of(&self.epochs, *epoch, limit)?;
+            Some(own.min(end_of(segment.epochs(), *epoch, limit)?))
+        });
+        start..last_common_end.map_or(start, |end| end.max(start))
     }
 
     /// Whether the log has a different leader epoch than the segment at some offset.
@@ -65,6 +65,12 @@ impl Lineage {
                 epoch_at(segment.epochs(), first_unconfirmed).is_some_and(|other| other.0 != own)
             })
     }
+}
+
+/// The end offset of `epoch`, but at most `limit`; `None` if it is not among `epochs`.
+fn end_of(epochs: &[(LeaderEpoch, Offset)], epoch: LeaderEpoch, limit: Offset) -> Option<Offset> {
+    let index = epochs.binary_search_by_key(&epoch, |(epoch, _)| *epoch).ok()?;
+    Some(epochs.get(index + 1).map_or(limit, |(_, next)| limit.min(*next)))
 }
 
 /// The epoch at an offset, and the start offset of the next one.

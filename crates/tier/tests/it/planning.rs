@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ottla_log::Storage as _;
 use ottla_log::storage::CrashMode;
-use ottla_tier::{JobError, MarkerChanges, Mode, ReadError, SegmentState};
-use ottla_types::{Offset, Uuid};
+use ottla_tier::{JobError, Lineage, MarkerChanges, Mode, ReadError, SegmentState};
+use ottla_types::{LeaderEpoch, Offset, Uuid};
 
 use crate::fixture::{Consumer, Fixture};
 
@@ -116,6 +116,22 @@ fn copy_that_reaches_beyond_the_log_is_not_looked_for() {
 
     fixture.policy.copies_found_to = Some(Offset::ZERO);
     assert_eq!(fixture.plan().next_copy, None);
+}
+
+#[test]
+fn copy_belongs_to_a_replica_that_has_learned_its_epochs_from_a_compacted_log() {
+    let segment = Fixture::new().add_foreign(0..30, &[(0, 0), (1, 7), (2, 13)], 1);
+    let common_end = |epochs: &[(u32, u64)]| {
+        let epochs = Vec::from_iter(epochs.iter().map(|it| (LeaderEpoch(it.0), Offset(it.1))));
+        Lineage::new(&epochs, Offset(40)).common_offsets(&segment).end.0
+    };
+
+    assert_eq!(common_end(&[(0, 0), (2, 19)]), 30);
+    assert_eq!(common_end(&[(2, 0)]), 30);
+
+    // Unclean elections.
+    assert_eq!(common_end(&[(0, 0), (2, 19), (3, 25)]), 25);
+    assert_eq!(common_end(&[(0, 0), (3, 19)]), 7);
 }
 
 #[test]
