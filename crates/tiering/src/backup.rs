@@ -69,6 +69,10 @@ impl Writer {
         if !is_due && self.image.as_ref().is_some_and(|old| has_same_contents(old, &image)) {
             return Ok(());
         }
+
+        // A backup in the wrong store would hide that the real one is outdated.
+        context.store_check.run(context, None).await?;
+
         // Whatever cannot be looked up now keeps its stored value.
         let stored = match self.stored.take() {
             Some(stored) => stored,

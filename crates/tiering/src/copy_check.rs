@@ -23,14 +23,15 @@ enum Status {
     #[default]
     Checking,
     Missing,
-    /// The catalog is trusted meanwhile, because the disk fills up while the store is down.
     StoreFailed,
 }
 
 impl CopyCheck {
     /// See [`Policy::copies_found_to`](ottla_tier::Policy::copies_found_to).
-    pub(crate) fn found_to(self) -> Option<Offset> {
-        (self.status != Status::StoreFailed).then_some(self.found_to)
+    /// While the store is down, the catalog is trusted only if producers would otherwise be rejected.
+    pub(crate) fn found_to(self, is_low_on_space: bool) -> Option<Offset> {
+        let trusts_catalog = is_low_on_space && self.status == Status::StoreFailed;
+        (!trusts_catalog).then_some(self.found_to)
     }
 
     pub(crate) fn start(&mut self, copy_end: Offset) {
@@ -45,7 +46,7 @@ impl CopyCheck {
 
     pub(crate) fn record(&mut self, outcome: Outcome) {
         match outcome {
-            // During an outage, the job looks for the first copy, which may have been found before.
+            // While the catalog is trusted, the job looks for the first copy, which may have been found before.
             Outcome::Succeeded => {
                 self.found_to = self.found_to.max(self.sought_to);
                 self.status = Status::Checking;
@@ -64,10 +65,15 @@ pub(crate) async fn find_copy(
     partition: &TopicIdPartition,
     copy: &RemoteSegment,
 ) -> Outcome {
-    let key = context.layout.keys(partition, copy).manifest();
+    let find_objects = async {
+        for key in context.layout.keys(partition, copy).all() {
+            context.store.get(&key, Some(0..1)).await?;
+        }
+        Ok(())
+    };
 
-    match context.store.get(&key, Some(0..1)).await {
-        Ok(_) => Outcome::Succeeded,
+    match find_objects.await {
+        Ok(()) => Outcome::Succeeded,
         Err(error @ StoreError::NotFound(_)) => {
             context.warn(
                 "keeping local segments whose copy is not in this broker's store; check that all brokers have the \
@@ -82,5 +88,25 @@ pub(crate) async fn find_copy(
             );
             Outcome::StoreFailed
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn catalog_is_trusted_only_on_a_full_disk_while_the_store_fails() {
+        let mut check = CopyCheck::default();
+        let mut limits_after = |copy_end, outcome| {
+            check.start(Offset(copy_end));
+            check.record(outcome);
+            [false, true].map(|is_low_on_space| check.found_to(is_low_on_space).map(|it| it.0))
+        };
+
+        assert_eq!(limits_after(10, Outcome::StoreFailed), [Some(0), None]);
+        assert_eq!(limits_after(10, Outcome::Succeeded), [Some(10), Some(10)]);
+        assert_eq!(limits_after(20, Outcome::NotFound), [Some(10), Some(10)]);
+        assert_eq!(limits_after(20, Outcome::StoreFailed), [Some(10), Some(10)]);
     }
 }

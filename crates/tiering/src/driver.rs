@@ -174,7 +174,8 @@ impl Tracked {
         if policy.mode == Mode::Disabled {
             self.copy_check = CopyCheck::default();
         }
-        policy.copies_found_to = self.copy_check.found_to();
+        let is_low_on_space = self.replica.as_ref().is_some_and(|it| it.is_low_on_space());
+        policy.copies_found_to = self.copy_check.found_to(is_low_on_space);
         self.hold.restrict(&mut policy, context, &self.name, &segments);
 
         let inputs = Some((fingerprint, segments.version(), policy));

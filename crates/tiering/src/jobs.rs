@@ -279,7 +279,7 @@ async fn check_and_copy(
     id: Uuid,
     job: ExportJob<FsStorage>,
 ) -> Result<RemoteSegment, JobError> {
-    context.store_check.run(context, partition).await.map_err(JobError::Store)?;
+    context.store_check.run(context, Some(partition)).await.map_err(JobError::Store)?;
     let listed = context.rollback_check.list(context, partition).await;
 
     let segment =

@@ -1,4 +1,4 @@
-//! Checks that the store is reachable and is this cluster's, before a copy is recorded.
+//! Checks that the store is reachable and is this cluster's, before a copy is recorded or the backup is written.
 //!
 //! Other replicas delete their local segments once a copy is in the catalog, so a copy to an empty mount point or a
 //! wrong bucket would be the only one. The segments in the catalog identify the store, also if Kafka has written them.
@@ -30,10 +30,11 @@ impl StoreCheck {
         self.has_failed.store(!has_succeeded, Relaxed);
     }
 
+    /// `partition` is the one to be copied, if any.
     pub(crate) async fn run(
         &self,
         context: &Context,
-        partition: &TopicIdPartition,
+        partition: Option<&TopicIdPartition>,
     ) -> Result<(), StoreError> {
         let is_identified = self.is_identified.load(Relaxed);
         if is_identified && !self.has_failed.load(Relaxed) {
@@ -41,8 +42,9 @@ impl StoreCheck {
         }
 
         // The store may reject other topics, so only the partition's own segments show that it is down.
-        let own =
-            newest_manifest_keys(context, partition, &context.metadata.segments(partition.id()));
+        let own = partition
+            .map(|it| newest_manifest_keys(context, it, &context.metadata.segments(it.id())))
+            .unwrap_or_default();
         let mut keys = own.clone();
         if !is_identified {
             keys.extend(sample_manifest_keys(context));

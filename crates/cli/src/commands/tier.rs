@@ -7,11 +7,13 @@ mod restore;
 mod status;
 mod store;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use ottla_cli_support::leader_requests::{PartitionResults, list_offsets};
-use ottla_client::{Admin, OffsetSpec, TopicMetadata};
+use ottla_client::{Admin, OffsetSpec, ResourceType, TopicMetadata};
+use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_tier::{Catalog, METADATA_TOPIC};
 use ottla_types::{Offset, Timestamp, TopicId};
 
@@ -122,17 +124,43 @@ pub(crate) async fn restored_topics(
     Ok(topics.into_iter().filter(has_imports).map(|topic| topic.name).collect())
 }
 
-/// The existing topics that have remote segments, ordered by name.
+/// The existing topics that are tiered or have remote segments, ordered by name.
 async fn tiered_topics(admin: &Admin, catalog: &Catalog) -> Result<Vec<TopicMetadata>, Failure> {
-    let ids: std::collections::BTreeSet<_> = catalog
+    let ids: BTreeSet<_> = catalog
         .partitions()
         .filter(|(_, segments)| !segments.is_empty())
         .map(|(partition, _)| partition.topic_id.0)
         .collect();
     let mut topics = admin.client().metadata(None, false).await?.topics;
-    topics.retain(|topic| ids.contains(&topic.id));
+
+    // The catalog lacks a topic whose copies all fail, or whose metadata is lost.
+    let enabled = topics_with_tiering_enabled(admin, &topics).await?;
+    topics.retain(|topic| ids.contains(&topic.id) || enabled.contains(&topic.name));
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(topics)
+}
+
+/// Omits the topics whose configs this principal may not describe.
+async fn topics_with_tiering_enabled(
+    admin: &Admin,
+    topics: &[TopicMetadata],
+) -> Result<BTreeSet<String>, Failure> {
+    let resource = |topic: &TopicMetadata| DescribeConfigsResource {
+        resource_type: ResourceType::Topic.code(),
+        resource_name: topic.name.as_str().into(),
+        configuration_keys: Some(vec!["remote.storage.enable".into()]),
+    };
+    let request = DescribeConfigsRequest {
+        resources: topics.iter().map(resource).collect(),
+        ..Default::default()
+    };
+    let response = admin.client().connect_to_any_broker().await?.send(&request).await?;
+
+    let enabled = response.results.iter().filter(|result| {
+        let mut values = result.configs.iter().filter_map(|config| config.value.as_ref());
+        values.any(|value| value.eq_ignore_ascii_case("true"))
+    });
+    Ok(enabled.map(|result| result.resource_name.to_string()).collect())
 }
 
 /// One offset of each partition.

@@ -114,7 +114,12 @@ pub(super) async fn run(
             remote_bytes: finished().map(|it| u64::from(it.bytes)).sum(),
         });
     }
-    terminal
-        .print_rows(rows, "No topic has remote segments yet. Only closed segments are copied.")?;
+
+    let has_gaps = rows.iter().any(|row| row.missing_offsets > 0);
+    terminal.print_rows(rows, "No topic is tiered.")?;
+    if has_gaps {
+        terminal.warn("some offsets are neither local nor in a known remote segment; run `ottla tier rebuild FILE --dry-run`");
+    }
+
     Ok(exit)
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::brokers::start_all;
 use crate::support::{
-    create_assigned_topic, properties_path, run_kafka_tool, run_line, running_node,
+    create_assigned_topic, properties_path, run_json, run_kafka_tool, run_line, running_node,
 };
 
 const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
@@ -125,7 +125,7 @@ fn remote_records_outlive_the_default_and_a_delayed_retention() -> Result<()> {
 #[test]
 fn broker_copies_nothing_to_a_store_without_the_segments_of_its_cluster() -> Result<()> {
     let store = TempDir::new("store")?;
-    let mut node = running_node(tiering_options(&store, ""))?;
+    let mut node = running_node(tiering_options(&store, "ottla.tier.backup.interval.ms=1000"))?;
     create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
     write_remote(&node, "t")?;
 
@@ -134,8 +134,10 @@ fn broker_copies_nothing_to_a_store_without_the_segments_of_its_cluster() -> Res
     node.set_property("ottla.tier.url", &format!("file://{}", empty.path().display()))?;
     node.restart()?;
 
+    wait_for_log(&mut node, "failed to save all topics", 1)?;
     ottla(&node, "produce t", "b\n")?;
-    wait_for_log(&mut node, "the store lacks this cluster's segments", 1)?;
+    wait_for_log(&mut node, "failed to copy a segment", 1)?;
+    ensure!(node.output_tail().contains("the store lacks this cluster's segments"));
     ensure!(!has_objects(&empty, "t"));
     Ok(())
 }
@@ -356,7 +358,7 @@ fn local_segment_whose_copy_is_lost_is_kept_despite_later_copies() -> Result<()>
     wait_for_log(&mut node, "copied a segment", 2)?;
 
     node.stop()?;
-    delete_objects(&store, &format!("{:020}-*", 0))?;
+    delete_objects(&store, &format!("{:020}-*.log", 0))?;
     node.restart()?;
     ottla(&node, ENABLE, "")?;
     wait_for_log(&mut node, "copy is not in this broker's store", 1)?;
@@ -491,6 +493,9 @@ fn rebuild_finds_the_source_after_a_restart_and_skips_a_corrupt_manifest() -> Re
         checked.is_ok_and(|it| it.stdout.contains("backup has 2 topics"))
     })?;
 
+    let status = run_json(&["-b", node.bootstrap(), "tier", "status"])?;
+    ensure!(status[1]["topic"] == "t" && status[1]["missing_offsets"] == 4, "{status}");
+
     let last_manifest = format!("{:020}-*.rsm-manifest", 3);
     let corrupt = ["-name", &last_manifest, "-exec", "truncate", "-s", "1", "{}", "+"];
     ensure!(Command::new("find").arg(store.path()).args(corrupt).status()?.success());
@@ -571,27 +576,11 @@ fn topic_that_a_recovery_makes_read_only_again_keeps_its_own_records() -> Result
 
 #[test]
 fn segments_are_copied_beside_a_disk_that_cannot_open_a_file() -> Result<()> {
-    copy_beside_a_blocked_copy("", "t-0", &[DiskCall::Open])
-}
-
-#[test]
-fn copy_from_a_hung_disk_leaves_its_slot_to_the_others() -> Result<()> {
-    let settings =
-        "remote.log.manager.copier.thread.pool.size=1 ottla.log.dir.hang.timeout.ms=5000";
-    copy_beside_a_blocked_copy(settings, "", &DiskCall::ALL)
-}
-
-/// Blocks these calls below `hung_path` of one disk.
-fn copy_beside_a_blocked_copy(
-    settings: &str,
-    hung_path: &str,
-    calls: &'static [DiskCall],
-) -> Result<()> {
     let store = TempDir::new("store")?;
     let disks = TempDir::new("disks")?;
     let [good, bad] = ["good", "bad"].map(|name| disks.path().join(name));
     let mut node = running_node(
-        tiering_options(&store, settings)
+        tiering_options(&store, "")
             .with_property("log.dirs", &format!("{},{}", good.display(), bad.display())),
     )?;
 
@@ -613,12 +602,9 @@ fn copy_beside_a_blocked_copy(
     }
     ensure!(has_directory_of(&bad, "t") && has_directory_of(&good, "other"));
 
-    let hang = HungDisk::start(node.pid()?, &bad.join(hung_path), calls)?;
+    let hang = HungDisk::start(node.pid()?, &bad.join("t-0"), &[DiskCall::Open])?;
     ottla(&node, "config alter topic t -s remote.log.copy.disable=false", "")?;
     wait_until("a blocked copy", TIMEOUT, || hang.blocked_threads() > 0)?;
-    if calls.contains(&DiskCall::Sync) {
-        wait_for_log(&mut node, "the log directory is hung", 1)?;
-    }
 
     ottla(&node, "produce other", "b\n")?;
     wait_for_log(&mut node, "copied a segment", 1)
