@@ -430,6 +430,11 @@ impl<S: Storage> LogDirectories<S> {
             let done = checked && dir.checkpoints.lock().last_writes_succeeded();
             failed.extend((checked && !done).then_some(dir_index));
             let Some(log) = dir.if_online().filter(|_| done) else { continue };
+
+            // The current epoch would hide a restore that no election has taken into account yet.
+            let is_suspect = self.is_from_earlier_run(dir) && self.has_incomplete_replicas();
+            let epoch = if is_suspect { dir.previous_epoch } else { epoch };
+
             if let Err(error) = self.store_sizes(dir_index, log, epoch) {
                 tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
             }

@@ -66,7 +66,11 @@ pub(crate) async fn find_copy(
     copy: &RemoteSegment,
 ) -> Outcome {
     let find_objects = async {
-        for key in context.layout.keys(partition, copy).all() {
+        let keys = context.layout.keys(partition, copy);
+
+        // Compaction can leave an empty segment, whose object has no first byte.
+        let log = (copy.bytes > 0).then(|| keys.log());
+        for key in [keys.manifest(), keys.indexes()].into_iter().chain(log) {
             context.store.get(&key, Some(0..1)).await?;
         }
         Ok(())

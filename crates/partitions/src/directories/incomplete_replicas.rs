@@ -80,7 +80,7 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Whether another directory was closed by a later run of this broker.
-    fn is_from_earlier_run(&self, dir: &DataDir<S>) -> bool {
+    pub(super) fn is_from_earlier_run(&self, dir: &DataDir<S>) -> bool {
         dir.previous_epoch.is_some()
             && self.dirs.iter().any(|it| it.previous_epoch > dir.previous_epoch)
     }

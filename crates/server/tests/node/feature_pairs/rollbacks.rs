@@ -212,6 +212,10 @@ fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down()
     copy_directory(&backup, disk)?;
     restored.restart()?;
     ottla(&restored, "produce other-disk", "elected\n")?;
+
+    restored.stop()?;
+    restored.restart()?;
+    ottla(&restored, "produce other-disk", "elected again\n")?;
     first.restart()?;
 
     ensure!(consume(first, "t")? == "a\nb\n");
