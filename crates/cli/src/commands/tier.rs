@@ -32,7 +32,7 @@ const LATEST_TIERED: OffsetSpec = OffsetSpec::At(Timestamp(-5));
 pub(crate) enum TierCommand {
     /// Show which offsets of each partition are local and which are in remote storage
     Status {
-        /// Topic names; by default, all topics that have remote segments
+        /// Topic names; by default, all topics that are tiered or have remote segments
         topics: Vec<String>,
     },
     /// Compare the bucket with the metadata of the remote segments
