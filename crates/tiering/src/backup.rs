@@ -218,8 +218,11 @@ fn describe_topic(
                 let first = segments.iter().next().map(|it| it.offsets.start.0);
                 first.is_none_or(|first| first > start.unwrap_or_default())
             });
-            let kept = stored.filter(|_| lacks_start);
-            let mut directories = kept.map(|it| it.directories.clone()).unwrap_or_default();
+
+            let mut directories = match stored {
+                Some(stored) if lacks_start => stored.directories.clone(),
+                _ => Vec::new(),
+            };
             for directory in in_catalog {
                 if !directories.contains(&directory) {
                     directories.push(directory);
