@@ -307,7 +307,9 @@ fn compact<S: Storage>(
     }
 
     // Checked after the range was chosen, so that every in-sync replica has all of it.
-    if !is_fully_replicated(&cleaner.node, partition) {
+    if is_fully_replicated(&cleaner.node, partition) {
+        partition.record_tombstone_removal(job.cleanable().until);
+    } else {
         job.retain_tombstones();
     }
 

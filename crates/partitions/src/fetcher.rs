@@ -32,6 +32,7 @@ mod metrics;
 mod read_ahead;
 mod read_ahead_tag;
 mod restart;
+mod tombstones;
 mod truncation;
 
 pub use manager::ReplicaFetcherManager;
@@ -354,6 +355,7 @@ impl<S: Storage> FetcherTask<S> {
         let mut diverged = Vec::new();
         let mut out_of_range = Vec::new();
         let mut to_restart = Vec::new();
+        let mut compacted = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
                 let Some(index) = PartitionIndex::from_wire(data.partition_index) else { continue };
@@ -377,12 +379,19 @@ impl<S: Storage> FetcherTask<S> {
                         diverged.push((partition, sent, epoch_end))
                     }
                     FetchOutcome::OutOfRange => out_of_range.push((partition, sent)),
+                    FetchOutcome::Compacted => compacted.push((partition, sent)),
                     FetchOutcome::RestartAt(first, fetched) => {
                         to_restart.push((partition, sent, first, fetched))
                     }
                 }
             }
         }
+
+        if !compacted.is_empty() {
+            let outdated = self.find_logs_with_missed_tombstones(compacted).await;
+            diverged.extend(outdated.into_iter().map(|(partition, sent)| (partition, sent, None)));
+        }
+
         // Sync truncated logs again, because a truncation invalidates any sync in progress.
         let truncated = diverged.iter().map(|(partition, ..)| partition);
         to_sync
@@ -444,9 +453,8 @@ impl<S: Storage> FetcherTask<S> {
             records: records.unwrap_or_default(),
         };
 
-        if partition.may_have_missed_tombstones(sent, &fetched, &self.node) {
-            tracing::warn!(partition = %partition.topic_partition(), "the compacted log is older than delete.retention.ms; replicating it again");
-            return FetchOutcome::Diverged(None);
+        if partition.needs_tombstone_check(self.leader, sent, &fetched) {
+            return FetchOutcome::Compacted;
         }
         self.append(partition, sent, fetched)
     }
@@ -508,6 +516,8 @@ enum FetchOutcome {
     Diverged(Option<EpochEnd>),
     /// The fetch offset is outside the leader's local log.
     OutOfRange,
+    /// The leader has compacted the next records, and may have removed tombstones that this log needs.
+    Compacted,
     /// The log must be fully truncated and restarted at this offset before these records are appended: their first
     /// batch begins before the local or the leader's log start offset, or all local records have been deleted.
     RestartAt(Offset, LeaderFetchResponse),

@@ -38,6 +38,7 @@ mod replication;
 mod state_lock;
 mod sync;
 mod tiering;
+mod tombstones;
 
 pub use append::{Acks, AppendResult, ClientBatch, CoordinatorBatch};
 pub(crate) use checkpoints::{CheckpointLimits, fill_end_offsets};
@@ -50,6 +51,7 @@ pub use read::{FetchIsolation, ReadOutcome, ReadSpec, ReaderKind};
 use state_lock::StateLock;
 pub(crate) use tiering::TieringSettings;
 pub use tiering::{REMOTE_NOT_READY, RemoteStorage};
+pub use tombstones::{TOMBSTONES_COMPLETE_FROM, TOMBSTONES_KEPT_FROM};
 
 /// The configs that apply to a partition.
 #[derive(Clone, Debug)]
@@ -103,6 +105,7 @@ pub struct Partition<S: Storage = FsStorage> {
     sync_lock: Mutex<()>,
     config: ArcSwap<PartitionConfig>,
     compaction: compaction::CompactionState,
+    tombstones: tombstones::TombstoneState,
     /// Copy of the replica's high watermark, for lock-free reads.
     high_watermark: AtomicU64,
     /// See [`Partition::resigned_epoch`]; -1 for none.
@@ -191,6 +194,7 @@ impl<S: Storage> Partition<S> {
             sync_lock: Mutex::new(()),
             config: ArcSwap::new(config),
             compaction: compaction::CompactionState::default(),
+            tombstones: tombstones::TombstoneState::new(replica.log().end_offset()),
             high_watermark: AtomicU64::new(replica.high_watermark().0),
             resigned_epoch: AtomicI32::new(-1),
             state: StateLock::new(PartitionInner {
@@ -481,6 +485,6 @@ mod tests {
     #[test]
     fn partition_stays_small() {
         // A broker holds up to 100,000 of them, with the log's own allocations on top.
-        assert!(size_of::<Partition>() <= 900, "{} bytes", size_of::<Partition>());
+        assert!(size_of::<Partition>() <= 920, "{} bytes", size_of::<Partition>());
     }
 }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use ottla_codec::Str;
 use ottla_partitions::{
-    FetchIsolation, OffsetSpec, PendingCommits, ReplicaManager, TimestampAndOffset,
+    FetchIsolation, OffsetSpec, PendingCommits, ReplicaManager, TOMBSTONES_COMPLETE_FROM,
+    TOMBSTONES_KEPT_FROM, TimestampAndOffset,
 };
 use ottla_protocol::ApiKey;
 use ottla_protocol::list_offsets_request::{
@@ -199,6 +200,8 @@ fn offset_spec(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
         -4 => (OffsetSpec::EarliestLocal, 8),
         -5 => (OffsetSpec::LatestTiered, 9),
         -6 => (OffsetSpec::EarliestPendingUpload, 11),
+        TOMBSTONES_KEPT_FROM => (OffsetSpec::TombstonesKeptFrom, 0),
+        TOMBSTONES_COMPLETE_FROM => (OffsetSpec::TombstonesCompleteFrom, 0),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
     if version < min_version { Err(ErrorCode::UnsupportedVersion) } else { Ok(offset_spec) }

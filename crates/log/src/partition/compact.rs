@@ -172,12 +172,6 @@ impl<S: Storage> PartitionLog<S> {
             || newest.is_some_and(|it| it.timestamp <= horizon.timestamp()))
     }
 
-    /// Whether the last records were written to this log within `delete.retention.ms`, whatever their timestamps.
-    pub fn was_written_within_delete_retention(&self, now: WallTime) -> bool {
-        let last = self.segments.iter().rfind(|segment| segment.size() > 0);
-        last.is_some_and(|last| last.modified() > now.minus(self.config.delete_retention))
-    }
-
     /// Whether a compaction job exists and has not been aborted.
     pub fn is_compacting(&self) -> bool {
         let control = self.compaction.upgrade();

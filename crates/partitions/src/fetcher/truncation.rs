@@ -9,6 +9,7 @@ use ottla_log::Storage;
 use ottla_protocol::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
+use ottla_protocol::list_offsets_response::ListOffsetsPartitionResponse;
 use ottla_replica::{EpochEnd, Position};
 use ottla_sys::blocking::on_blocking_thread;
 use ottla_types::{ErrorCode, Offset};
@@ -122,6 +123,20 @@ impl<S: Storage> FetcherTask<S> {
         sent: &Position,
         timestamp: i64,
     ) -> Result<Offset, ClientError> {
+        let found = self.list_leader_offset(partition, sent, timestamp).await?;
+
+        match Offset::from_wire(found.offset) {
+            Some(offset) if found.error_code == 0 => Ok(offset),
+            _ => Err(partition_error(partition, Some(found.error_code))),
+        }
+    }
+
+    pub(super) async fn list_leader_offset(
+        &mut self,
+        partition: &Partition<S>,
+        sent: &Position,
+        timestamp: i64,
+    ) -> Result<ListOffsetsPartitionResponse, ClientError> {
         let index = partition.topic_partition().partition.to_wire();
         let request_partition = ListOffsetsPartition {
             partition_index: index,
@@ -138,9 +153,7 @@ impl<S: Storage> FetcherTask<S> {
         let connection = self.connect().await?;
         let response = connection.send(&request).await?;
         let found = response.topics.first().and_then(|topic| topic.partitions.first());
-        let offset =
-            found.filter(|it| it.error_code == 0).and_then(|it| Offset::from_wire(it.offset));
-        offset.ok_or_else(|| partition_error(partition, found.map(|it| it.error_code)))
+        found.cloned().ok_or_else(|| partition_error(partition, None))
     }
 
     async fn truncate_logs(&mut self, mut truncations: Truncations<S>) {

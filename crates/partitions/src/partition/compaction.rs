@@ -6,9 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use ottla_log::{
     Cleanable, CleanedSegments, CompactionError, CompactionJob, DeletedFiles, LogError, Storage,
 };
-use ottla_node_context::NodeContext;
-use ottla_record::Batches;
-use ottla_replica::{LeaderFetchResponse, Position};
 use ottla_types::{Offset, WallTime};
 
 use super::Partition;
@@ -24,22 +21,14 @@ pub(super) struct CompactionState {
     uncleanable: AtomicBool,
     /// Whether compaction is paused because the log is being copied to another directory.
     paused: AtomicBool,
-    /// Whether this follower has started with an empty log or has caught up, since the log was opened.
-    has_all_tombstones: AtomicBool,
 }
 
 const NEVER_CLEANED: u64 = u64::MAX;
 
 impl Default for CompactionState {
     fn default() -> Self {
-        let (busy, uncleanable, paused, has_all_tombstones) = Default::default();
-        Self {
-            cleaned_to: AtomicU64::new(NEVER_CLEANED),
-            busy,
-            uncleanable,
-            paused,
-            has_all_tombstones,
-        }
+        let (busy, uncleanable, paused) = Default::default();
+        Self { cleaned_to: AtomicU64::new(NEVER_CLEANED), busy, uncleanable, paused }
     }
 }
 
@@ -95,56 +84,6 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn may_be_compacted_beyond(&self, offset: Offset) -> bool {
         self.is_or_was_compacted()
             && offset < self.high_watermark().max(self.cleaned_offset().unwrap_or_default())
-    }
-
-    /// Whether the leader may have removed a tombstone or a marker that this follower's records need. A leader keeps them
-    /// for a replica that is out of sync, but not for one that is restored from a backup, and Kafka never does.
-    ///
-    /// Only committed records are compacted, so a follower that fetches a gap is neither in sync nor eligible to lead.
-    pub(crate) fn may_have_missed_tombstones(
-        &self,
-        sent: &Position,
-        fetched: &LeaderFetchResponse,
-        node: &NodeContext,
-    ) -> bool {
-        let has_all = &self.compaction.has_all_tombstones;
-        if has_all.load(Ordering::Relaxed) {
-            return false;
-        }
-        if sent.offset == sent.log_start
-            || fetched.high_watermark.is_some_and(|end| sent.offset >= end)
-        {
-            has_all.store(true, Ordering::Relaxed);
-            return false;
-        }
-
-        if !self.is_or_was_compacted() || !has_gap(sent.offset, fetched) {
-            return false;
-        }
-
-        let now = node.clock.wall();
-        let is_being_added = self.is_being_added(node);
-        let mut state = self.state.lock();
-        let Some(log) = state.healthy_log() else { return false };
-
-        // The records of an interrupted first copy are old too. Any other log may be a fresh copy of an old backup.
-        if is_being_added && log.was_written_within_delete_retention(now) {
-            return false;
-        }
-
-        log.is_older_than_delete_retention(now).unwrap_or_else(|error| {
-            let partition = &self.topic_partition;
-            tracing::warn!(%partition, %error, "failed to read the age of the log");
-            true
-        })
-    }
-
-    fn is_being_added(&self, node: &NodeContext) -> bool {
-        let image = node.image.load();
-        let (topic, index) = self.id();
-        let state = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
-
-        state.is_some_and(|state| state.adding.contains(&node.id()))
     }
 
     /// The extra space that a pass may use on a nearly full disk.
@@ -268,18 +207,4 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn report_compaction_error(&self, error: &std::io::Error) {
         self.directory.load().report_partition_error(self, error);
     }
-}
-
-/// Whether the fetched batches lack a record, from offset `next` on.
-fn has_gap(mut next: Offset, fetched: &LeaderFetchResponse) -> bool {
-    // The append reports an invalid batch.
-    for batch in Batches::new(fetched.records.clone()).map_while(Result::ok) {
-        let header = batch.header();
-        if header.next_offset() > next.plus(header.record_count.into()) {
-            return true;
-        }
-        next = header.next_offset();
-    }
-
-    false
 }

@@ -6,7 +6,10 @@ use ottla_log::{ProducerView, Storage};
 use ottla_tier::LogView;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, Timestamp};
 
-use super::{ANY_EPOCH, FetchIsolation, Partition, leader_replica};
+use super::{
+    ANY_EPOCH, FetchIsolation, Partition, TOMBSTONES_COMPLETE_FROM, TOMBSTONES_KEPT_FROM,
+    leader_replica,
+};
 use crate::error_code;
 
 /// Epoch and end offset to which a reader with a diverging log must truncate.
@@ -29,6 +32,10 @@ pub enum OffsetSpec {
     LatestTiered,
     /// The first offset of a tiered log that has not been copied (KIP-1023).
     EarliestPendingUpload,
+    /// See [`TOMBSTONES_KEPT_FROM`].
+    TombstonesKeptFrom,
+    /// See [`TOMBSTONES_COMPLETE_FROM`].
+    TombstonesCompleteFrom,
 }
 
 /// Result of an offset lookup.
@@ -72,6 +79,11 @@ impl<S: Storage> Partition<S> {
         let log = replica.log_mut();
         let (start, local_start) = (log.log_start_offset(), log.local_log_start_offset());
         let at = |offset, epoch| Poll::Ready(Ok(Some(result_without_timestamp(offset, epoch))));
+        let labeled = |timestamp, offset: Offset| {
+            let found = result_without_timestamp(offset.min(upper), None);
+            Poll::Ready(Ok(Some(TimestampAndOffset { timestamp: Timestamp(timestamp), ..found })))
+        };
+
         let found = match spec {
             OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload if !log.is_tiered() => {
                 return Poll::Ready(Ok(Some(TimestampAndOffset::default())));
@@ -80,6 +92,12 @@ impl<S: Storage> Partition<S> {
                 let (storage, log) = state.remote()?;
                 drop(state);
                 return Poll::Ready(Ok(Some(tiered_offset(spec, &log, storage.copied_to(&log)?))));
+            }
+            OffsetSpec::TombstonesKeptFrom => {
+                return labeled(TOMBSTONES_KEPT_FROM, self.tombstones.kept_from());
+            }
+            OffsetSpec::TombstonesCompleteFrom => {
+                return labeled(TOMBSTONES_COMPLETE_FROM, self.tombstones.complete_from());
             }
             OffsetSpec::Latest if high_watermark_unknown => {
                 return Poll::Ready(Err(ErrorCode::OffsetNotAvailable));

@@ -38,6 +38,9 @@ fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
     let values = consume(&brokers[1], "t")?;
     let last = values.lines().rfind(|it| *it != "new");
     ensure!(values.contains("new") && last != Some("old"), "{values:?}");
+
+    // The leader has kept the tombstone, so the follower has kept its log.
+    ensure!(!brokers[1].process()?.output().contains("replicating it again"));
     Ok(())
 }
 

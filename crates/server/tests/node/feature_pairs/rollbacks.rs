@@ -1,6 +1,6 @@
 //! Logs and metadata that go back in time, through a backup, an unclean election or a quorum recovery.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
 use ottla_client::{
@@ -74,6 +74,9 @@ fn deleted_key_stays_deleted_on_a_restored_follower() -> Result<()> {
 
     ottla(leader, "produce t -k deleted --null", "\n")?;
     compact(leader, 4)?;
+
+    // The backup is younger than this.
+    ottla(leader, "config alter topic t -s delete.retention.ms=86400000", "")?;
     restore(follower)?;
 
     let values = consume_from(follower, 12)?;
@@ -132,6 +135,10 @@ fn deleted_key_stays_deleted_on_a_replica_that_was_removed_and_added_while_it_wa
     leader.stop()?;
     follower.restart()?;
     follower.stop()?;
+
+    // A copy of the disk has new modification times.
+    let segment = follower.data_dir().join("t-0/00000000000000000000.log");
+    std::fs::File::open(segment)?.set_modified(SystemTime::now() + TIMEOUT)?;
     leader.restart()?;
     follower.restart()?;
     wait_for_state(other, "Isr: 11,12")?;
