@@ -52,6 +52,8 @@ pub const INCARNATION_SUFFIX: &str = ".journal";
 
 /// Leader epochs with their first offsets, in each partition's directory.
 pub const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
+/// An empty file in the directory of a tiered log whose [`EPOCHS_FILE`] was lost, until it has all its epochs again.
+pub(crate) const LOST_EPOCHS_FILE: &str = "ottla-epochs-lost";
 /// Topic id, in each partition's directory.
 pub const PARTITION_METADATA_FILE: &str = "partition.metadata";
 /// Ids of the cluster, the node and the directory, in each log directory.

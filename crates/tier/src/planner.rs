@@ -380,11 +380,15 @@ fn start_after_gaps(
     gaps: &[Range<Offset>],
     segments: &PartitionSegments,
 ) -> Option<Offset> {
+    // An earlier leader has applied retention while this replica was out of sync.
+    let deleted = gaps.iter().map(|gap| gap.end).filter(|end| *end <= segments.deleted_to()).max();
+    if log.has_lost_epochs {
+        return deleted;
+    }
+
     // A log keeps its epochs back to its start, and the catalog has no earlier ones. So the start was raised, and its
     // checkpoint is outdated: after a crash, or because tiering was enabled while the broker was down.
     let known_from = log.lineage.start().min(log.local_start);
-    // An earlier leader has applied retention while this replica was out of sync.
-    let deleted = gaps.iter().map(|gap| gap.end).filter(|end| *end <= segments.deleted_to()).max();
     deleted.max(Some(known_from))
 }
 

@@ -20,6 +20,7 @@ pub struct LogView {
     pub log_start: Offset,
     /// The local log start offset.
     pub local_start: Offset,
+    pub(crate) has_lost_epochs: bool,
 }
 
 impl LogView {
@@ -38,6 +39,7 @@ impl LogView {
             lineage: Lineage::new(log.leader_epochs(), log.end_offset()),
             log_start: log.log_start_offset(),
             local_start: log.local_log_start_offset(),
+            has_lost_epochs: log.has_lost_leader_epochs(),
         }
     }
 }

@@ -74,6 +74,7 @@ impl<S: Storage> PartitionLog<S> {
             log_start: start,
             requested_start: Offset::ZERO,
             is_tiered: false,
+            has_lost_epochs: false,
             end: start,
             flushed: start,
             epochs: LeaderEpochs::default(),

@@ -125,6 +125,7 @@ pub(crate) struct LogParts<S: Storage> {
     pub(crate) log_start: Offset,
     pub(crate) requested_start: Offset,
     pub(crate) is_tiered: bool,
+    pub(crate) has_lost_epochs: bool,
     pub(crate) end: Offset,
     pub(crate) flushed: Offset,
     pub(crate) epochs: LeaderEpochs,
@@ -149,7 +150,9 @@ impl<S: Storage> PartitionLog<S> {
             segments: parts.segments,
             log_start: parts.log_start,
             requested_start: parts.requested_start,
-            tiering: parts.is_tiered.then(|| Tiering::new(LocalRetention::default())),
+            tiering: parts
+                .is_tiered
+                .then(|| Tiering::new(LocalRetention::default(), parts.has_lost_epochs)),
             end: parts.end,
             flushed: parts.flushed,
             unsynced_from: Offset::ZERO,

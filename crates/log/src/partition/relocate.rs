@@ -380,6 +380,8 @@ impl<S: Storage> Relocation<S> {
         self.future.producers = source.producers.clone();
         self.future.epochs = source.epochs.clone();
         self.future.epochs.set_checkpoint_stale(true);
+        let marked = self.future.set_lost_epochs(source.has_lost_leader_epochs());
+        marked.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
         self.future.requested_start = source.requested_start.min(self.future.log_start);
         self.flush()?;
         self.swap_logs(source, unique)

@@ -152,8 +152,14 @@ impl<S: Storage> PartitionLog<S> {
     /// so nothing takes effect until the segment is renamed.
     fn install(&mut self, log_start: Offset, state: RestartState, now: WallTime) -> io::Result<()> {
         let RestartState { offset, mut epochs, producers, snapshot } = state;
-        let (storage, dir) = (&*self.location.storage, &self.location.dir);
         epochs.truncate_from_start(log_start);
+
+        // The replica that has written the state may have lost its earlier epochs.
+        if log_start < offset && epochs.epoch_at(log_start).is_none() {
+            self.set_lost_epochs(true)?;
+        }
+
+        let (storage, dir) = (&*self.location.storage, &self.location.dir);
         storage.replace_small(&dir.join(file_name(offset, SNAPSHOT_SUFFIX)), &snapshot)?;
         storage.replace_small(&self.epochs_path(), epochs.render().as_bytes())?;
         let empty = self.active_segment_base();

@@ -13,8 +13,8 @@ use ottla_types::{LeaderEpoch, Offset, WallTime};
 
 use super::{DeletedFiles, Expired, ExpiryReason, PartitionLog, sync_if_exists};
 use crate::error::{AppendError, LogError};
-use crate::format::{SNAPSHOT_SUFFIX, file_name};
-use crate::storage::{Storage, sync_dir_entries};
+use crate::format::{LOST_EPOCHS_FILE, SNAPSHOT_SUFFIX, file_name};
+use crate::storage::{Storage, if_exists, sync_dir_entries};
 
 /// How long a tiered log keeps its segments on the local disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,11 +48,12 @@ pub(super) struct Tiering {
     copied_to: Offset,
     /// The requested log start offset before tiering was enabled, and the one that this raised it to.
     raised_start: Option<(Offset, Offset)>,
+    has_lost_epochs: bool,
 }
 
 impl Tiering {
-    pub(super) fn new(retention: LocalRetention) -> Box<Self> {
-        Box::new(Self { retention, copied_to: Offset::ZERO, raised_start: None })
+    pub(super) fn new(retention: LocalRetention, has_lost_epochs: bool) -> Box<Self> {
+        Box::new(Self { retention, copied_to: Offset::ZERO, raised_start: None, has_lost_epochs })
     }
 }
 
@@ -70,7 +71,7 @@ impl<S: Storage> PartitionLog<S> {
             (None, None) => {}
             (Some(tiering), Some(retention)) => tiering.retention = retention,
             (_, retention) => {
-                self.tiering = retention.map(Tiering::new);
+                self.tiering = retention.map(|retention| Tiering::new(retention, false));
                 if let Some(tiering) = &mut self.tiering {
                     tiering.raised_start = Some((self.requested_start, self.log_start));
                 }
@@ -121,6 +122,29 @@ impl<S: Storage> PartitionLog<S> {
     /// The leader epochs and their start offsets, in ascending order.
     pub fn leader_epochs(&self) -> &[(LeaderEpoch, Offset)] {
         self.epochs.entries()
+    }
+
+    /// Whether a tiered log was recovered without the leader epochs of its remote records. Otherwise the records before its
+    /// first epoch were deleted on purpose.
+    pub fn has_lost_leader_epochs(&self) -> bool {
+        self.tiering.as_ref().is_some_and(|tiering| tiering.has_lost_epochs)
+    }
+
+    pub(super) fn set_lost_epochs(&mut self, are_lost: bool) -> io::Result<()> {
+        let Some(tiering) = self.tiering.as_mut().filter(|it| it.has_lost_epochs != are_lost)
+        else {
+            return Ok(());
+        };
+
+        let marker = self.location.dir.join(LOST_EPOCHS_FILE);
+        if are_lost {
+            self.location.storage.replace_small(&marker, &[])?;
+        } else {
+            if_exists(self.location.storage.remove_file(&marker))?;
+        }
+
+        tiering.has_lost_epochs = are_lost;
+        Ok(())
     }
 
     /// Restores leader epochs that were lost with their checkpoint file. Entries that do not precede the known ones are

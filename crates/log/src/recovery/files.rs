@@ -12,7 +12,7 @@ use super::swap::finish_swaps;
 use crate::checkpoint::parse_topic_id;
 use crate::error::OpenError;
 use crate::format::{
-    CLEANED_SUFFIX, DELETED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, OFFSET_ENTRY_LEN,
+    CLEANED_SUFFIX, DELETED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX, LOST_EPOCHS_FILE, OFFSET_ENTRY_LEN,
     PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, SWAP_SUFFIX, TIME_ENTRY_LEN, TIME_INDEX_SUFFIX,
     TXN_ENTRY_LEN, TXN_INDEX_SUFFIX, file_name, offset_in_name,
 };
@@ -30,6 +30,7 @@ pub(super) struct DirContents<F> {
     /// Steps that complete a compaction interrupted by a crash, and remove leftover files.
     pub(super) steps: Vec<RecoveryStep>,
     pub(super) leftovers: usize,
+    pub(super) has_lost_epochs_marker: bool,
 }
 
 pub(super) fn classify_files<S: Storage>(
@@ -117,6 +118,7 @@ pub(super) fn classify_files<S: Storage>(
         snapshots,
         steps,
         leftovers: leftovers.len(),
+        has_lost_epochs_marker: entries.iter().any(|entry| entry.name == LOST_EPOCHS_FILE),
     })
 }
 

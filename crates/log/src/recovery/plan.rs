@@ -10,7 +10,9 @@ use ottla_types::{Offset, TopicId};
 use super::{RecoveryReport, disk_error, remove_segment};
 use crate::checkpoint::render_topic_id;
 use crate::error::OpenError;
-use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, QUARANTINE_SUFFIX, file_name};
+use crate::format::{
+    LOG_SUFFIX, LOST_EPOCHS_FILE, PARTITION_METADATA_FILE, QUARANTINE_SUFFIX, file_name,
+};
 use crate::journal::sync_and_remove_marker;
 use crate::partition::LogParts;
 use crate::segment::{LogLocation, Segment};
@@ -23,6 +25,8 @@ use crate::storage::{
 pub(super) enum RecoveryStep {
     /// Writes the id of the topic into a directory that has none.
     WriteTopicId(TopicId),
+    /// Records that the leader epochs were lost, before a new checkpoint hides that.
+    MarkEpochsAsLost,
     /// Syncs a segment and removes its journal marker, so that no journal entry is replayed into it.
     RemoveJournalMarker { marker: PathBuf, segment: Offset },
     /// Removes a file.
@@ -78,6 +82,7 @@ impl RecoveryStep {
                 let path = dir.join(PARTITION_METADATA_FILE);
                 storage.replace_small(&path, render_topic_id(*id).as_bytes())
             }
+            Self::MarkEpochsAsLost => storage.replace_small(&dir.join(LOST_EPOCHS_FILE), &[]),
             Self::RemoveJournalMarker { marker, segment } => {
                 sync_and_remove_marker(&**storage, marker, *segment)
             }
@@ -124,6 +129,7 @@ impl RecoveryStep {
                 dir.join(file_name(*segment, LOG_SUFFIX))
             }
             Self::WriteTopicId(_)
+            | Self::MarkEpochsAsLost
             | Self::Rename { .. }
             | Self::SyncDir
             | Self::Quarantine { .. }

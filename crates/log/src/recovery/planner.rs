@@ -1,12 +1,14 @@
 //! The first phase of a recovery, which reads the log and decides what must change.
 
+use std::ops::Range;
+
 use ottla_record::BatchError;
 use ottla_types::{Offset, TopicId};
 
 use crate::batch_scanner::find_batch_after;
 use crate::epochs::LeaderEpochs;
 use crate::error::{CorruptDetail, OpenError, ReadError};
-use crate::format::{EPOCHS_FILE, LOG_SUFFIX, file_name};
+use crate::format::{EPOCHS_FILE, LOG_SUFFIX, LOST_EPOCHS_FILE, file_name};
 use crate::partition::LogParts;
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
@@ -37,6 +39,7 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     snapshots: Vec<Offset>,
     epochs: LeaderEpochs,
     epochs_known: bool,
+    has_lost_epochs_marker: bool,
     // The contents of the checkpoint file, if it is valid.
     stored_epochs: Option<LeaderEpochs>,
     // The offset up to which `epochs` has been rebuilt.
@@ -72,6 +75,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             unindexed: listing.unindexed,
             snapshots: listing.snapshots,
             epochs_known: epochs.is_some(),
+            has_lost_epochs_marker: listing.has_lost_epochs_marker,
             stored_epochs: epochs.clone(),
             epochs_end: Offset::ZERO,
             rebuild_txn_index_from: listing.rebuild_txn_index_from,
@@ -325,21 +329,10 @@ impl<S: Storage> RecoveryPlanner<S> {
             self.segments.push(Segment::new(log_start, self.info.now));
             (end, self.dir_unsynced) = (log_start, true);
         }
-        if !self.epochs_known {
-            self.epochs = read_epochs(&self.location, &mut self.segments).map_err(to_open_error)?;
-        }
-        // A copy needs the epochs of all local records, even of those that are back because the log start offset was not
-        // checkpointed.
-        let known_from = self.epochs.entries().first().map_or(end, |(_, start)| *start);
-        if is_tiered && log_start < known_from {
-            let count = self.segments.partition_point(|segment| segment.base() < known_from);
-            let earlier =
-                read_epochs(&self.location, &mut self.segments[..count]).map_err(to_open_error)?;
-            self.epochs.prepend(earlier.entries());
-        }
-        self.epochs.truncate_from_end(end);
-        self.epochs.truncate_from_start(if is_tiered { self.info.log_start } else { log_start });
-        self.stored_epochs.iter().for_each(|stored| self.epochs.mark_current_if_equal(stored));
+
+        self.complete_epochs(log_start..end, is_tiered).map_err(to_open_error)?;
+        let has_lost_epochs = is_tiered && self.track_lost_epochs(log_start);
+
         let Self { location, info, mut segments, mut snapshots, epochs, mut steps, report, .. } =
             self;
         let listed = snapshots.clone();
@@ -380,6 +373,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             log_start,
             requested_start: info.log_start,
             is_tiered,
+            has_lost_epochs,
             end,
             flushed,
             epochs,
@@ -392,6 +386,46 @@ impl<S: Storage> RecoveryPlanner<S> {
             end_unverified: clean_shutdown_end.is_some(),
         };
         Ok(RecoveryPlan { steps, parts, report })
+    }
+
+    // Makes the leader epochs match the log, whose local part has these offsets.
+    fn complete_epochs(&mut self, local: Range<Offset>, is_tiered: bool) -> Result<(), ReadError> {
+        if !self.epochs_known {
+            self.epochs = read_epochs(&self.location, &mut self.segments)?;
+        }
+
+        // A copy needs the epochs of all local records, even of those that are back because the log start offset was not
+        // checkpointed.
+        let known_from = self.epochs.entries().first().map_or(local.end, |(_, start)| *start);
+        if is_tiered && local.start < known_from {
+            let count = self.segments.partition_point(|segment| segment.base() < known_from);
+            let earlier = read_epochs(&self.location, &mut self.segments[..count])?;
+            self.epochs.prepend(earlier.entries());
+        }
+
+        self.epochs.truncate_from_end(local.end);
+        self.epochs.truncate_from_start(if is_tiered { self.info.log_start } else { local.start });
+        if let Some(stored) = &self.stored_epochs {
+            self.epochs.mark_current_if_equal(stored);
+        }
+
+        Ok(())
+    }
+
+    // Returns whether a tiered log lacks the epochs of its remote records because their file was lost, now or earlier.
+    fn track_lost_epochs(&mut self, local_start: Offset) -> bool {
+        let start = self.info.log_start;
+        let lacks_epochs = start < local_start && self.epochs.epoch_at(start).is_none();
+        let are_lost =
+            lacks_epochs && (self.stored_epochs.is_none() || self.has_lost_epochs_marker);
+
+        if are_lost && !self.has_lost_epochs_marker {
+            self.steps.push(RecoveryStep::MarkEpochsAsLost);
+        } else if !are_lost && self.has_lost_epochs_marker {
+            self.steps.push(RecoveryStep::Remove(self.location.dir.join(LOST_EPOCHS_FILE)));
+        }
+
+        are_lost
     }
 
     // After a clean shutdown, checks that the log reaches the recovery point, because everything before it was synced.

@@ -174,6 +174,24 @@ fn kafka_16711_move_keeps_the_remote_records_and_their_aborts() {
 }
 
 #[test]
+fn moved_log_remembers_that_its_epochs_were_lost() {
+    let mut fixture = log_with_long_transaction();
+    fixture.tier();
+    fixture.remote.catalog.take();
+    fixture.storage.remove_file(Path::new("/data/t-0/leader-epoch-checkpoint")).unwrap();
+    fixture.restart(fixture.storage.kill());
+
+    let storage = fixture.storage.clone();
+    let log = fixture.log();
+    storage.create_dir(Path::new("/other")).unwrap();
+    let relocation =
+        Relocation::begin(log, storage, Path::new("/other"), Uuid([3; 16]), START).unwrap();
+    relocation.replace_current_log(log, Uuid([4; 16]), START).unwrap();
+
+    assert_eq!(fixture.plan().log_start, None);
+}
+
+#[test]
 fn corrupt_segment_is_not_copied() {
     // The base offset, the leader epoch and a record of the second batch.
     for position in [98 + 7, 98 + 15, 98 + 80] {

@@ -260,6 +260,31 @@ fn lost_leader_epochs_are_restored_from_the_catalog() {
 }
 
 #[test]
+fn lost_leader_epochs_and_lost_metadata_expire_nothing() {
+    let (mut fixture, _) = four_segments();
+    let catalog = fixture.remote.catalog.take();
+    fixture.storage.remove_file(Path::new("/data/t-0/leader-epoch-checkpoint")).unwrap();
+
+    // The second recovery finds a valid checkpoint.
+    for _ in 0..2 {
+        fixture.restart(fixture.storage.kill());
+        fixture.append_segments(1, 10, 30);
+        fixture.log().flush().unwrap();
+
+        let plan = fixture.plan();
+        assert_eq!((plan.log_start, plan.stats.missing_offsets), (None, 40));
+    }
+
+    fixture.remote.catalog.replace(catalog);
+    fixture.plan();
+    assert!(Consumer::new(1 << 20).read(&mut fixture, 7, 100).is_ok());
+
+    fixture.log().flush().unwrap();
+    fixture.restart(fixture.storage.kill());
+    assert!(!fixture.log().has_lost_leader_epochs());
+}
+
+#[test]
 fn outdated_log_start_offset_does_not_revive_discarded_records() {
     let mut fixture = Fixture::new();
     fixture.restart(fixture.storage.kill());
