@@ -339,6 +339,12 @@ impl<E: IndexEntry> SparseIndex<E> {
         if file.len()? != self.size_bytes() {
             return Ok(());
         }
+
+        // After a failed fsync, only the page cache has the entries.
+        if !entries.is_empty() {
+            file.drop_cache(0)?;
+        }
+
         let mut found = vec![0; entries.len() * E::LEN];
         let is_equal = read_full(&file, &mut found, 0)? == found.len()
             && found == encode(self.base, entries.iter());

@@ -441,9 +441,8 @@ impl<F: StorageFile> Segment<F> {
         self.time_index.note_empty_file();
     }
 
-    /// Like [`Segment::close_files`], after the indexes were rebuilt. Only the offset and time indexes may keep
-    /// their files, because reads check their entries: equal content in the page cache does not prove that an earlier
-    /// write has reached the disk.
+    /// Like [`Segment::close_files`], after the indexes were rebuilt. The offset and time indexes keep their files if
+    /// the disk has the same entries.
     pub(crate) fn store_rebuilt_indexes<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,

@@ -7,10 +7,11 @@
 #![allow(unsafe_code, reason = "an ioctl that no crate wraps; the call has a SAFETY comment")]
 
 use std::fs::File;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::ioctl::{Setter, ioctl};
 
 use crate::temp_dir::TempDir;
@@ -110,6 +111,28 @@ impl PowerCutDisk {
     /// The disk is not mounted, or its power is cut.
     pub fn sync(&self) -> Result<()> {
         rustix::fs::syncfs(File::open(self.path())?).context("syncfs")
+    }
+
+    /// Replaces each occurrence of `bytes` with zeros, but only on the disk: the page cache keeps them as clean pages, as
+    /// it does after a failed fsync.
+    ///
+    /// # Errors
+    /// The disk does not have these bytes.
+    pub fn lose_beneath_page_cache(&self, bytes: &[u8]) -> Result<()> {
+        self.sync()?;
+        let content = std::fs::read(self.image())?;
+        let image = File::options().write(true).open(self.image())?;
+
+        let mut is_found = false;
+        for (position, window) in (0..).zip(content.windows(bytes.len())) {
+            if window == bytes {
+                image.write_all_at(&vec![0; bytes.len()], position)?;
+                is_found = true;
+            }
+        }
+
+        ensure!(is_found, "the disk does not have the bytes");
+        Ok(())
     }
 
     /// Restores power by remounting the disk; no file on it may be open.

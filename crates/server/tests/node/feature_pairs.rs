@@ -1,6 +1,7 @@
 //! Features that each work alone, but where one broke an assumption of the other.
 
 mod isolation;
+mod page_cache;
 mod quorum;
 mod replication;
 mod rollbacks;
