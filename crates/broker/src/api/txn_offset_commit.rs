@@ -123,15 +123,21 @@ async fn verify_partition(
     producer: TransactionProducer,
 ) -> Result<Admission, ErrorCode> {
     let adds_partitions = IMPLICIT_ADD_VERSION <= version;
-    if !adds_partitions && !node.config.load().transactions.verification {
-        return Ok(Admission::Free);
-    }
     let hosted = replicas.partitions.find(None, OFFSETS_TOPIC);
     let partition =
         hosted.and_then(|topic| topic.partition(coordinators.groups.partition_for(group)));
     let partition = partition.ok_or(ErrorCode::NotCoordinator)?;
     let TransactionProducer { id: producer, epoch } = producer;
     let write = TransactionalWrite { producer, epoch, first: Sequence::ZERO };
+
+    // Only a verified write aborts a hanging transaction.
+    if !adds_partitions
+        && !node.config.load().transactions.verification
+        && partition.with_log_unless_hung(|log| log.has_transaction_before(write)) == Some(false)
+    {
+        return Ok(Admission::Free);
+    }
+
     let checked =
         partition.start_transaction_verification(write, adds_partitions, node.clock.wall());
     let Some(guard) = checked.map_err(|rejection| to_coordinator_error(rejection.code))? else {

@@ -303,6 +303,11 @@ impl<S: Storage> PartitionLog<S> {
         self.producers.start_verification(write, bumps_epochs, now)
     }
 
+    /// Whether the producer has an open transaction of an earlier epoch, which `write` must not continue.
+    pub fn has_transaction_before(&self, write: TransactionalWrite) -> bool {
+        self.producers.has_transaction_before(write)
+    }
+
     /// The marker that aborts an open transaction of the producer's earlier epoch, if there is one. Call it only after the
     /// coordinator has verified `write`. It has then ended that transaction, so an unclean election has lost its marker.
     pub fn abort_marker_before(

@@ -253,6 +253,13 @@ impl ProducerStateManager {
         Err(AppendError::NoTransaction(producer_id))
     }
 
+    /// See [`PartitionLog::has_transaction_before`](crate::PartitionLog::has_transaction_before).
+    pub(crate) fn has_transaction_before(&self, write: TransactionalWrite) -> bool {
+        self.entries.get(&write.producer).is_some_and(|entry| {
+            entry.transaction_start.is_some() && entry.epoch < Some(write.epoch)
+        })
+    }
+
     /// See [`PartitionLog::abort_marker_before`](crate::PartitionLog::abort_marker_before).
     pub(crate) fn abort_marker_before(
         &self,

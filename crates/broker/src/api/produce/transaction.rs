@@ -50,7 +50,18 @@ pub(super) fn begin_verification(
     id: &str,
     mut appends: InlineVec<PendingAppend>,
 ) -> Result<InlineVec<PendingAppend>, Box<PendingVerification>> {
-    if version < IMPLICIT_ADD_VERSION && !node.config.load().transactions.verification {
+    // Only a verified write aborts a hanging transaction, and the producer's later requests must not overtake it.
+    let follows_hanging_transaction = |append: &PendingAppend| {
+        transactional_write(append).is_some_and(|write| {
+            coordinators.verifier.queues.is_busy(write.producer)
+                || append.partition.with_log_unless_hung(|log| log.has_transaction_before(write))
+                    == Some(true)
+        })
+    };
+    if version < IMPLICIT_ADD_VERSION
+        && !node.config.load().transactions.verification
+        && !appends.iter().any(follows_hanging_transaction)
+    {
         appends.iter_mut().for_each(|append| append.batch.admission = Admission::Free);
         return Ok(appends);
     }

@@ -313,9 +313,25 @@ fn idle_share_group_goes_back_to_the_first_of_two_rollbacks() -> Result<()> {
     Ok(())
 }
 
+/// Transaction version 2 verifies writes all the same.
+fn start_without_verification(transaction_version: u8) -> Result<(Node, Vec<Node>)> {
+    let (controller, brokers) =
+        start_cluster(2, &options("transaction.partition.verification.enable=false"))?;
+    if transaction_version == 1 {
+        let downgrade = "downgrade --feature transaction.version=1";
+        run_kafka_tool("kafka-features.sh", brokers[0].bootstrap(), downgrade)?;
+    }
+
+    Ok((controller, brokers))
+}
+
 #[test]
 fn aborted_offset_whose_marker_is_lost_is_not_committed_with_the_next_transaction() -> Result<()> {
-    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    [1, 2].into_iter().try_for_each(lose_marker_of_aborted_offset)
+}
+
+fn lose_marker_of_aborted_offset(transaction_version: u8) -> Result<()> {
+    let (_controller, mut brokers) = start_without_verification(transaction_version)?;
     let [group_coordinator, other] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(other.bootstrap(), "__consumer_offsets", "11", "")?;
     for topic in ["__transaction_state", "t", "aborted", "committed"] {
@@ -366,7 +382,11 @@ fn aborted_offset_whose_marker_is_lost_is_not_committed_with_the_next_transactio
 
 #[test]
 fn aborted_record_whose_marker_is_lost_is_not_committed_with_the_next_transaction() -> Result<()> {
-    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    [1, 2].into_iter().try_for_each(lose_marker_of_aborted_record)
+}
+
+fn lose_marker_of_aborted_record(transaction_version: u8) -> Result<()> {
+    let (_controller, mut brokers) = start_without_verification(transaction_version)?;
     let [leader, coordinator] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
     create_assigned_topic(leader.bootstrap(), "__transaction_state", "12", "")?;
