@@ -2,6 +2,7 @@
 //! state between the two, and broker kills.
 
 mod members;
+mod rollback;
 mod stuck_records;
 
 use std::process::Command;

@@ -17,7 +17,7 @@ use ottla_share::{
     DeliveryState, PersistedState, SharePartition, SharePartitionConfig, StateEpoch, StateRequest,
     Update,
 };
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -207,7 +207,7 @@ impl SharePartitionTask {
 
         let read = StateRequest::Read(Some(handle.epoch));
         let stored = self.call_coordinator(read.clone()).await?;
-        if self.rewind(&stored, log_end).await? {
+        if self.rewind(&stored, handle.epoch, log_end).await? {
             return self.call_coordinator(read).await;
         }
 
@@ -217,20 +217,34 @@ impl SharePartitionTask {
     /// Rewinds the state to the first offset that an unclean election has reused since the state was last read.
     async fn rewind_after_rollbacks(&self) -> Result<(), Rejection> {
         let rollbacks = self.handle.partition.rollbacks(&self.handle.key.group)?;
-        if rollbacks.is_empty() {
-            return Ok(());
+
+        // A read from before an election is fenced if the state was read since. The leader epoch in a summary would not
+        // show that, because Kafka resets it when the state is initialized.
+        for (index, (elected_in, reused_from)) in rollbacks.iter().enumerate() {
+            let Some(before) = elected_in.0.checked_sub(1).map(LeaderEpoch) else { continue };
+            let stored = match self.try_coordinator(StateRequest::Read(Some(before))).await? {
+                Ok(stored) => stored,
+                Err(rejection) if rejection.code == ErrorCode::FencedLeaderEpoch => continue,
+                Err(rejection) => return Err(member_rejection(&rejection)),
+            };
+
+            let later = rollbacks.iter().skip(index).map(|(_, offset)| *offset);
+            return self
+                .rewind(&stored, before, later.fold(*reused_from, Offset::min))
+                .await
+                .map(drop);
         }
 
-        let stored_epoch = self.call_coordinator(StateRequest::Summarize).await?.leader_epoch;
-        let later = rollbacks.into_iter().filter(|(epoch, _)| stored_epoch < *epoch);
-        let Some(reused_from) = later.map(|(_, offset)| offset).min() else { return Ok(()) };
-
-        let stored = self.call_coordinator(StateRequest::Read(Some(stored_epoch))).await?;
-        self.rewind(&stored, reused_from).await.map(drop)
+        Ok(())
     }
 
-    /// Returns whether `stored` has reached beyond `valid_to`, and was rewound.
-    async fn rewind(&self, stored: &PersistedState, valid_to: Offset) -> Result<bool, Rejection> {
+    /// Returns whether `stored`, which was read in leader epoch `read_in`, has reached beyond `valid_to` and was rewound.
+    async fn rewind(
+        &self,
+        stored: &PersistedState,
+        read_in: LeaderEpoch,
+        valid_to: Offset,
+    ) -> Result<bool, Rejection> {
         let handle = &self.handle;
         let Some(start) = stored.records.start else { return Ok(false) };
         let end = stored.records.batches.iter().map(|it| it.offsets.end).fold(start, Offset::max);
@@ -240,10 +254,18 @@ impl SharePartitionTask {
 
         let start = start.min(valid_to);
         tracing::warn!(key = %handle.key, %end, %start, "the log has lost records that the share group has received; rewinding the group");
-        self.call_coordinator(StateRequest::Initialize(Some(stored.state_epoch), Some(start)))
-            .await?;
-        handle.partition.record_rewind(&handle.key.group)?;
+        let initialize = |start| StateRequest::Initialize(Some(stored.state_epoch), Some(start));
+        self.call_coordinator(initialize(start)).await?;
 
+        // Newer releases of Kafka take a request with the current epoch and start offset for a retry, and ignore it.
+        let rewound = self.call_coordinator(StateRequest::Read(Some(read_in))).await?;
+        if !rewound.records.batches.is_empty() {
+            let neighbor = Offset(start.0.checked_sub(1).unwrap_or(1));
+            self.call_coordinator(initialize(neighbor)).await?;
+            self.call_coordinator(initialize(start)).await?;
+        }
+
+        handle.partition.record_rewind(&handle.key.group)?;
         Ok(true)
     }
 
@@ -283,14 +305,22 @@ impl SharePartitionTask {
 
     /// Calls the share coordinator, retrying until it succeeds or returns a non-retriable error.
     async fn call_coordinator(&self, operation: StateRequest) -> Result<PersistedState, Rejection> {
+        self.try_coordinator(operation).await?.map_err(|rejection| member_rejection(&rejection))
+    }
+
+    /// The inner error is the coordinator's. The outer one says that the share-partition was unloaded.
+    async fn try_coordinator(
+        &self,
+        operation: StateRequest,
+    ) -> Result<Result<PersistedState, Rejection>, Rejection> {
         let (key, mut backoff) = (&self.handle.key, MIN_BACKOFF);
         loop {
             match self.manager.store.call(key, operation.clone()).await {
-                Ok(stored) => return Ok(stored),
+                Ok(stored) => return Ok(Ok(stored)),
                 Err(rejection) if is_retriable(&rejection) => self.back_off(backoff).await?,
                 Err(rejection) => {
                     tracing::debug!(%key, code = %rejection.code, "the share coordinator rejected the request");
-                    return Err(member_rejection(&rejection));
+                    return Ok(Err(rejection));
                 }
             }
             backoff = MAX_BACKOFF.min(backoff * 2);

@@ -210,7 +210,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "conformance group_migration",
             "conformance share_groups",
         ],
-        peers: &["go", "java", "python"],
+        peers: &["go", "java", "kafka-4.4", "python"],
         paths: &["crates/coordinator", "crates/group/", "crates/share/", "crates/txn/"],
         seconds: 350,
         kind: SuiteKind::Plain,
