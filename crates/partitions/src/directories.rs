@@ -192,6 +192,14 @@ impl<S: Storage> LogDirectories<S> {
             let dir = DataDir::new(dir_index, found, &setup);
             opened.push(dir.inspect_err(|_| opened.iter().for_each(|dir| dir.handle.close()))?);
         }
+
+        let last_run = opened.iter().filter_map(|dir| dir.previous_epoch).max();
+        for dir in &opened {
+            if dir.previous_epoch.is_some() && dir.previous_epoch < last_run {
+                dir.mark_as_restored();
+            }
+        }
+
         let io_threads = IoThreads::default();
         io_threads.set(ThreadConfig::read(node.layers.load().texts()).io_threads);
         for dir in &opened {
@@ -430,10 +438,6 @@ impl<S: Storage> LogDirectories<S> {
             let done = checked && dir.checkpoints.lock().last_writes_succeeded();
             failed.extend((checked && !done).then_some(dir_index));
             let Some(log) = dir.if_online().filter(|_| done) else { continue };
-
-            // The current epoch would hide a restore that no election has taken into account yet.
-            let is_suspect = self.is_from_earlier_run(dir) && self.has_incomplete_replicas();
-            let epoch = if is_suspect { dir.previous_epoch } else { epoch };
 
             if let Err(error) = self.store_sizes(dir_index, log, epoch) {
                 tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");

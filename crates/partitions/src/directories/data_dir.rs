@@ -30,6 +30,9 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// File that stores the operating system's boot id from when a broker last used the directory.
 const BOOT_FILE: &str = "ottla-boot-id";
 
+/// An empty file in a directory that may have been restored from a backup, until elections have taken that into account.
+const RESTORED_FILE: &str = "ottla-restored";
+
 /// A locked log directory. Its clean-shutdown marker has been read and removed from disk.
 #[derive(Debug)]
 pub struct OpenedDirectory<S: Storage = FsStorage> {
@@ -71,6 +74,8 @@ pub(super) struct DataDir<S: Storage> {
     pub(super) has_unclosed_log: AtomicBool,
     /// Broker epoch in the clean-shutdown marker, if there was one.
     pub(super) previous_epoch: Option<BrokerEpoch>,
+    /// Whether the directory has [`RESTORED_FILE`].
+    is_restored: AtomicBool,
     pub(super) unclaimed: Mutex<UnclaimedLogs>,
     /// The `-stray` directories of partitions, which only the operator removes.
     pub(super) strays: Mutex<BTreeSet<PathBuf>>,
@@ -158,7 +163,12 @@ impl<S: Storage> DataDir<S> {
             .as_ref()
             .and_then(|log| log.storage().read_small(&log.path().join(BOOT_FILE)).ok()?);
         let boot_id = setup.boot_id.filter(|id| stored.as_deref() != Some(id)).map(<[u8]>::to_vec);
+        let is_restored = log.as_ref().is_some_and(|log| {
+            !matches!(log.storage().read_small(&log.path().join(RESTORED_FILE)), Ok(None))
+        });
+
         let dir = Self {
+            is_restored: AtomicBool::new(is_restored),
             cordoned: AtomicBool::new(setup.cordoned.contains(&path)),
             path,
             id: log.as_ref().and_then(|log| log.meta()?.directory_id),
@@ -188,6 +198,31 @@ impl<S: Storage> DataDir<S> {
         let store = || log.storage().replace_small(&log.path().join(BOOT_FILE), id);
         match log.reserve().retry(Priority::Housekeeping, store) {
             Ok(()) => *pending = None,
+            Err(error) => self.handle.report_error(&error),
+        }
+    }
+
+    /// Whether the logs may be from a backup, although they agree with their checkpoints.
+    pub(super) fn is_restored(&self) -> bool {
+        self.is_restored.load(Ordering::Acquire)
+    }
+
+    /// The evidence is in the clean-shutdown markers, which the next startup does not find again.
+    pub(super) fn mark_as_restored(&self) {
+        self.is_restored.store(true, Ordering::Release);
+
+        let Some(log) = self.if_online() else { return };
+        let store = || log.storage().replace_small(&log.path().join(RESTORED_FILE), &[]);
+        if let Err(error) = log.reserve().retry(Priority::Housekeeping, store) {
+            self.handle.report_error(&error);
+        }
+    }
+
+    pub(super) fn clear_restored_mark(&self) {
+        let Some(log) = self.if_online() else { return };
+
+        match if_exists(log.storage().remove_file(&log.path().join(RESTORED_FILE))) {
+            Ok(_) => self.is_restored.store(false, Ordering::Release),
             Err(error) => self.handle.report_error(&error),
         }
     }

@@ -66,10 +66,10 @@ impl<S: Storage> LogDirectories<S> {
             tracing::error!(partition = %request.name, %checkpointed, "the replica's log is missing; creating an empty log");
         }
 
-        // A restored directory agrees with its own checkpoints.
-        let may_be_restored = was_trusted
+        // The registration has already removed this broker from the ISR and the ELR, but the controller remembers it.
+        let may_be_restored = (was_trusted || state.leader.is_none())
             && state.replicas.len() > 1
-            && dir.is_some_and(|dir| self.is_from_earlier_run(dir));
+            && dir.is_some_and(DataDir::is_restored);
 
         if is_short || request.accepts_loss || log.is_none() && replaced || may_be_restored {
             self.incomplete.lock().insert(request.id, LogCondition::Incomplete);
@@ -77,12 +77,6 @@ impl<S: Storage> LogDirectories<S> {
             self.incomplete.lock().insert(request.id, LogCondition::Uncertain);
         }
         false
-    }
-
-    /// Whether another directory was closed by a later run of this broker.
-    pub(super) fn is_from_earlier_run(&self, dir: &DataDir<S>) -> bool {
-        dir.previous_epoch.is_some()
-            && self.dirs.iter().any(|it| it.previous_epoch > dir.previous_epoch)
     }
 
     /// The offset that a partition's log had reached, according to the previous run's checkpoints.

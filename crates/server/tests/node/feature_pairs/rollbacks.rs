@@ -222,11 +222,58 @@ fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down()
 
     restored.stop()?;
     restored.restart()?;
-    ottla(&restored, "produce other-disk", "elected again\n")?;
+    ottla(&restored, "produce other-disk", "after a clean restart\n")?;
+
+    restored.kill9()?;
+    restored.restart()?;
+    ottla(&restored, "produce other-disk", "after a crash\n")?;
     first.restart()?;
 
     ensure!(consume(first, "t")? == "a\nb\n");
-    Ok(())
+    wait_until("the marker's removal", TIMEOUT, || !disk.join("ottla-restored").exists())
+}
+
+#[test]
+fn eligible_follower_with_one_restored_disk_waits_for_the_failed_disk_of_its_leader() -> Result<()>
+{
+    let (controller, _) = start_cluster(0, &options(""))?;
+    let disks = TempDir::new("disks")?;
+    let disk = |name: &str| disks.path().join(name);
+    let start = |id| {
+        let dirs = ["a", "b"].map(|name| disk(&format!("{id}{name}")).display().to_string());
+        let options = options("").with_property("log.dirs", &dirs.join(","));
+        let mut broker = formatted_broker(id, std::slice::from_ref(&controller), options)?;
+        broker.restart().map(|_| broker)
+    };
+    let mut leader = start(11)?;
+    let mut follower = start(12)?;
+    for topic in ["first-disk", "t"] {
+        create_assigned_topic(leader.bootstrap(), topic, "11:12", "min.insync.replicas=2")?;
+        ottla(&leader, &format!("produce {topic}"), "a\n")?;
+    }
+    ensure!(disk("11b/t-0").exists() && disk("12b/t-0").exists());
+
+    follower.stop()?;
+    copy_directory(&disk("12b"), &disk("backup"))?;
+    follower.restart()?;
+    ottla(&leader, "produce t", "b\n")?;
+    follower.stop()?;
+    leader.stop()?;
+
+    std::fs::rename(disk("11b"), disk("failed"))?;
+    std::fs::write(disk("11b"), "")?;
+    leader.restart()?;
+    std::fs::remove_dir_all(disk("12b"))?;
+    std::fs::rename(disk("backup"), disk("12b"))?;
+    follower.restart()?;
+    ottla(&leader, "produce first-disk", "elected\n")?;
+
+    leader.stop()?;
+    std::fs::remove_file(disk("11b"))?;
+    std::fs::rename(disk("failed"), disk("11b"))?;
+    leader.restart()?;
+
+    wait_until("both records", TIMEOUT, || consume(&leader, "t").is_ok_and(|it| it == "a\nb\n"))
 }
 
 #[test]
