@@ -12,7 +12,7 @@ use ottla_types::{ErrorCode, NodeId, PartitionIndex};
 use super::op::ControllerOperation;
 use super::partition_change::{Election, LeaderFilter, PartitionChangeBuilder};
 use super::request::{AlterReassignments, ApiError, Outcome, Reassignment, Response};
-use crate::image::{PartitionState, TopicImage};
+use crate::image::{LeaderRecovery, PartitionState, TopicImage};
 
 impl ControllerOperation<'_> {
     pub(super) fn alter_reassignments(
@@ -53,6 +53,9 @@ impl ControllerOperation<'_> {
         let Some((index, state)) = found else {
             return Err(unknown(format!("Unable to find partition {name}:{partition}.")));
         };
+
+        let key = (topic.id, index);
+        let mut election_delay = None;
         let change = match target {
             Some(target) => {
                 let target = self.check_assignment(target, None, &state.replicas)?;
@@ -61,11 +64,27 @@ impl ControllerOperation<'_> {
                 }
                 reassign_to(PartitionChangeBuilder::new(state, topic.id, index), state, target)
             }
-            None => self.revert_reassignment(&topic, index, state)?,
+            None => {
+                let mut change = self.revert_reassignment(&topic, index, state)?;
+                if self.unclean_election_enabled(&topic.name) {
+                    election_delay = self.unclean_election_delay(key, state, state.leader);
+                    if election_delay.is_none() {
+                        change.election = Election::Unclean;
+                    }
+                }
+                change
+            }
         };
+
         if let Some(record) = change.build(self, LeaderFilter::default()) {
             self.push(record);
         }
+        if let Some(until) = election_delay
+            && self.image.indexes().leaderless().contains(&key)
+        {
+            self.hints.defer(key, until);
+        }
+
         Ok(())
     }
 
@@ -84,26 +103,30 @@ impl ControllerOperation<'_> {
         let replicas = original_replicas(state);
         let mut isr = state.isr.clone();
         isr.retain(|node| !state.adding.contains(node));
-        let unclean = self.unclean_election_enabled(&topic.name);
+
+        let mut change = PartitionChangeBuilder::new(state, topic.id, partition);
         if isr.is_empty() {
             // Only the adding replicas are in sync, so reverting loses any records that the original replicas lack.
             let first = replicas.first().ok_or_else(|| {
                 let text = "Invalid replica assignment: addingReplicas contains all replicas.";
                 invalid(text.to_owned())
             })?;
-            if !unclean {
+            if !self.unclean_election_enabled(&topic.name) {
                 return Err(invalid(format!(
                     "Unable to revert partition assignment for {}:{partition} because it would \
                      require an unclean leader election.",
                     topic.name
                 )));
             }
-            isr.push(*first);
+
+            // Without ELR, the ISR cannot stay empty until the logs have been compared.
+            if !self.image.elr_enabled() {
+                let active = replicas.iter().find(|node| self.image.is_active(**node));
+                isr.push(*active.unwrap_or(first));
+                change.recovery = LeaderRecovery::Recovering;
+            }
         }
-        let mut change = PartitionChangeBuilder::new(state, topic.id, partition);
-        if unclean {
-            change.election = Election::Unclean;
-        }
+
         (change.isr, change.replicas) = (isr, replicas);
         change.removing.clear();
         change.adding.clear();

@@ -162,6 +162,38 @@ fn single_replica_accepts_writes_while_it_moves() -> Result<()> {
 }
 
 #[test]
+fn cancelled_move_elects_the_original_replica_with_the_longest_log() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(4, &options(""))?;
+    let [short, long, added, blocked] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(short.bootstrap(), "t", "11:12", "")?;
+
+    // A file in its place keeps the last replica from being created.
+    std::fs::write(blocked.data_dir().join("t-0"), "")?;
+    ottla(short, "partition move t --to 13,14 --no-wait", "")?;
+    wait_for_state(blocked, "Isr: 11,12,13")?;
+
+    short.stop()?;
+    ottla(blocked, "produce t", "a\n")?;
+    long.stop()?;
+    added.stop()?;
+    short.restart()?;
+    long.restart()?;
+
+    // The cancellation comes before the heartbeat that would start an unclean election.
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let admin = Admin::new(Client::new(ClientOptions::new(vec![long.bootstrap().parse()?])));
+        ottla(long, "config alter topic t -s unclean.leader.election.enable=true", "")?;
+        let cancel = (TopicPartition::new("t", PartitionIndex(0)), None);
+        admin.alter_reassignments(&[cancel], true).await?;
+        anyhow::Ok(())
+    })?;
+
+    wait_for_state(long, "Replicas: 11,12\t")?;
+    ensure!(consume(long, "t")? == "a\n");
+    Ok(())
+}
+
+#[test]
 fn disconnected_leader_acknowledges_only_replicated_records() -> Result<()> {
     let (mut controller, mut brokers) =
         start_cluster(2, &options("broker.session.timeout.ms=600000"))?;
