@@ -14,6 +14,11 @@ use crate::record::Record;
 const PARTITION_EPOCH_GAP: i32 = 1_000_000;
 /// What a recovery adds to the quorum's epoch; must match `SnapshotId::after_recovery` in `ottla_quorum`.
 const QUORUM_EPOCH_GAP: u32 = 10_000_000;
+/// The unit of what a recovery adds to the metadata offset, and how many multiples it chooses from; as in `ottla_quorum`.
+const OFFSET_GAP: u64 = 10_000_000_000;
+const BRANCHES: u64 = 4096;
+/// The leader epochs that one recovery can use before it reaches those of the next branch.
+const EPOCHS_PER_BRANCH: u32 = 1800;
 /// Ten million producer id blocks.
 const PRODUCER_ID_GAP: i64 = 10_000_000_000;
 
@@ -40,13 +45,16 @@ impl ClusterImage {
         election: RecoveryElection,
     ) -> Result<Self, ApplyError> {
         let image = self.stable();
+        let first_epoch = LeaderEpoch(first_partition_epoch(end, epoch)).to_wire();
+
         let mut loader = SnapshotLoader::new(end, epoch);
         for record in image.snapshot() {
             let mut message = record.message().clone();
             match &mut message {
                 MetadataRecord::RegisterBroker(broker) => broker.fenced = true,
                 MetadataRecord::Partition(partition) => {
-                    reset_partition(partition, election, image.elr_enabled())?
+                    reset_partition(partition, election, image.elr_enabled())?;
+                    partition.leader_epoch = partition.leader_epoch.max(first_epoch);
                 }
                 _ => {}
             }
@@ -57,6 +65,9 @@ impl ClusterImage {
             .map_or(0, ProducerId::to_wire)
             .checked_add(PRODUCER_ID_GAP)
             .ok_or(ApplyError::BadField { record: "ProducerIds", field: "NextProducerId" })?;
+
+        // Each branch has its own range of offsets, which serves for its producer ids too.
+        let next_producer_id = next_producer_id.max(Offset(end.0 - end.0 % OFFSET_GAP).to_wire());
         loader.add(&Record::new(ProducerIdsRecord {
             broker_id: -1,
             broker_epoch: -1,
@@ -70,8 +81,20 @@ impl ClusterImage {
     /// The lost metadata may have had the same partition. A replica that still has its log finds the divergence only if
     /// the new records have a higher epoch.
     pub(crate) fn initial_partition_epoch(&self) -> u32 {
-        self.epoch().0 / QUORUM_EPOCH_GAP * PARTITION_EPOCH_GAP.unsigned_abs()
+        first_partition_epoch(self.end(), self.epoch())
     }
+}
+
+/// Differs between two recoveries of the same quorum, whose leaders write different records at the same offsets. The
+/// next recovery is above both.
+fn first_partition_epoch(end: Offset, quorum_epoch: LeaderEpoch) -> u32 {
+    let recoveries = quorum_epoch.0 / QUORUM_EPOCH_GAP;
+    if recoveries == 0 {
+        return 0;
+    }
+
+    let branch = u32::try_from(end.0 / OFFSET_GAP % BRANCHES).expect("it is below 4,096");
+    recoveries * QUORUM_EPOCH_GAP + branch * EPOCHS_PER_BRANCH
 }
 
 fn reset_partition(
@@ -169,12 +192,35 @@ mod tests {
         for (quorum_epoch, expected) in [
             (1, 0),
             (9_999_999, 0),
-            (10_000_001, 1_000_000),
-            (20_000_007, 2_000_000),
-            (i32::MAX.unsigned_abs(), 214_000_000),
+            (10_000_001, 10_000_000),
+            (20_000_007, 20_000_000),
+            (i32::MAX.unsigned_abs(), 2_140_000_000),
         ] {
             let image = SnapshotLoader::new(Offset(1), LeaderEpoch(quorum_epoch)).finish();
             assert_eq!(image.initial_partition_epoch(), expected);
+        }
+    }
+
+    #[test]
+    fn two_recoveries_share_no_epoch_or_producer_id_and_the_next_is_above_both() {
+        let election = RecoveryElection::LongestLog;
+        let lost = recover(&[1], 4, 1, election).unwrap();
+        let ids = |recoveries: u32, branch| {
+            let end = Offset((u64::from(recoveries) * BRANCHES + branch) * OFFSET_GAP + 70);
+            let epoch = LeaderEpoch(recoveries * QUORUM_EPOCH_GAP + 3);
+            let image = lost.for_recovered_quorum(end, epoch, election).unwrap();
+            let state = image.topic("orders").unwrap().partitions.values().next().unwrap();
+
+            [
+                i64::from(state.leader_epoch.0),
+                image.initial_partition_epoch().into(),
+                image.next_producer_id().unwrap().to_wire(),
+            ]
+        };
+
+        let ascending = [ids(1, 0), ids(1, 1), ids(1, 4095), ids(2, 0), ids(214, 4095)];
+        for pair in ascending.windows(2) {
+            assert!(pair[0].iter().zip(pair[1]).all(|(low, high)| low + 1000 < high), "{pair:?}");
         }
     }
 

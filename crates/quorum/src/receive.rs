@@ -200,6 +200,14 @@ impl Quorum {
         if offered.voters.is_empty() || offered.term == 0 || offered.term > message.term {
             return Err(PeerError::Field("snapshot"));
         }
+
+        let local = SnapshotId { end: self.high_watermark(), epoch: self.epoch() };
+        if local.before_recovery().is_some() && local.is_on_other_branch(id) {
+            return Err(PeerError::Contradiction(format!(
+                "snapshot {id} is from another recovery of the quorum"
+            )));
+        }
+
         let log = &self.raw.raft.raft_log;
         if offered.index == log.committed && !log.match_term(offered.index, offered.term) {
             let text = format!(

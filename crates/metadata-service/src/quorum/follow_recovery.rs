@@ -8,8 +8,8 @@ use ottla_types::Offset;
 use super::{ObserverArgs, exit_on_error};
 
 impl ObserverArgs {
-    /// Checks that the leader does not come from another recovery than the local metadata. The two have assigned the same
-    /// leader epochs and producer ids. An error is the reason why the node must stop.
+    /// Checks that the leader does not come from another recovery than the local metadata. Their logs have the same
+    /// epochs. An error is the reason why the node must stop.
     pub(super) fn check_same_recovery(
         &self,
         response: &MetadataFetchResponse,

@@ -19,7 +19,7 @@ use ottla_protocol::{
     update_raft_voter_request,
 };
 use ottla_quorum::{
-    KRaftVersion, MetadataFetchPosition, PeerHello, ReplicaKey, Voter, VoterSet,
+    KRaftVersion, MetadataFetchPosition, PeerHello, ReplicaKey, SnapshotId, Voter, VoterSet,
     is_recovery_between,
 };
 use ottla_sys::essential;
@@ -96,6 +96,7 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         leaderless_checks: 0,
         update_accepted_in_epoch: None,
         failed_updates: 0,
+        checked_leader: None,
     };
     tokio::spawn(essential::task("quorum membership", async move {
         tokio::join!(
@@ -176,6 +177,8 @@ struct MembershipTask {
     update_accepted_in_epoch: Option<LeaderEpoch>,
     /// Consecutive attempts to update this voter's entry that failed or were skipped.
     failed_updates: usize,
+    /// The last leader whose log was compared with this node's.
+    checked_leader: Option<(NodeId, LeaderEpoch)>,
 }
 
 impl MembershipTask {
@@ -200,10 +203,44 @@ impl MembershipTask {
                 continue;
             };
             self.leaderless_checks = 0;
+
+            if leader != self.local_voter.key.node
+                && self.is_from_other_recovery(leader, &status).await
+            {
+                return self.args.node.report_fatal(
+                    "the metadata quorum was recovered twice, and this controller has followed the other recovery; stop \
+                     the current leader, or run `ottla quorum recover` on it once more and then `ottla quorum rejoin` here".to_owned(),
+                );
+            }
+
             if leader != self.local_voter.key.node && !self.reconcile_voter_entry(&status).await {
                 tokio::time::sleep(fetch_timeout).await;
             }
         }
+    }
+
+    /// Two recoveries of one quorum have the same Raft terms and indexes, so only the leader's offsets tell them apart.
+    async fn is_from_other_recovery(&mut self, leader: NodeId, status: &QuorumStatus) -> bool {
+        let epoch = status.epoch;
+        let local = SnapshotId { end: status.high_watermark, epoch };
+        if local.before_recovery().is_none()
+            || status.is_mixed
+            || self.checked_leader == Some((leader, epoch))
+        {
+            return false;
+        }
+
+        let MembershipArgs { node, controllers, .. } = &self.args;
+        let Some(address) = controllers.remote_address(node, leader) else { return false };
+        let position = MetadataFetchPosition { epoch, ..MetadataFetchPosition::default() };
+        let fetched = self.fetcher.fetch(address, Some(self.local_voter.key), position).await;
+
+        // The next check repeats a failed request.
+        let Some(end) = fetched.ok().and_then(|it| it.response.high_watermark) else {
+            return false;
+        };
+        self.checked_leader = Some((leader, epoch));
+        local.is_on_other_branch(SnapshotId { end, epoch })
     }
 
     /// Queries one controller for the leader and sends that leader a hello message.

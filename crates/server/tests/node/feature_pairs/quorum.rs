@@ -7,6 +7,7 @@ use ottla_testkit::{
 
 use super::{
     TIMEOUT, copy_directory, options, ottla, recover_quorum, start_brokers, start_cluster,
+    wait_for_log,
 };
 use crate::brokers::{start_all, start_controllers};
 use crate::support::{check_failure, http_get, properties_path, run_json, run_line, run_ok};
@@ -58,7 +59,7 @@ fn voter_that_the_majority_needs_is_not_removed() -> Result<()> {
 }
 
 #[test]
-fn broker_rejects_a_second_recovery_until_it_is_repeated() -> Result<()> {
+fn nodes_reject_a_second_recovery_until_it_is_repeated() -> Result<()> {
     let (mut controller, mut brokers) = start_cluster(1, &options(""))?;
     let broker = &mut brokers[0];
     broker.stop()?;
@@ -68,16 +69,27 @@ fn broker_rejects_a_second_recovery_until_it_is_repeated() -> Result<()> {
 
     recover_quorum(&mut controller, None)?;
     broker.restart()?;
+    let mut second = add_second_controller(&controller, broker)?;
     broker.stop()?;
-    controller.stop()?;
+    second.kill9()?;
+    controller.kill9()?;
 
     recover_quorum(&mut controller, Some(&copy))?;
     let error = broker.restart().err().context("the broker follows both recoveries")?;
     ensure!(format!("{error:#}").contains("was recovered twice"), "{error:#}");
+    second.restart()?;
+    wait_for_log(&mut second, "was recovered twice", 1)?;
+    ensure!(!second.process()?.wait(TIMEOUT)?.success());
 
+    second.kill9()?;
     controller.stop()?;
     recover_quorum(&mut controller, None)?;
     broker.restart()?;
+
+    let config = properties_path(&second);
+    run_ok(&["quorum", "rejoin", "--config", &config, "--yes"], "")?;
+    second.restart()?;
+    ottla(broker, &format!("quorum add {config}"), "")?;
     ottla(broker, "topic create t", "").map(drop)
 }
 
@@ -124,26 +136,21 @@ fn controller_joins_from_a_snapshot_of_the_static_quorum() -> Result<()> {
     wait_until("a snapshot", TIMEOUT, has_snapshot)?;
     ottla(&brokers[0], "cluster features --upgrade kraft.version=1", "")?;
 
+    add_second_controller(&controller, &brokers[0]).map(drop)
+}
+
+fn add_second_controller(first: &Node, broker: &Node) -> Result<Node> {
     let joining = options("process.roles=controller node.id=2 controller.quorum.voters=")
-        .with_property("controller.quorum.bootstrap.servers", controller.controller_address());
+        .with_property("controller.quorum.bootstrap.servers", first.controller_address());
     let mut new = Node::prepare(joining)?;
+
     let config = properties_path(&new);
-    let cluster_id = ottla(&brokers[0], "cluster id", "")?;
-    run_ok(
-        &[
-            "storage",
-            "format",
-            "--no-initial-controllers",
-            "--cluster-id",
-            cluster_id.trim(),
-            "-c",
-            &config,
-        ],
-        "",
-    )?;
+    let id = ottla(broker, "cluster id", "")?;
+    run_ok(&["storage", "format", "--no-initial-controllers", "-t", id.trim(), "-c", &config], "")?;
     new.start_as(NodeKind::Ottla)?;
 
-    ottla(&brokers[0], &format!("quorum add {config}"), "").map(drop)
+    ottla(broker, &format!("quorum add {config}"), "")?;
+    Ok(new)
 }
 
 #[test]
