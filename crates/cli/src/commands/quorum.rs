@@ -1,13 +1,14 @@
 //! `ottla quorum`: the voters and observers of the metadata quorum, and their replication progress.
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use ottla_cli_support::ControllerFile;
 use ottla_client::{Admin, ClientError, HostPort, QuorumReplica};
 use ottla_node_context::QuorumConflict;
 use ottla_protocol::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
-use ottla_types::{ErrorCode, NodeId, Uuid};
+use ottla_types::{ErrorCode, NodeId, Timestamp, Uuid};
 use serde::Serialize;
 
 use crate::args::{ConnectionArgs, StorageInfoArgs};
@@ -261,7 +262,7 @@ async fn remove(
             .with_hint("Run `ottla quorum describe` to list the voters."));
     };
     if voter.is_some() {
-        check_majority_without(&quorum.voters, NodeId(args.id))?;
+        confirm_majority_without(&admin, &quorum.voters, NodeId(args.id)).await?;
     }
 
     if !args.dry_run {
@@ -288,16 +289,37 @@ async fn remove(
     Ok(Exit::Ok)
 }
 
-/// Fails unless most of the other voters are running. Kafka's controllers do not check that.
-fn check_majority_without(voters: &[QuorumReplica], removed: NodeId) -> Result<(), Failure> {
-    const DOWN_AFTER_MS: i64 = 5000;
+/// Waits until most of the other voters have responded to the leader since `before`. Kafka's controllers do not check that.
+async fn confirm_majority_without(
+    admin: &Admin,
+    before: &[QuorumReplica],
+    removed: NodeId,
+) -> Result<(), Failure> {
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    const ROUNDING_MS: i64 = 10;
 
     // The leader reports the current time for itself.
-    let now = voters.iter().filter_map(|it| it.last_fetch).max().unwrap_or_default();
-    let is_down = |it: &&QuorumReplica| {
-        it.last_fetch.is_none_or(|last| DOWN_AFTER_MS < now.0.saturating_sub(last.0))
-    };
+    let now = before.iter().filter_map(|it| it.last_fetch).max().unwrap_or_default();
+    let since = Timestamp(now.0.saturating_add(ROUNDING_MS));
+    let started = Instant::now();
 
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let voters = admin.describe_quorum().await?.voters;
+        let checked = check_majority_without(&voters, removed, since);
+        if checked.is_ok() || started.elapsed() >= TIMEOUT {
+            return checked;
+        }
+    }
+}
+
+fn check_majority_without(
+    voters: &[QuorumReplica],
+    removed: NodeId,
+    since: Timestamp,
+) -> Result<(), Failure> {
+    let is_down = |voter: &&QuorumReplica| voter.last_fetch < Some(since);
     let remaining = voters.iter().filter(|it| it.id != removed);
     let down = Vec::from_iter(remaining.clone().filter(is_down).map(|it| it.id));
     if down.is_empty() || 2 * down.len() < remaining.count() {

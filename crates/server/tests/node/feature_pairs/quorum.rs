@@ -10,7 +10,9 @@ use super::{
     wait_for_log,
 };
 use crate::brokers::{start_all, start_controllers};
-use crate::support::{check_failure, http_get, properties_path, run_json, run_line, run_ok};
+use crate::support::{
+    check_failure, http_get, properties_path, run_json, run_kafka_tool, run_line, run_ok,
+};
 
 /// The index of the active controller, as this broker finds it.
 fn find_leader(broker: &Node) -> Option<usize> {
@@ -43,17 +45,23 @@ fn voter_that_the_majority_needs_is_not_removed() -> Result<()> {
 
     let leader = wait_for("a leader", TIMEOUT, || find_leader(broker))?;
     let down = (leader + 1) % 3;
+    let described = run_json(&["-b", broker.bootstrap(), "quorum", "describe"])?;
+    let mut replicas = described["replicas"].as_array().into_iter().flatten();
+    let directory =
+        replicas.find(|it| it["role"] == "leader").and_then(|it| it["directory"].as_str());
+    let directory = directory.with_context(|| described.to_string())?;
     controllers[down].kill9()?;
 
-    // The voter still counts as running, so only the controller can reject this.
-    let remove = format!("quorum remove {}", leader + 1);
-    let rejected = run_line(broker.bootstrap(), &remove, "")?;
-    ensure!(rejected.stderr.contains("no majority"), "{}", rejected.stdout);
+    // The voter has responded a moment ago. Kafka's tool leaves the check to the controller, and a dry run does not.
+    let remove = format!(
+        "remove-controller --controller-id {} --controller-directory-id {directory}",
+        leader + 1
+    );
+    let rejected = run_kafka_tool("kafka-metadata-quorum.sh", broker.bootstrap(), &remove);
+    ensure!(format!("{rejected:?}").contains("no majority"), "{rejected:?}");
 
-    wait_until("the voter to count as down", TIMEOUT, || {
-        ottla(broker, &format!("{remove} --dry-run"), "").is_err()
-    })?;
-    check_failure(&remove, &run_line(broker.bootstrap(), &remove, "")?, 1, &["no majority"])?;
+    let dry_run = format!("quorum remove {} --dry-run", leader + 1);
+    check_failure(&dry_run, &run_line(broker.bootstrap(), &dry_run, "")?, 1, &["no majority"])?;
 
     ottla(broker, &format!("quorum remove {}", down + 1), "").map(drop)
 }
