@@ -102,6 +102,30 @@ impl Tracked {
         self.import.cancel();
     }
 
+    /// Without a controller, only the jobs that free the local disk continue.
+    fn may_run(&self, kind: JobKind, context: &Context) -> bool {
+        let node = &context.node;
+        if !self.is_found || node.phase() != Some(BrokerPhase::Running) {
+            return false;
+        }
+        if !node.may_be_fenced() {
+            return true;
+        }
+
+        match kind {
+            // A new leader abandons this one's copies after the upload timeout, so its uploads must end before that.
+            JobKind::Copy => {
+                let uptime = node.clock.now().since(MonoTime::ZERO);
+                let session_timeout = node.config.load().lifecycle.session_timeout;
+                let since = MonoTime::ZERO.after(uptime.saturating_sub(session_timeout));
+
+                self.replica.as_ref().and_then(|it| it.is_followed_since(since)) == Some(true)
+            }
+            JobKind::CopyCheck => true,
+            JobKind::Deletion | JobKind::Import => false,
+        }
+    }
+
     fn is_hung(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.is_hung())
     }
@@ -346,18 +370,17 @@ impl Driver {
             }
             tracked.is_found = true;
         }
-        // Other leaders abandon a fenced broker's copies after the upload timeout, so its uploads must end before that.
-        let is_fenced = !self.may_run_jobs();
-        self.tracked
-            .values_mut()
-            .filter(|it| is_fenced || !it.is_found)
-            .for_each(Tracked::cancel_jobs);
-        self.tracked.retain(|_, it| it.is_found || it.has_running_job());
-    }
 
-    fn may_run_jobs(&self) -> bool {
-        self.context.node.phase() == Some(BrokerPhase::Running)
-            && !self.context.node.may_be_fenced()
+        for tracked in self.tracked.values_mut() {
+            if !tracked.may_run(JobKind::Copy, &self.context) {
+                tracked.copy.cancel();
+            }
+            if !tracked.may_run(JobKind::Deletion, &self.context) {
+                tracked.deletion.cancel();
+                tracked.import.cancel();
+            }
+        }
+        self.tracked.retain(|_, it| it.is_found || it.has_running_job());
     }
 
     fn replan(&mut self, id: PartitionId) {
@@ -412,8 +435,8 @@ impl Driver {
     }
 
     fn start_jobs(&mut self, kind: JobKind) {
-        let (config, now, may_run) =
-            (self.context.config(), self.context.node.clock.now(), self.may_run_jobs());
+        let config = self.context.config();
+        let now = self.context.node.clock.now();
         let limit = match kind {
             JobKind::Copy => config.copies_max,
             JobKind::Deletion => config.deletions_max,
@@ -423,8 +446,7 @@ impl Driver {
         let blocked = if kind == JobKind::Copy { self.blocked_copies } else { 0 };
 
         let queue = self.queues.entry(kind).or_default();
-        while may_run
-            && let active = queue.running.saturating_sub(blocked)
+        while let active = queue.running.saturating_sub(blocked)
             && active < limit
             && let Some((.., id)) = queue.ready.pop_first()
         {
@@ -438,7 +460,7 @@ impl Driver {
             if tracked.replan(&self.context) {
                 self.replicas.directories.write_checkpoints_soon();
             }
-            if tracked.priority(kind, now).is_some() {
+            if tracked.priority(kind, now).is_some() && tracked.may_run(kind, &self.context) {
                 queue.running += u32::from(start_job(&self.runner, tracked, kind));
             }
         }

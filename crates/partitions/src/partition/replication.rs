@@ -143,7 +143,9 @@ impl<S: Storage> Partition<S> {
         true
     }
 
-    fn is_followed_since(&self, time: MonoTime) -> Option<bool> {
+    /// Whether all followers that could be elected have fetched since `time`; `None` unless this broker is the leader.
+    /// The next fetches of idle followers count too.
+    pub fn is_followed_since(&self, time: MonoTime) -> Option<bool> {
         let mut state = self.lock_for_read().ok()?;
         state.forced_follower_reads = u8::MAX;
         state.waiting.replicas.mark_changed();

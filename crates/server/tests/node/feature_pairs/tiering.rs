@@ -1,6 +1,7 @@
 //! Tiered storage with full disks, quorum recovery, restarts and elections.
 
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{Client, ClientOptions};
@@ -608,4 +609,22 @@ fn segments_are_copied_beside_a_disk_that_cannot_open_a_file() -> Result<()> {
 
     ottla(&node, "produce other", "b\n")?;
     wait_for_log(&mut node, "copied a segment", 1)
+}
+
+#[test]
+fn segments_are_copied_and_deleted_locally_without_a_controller() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let (mut controller, brokers) = start_cluster(2, &tiering_options(&store, ""))?;
+    let leader = &brokers[0];
+    create_assigned_topic(leader.bootstrap(), "t", "11:12", TIERED)?;
+    write_remote(leader, "t")?;
+
+    // Longer than `broker.session.timeout.ms`.
+    controller.kill9()?;
+    let killed = Instant::now();
+    while killed.elapsed() < Duration::from_secs(10) {
+        write_remote(leader, "t")?;
+    }
+
+    write_remote(leader, "t")
 }
