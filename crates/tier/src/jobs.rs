@@ -112,17 +112,38 @@ pub async fn delete_segments(
     store: &impl ObjectStore,
     metadata: &impl MetadataLog,
 ) -> Result<(), JobError> {
-    let events = |state| {
-        let pending = segments.iter().filter(|segment| segment.state < state);
-        pending.map(|segment| Event::update(segment, state)).collect::<Vec<_>>()
-    };
-    let started = events(SegmentState::DeleteStarted);
-    if !started.is_empty() {
-        metadata.commit(partition, &started).await.map_err(JobError::Metadata)?;
-    }
+    start_deletion(segments, partition, metadata).await?;
+
     let own = segments.iter().filter(|segment| !segment.is_imported());
     let keys = own.flat_map(|segment| layout.keys(partition, segment).all()).collect();
     store.delete(keys).await.map_err(JobError::Store)?;
-    let finished = events(SegmentState::DeleteFinished);
-    metadata.commit(partition, &finished).await.map_err(JobError::Metadata)
+
+    commit_state(segments, SegmentState::DeleteFinished, partition, metadata).await
+}
+
+/// Records that segments are no longer part of the log. Later plans repeat their deletion.
+///
+/// # Errors
+/// See [`JobError`]. The call can be retried.
+pub async fn start_deletion(
+    segments: &[RemoteSegment],
+    partition: &TopicIdPartition,
+    metadata: &impl MetadataLog,
+) -> Result<(), JobError> {
+    commit_state(segments, SegmentState::DeleteStarted, partition, metadata).await
+}
+
+async fn commit_state(
+    segments: &[RemoteSegment],
+    state: SegmentState,
+    partition: &TopicIdPartition,
+    metadata: &impl MetadataLog,
+) -> Result<(), JobError> {
+    let pending = segments.iter().filter(|segment| segment.state < state);
+    let events = Vec::from_iter(pending.map(|segment| Event::update(segment, state)));
+    if events.is_empty() {
+        return Ok(());
+    }
+
+    metadata.commit(partition, &events).await.map_err(JobError::Metadata)
 }

@@ -71,7 +71,7 @@ impl Writer {
         }
 
         // A backup in the wrong store would hide that the real one is outdated.
-        context.store_check.run(context, None).await?;
+        context.store_check.identify(context).await?;
 
         // Whatever cannot be looked up now keeps its stored value.
         let stored = match self.stored.take() {

@@ -8,7 +8,9 @@ use ottla_metrics::table;
 use ottla_partitions::Partition;
 use ottla_sys::blocking::on_blocking_thread;
 use ottla_sys::essential;
-use ottla_tier::{JobError, Plan, RemoteSegment, TopicIdPartition, copy_segment, delete_segments};
+use ottla_tier::{
+    JobError, Plan, RemoteSegment, TopicIdPartition, copy_segment, delete_segments, start_deletion,
+};
 use ottla_types::{MonoTime, Uuid};
 use tokio::sync::oneshot;
 
@@ -235,14 +237,7 @@ impl JobRunner {
             }
             let count = segments.len() as u64;
             context.mark(&table::REMOTE_DELETE_REQUESTS, &partition, count);
-            let deleted = delete_segments(
-                &segments,
-                &partition,
-                &context.layout,
-                &context.store,
-                &context.metadata,
-            )
-            .await;
+            let deleted = check_and_delete(&context, &partition, &segments).await;
             match &deleted {
                 Ok(()) => tracing::info!(%partition, count, "deleted remote segments"),
                 Err(error) => {
@@ -279,7 +274,7 @@ async fn check_and_copy(
     id: Uuid,
     job: ExportJob<FsStorage>,
 ) -> Result<RemoteSegment, JobError> {
-    context.store_check.run(context, Some(partition)).await.map_err(JobError::Store)?;
+    context.store_check.before_copy(context, partition).await.map_err(JobError::Store)?;
     let listed = context.rollback_check.list(context, partition).await;
 
     let segment =
@@ -290,4 +285,19 @@ async fn check_and_copy(
     }
 
     Ok(segment)
+}
+
+/// In the wrong store, a deletion would succeed and leave the objects in the right one without their catalog entries.
+async fn check_and_delete(
+    context: &Context,
+    partition: &TopicIdPartition,
+    segments: &[RemoteSegment],
+) -> Result<(), JobError> {
+    if let Err(error) = context.store_check.identify(context).await {
+        // If the objects are lost for good, this lets copies resume, and the first of them identifies the store.
+        start_deletion(segments, partition, &context.metadata).await?;
+        return Err(JobError::Store(error));
+    }
+
+    delete_segments(segments, partition, &context.layout, &context.store, &context.metadata).await
 }

@@ -56,7 +56,7 @@ fn write_remote(node: &Node, topic: &str) -> Result<()> {
 }
 
 fn delete_objects(store: &TempDir, pattern: &str) -> Result<()> {
-    let remove = ["-name", pattern, "-print", "-delete"];
+    let remove = ["-type", "f", "-name", pattern, "-print", "-delete"];
     ensure!(!Command::new("find").arg(store.path()).args(remove).output()?.stdout.is_empty());
     Ok(())
 }
@@ -124,7 +124,8 @@ fn remote_records_outlive_the_default_and_a_delayed_retention() -> Result<()> {
 }
 
 #[test]
-fn broker_copies_nothing_to_a_store_without_the_segments_of_its_cluster() -> Result<()> {
+fn broker_copies_and_deletes_nothing_in_a_store_without_the_segments_of_its_cluster() -> Result<()>
+{
     let store = TempDir::new("store")?;
     let mut node = running_node(tiering_options(&store, "ottla.tier.backup.interval.ms=1000"))?;
     create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
@@ -140,7 +141,29 @@ fn broker_copies_nothing_to_a_store_without_the_segments_of_its_cluster() -> Res
     wait_for_log(&mut node, "failed to copy a segment", 1)?;
     ensure!(node.output_tail().contains("the store lacks this cluster's segments"));
     ensure!(!has_objects(&empty, "t"));
-    Ok(())
+
+    ottla(&node, "topic delete t --yes", "")?;
+    wait_for_log(&mut node, "failed to delete remote segments", 1)?;
+    node.stop()?;
+    node.set_property("ottla.tier.url", &format!("file://{}", store.path().display()))?;
+    node.restart()?;
+    wait_until("the deletion", TIMEOUT, || !has_objects(&store, "t"))
+}
+
+#[test]
+fn tiering_resumes_in_an_empty_store_once_the_lost_records_are_trimmed() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut node = running_node(tiering_options(&store, ""))?;
+    create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
+    write_remote(&node, "t")?;
+
+    node.stop()?;
+    delete_objects(&store, "*")?;
+    node.restart()?;
+
+    ottla(&node, "topic trim t --before 1 --yes", "")?;
+    write_remote(&node, "t")?;
+    wait_for_log(&mut node, "deleted remote segments", 1)
 }
 
 #[test]
