@@ -31,6 +31,9 @@ pub(crate) const DISCARDED_EPOCH: LeaderEpoch = LeaderEpoch(1);
 /// The first leader epoch of a partition that imports segments.
 pub const FIRST_OWN_EPOCH: LeaderEpoch = LeaderEpoch(2);
 
+/// Half of what a forced recovery of the quorum adds to a leader epoch at least.
+const RECOVERY_EPOCH_GAP: u32 = 500_000;
+
 const CONCURRENT_DOWNLOADS: usize = 16;
 
 /// Keeps a batch of events below the default `max.message.bytes`, even with the longest names.
@@ -154,7 +157,8 @@ impl SourcePartition {
                 Some(state) => state,
                 None => download_state(stem, last, layout, store).await?,
             };
-            let lineage = Lineage::new(state.leader_epochs(), last.offsets.end.min(limit));
+            let epochs = with_forgotten_epochs(&state, members.iter().map(|(_, segment)| *segment));
+            let lineage = Lineage::new(&epochs, last.offsets.end.min(limit));
             let generation = u32::try_from(generation).unwrap_or(u32::MAX);
             for (stem, segment) in members {
                 let common = lineage.common_offsets(segment);
@@ -219,6 +223,38 @@ impl SourcePartition {
         }
         Ok(())
     }
+}
+
+/// The leader epochs of the newest segment, after those of the segments that a quorum recovery has made the source forget.
+/// It has raised its log start offset past them without a deletion.
+fn with_forgotten_epochs<'a>(
+    newest: &RestartState,
+    segments: impl Iterator<Item = &'a RemoteSegment>,
+) -> Vec<(LeaderEpoch, Offset)> {
+    let known = newest.leader_epochs();
+    let lineage = Lineage::new(known, newest.offset());
+    let before_recovery = known
+        .last()
+        .and_then(|(epoch, _)| epoch.0.checked_sub(RECOVERY_EPOCH_GAP))
+        .map(LeaderEpoch);
+
+    let mut earlier = PartitionSegments::default();
+    for segment in segments {
+        if segment.offsets.start < lineage.start() && segment.last_epoch() < before_recovery {
+            earlier.apply(Event::CopyStarted(segment.clone()));
+            earlier.apply(Event::update(segment, SegmentState::CopyFinished));
+        }
+    }
+
+    // DeleteRecords leaves only the segment that has the log start offset.
+    if earlier.iter().all(|segment| segment.offsets.end > lineage.start()) {
+        return known.to_vec();
+    }
+
+    let mut epochs = earlier.epochs_before(&lineage, Offset::ZERO);
+    epochs.extend(known);
+    epochs.dedup_by_key(|(epoch, _)| *epoch);
+    epochs
 }
 
 /// The manifests among `keys` that no rollback has discarded.

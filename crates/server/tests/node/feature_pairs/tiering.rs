@@ -651,3 +651,35 @@ fn segments_are_copied_and_deleted_locally_without_a_controller() -> Result<()> 
 
     write_remote(leader, "t")
 }
+
+#[test]
+fn read_only_topic_has_the_records_that_a_recovery_has_lost_with_their_metadata() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let (mut controller, mut brokers) = start_cluster(1, &tiering_options(&store, ""))?;
+    let broker = &mut brokers[0];
+    create_assigned_topic(broker.bootstrap(), "t", "11", "")?;
+
+    controller.stop()?;
+    let copy = controller.dir().join("copy");
+    copy_directory(&controller.data_dir(), &copy)?;
+    controller.restart()?;
+    ottla(broker, ENABLE, "")?;
+    write_remote(broker, "t")?;
+
+    broker.stop()?;
+    controller.stop()?;
+    recover_quorum(&mut controller, Some(&copy))?;
+    broker.restart()?;
+    ottla(broker, ENABLE, "")?;
+    write_remote(broker, "t")?;
+
+    let mut names =
+        std::fs::read_dir(store.path())?.filter_map(|it| it.ok()?.file_name().into_string().ok());
+    let source = names.find(|name| name.starts_with("t-")).context("no objects")?;
+    let configs = format!("remote.storage.enable=true ottla.tier.source={source}");
+    create_assigned_topic(broker.bootstrap(), "recovered", "11", &configs)?;
+
+    wait_until("both records", TIMEOUT, || {
+        consume(broker, "recovered").is_ok_and(|it| it == "a\na\n")
+    })
+}
