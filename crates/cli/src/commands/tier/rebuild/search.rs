@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::TopicMetadata;
 use ottla_tier::{
-    Backup, Catalog, Event, ObjectStore as _, PartitionSegments, ReadError, RemoteSegment,
+    Backup, Catalog, Event, Lineage, ObjectStore as _, PartitionSegments, ReadError, RemoteSegment,
     SegmentState, SourcePartition, TopicIdPartition,
 };
 use ottla_types::{PartitionIndex, TopicId, TopicName, TopicPartition, format_with_causes};
@@ -78,7 +78,7 @@ impl Search {
         found.sort_by_key(|it| (it.offsets.start, it.last_epoch(), it.offsets.end));
 
         let mut events = Vec::new();
-        for segment in found {
+        for segment in without_enclosed(found) {
             let finished = Event::update(&segment, SegmentState::CopyFinished);
             let started = Event::CopyStarted(segment);
 
@@ -141,6 +141,27 @@ impl Search {
     }
 }
 
+/// Drops each segment that lies inside one that starts earlier. Kafka reads only the last segment that starts at or before
+/// an offset, so it would not find the records after the inner one. `segments` are ordered by start offset.
+fn without_enclosed(mut segments: Vec<RemoteSegment>) -> Vec<RemoteSegment> {
+    let mut overlapping: Vec<RemoteSegment> = Vec::new();
+
+    segments.retain(|segment| {
+        overlapping.retain(|earlier| earlier.offsets.end > segment.offsets.start);
+        let is_enclosed = overlapping.iter().any(|outer| {
+            outer.offsets.start < segment.offsets.start
+                && outer.offsets.end > segment.offsets.end
+                && Lineage::new(outer.epochs(), outer.offsets.end).common_offsets(segment)
+                    == segment.offsets
+        });
+
+        overlapping.push(segment.clone());
+        !is_enclosed
+    });
+
+    segments
+}
+
 /// Reads all backups below the key prefix, because a new metadata topic starts a new one.
 pub(super) async fn read_sources(store: &Store, terminal: Terminal) -> Result<Sources, Failure> {
     let prefix = &store.layout.key_prefix;
@@ -165,4 +186,27 @@ pub(super) async fn read_sources(store: &Store, terminal: Terminal) -> Result<So
     }
 
     Ok(sources)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_types::{LeaderEpoch, Offset, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn segment_inside_another_of_the_same_history_is_dropped() {
+        let segment = |start, end, epoch| {
+            RemoteSegment::new(
+                Uuid::ONE,
+                Offset(start)..Offset(end),
+                &[(LeaderEpoch(epoch), Offset(start))],
+            )
+        };
+        let needed = [segment(5, 100, 0), segment(20, 30, 1), segment(95, 120, 0)];
+
+        let mut found = needed.to_vec();
+        found.insert(1, segment(10, 90, 0));
+        assert_eq!(without_enclosed(found), needed);
+    }
 }
