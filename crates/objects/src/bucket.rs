@@ -4,17 +4,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
+use object_store::list::PaginatedListStore;
 use object_store::local::LocalFileSystem;
-use object_store::{
-    Attribute, Attributes, GetOptions, GetResult, GetResultPayload, ObjectMeta, PutOptions,
-};
+use object_store::{Attribute, Attributes, GetOptions, GetResult, GetResultPayload, PutOptions};
 use ottla_config::BucketConfig;
 use ottla_tier::{ObjectStore, StoreError};
 
 use crate::directory::{Directory, read_file};
 use crate::errors::{parse_key, to_failure, to_store_error};
+use crate::listing::list_pages;
 use crate::{BucketUpload, Environment, azure, gcs, s3};
 
 const DIRECTORY_PART_BYTES: usize = 4 << 20;
@@ -25,8 +24,13 @@ pub struct Bucket {
     pub(crate) store: Arc<dyn object_store::ObjectStore>,
     pub(crate) part_bytes: usize,
     pub(crate) attributes: Attributes,
-    /// Set if the store is a directory.
-    pub(crate) directory: Option<Directory>,
+    backend: Backend,
+}
+
+#[derive(Clone)]
+enum Backend {
+    Directory(Directory),
+    Remote(Arc<dyn PaginatedListStore>),
 }
 
 /// Omits the store's settings, which include credentials.
@@ -44,12 +48,6 @@ impl Bucket {
     pub fn open(config: &BucketConfig, environment: Environment<'_>) -> Result<Self, StoreError> {
         let environment = &|name: &str| environment(name).filter(|value| !value.is_empty());
         let mut attributes = Attributes::new();
-        let remote = |store, part_bytes: u32, attributes| Self {
-            store,
-            part_bytes: part_bytes as usize,
-            attributes,
-            directory: None,
-        };
         match config {
             BucketConfig::Directory(root) => {
                 // It is not created, because a missing directory may be a file system that is not mounted.
@@ -65,28 +63,38 @@ impl Bucket {
                     store: Arc::new(store),
                     part_bytes: DIRECTORY_PART_BYTES,
                     attributes,
-                    directory: Some(directory),
+                    backend: Backend::Directory(directory),
                 })
             }
             BucketConfig::S3(config) => {
                 if let Some(class) = config.storage_class.clone() {
                     attributes.insert(Attribute::StorageClass, class.into());
                 }
-                Ok(remote(Arc::new(s3::open(config, environment)?), config.part_bytes, attributes))
+                Ok(Self::remote(s3::open(config, environment)?, config.part_bytes, attributes))
             }
             BucketConfig::Gcs(config) => {
-                Ok(remote(Arc::new(gcs::open(config, environment)?), config.part_bytes, attributes))
+                Ok(Self::remote(gcs::open(config, environment)?, config.part_bytes, attributes))
             }
-            BucketConfig::Azure(config) => Ok(remote(
-                Arc::new(azure::open(config, environment)?),
-                config.part_bytes,
-                attributes,
-            )),
+            BucketConfig::Azure(config) => {
+                Ok(Self::remote(azure::open(config, environment)?, config.part_bytes, attributes))
+            }
             _ => Err(StoreError::Failed("this kind of store is not supported".to_owned())),
         }
     }
 
-    /// Calls `found` with the key of every object that starts with `prefix`.
+    fn remote(
+        store: impl object_store::ObjectStore + PaginatedListStore,
+        part_bytes: u32,
+        attributes: Attributes,
+    ) -> Self {
+        let store = Arc::new(store);
+        let backend = Backend::Remote(store.clone());
+
+        Self { store, part_bytes: part_bytes as usize, attributes, backend }
+    }
+
+    /// Calls `found` with the key of every object that starts with `prefix`. Omits keys that this type could not read,
+    /// such as those with `//` or control characters.
     ///
     /// # Errors
     /// The store failed.
@@ -95,31 +103,22 @@ impl Bucket {
         prefix: &str,
         mut found: impl FnMut(String),
     ) -> Result<(), StoreError> {
-        self.check_directory().await?;
-        // The library lists only whole directories.
-        let directory = prefix.rsplit_once('/').map(|(path, _)| parse_key(path)).transpose()?;
-        let mut objects = match directory {
-            None if self.directory.is_some() => self.list_file_system_root().await?,
-            directory => self.store.list(directory.as_ref()),
-        };
-        while let Some(object) = objects.next().await {
-            let key = String::from(object.map_err(|error| to_failure(&error))?.location);
-            if key.starts_with(prefix) {
-                found(key);
-            }
+        // The prefix may come from a topic config, and must not lead out of the store.
+        if let Some((directory, _)) = prefix.rsplit_once('/') {
+            parse_key(directory)?;
         }
+        if prefix.starts_with('/') {
+            return Ok(());
+        }
+
+        match &self.backend {
+            Backend::Directory(directory) => {
+                directory.list(prefix).await?.into_iter().for_each(found)
+            }
+            Backend::Remote(store) => list_pages(&**store, prefix, &mut found).await?,
+        }
+
         Ok(())
-    }
-
-    /// Lists everything except `lost+found`, which only root may read.
-    async fn list_file_system_root(
-        &self,
-    ) -> Result<BoxStream<'_, object_store::Result<ObjectMeta>>, StoreError> {
-        let top = self.store.list_with_delimiter(None).await.map_err(|error| to_failure(&error))?;
-        let directories = top.common_prefixes.into_iter().filter(|it| it.as_ref() != "lost+found");
-        let nested = stream::iter(directories).flat_map(|it| self.store.list(Some(&it)));
-
-        Ok(stream::iter(top.objects).map(Ok).chain(nested).boxed())
     }
 
     /// Writes an object that is already in memory.
@@ -132,10 +131,14 @@ impl Bucket {
         put.map(drop).map_err(|error| to_failure(&error))
     }
 
+    pub(crate) fn is_directory(&self) -> bool {
+        matches!(self.backend, Backend::Directory(_))
+    }
+
     pub(crate) async fn check_directory(&self) -> Result<(), StoreError> {
-        match &self.directory {
-            Some(directory) => directory.check().await,
-            None => Ok(()),
+        match &self.backend {
+            Backend::Directory(directory) => directory.check().await,
+            Backend::Remote(_) => Ok(()),
         }
     }
 }
@@ -171,7 +174,7 @@ impl ObjectStore for Bucket {
             return Ok(());
         }
         let paths = keys.iter().map(|key| parse_key(key).map(Ok)).collect::<Result<Vec<_>, _>>()?;
-        if let Some(directory) = &self.directory {
+        if let Backend::Directory(directory) = &self.backend {
             directory.remove_unfinished(keys).await?;
         }
         let mut results = self.store.delete_stream(stream::iter(paths).boxed());

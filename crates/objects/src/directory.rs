@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use ottla_tier::StoreError;
 
+use crate::listing::list_files;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Directory {
     root: PathBuf,
@@ -39,6 +41,15 @@ impl Directory {
     /// Fails if the directory is gone or unmounted. Uploads would otherwise succeed, into a new local directory.
     pub(crate) async fn check(&self) -> Result<(), StoreError> {
         self.remove_unfinished(Vec::new()).await
+    }
+
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        self.check().await?;
+
+        let root = self.root.clone();
+        let prefix = prefix.to_owned();
+        let listed = tokio::task::spawn_blocking(move || list_files(&root, &prefix)).await;
+        listed.map_err(|error| StoreError::Failed(error.to_string()))?
     }
 
     /// Checks the directory, and removes the temporary files that interrupted uploads of these keys have left.

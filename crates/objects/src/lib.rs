@@ -9,6 +9,7 @@ mod directory;
 mod errors;
 mod gcs;
 mod layout;
+mod listing;
 mod s3;
 #[cfg(test)]
 mod tests;

@@ -105,7 +105,7 @@ impl Upload for BucketUpload {
         if let Err(error) = multipart.complete().await {
             // The response may have been lost, and the key belongs to this upload alone.
             // A file, however, is visible before it is durable.
-            let is_complete = self.bucket.directory.is_none()
+            let is_complete = !self.bucket.is_directory()
                 && self
                     .bucket
                     .store
