@@ -34,6 +34,9 @@ pub struct Backup {
     pub acls: Vec<AclBackup>,
     /// The groups that have offsets, by id.
     pub groups: BTreeMap<String, GroupBackup>,
+    /// The `retention.ms` and `retention.bytes` of topics that do not set them; -1 is no limit. Empty up to release 0.1.2.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub default_retention: BTreeMap<String, i64>,
 }
 
 /// A topic.

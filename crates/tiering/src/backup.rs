@@ -3,6 +3,7 @@
 
 mod offsets;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +20,6 @@ use crate::context::Context;
 
 /// The longest delay until a change of a topic or an ACL is saved.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The default of `retention.ms`.
-const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -135,6 +133,8 @@ async fn download(context: &Context, key: &str) -> Result<Backup, StoreError> {
 fn describe(context: &Context, image: &ClusterImage, stored: &Backup) -> Backup {
     let mut backup = stored.clone();
     context.node.cluster_id().clone_into(&mut backup.cluster_id);
+    backup.default_retention = default_retention(context);
+
     let is_internal = |name: &str| ottla_partitions::is_internal(name) || name == METADATA_TOPIC;
     let topics = image.topics().values().filter(|topic| !is_internal(&topic.name));
     let describe = |topic: &Arc<TopicImage>| {
@@ -163,6 +163,16 @@ fn describe(context: &Context, image: &ClusterImage, stored: &Backup) -> Backup 
     backup
 }
 
+fn default_retention(context: &Context) -> BTreeMap<String, i64> {
+    let defaults = &context.node.config.load().topic_defaults;
+    let millis = defaults.retention_age.and_then(|age| age.as_millis().try_into().ok());
+    let bytes = defaults.retention_bytes.and_then(|bytes| bytes.try_into().ok());
+
+    [("retention.ms", millis), ("retention.bytes", bytes)]
+        .map(|(key, limit)| (key.to_owned(), limit.unwrap_or(-1)))
+        .into()
+}
+
 fn describe_topic(
     context: &Context,
     image: &ClusterImage,
@@ -181,13 +191,6 @@ fn describe_topic(
         .unwrap_or_default();
     if !TopicTieringConfig::is_enabled(&saved.configs) {
         return saved;
-    }
-
-    // Broker configs are not restored, and a shorter default retention would expire the records at once.
-    let inherited = context.node.config.load().topic_defaults.retention_age;
-    if inherited.is_none_or(|age| DEFAULT_RETENTION < age) {
-        let millis = inherited.map_or_else(|| "-1".to_owned(), |age| age.as_millis().to_string());
-        saved.configs.entry("retention.ms".to_owned()).or_insert(millis);
     }
 
     let own = format!("{}{}-{}", context.layout.key_prefix, topic.name, topic.id);

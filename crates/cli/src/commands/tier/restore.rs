@@ -7,6 +7,7 @@ mod acls;
 mod apply;
 mod existing;
 mod plan;
+mod retention;
 mod scan;
 mod source;
 

@@ -288,7 +288,7 @@ fn restored_topic_keeps_the_retention_that_it_inherited() -> Result<()> {
     let store = TempDir::new("store")?;
     let mut old = running_node(tiering_options(
         &store,
-        "ottla.tier.backup.interval.ms=200 log.retention.ms=-1",
+        "ottla.tier.backup.interval.ms=200 log.retention.hours=1",
     ))?;
     create_assigned_topic(
         old.bootstrap(),
@@ -300,10 +300,15 @@ fn restored_topic_keeps_the_retention_that_it_inherited() -> Result<()> {
     write_remote(&old, "t")?;
     old.stop()?;
 
-    let new = running_node(tiering_options(&store, ""))?;
+    let new = running_node(tiering_options(&store, "log.retention.ms=1 log.retention.bytes=1"))?;
     ottla(&new, &format!("tier restore {} --yes", properties_path(&new)), "")?;
     ensure!(ottla(&new, "migrate status --json", "")?.contains(r#""restored_topic""#));
-    wait_for_state(&new, "retention.ms=-1")
+    wait_for_state(&new, "retention.ms=3600000")?;
+    wait_for_state(&new, "retention.bytes=-1")?;
+
+    write_remote(&new, "t")?;
+    ensure!(consume(&new, "t")? == "a\na\na\n");
+    Ok(())
 }
 
 #[test]

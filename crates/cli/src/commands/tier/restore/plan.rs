@@ -11,7 +11,7 @@ use ottla_types::{Offset, PartitionIndex};
 use serde::Serialize;
 
 use super::source::Source;
-use super::{RestoreArgs, acls, existing, scan};
+use super::{RestoreArgs, acls, existing, retention, scan};
 use crate::commands::tier::store::Store;
 use crate::exit::Failure;
 use crate::terminal::Terminal;
@@ -83,6 +83,7 @@ impl Plan {
         terminal: Terminal,
     ) -> Result<Self, Failure> {
         let backup = &source.backup;
+        let inherited = retention::inherited_configs(admin, backup, terminal).await?;
         let mut imports = scan::scan(store, source, terminal).await?;
         let mut existing: BTreeMap<_, _> =
             existing.iter().map(|topic| (&topic.name, topic)).collect();
@@ -96,7 +97,7 @@ impl Plan {
             let (imports, log_starts) =
                 (imports.remove(name.as_str()).unwrap_or_default(), saved.log_starts.clone());
             let mut topic = TopicPlan {
-                new: new_topic(name, saved, args)?,
+                new: new_topic(name, saved, &inherited, args)?,
                 action,
                 unfinished: None,
                 imports,
@@ -148,8 +149,16 @@ fn select_groups(backup: &Backup, topics: &[TopicPlan]) -> BTreeMap<String, Grou
     groups
 }
 
-fn new_topic(name: &str, saved: &TopicBackup, args: &RestoreArgs) -> Result<NewTopic, Failure> {
-    let mut configs = saved.configs.clone();
+fn new_topic(
+    name: &str,
+    saved: &TopicBackup,
+    inherited: &RawConfigs,
+    args: &RestoreArgs,
+) -> Result<NewTopic, Failure> {
+    let is_tiered = !saved.directories.is_empty();
+    let mut configs = if is_tiered { inherited.clone() } else { RawConfigs::new() };
+    configs.extend(saved.configs.clone());
+
     // These name the other cluster's brokers.
     configs.retain(|key, _| !key.ends_with(".replication.throttled.replicas"));
     if let (Some(_), false) = (
