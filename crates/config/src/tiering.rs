@@ -4,6 +4,7 @@ mod azure;
 mod bucket;
 mod encryption;
 mod gcs;
+mod metadata_cluster;
 mod plugin_keys;
 mod topic;
 
@@ -125,6 +126,8 @@ impl TieringConfig {
         let mut metadata =
             PluginKeys::new(texts, prefix("remote.log.metadata.manager.impl.prefix"));
         reject_unsupported(&r, &mut store);
+        metadata_cluster::reject_other_cluster(&r, &mut metadata);
+
         let (bucket, key_prefix) = bucket::read(&r, &mut store);
         let upload_rate = store.number("upload.rate.limit.bytes.per.second", 1..=u64::MAX);
         let mut config = Self {

@@ -105,6 +105,25 @@ fn settings_that_would_store_data_differently_are_rejected() {
 }
 
 #[test]
+fn metadata_topic_in_another_cluster_is_rejected() {
+    for (servers, is_accepted) in [
+        ("main-kafka-brokers:9091", true),
+        ("other:9091,main-0.main-kafka-brokers.prod.svc:9091", true),
+        ("main-kafka-brokers.prod.svc.cluster.local:9091", true),
+        ("localhost:9091", true),
+        ("localhost:19091", false),
+        ("index-kafka-brokers:9091", false),
+        ("main-kafka-brokers.staging.svc:9091", false),
+    ] {
+        let lines = format!(
+            "{PLUGIN}\nadvertised.listeners=INTERNAL://main-0.main-kafka-brokers.prod.svc:9091\n\
+             rlmm.config.remote.log.metadata.common.client.bootstrap.servers={servers}"
+        );
+        assert_eq!(TieringConfig::read(&texts(&lines)).is_ok(), is_accepted, "{servers}");
+    }
+}
+
+#[test]
 fn plugin_keys_without_effect_are_reported() {
     let config =
         read(&format!("{PLUGIN}\nrsm.config.fetch.chunk.cache.size=1\nrsm.config.chunk.sise=1"));

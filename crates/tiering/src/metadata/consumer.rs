@@ -106,18 +106,6 @@ fn warn_about_replication_factor(context: &Context, topic: &TopicImage) {
     }
 }
 
-/// Kafka can keep the topic in another cluster. The key is no error, because Strimzi sets it to the cluster itself.
-fn warn_about_other_index(context: &Context) {
-    let names_cluster = |key: &&String| {
-        key.contains(".remote.log.metadata.") && key.ends_with(".bootstrap.servers")
-    };
-    if let Some(key) = context.node.layers.load().texts().keys().find(names_cluster) {
-        tracing::warn!(
-            "created an empty {METADATA_TOPIC}; if {key} names another cluster, the segments in its index cannot be read"
-        );
-    }
-}
-
 fn has_tiered_topic(context: &Context) -> bool {
     let image = context.node.image.load();
     image
@@ -156,7 +144,6 @@ async fn create_topic(context: &Context) -> Result<(), Error> {
     let message = result.error_message.as_deref().unwrap_or_default();
     match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => {
-            warn_about_other_index(context);
             Ok(())
         }
         ErrorCode::TopicAlreadyExists => Ok(()),
