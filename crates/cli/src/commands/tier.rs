@@ -15,7 +15,7 @@ use ottla_cli_support::leader_requests::{PartitionResults, list_offsets};
 use ottla_client::{Admin, OffsetSpec, ResourceType, TopicMetadata};
 use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_tier::{Catalog, METADATA_TOPIC};
-use ottla_types::{Offset, Timestamp, TopicId};
+use ottla_types::{ErrorCode, Offset, Timestamp, TopicId};
 
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
@@ -26,6 +26,8 @@ pub(crate) use store::Store;
 /// The ListOffsets timestamps of KIP-405 and KIP-1005.
 const EARLIEST_LOCAL: OffsetSpec = OffsetSpec::At(Timestamp(-4));
 const LATEST_TIERED: OffsetSpec = OffsetSpec::At(Timestamp(-5));
+
+const TOPICS_PER_REQUEST: usize = 500;
 
 /// Commands of `ottla tier`.
 #[derive(Debug, Subcommand)]
@@ -150,17 +152,34 @@ async fn topics_with_tiering_enabled(
         resource_name: topic.name.as_str().into(),
         configuration_keys: Some(vec!["remote.storage.enable".into()]),
     };
-    let request = DescribeConfigsRequest {
-        resources: topics.iter().map(resource).collect(),
-        ..Default::default()
-    };
-    let response = admin.client().connect_to_any_broker().await?.send(&request).await?;
 
-    let enabled = response.results.iter().filter(|result| {
-        let mut values = result.configs.iter().filter_map(|config| config.value.as_ref());
-        values.any(|value| value.eq_ignore_ascii_case("true"))
-    });
-    Ok(enabled.map(|result| result.resource_name.to_string()).collect())
+    let mut enabled = BTreeSet::new();
+    for chunk in topics.chunks(TOPICS_PER_REQUEST) {
+        let resources = chunk.iter().map(resource).collect();
+        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let response = admin.client().connect_to_any_broker().await?.send(&request).await?;
+
+        for result in &response.results {
+            let name = result.resource_name.to_string();
+            match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+                ErrorCode::None => {}
+                ErrorCode::TopicAuthorizationFailed | ErrorCode::UnknownTopicOrPartition => {
+                    continue;
+                }
+                code => {
+                    let text = format!("failed to describe the configs of topic {name}: {code}");
+                    return Err(Failure::new(Exit::Failed, text));
+                }
+            }
+
+            let mut values = result.configs.iter().filter_map(|config| config.value.as_ref());
+            if values.any(|value| value.eq_ignore_ascii_case("true")) {
+                enabled.insert(name);
+            }
+        }
+    }
+
+    Ok(enabled)
 }
 
 /// One offset of each partition.
