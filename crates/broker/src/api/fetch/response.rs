@@ -43,8 +43,11 @@ impl PendingFetch {
         for (key, outcome) in read.outcomes {
             let caught_up = outcome.as_ref().is_ok_and(|found| found.caught_up);
             let data = self.partition_data(&key, outcome, &mut leaders);
+
+            // A fetcher ignores the high watermark of such a response, so the next one must repeat it.
+            let is_rejected = data.error_code != 0 || data.diverging_epoch.end_offset >= 0;
             let summary = PartitionSummary {
-                high_watermark: data.high_watermark,
+                high_watermark: if is_rejected { -1 } else { data.high_watermark },
                 log_start_offset: data.log_start_offset,
                 must_send: data.error_code != 0
                     || data.records.as_ref().is_some_and(|records| !records.is_empty())

@@ -688,3 +688,33 @@ fn read_only_topic_has_the_records_that_a_recovery_has_lost_with_their_metadata(
         consume(broker, "recovered").is_ok_and(|it| it == "a\na\n")
     })
 }
+
+#[test]
+fn follower_that_restarts_after_a_remote_segment_learns_the_high_watermark() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let options = tiering_options(&store, "replica.high.watermark.checkpoint.interval.ms=200");
+    let (_controller, mut brokers) = start_cluster(2, &options)?;
+    let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(leader.bootstrap(), "__remote_log_metadata", "11", "")?;
+
+    // The idle partition keeps the fetch session open.
+    create_assigned_topic(leader.bootstrap(), "t", &["11:12"; 9].join(","), TIERED)?;
+    follower.stop()?;
+    for partition in 0..8 {
+        ottla(leader, &format!("produce t --partition {partition}"), "a\n")?;
+    }
+    wait_until("local retention", TIMEOUT, || {
+        run_kafka_tool(
+            "kafka-get-offsets.sh",
+            leader.bootstrap(),
+            "--topic t --time earliest-local",
+        )
+        .is_ok_and(|it| it.matches(":1\n").count() == 8)
+    })?;
+
+    follower.restart()?;
+    let checkpoint = follower.data_dir().join("replication-offset-checkpoint");
+    wait_until("the high watermarks", TIMEOUT, || {
+        std::fs::read_to_string(&checkpoint).is_ok_and(|it| it.matches(" 1\n").count() == 8)
+    })
+}
