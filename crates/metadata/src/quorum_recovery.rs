@@ -3,11 +3,11 @@
 //! Partition logs and clients may hold leader epochs and producer ids from the lost changes, so both skip ahead. The
 //! ISRs may be outdated too: a leader elected from one could make a more complete replica truncate its log.
 
-use ottla_types::{LeaderEpoch, Offset, ProducerId};
+use ottla_types::{LeaderEpoch, NodeId, Offset, ProducerId};
 
 use crate::generated::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use crate::image::topic::NO_LEADER;
-use crate::image::{ApplyError, ClusterImage, SnapshotLoader};
+use crate::image::{ApplyError, ClusterImage, PartitionState, SnapshotLoader};
 use crate::record::Record;
 
 /// More than the changes that one partition can have had in the lost metadata.
@@ -76,6 +76,26 @@ impl ClusterImage {
         Ok(loader.finish())
     }
 
+    /// Whether a partition waits for the logs to be compared after a recovery, or for an eligible replica that has not
+    /// registered since.
+    pub(crate) fn awaits_replicas_after_recovery(&self, state: &PartitionState) -> bool {
+        if self.initial_partition_epoch() == 0 || state.leader.is_some() {
+            return false;
+        }
+
+        // A broker's epoch is the offset of its registration.
+        let recovered_at = self.end().0 - self.end().0 % OFFSET_GAP;
+        let is_absent =
+            |node: &NodeId| self.broker(*node).is_some_and(|it| it.epoch.0 < recovered_at);
+
+        if state.has_eligible_replica() || !state.last_known_elr.is_empty() {
+            return state.isr.iter().chain(&state.elr).chain(&state.last_known_elr).any(is_absent);
+        }
+
+        state.leader_epoch.0 == self.initial_partition_epoch()
+            || state.replicas.iter().any(is_absent)
+    }
+
     /// The leader epoch and partition epoch of a new partition; 0 unless the quorum has been recovered.
     ///
     /// The lost metadata may have had the same partition. A replica that still has its log finds the divergence only if
@@ -123,7 +143,7 @@ fn reset_partition(
 
 #[cfg(test)]
 mod tests {
-    use ottla_types::{NodeId, Uuid};
+    use ottla_types::Uuid;
 
     use super::*;
     use crate::features::{METADATA_VERSION, MetadataVersion};

@@ -402,7 +402,7 @@ impl ControllerOperation<'_> {
             }
 
             let mut delay = None;
-            if self.unclean_election_enabled(&image.name) {
+            if self.allows_unclean_election(&image.name, state) {
                 delay = self.unclean_election_delay(
                     (topic, partition),
                     state,

@@ -150,6 +150,12 @@ impl ControllerOperation<'_> {
         first.map_or(configured, |state| state.replicas.len().min(configured))
     }
 
+    /// Whether the controller may hold an unclean election by itself. It does not for the first leader after a forced
+    /// recovery: the operator starts the brokers one by one, and the first may have an empty disk.
+    pub(super) fn allows_unclean_election(&self, topic: &str, state: &PartitionState) -> bool {
+        self.unclean_election_enabled(topic) && !self.image.awaits_replicas_after_recovery(state)
+    }
+
     /// Whether an out-of-sync replica may become leader of one of the topic's partitions.
     pub(super) fn unclean_election_enabled(&self, topic: &str) -> bool {
         let text = self.topic_config(topic, "unclean.leader.election.enable");

@@ -227,7 +227,8 @@ impl ControllerOperation<'_> {
                 return true;
             }
             let Some(topic) = self.image.topic_by_id(id).cloned() else { continue };
-            if self.unclean_election_enabled(&topic.name)
+            let Some(state) = topic.partitions.get(&partition) else { continue };
+            if self.allows_unclean_election(&topic.name, state)
                 && !self.hints.is_deferred((id, partition))
             {
                 // If no replica is alive, the next check tries again.

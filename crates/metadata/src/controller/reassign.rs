@@ -66,7 +66,7 @@ impl ControllerOperation<'_> {
             }
             None => {
                 let mut change = self.revert_reassignment(&topic, index, state)?;
-                if self.unclean_election_enabled(&topic.name) {
+                if self.allows_unclean_election(&topic.name, state) {
                     election_delay = self.unclean_election_delay(key, state, state.leader);
                     if election_delay.is_none() {
                         change.election = Election::Unclean;
@@ -111,7 +111,7 @@ impl ControllerOperation<'_> {
                 let text = "Invalid replica assignment: addingReplicas contains all replicas.";
                 invalid(text.to_owned())
             })?;
-            if !self.unclean_election_enabled(&topic.name) {
+            if !self.allows_unclean_election(&topic.name, state) {
                 return Err(invalid(format!(
                     "Unable to revert partition assignment for {}:{partition} because it would \
                      require an unclean leader election.",

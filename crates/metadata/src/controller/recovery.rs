@@ -213,7 +213,7 @@ impl ControllerOperation<'_> {
         };
         let live_wait_over = LIVE_REPLICAS_TIMEOUT <= waited
             || state.replicas.iter().all(|node| is_ready(node) || !is_live(node));
-        let unclean = self.unclean_election_enabled(&self.image.topic_by_id(key.0)?.name)
+        let unclean = self.allows_unclean_election(&self.image.topic_by_id(key.0)?.name, state)
             && self.crash_unconfirmed_until(state).is_none();
         if state.has_eligible_replica() && !unclean {
             return None;

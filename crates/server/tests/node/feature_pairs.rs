@@ -81,13 +81,21 @@ fn recover_quorum(controller: &mut Node, copy: Option<&Path>) -> Result<()> {
         copy_directory(copy, &controller.data_dir())?;
     }
 
+    recover_quorum_with(controller, &[])
+}
+
+fn recover_quorum_with(controller: &mut Node, flags: &[&str]) -> Result<()> {
     let address = controller.controller_address().to_owned();
     let mut text = std::fs::read_to_string(controller.properties_file())?
         .replace("controller.quorum.voters=", "#");
     text += &format!("controller.quorum.bootstrap.servers={address}\n");
     std::fs::write(controller.properties_file(), text)?;
 
-    run_ok(&["quorum", "recover", "--config", &properties_path(controller), "--yes"], "")?;
+    run_ok(
+        &[&["quorum", "recover", "--config", &properties_path(controller), "--yes"], flags]
+            .concat(),
+        "",
+    )?;
     controller.restart().map(drop)
 }
 

@@ -13,7 +13,8 @@ use tokio::time::timeout;
 
 use super::isolation::begin_transaction;
 use super::{
-    TIMEOUT, consume, copy_directory, options, ottla, start_cluster, wait_for_log, wait_for_state,
+    TIMEOUT, consume, copy_directory, options, ottla, recover_quorum_with, start_cluster,
+    wait_for_log, wait_for_state,
 };
 use crate::brokers::formatted_broker;
 use crate::support::{create_assigned_topic, run_kafka_tool};
@@ -274,6 +275,31 @@ fn eligible_follower_with_one_restored_disk_waits_for_the_failed_disk_of_its_lea
     leader.restart()?;
 
     wait_until("both records", TIMEOUT, || consume(&leader, "t").is_ok_and(|it| it == "a\nb\n"))
+}
+
+#[test]
+fn first_broker_after_a_quorum_recovery_wins_no_unclean_election() -> Result<()> {
+    recover_and_start_the_short_log_first(&[])?;
+    recover_and_start_the_short_log_first(&["--keep-isr"])
+}
+
+fn recover_and_start_the_short_log_first(flags: &[&str]) -> Result<()> {
+    let (mut controller, mut brokers) = start_cluster(2, &options(""))?;
+    let [behind, complete] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(behind.bootstrap(), "t", "11:12", UNCLEAN)?;
+    create_assigned_topic(behind.bootstrap(), "single", "11", "")?;
+    behind.stop()?;
+    ottla(complete, "produce t", "a\n")?;
+
+    complete.stop()?;
+    controller.stop()?;
+    recover_quorum_with(&mut controller, flags)?;
+    behind.restart()?;
+    ottla(behind, "produce single", "elected\n")?;
+    complete.restart()?;
+
+    ensure!(consume(complete, "t")? == "a\n");
+    Ok(())
 }
 
 #[test]
