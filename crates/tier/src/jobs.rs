@@ -38,6 +38,21 @@ pub enum JobError {
 /// See [`JobError`]. Retry with another id.
 pub async fn copy_segment<S: Storage>(
     job: ExportJob<S>,
+    target: (&TopicIdPartition, Uuid),
+    layout: &Layout,
+    store: &impl ObjectStore,
+    metadata: &impl MetadataLog,
+) -> Result<RemoteSegment, JobError> {
+    copy_segment_before(job, None, target, layout, store, metadata).await
+}
+
+/// Like [`copy_segment`], but keeps the copy from displacing `next`, which is [`Plan::after_copy`](crate::Plan::after_copy).
+///
+/// # Errors
+/// See [`copy_segment`].
+pub async fn copy_segment_before<S: Storage>(
+    job: ExportJob<S>,
+    next: Option<&RemoteSegment>,
     (partition, id): (&TopicIdPartition, Uuid),
     layout: &Layout,
     store: &impl ObjectStore,
@@ -57,7 +72,11 @@ pub async fn copy_segment<S: Storage>(
     let error = match upload(&mut local, encoder, &keys, store).await {
         Ok(stored_bytes) => {
             segment.custom_metadata = layout.custom_metadata(&keys, stored_bytes);
-            let finished = [Event::update(&segment, SegmentState::CopyFinished)];
+            let mut finished = vec![Event::update(&segment, SegmentState::CopyFinished)];
+            if let Some(next) = next.filter(|next| segment.displaces(next)) {
+                finished.push(Event::update(next, SegmentState::CopyFinished));
+            }
+
             // After an error the record may still be committed, so the objects must stay.
             metadata.commit(partition, &finished).await.map_err(JobError::Metadata)?;
             if metadata.state(partition, id) == Some(SegmentState::CopyFinished) {

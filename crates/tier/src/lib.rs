@@ -43,7 +43,7 @@ pub use event::{Event, InvalidEvent, METADATA_TOPIC, metadata_partition};
 pub use import::{
     FIRST_OWN_EPOCH, Import, ManifestKey, SourcePartition, source_directories, split_directory,
 };
-pub use jobs::{JobError, copy_segment, delete_segments, start_deletion};
+pub use jobs::{JobError, copy_segment, copy_segment_before, delete_segments, start_deletion};
 pub use layout::{Compression, CustomFields, DataKey, KeyRing, Layout, ObjectKeys};
 pub use lineage::Lineage;
 pub use planner::{Mode, Plan, Planner, Policy, TierStats};

@@ -98,6 +98,9 @@ pub struct Plan {
     pub log_start: Option<Offset>,
     /// The base offset of the local segment to [copy](crate::copy_segment).
     pub copy: Option<Offset>,
+    /// If that copy fills a gap: the finished segment with the log's next records, which it may
+    /// [displace](RemoteSegment::displaces).
+    pub after_copy: Option<RemoteSegment>,
     /// The segments to [delete](crate::delete_segments).
     pub delete: Vec<RemoteSegment>,
     /// When the plan changes even if the replica and the catalog do not, apart from retention by time.
@@ -268,6 +271,11 @@ impl Planner {
         if policy.mode == Mode::Enabled {
             plan_copy(&mut plan, (view, copied_to), &leader, policy, now);
         }
+
+        let planned = view.closed.iter().find(|it| Some(it.offsets.start) == plan.copy);
+        let next = planned.and_then(|it| segments.locate(it.offsets.end, &log.lineage));
+        plan.after_copy = next.filter(Extent::is_complete).map(|it| it.segment.clone());
+
         plan
     }
 

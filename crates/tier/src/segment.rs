@@ -134,6 +134,13 @@ impl RemoteSegment {
         self.last_epoch() == Some(epoch) && self.offsets.end <= end
     }
 
+    /// Whether Kafka would lose the end of `longer` if this segment finished after it. Its catalog has one segment for
+    /// each leader epoch and first offset in that epoch. Repeating the COPY_SEGMENT_FINISHED of `longer` repairs that.
+    pub fn displaces(&self, longer: &Self) -> bool {
+        self.offsets.end < longer.offsets.end
+            && self.epochs().last().is_some_and(|last| longer.epochs().contains(last))
+    }
+
     /// Whether the objects belong to another topic, from which the segment was [imported](crate::Import).
     pub fn is_imported(&self) -> bool {
         crate::layout::import_generation(self).is_some()

@@ -9,7 +9,8 @@ use ottla_partitions::Partition;
 use ottla_sys::blocking::on_blocking_thread;
 use ottla_sys::essential;
 use ottla_tier::{
-    JobError, Plan, RemoteSegment, TopicIdPartition, copy_segment, delete_segments, start_deletion,
+    JobError, Plan, RemoteSegment, TopicIdPartition, copy_segment_before, delete_segments,
+    start_deletion,
 };
 use ottla_types::{MonoTime, Uuid};
 use tokio::sync::oneshot;
@@ -156,13 +157,14 @@ impl JobRunner {
     ) {
         let (context, report) = (self.context.clone(), self.report(&partition, JobKind::Copy));
         let copy = slot.start(report, async move {
+            let next = plan.after_copy.clone();
             let Some(job) = prepare_copy(&context, &partition, replica, plan).await else {
                 return Outcome::Failed;
             };
 
             context.mark(&table::REMOTE_COPY_REQUESTS, &partition, 1);
             let id = std::iter::repeat_with(ottla_sys::random_bytes).find_map(Uuid::from_random).unwrap_or_default();
-            let copied = check_and_copy(&context, &partition, id, job).await;
+            let copied = check_and_copy(&context, &partition, id, job, next).await;
             context.store_check.record_copy(copied.is_ok());
 
             match &copied {
@@ -273,13 +275,20 @@ async fn check_and_copy(
     partition: &TopicIdPartition,
     id: Uuid,
     job: ExportJob<FsStorage>,
+    next: Option<RemoteSegment>,
 ) -> Result<RemoteSegment, JobError> {
     context.store_check.before_copy(context, partition).await.map_err(JobError::Store)?;
     let listed = context.rollback_check.list(context, partition).await;
 
-    let segment =
-        copy_segment(job, (partition, id), &context.layout, &context.store, &context.metadata)
-            .await?;
+    let segment = copy_segment_before(
+        job,
+        next.as_ref(),
+        (partition, id),
+        &context.layout,
+        &context.store,
+        &context.metadata,
+    )
+    .await?;
     if let Some(keys) = listed {
         context.rollback_check.mark(context, partition, &keys).await;
     }

@@ -26,6 +26,7 @@ pub(crate) const START: WallTime = WallTime::from_millis(1_700_000_000_000);
 #[derive(Clone, Default)]
 pub(crate) struct Remote {
     pub(crate) objects: Rc<RefCell<BTreeMap<String, Bytes>>>,
+    pub(crate) last_commit: Rc<RefCell<Vec<Event>>>,
     pub(crate) catalog: Rc<RefCell<Catalog>>,
     pub(crate) is_down: Rc<Cell<bool>>,
 }
@@ -80,6 +81,7 @@ impl MetadataLog for Remote {
         partition: &TopicIdPartition,
         events: &[Event],
     ) -> Result<(), StoreError> {
+        self.last_commit.replace(events.to_vec());
         events
             .iter()
             .for_each(|event| _ = self.catalog.borrow_mut().apply(partition, event.clone()));
@@ -275,7 +277,16 @@ impl Fixture {
         let (job, remote) = (plan.prepare_copy(&mut self.replica).unwrap().unwrap(), &self.remote);
         self.copies += 1;
         let id = Uuid::from_parts(9, self.copies);
-        copy_segment(job, (&partition(), id), &self.layout, remote, remote).now_or_never().unwrap()
+        copy_segment_before(
+            job,
+            plan.after_copy.as_ref(),
+            (&partition(), id),
+            &self.layout,
+            remote,
+            remote,
+        )
+        .now_or_never()
+        .unwrap()
     }
 
     pub(crate) fn delete(&self, plan: &Plan) -> Result<(), JobError> {

@@ -135,6 +135,25 @@ fn copy_belongs_to_a_replica_that_has_learned_its_epochs_from_a_compacted_log() 
 }
 
 #[test]
+fn copy_that_fills_a_gap_repeats_the_segment_that_it_displaces_in_kafka() {
+    for (next_start, is_displaced) in [(1, true), (2, false)] {
+        let mut fixture = Fixture::new();
+        fixture.append(None, 30);
+        fixture.restart(fixture.storage.kill());
+        fixture.append_segments(2, 3, 30);
+        let epoch = fixture.log().leader_epochs()[1].0;
+        fixture.add_foreign(next_start..7, &[(epoch.0, next_start)], 1);
+
+        let plan = fixture.plan();
+        fixture.copy(&plan).unwrap();
+
+        let repeated =
+            ottla_tier::Event::update(&plan.after_copy.unwrap(), SegmentState::CopyFinished);
+        assert_eq!(fixture.remote.last_commit.borrow().ends_with(&[repeated]), is_displaced);
+    }
+}
+
+#[test]
 fn highest_copied_offset_is_no_proof_of_earlier_copies() {
     let mut fixture = Fixture::new();
     fixture.append_segments(3, 10, 30);

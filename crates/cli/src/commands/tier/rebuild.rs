@@ -149,7 +149,7 @@ async fn commit(
 
     let mut producer = Producer::new(admin.client().clone(), ProducerOptions::default());
     let mut deliveries = Vec::new();
-    for event in repair.events.as_flattened() {
+    for event in repair.events.as_flattened().iter().chain(&repair.repeated) {
         let record = OutgoingRecord { value: Some(encode(event)), partition, ..Default::default() };
         deliveries.push(producer.send(METADATA_TOPIC, record).await?);
     }

@@ -1,13 +1,15 @@
 //! Finds the segments in the bucket that fill a partition's gaps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::TopicMetadata;
 use ottla_tier::{
     Backup, Catalog, Event, Lineage, ObjectStore as _, PartitionSegments, ReadError, RemoteSegment,
     SegmentState, SourcePartition, TopicIdPartition,
 };
-use ottla_types::{PartitionIndex, TopicId, TopicName, TopicPartition, format_with_causes};
+use ottla_types::{
+    LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition, format_with_causes,
+};
 
 use crate::commands::tier::Offsets;
 use crate::commands::tier::catalog::gaps;
@@ -31,6 +33,8 @@ pub(super) struct Repair {
     pub(super) partition: TopicIdPartition,
     /// The start and the end of each segment's copy.
     pub(super) events: Vec<[Event; 2]>,
+    /// The repeated ends of the known copies that those would [displace](RemoteSegment::displaces).
+    pub(super) repeated: Vec<Event>,
     pub(super) missing_offsets: u64,
     /// Objects that could not be read. The other segments are added all the same.
     pub(super) problems: Vec<String>,
@@ -70,6 +74,9 @@ impl Search {
             }
         }
 
+        let epoch_starts = found.iter().chain(known.iter()).flat_map(RemoteSegment::epochs);
+        let epoch_starts = epoch_starts.map(|(epoch, start)| (*start, *epoch)).collect();
+
         found.retain(|it| {
             missing.iter().any(|gap| gap.start < it.offsets.end && it.offsets.start < gap.end)
         });
@@ -77,8 +84,16 @@ impl Search {
         // In Kafka's catalog, a segment replaces the earlier ones with its start offset.
         found.sort_by_key(|it| (it.offsets.start, it.last_epoch(), it.offsets.end));
 
+        // Only a segment that starts where a gap ends can have been there before its predecessor.
+        let displaced = known.iter().filter(|next| {
+            next.state == SegmentState::CopyFinished
+                && missing.iter().any(|gap| gap.end == next.offsets.start)
+                && found.iter().any(|segment| segment.displaces(next))
+        });
+        let repeated = displaced.map(|it| Event::update(it, SegmentState::CopyFinished)).collect();
+
         let mut events = Vec::new();
-        for segment in without_enclosed(found) {
+        for segment in without_enclosed(found, &epoch_starts) {
             let finished = Event::update(&segment, SegmentState::CopyFinished);
             let started = Event::CopyStarted(segment);
 
@@ -91,7 +106,7 @@ impl Search {
 
         let missing_offsets =
             gaps(start..end, &known).iter().map(|gap| gap.end.since(gap.start)).sum();
-        Ok(Some(Repair { partition, events, missing_offsets, problems }))
+        Ok(Some(Repair { partition, events, repeated, missing_offsets, problems }))
     }
 
     /// The imported segments, and then the partition's own.
@@ -143,7 +158,17 @@ impl Search {
 
 /// Drops each segment that lies inside one that starts earlier. Kafka reads only the last segment that starts at or before
 /// an offset, so it would not find the records after the inner one. `segments` are ordered by start offset.
-fn without_enclosed(mut segments: Vec<RemoteSegment>) -> Vec<RemoteSegment> {
+///
+/// `epoch_starts` are those of all segments. They show which have records that an unclean election has discarded.
+fn without_enclosed(
+    mut segments: Vec<RemoteSegment>,
+    epoch_starts: &BTreeSet<(Offset, LeaderEpoch)>,
+) -> Vec<RemoteSegment> {
+    let is_partly_discarded = |segment: &RemoteSegment| {
+        let offsets =
+            (segment.offsets.start, LeaderEpoch::ZERO)..(segment.offsets.end, LeaderEpoch::ZERO);
+        epoch_starts.range(offsets).any(|(_, epoch)| Some(*epoch) > segment.last_epoch())
+    };
     let mut overlapping: Vec<RemoteSegment> = Vec::new();
 
     segments.retain(|segment| {
@@ -155,7 +180,9 @@ fn without_enclosed(mut segments: Vec<RemoteSegment>) -> Vec<RemoteSegment> {
                     == segment.offsets
         });
 
-        overlapping.push(segment.clone());
+        if !is_partly_discarded(segment) {
+            overlapping.push(segment.clone());
+        }
         !is_enclosed
     });
 
@@ -190,7 +217,7 @@ pub(super) async fn read_sources(store: &Store, terminal: Terminal) -> Result<So
 
 #[cfg(test)]
 mod tests {
-    use ottla_types::{LeaderEpoch, Offset, Uuid};
+    use ottla_types::Uuid;
 
     use super::*;
 
@@ -207,6 +234,9 @@ mod tests {
 
         let mut found = needed.to_vec();
         found.insert(1, segment(10, 90, 0));
-        assert_eq!(without_enclosed(found), needed);
+        assert_eq!(without_enclosed(found.clone(), &BTreeSet::new()), needed);
+
+        let unclean_election = [(Offset(95), LeaderEpoch(1))].into();
+        assert_eq!(without_enclosed(found.clone(), &unclean_election), found);
     }
 }
