@@ -105,6 +105,8 @@ pub(super) struct Inventory {
     pub(super) free_bytes: BTreeMap<NodeId, u64>,
     /// The topics that `ottla tier restore` has created, or why that is unknown. `None` if there can be none.
     pub(super) restored_topics: Option<Result<Vec<String>, String>>,
+    /// The partitions with a replica that is being both added and removed.
+    pub(super) redirected_moves: Vec<String>,
 }
 
 impl Inventory {
@@ -258,6 +260,14 @@ impl Surveyor {
         {
             let restored = restored_topics(&self.admin, self.terminal).await;
             inventory.restored_topics = Some(restored.map_err(|failure| failure.message));
+        }
+
+        if inventory.nodes.iter().any(|it| it.node.is_quorum_leader && it.runs(Software::Ottla)) {
+            for moving in self.admin.list_reassignments(None).await? {
+                if moving.adding.iter().any(|node| moving.removing.contains(node)) {
+                    inventory.redirected_moves.push(moving.partition.to_string());
+                }
+            }
         }
 
         for chunk in topics.chunks(TOPICS_PER_REQUEST) {

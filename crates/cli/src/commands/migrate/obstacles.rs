@@ -125,6 +125,8 @@ const DISK_UNKNOWN: Kind = (
     Severity::Warning,
     "Check with `df` that its metadata.log.dir has 256 MiB free.",
 );
+const REDIRECTED_MOVE: Kind =
+    ("redirected_reassignment", Severity::Blocker, "Wait until it has finished, or cancel it.");
 const OLD_RELEASE: Kind =
     ("kafka_too_old", Severity::Blocker, "Upgrade to Kafka 3.9 or later first.");
 const OLD_METADATA: Kind = (
@@ -200,6 +202,11 @@ pub(super) fn to_kafka(inventory: &Inventory, kafka: Option<&FeatureRanges>) -> 
     for (id, report) in inventory.reports(Software::Ottla) {
         configs::check_ottla_node(id, &report.configs, &mut found);
     }
+    for partition in &inventory.redirected_moves {
+        let detail = "Kafka's controller cannot complete a reassignment whose target was changed";
+        found.add(REDIRECTED_MOVE, detail.to_owned(), Some(partition.clone()));
+    }
+
     configs::check_restored_topics(inventory, &mut found);
     inventory.topics.iter().for_each(|topic| configs::check_ottla_topic(topic, &mut found));
     found.into_sorted()
@@ -294,6 +301,7 @@ pub(super) fn lower_for_repair(
     for it in found.iter_mut() {
         if it.problem == UNREACHABLE.0 && allows_outages
             || it.problem == DISK_FULL.0 && allows_full_disks
+            || it.problem == REDIRECTED_MOVE.0
         {
             it.severity = Severity::Warning;
         }

@@ -194,6 +194,23 @@ fn cancelled_move_elects_the_original_replica_with_the_longest_log() -> Result<(
 }
 
 #[test]
+fn redirected_move_blocks_the_way_back_to_kafka() -> Result<()> {
+    let (_controller, brokers) = start_cluster(3, &options(""))?;
+    let leader = &brokers[0];
+    create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
+    std::fs::write(brokers[2].data_dir().join("t-0"), "")?;
+
+    for (target, is_blocked) in [("12,13", false), ("13", true)] {
+        ottla(leader, &format!("partition move t --to {target} --no-wait"), "")?;
+        wait_for_state(leader, "Isr: 11,12")?;
+
+        let status = ottla(leader, "migrate status --json", "")?;
+        ensure!(status.contains("redirected_reassignment") == is_blocked, "{status}");
+    }
+    Ok(())
+}
+
+#[test]
 fn disconnected_leader_acknowledges_only_replicated_records() -> Result<()> {
     let (mut controller, mut brokers) =
         start_cluster(2, &options("broker.session.timeout.ms=600000"))?;
