@@ -185,3 +185,25 @@ fn batch_that_exceeds_the_cache_is_an_error() {
         Err(ReadError::CacheTooSmall(_))
     ));
 }
+
+#[test]
+fn largest_timestamp_is_found_in_a_segment_that_has_lost_a_larger_one() {
+    let mut fixture = Fixture::new();
+    for segment in [&[1000, 500, 900, 900, 600][..], &[700, 100]] {
+        for millis in segment {
+            fixture.now.wall = START.plus(std::time::Duration::from_millis(*millis));
+            fixture.append(None, 600_000);
+        }
+        fixture.roll();
+    }
+    fixture.advance(std::time::Duration::from_secs(2));
+    fixture.tier();
+
+    for (start, expected) in [(0, 0), (1, 2), (3, 3), (4, 5), (6, 6)] {
+        fixture.replica.delete_records(Offset(start)).unwrap();
+        let found = Consumer::new(4 * MIB).wait(&fixture, |reader, log| {
+            reader.find_max_timestamp(log, Timestamp(0), fixture.now.mono)
+        });
+        assert_eq!(found.unwrap().map(|it| it.offset), Some(Offset(expected)), "from {start}");
+    }
+}
