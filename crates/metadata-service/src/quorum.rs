@@ -43,6 +43,7 @@ mod observer;
 mod probe;
 mod quorum_metrics;
 mod raft_logger;
+mod replaced_log;
 mod role;
 mod snapshots;
 mod standby;

@@ -20,6 +20,7 @@ use ottla_types::{ErrorCode, ErrorOrigin, MonoTime, NodeId, Offset};
 use super::fetch_snapshot::{self, FetchError};
 use super::handle::{Command, HandoverCommand, KraftRequest, KraftResponse};
 use super::log_fetcher::{FetchResult, LogFetcher};
+use super::replaced_log::{ReplacedLog, SnapshotVerdict};
 use super::role::{ControllerParts, ControllerRole};
 use super::{QuorumStatus, exit_on_error, or_exit, snapshots};
 
@@ -368,21 +369,29 @@ impl StandbyDriver {
         tracing::info!(%id, "installed a metadata snapshot from the leader");
         (self.control, self.uncommitted) = (control, [self.parts.disk.image.clone()].into());
 
-        // A Fetch that has matched the log has confirmed its commits already.
-        let committed = self.parts.committed_by_raft;
-        if self.standby.committed() >= committed {
-            return;
-        }
+        let node = &self.parts.node;
+        let replaced = ReplacedLog {
+            epoch: previous.epoch(),
+            committed: self.parts.committed_by_raft,
+            confirmed: self.standby.committed(),
+            is_applied_by_broker: previous.is_registered(node.id(), node.identity.incarnation),
+        };
 
-        if id.end < committed {
-            self.report_lost_commits(id.end);
-        } else if id.epoch != previous.epoch() {
-            self.report_replaced_metadata(&previous);
+        match replaced.compare_with(id) {
+            SnapshotVerdict::Continues => {}
+            SnapshotVerdict::LacksCommits => self.report_lost_commits(id.end),
+            SnapshotVerdict::Doubtful => self.log_replaced_metadata(&previous),
+            SnapshotVerdict::NeedsRestart => {
+                self.log_replaced_metadata(&previous);
+                self.has_failed = true;
+                node.report_fatal(
+                    "a snapshot has replaced metadata that this broker has applied; start this node again".to_owned(),
+                );
+            }
         }
     }
 
-    /// A snapshot of a later epoch does not show whether it continues the log: a lost change looks like one that was undone.
-    fn report_replaced_metadata(&mut self, previous: &ClusterImage) {
+    fn log_replaced_metadata(&self, previous: &ClusterImage) {
         let installed = &self.parts.disk.image;
         let missing =
             previous.topics().values().filter(|topic| installed.topic_by_id(topic.id).is_none());
@@ -396,15 +405,6 @@ impl StandbyDriver {
             "a snapshot has replaced committed metadata that the leader has not confirmed; if Kafka was started on \
              controllers that had crashed, their last changes may be lost, so check these differences"
         );
-
-        // A running broker deletes the partitions that leave the metadata; a starting one only renames them.
-        let node = &self.parts.node;
-        if previous.is_registered(node.id(), node.identity.incarnation) {
-            self.has_failed = true;
-            node.report_fatal(
-                "a snapshot has replaced metadata that this broker has applied; start this node again".to_owned(),
-            );
-        }
     }
 
     fn retry_elsewhere(&mut self, error: &dyn std::error::Error) {
