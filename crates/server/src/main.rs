@@ -42,10 +42,6 @@ fn main() -> ExitCode {
     }
     let cli = Cli::from_arguments(std::env::args_os()).unwrap_or_else(|error| error.exit());
     cli.warn_about_unused_options();
-    if matches!(cli.binary_command(), Some(BinaryCommand::Server(_) | BinaryCommand::Dev(_))) {
-        ottla_sys::limit_retained_memory();
-        ottla_sys::essential::set_panic_handler(node::exit_after_panic);
-    }
     let terminal = cli.terminal();
     let result = match cli.binary_command() {
         None => block_on(None, ottla_cli::run(cli, storage::check_startup)),
@@ -59,6 +55,11 @@ fn main() -> ExitCode {
 }
 
 fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit, Failure> {
+    if matches!(local, BinaryCommand::Server(_) | BinaryCommand::Dev(_)) {
+        ottla_sys::limit_retained_memory();
+        ottla_sys::essential::set_panic_handler(node::exit_after_panic);
+    }
+
     match local {
         BinaryCommand::Server(args) => node::run_server(&args, terminal),
         BinaryCommand::Dev(args) if args.is_cluster() => {
@@ -78,5 +79,60 @@ fn run(local: BinaryCommand, terminal: ottla_cli::Terminal) -> Result<Exit, Fail
         BinaryCommand::LinkTools(args) => {
             ottla_cli::link_tools(&args, &Vec::from_iter(Tool::names()), terminal)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+    use std::time::Duration;
+
+    use ottla_testkit::{TempDir, run_with_timeout};
+    use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
+    use tracing_subscriber::util::SubscriberInitExt as _;
+
+    use super::*;
+
+    /// Set in the child process, which runs the node.
+    const CHILD_VARIABLE: &str = "RUN_PANICKING_NODE";
+
+    /// Makes the quorum thread panic when it logs anything but an error.
+    struct PanicInQuorum;
+
+    impl<S: tracing::Subscriber> Layer<S> for PanicInQuorum {
+        fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+            let is_error = *event.metadata().level() == tracing::Level::ERROR;
+            assert!(is_error || std::thread::current().name() != Some("quorum"), "injected");
+        }
+    }
+
+    #[test]
+    fn panic_of_an_essential_thread_ends_the_process() {
+        if std::env::var_os(CHILD_VARIABLE).is_some() {
+            tracing_subscriber::registry()
+                .with(tracing_subscriber::fmt::layer())
+                .with(PanicInQuorum)
+                .init();
+
+            let arguments =
+                ["ottla", "dev", "--port", "0", "--data", "data"].map(std::ffi::OsString::from);
+            let cli = Cli::from_arguments(arguments).unwrap();
+            run(cli.binary_command().unwrap(), cli.terminal()).unwrap();
+            return;
+        }
+
+        let dir = TempDir::new("panic").unwrap();
+        let mut node = Command::new(std::env::current_exe().unwrap());
+        node.args(["panic_of_an_essential_thread", "--nocapture"])
+            .env(CHILD_VARIABLE, "1")
+            .current_dir(dir.path());
+
+        let result = run_with_timeout(&mut node, "", Duration::from_secs(60)).unwrap();
+        assert_eq!(result.code, Some(1), "{}", result.stderr);
+        assert!(
+            result.stdout.contains("essential thread or task has panicked"),
+            "{}",
+            result.stdout
+        );
     }
 }

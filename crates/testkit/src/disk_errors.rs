@@ -33,10 +33,12 @@ pub enum DiskCall {
     Rename,
     /// Delete a file.
     Remove,
+    /// Read from a position in a file.
+    Read,
 }
 
 impl DiskCall {
-    /// All variants.
+    /// All variants but [`Self::Read`], which the page cache usually serves.
     pub const ALL: [Self; 6] =
         [Self::Write, Self::Sync, Self::Resize, Self::Open, Self::Rename, Self::Remove];
 
@@ -52,6 +54,7 @@ impl DiskCall {
             ],
             Self::Sync => &[(libc::SYS_fsync, None), (libc::SYS_fdatasync, None)],
             Self::Resize => &[(libc::SYS_ftruncate, None), (libc::SYS_fallocate, None)],
+            Self::Read => &[(libc::SYS_pread64, None)],
             Self::Open => &[(libc::SYS_openat, Some(1))],
             Self::Rename => &[
                 (libc::SYS_renameat2, Some(1)),

@@ -78,7 +78,9 @@ fn single_disk_error_stops_at_most_one_node() -> Result<()> {
             let pid = cluster.pid(node).context("node is not running")?;
             // The number of calls that succeed before the failing call; fewer for rare kinds.
             let skipped = match call {
-                DiskCall::Write | DiskCall::Sync | DiskCall::Open => random.below(40),
+                DiskCall::Write | DiskCall::Sync | DiskCall::Open | DiskCall::Read => {
+                    random.below(40)
+                }
                 DiskCall::Resize | DiskCall::Rename => random.below(2),
                 DiskCall::Remove => {
                     cluster

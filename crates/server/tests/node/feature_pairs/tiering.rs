@@ -605,11 +605,22 @@ fn topic_that_a_recovery_makes_read_only_again_keeps_its_own_records() -> Result
 
 #[test]
 fn segments_are_copied_beside_a_disk_that_cannot_open_a_file() -> Result<()> {
+    copy_beside_a_blocked_copy(&[DiskCall::Open], "")
+}
+
+#[test]
+fn copy_that_is_blocked_in_a_read_gives_up_its_slot() -> Result<()> {
+    let one_slot =
+        "remote.log.manager.copier.thread.pool.size=1 ottla.log.dir.hang.timeout.ms=2000";
+    copy_beside_a_blocked_copy(&[DiskCall::Read, DiskCall::Write], one_slot)
+}
+
+fn copy_beside_a_blocked_copy(calls: &'static [DiskCall], settings: &str) -> Result<()> {
     let store = TempDir::new("store")?;
     let disks = TempDir::new("disks")?;
     let [good, bad] = ["good", "bad"].map(|name| disks.path().join(name));
     let mut node = running_node(
-        tiering_options(&store, "")
+        tiering_options(&store, settings)
             .with_property("log.dirs", &format!("{},{}", good.display(), bad.display())),
     )?;
 
@@ -631,9 +642,13 @@ fn segments_are_copied_beside_a_disk_that_cannot_open_a_file() -> Result<()> {
     }
     ensure!(has_directory_of(&bad, "t") && has_directory_of(&good, "other"));
 
-    let hang = HungDisk::start(node.pid()?, &bad.join("t-0"), &[DiskCall::Open])?;
+    let hang = HungDisk::start(node.pid()?, &bad.join("t-0"), calls)?;
     ottla(&node, "config alter topic t -s remote.log.copy.disable=false", "")?;
     wait_until("a blocked copy", TIMEOUT, || hang.blocked_threads() > 0)?;
+    if calls.contains(&DiskCall::Write) {
+        ensure!(ottla(&node, "--timeout 2 produce t", "a\n").is_err());
+        wait_for_log(&mut node, "the log directory is hung", 1)?;
+    }
 
     ottla(&node, "produce other", "b\n")?;
     wait_for_log(&mut node, "copied a segment", 1)
@@ -717,4 +732,23 @@ fn follower_that_restarts_after_a_remote_segment_learns_the_high_watermark() -> 
     wait_until("the high watermarks", TIMEOUT, || {
         std::fs::read_to_string(&checkpoint).is_ok_and(|it| it.matches(" 1\n").count() == 8)
     })
+}
+
+#[test]
+fn segment_that_compaction_has_emptied_is_copied_and_deleted() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let node = running_node(tiering_options(&store, ""))?;
+    create_assigned_topic(node.bootstrap(), "t", "1", "segment.bytes=1048576")?;
+
+    // The cleaner cannot merge segments of this size.
+    for _ in 0..3 {
+        ottla(&node, "produce t -k key -X enable.idempotence=false", &"a".repeat(600_000))?;
+    }
+    ottla(&node, "config alter topic t -s cleanup.policy=compact", "")?;
+    let first = node.data_dir().join("t-0/00000000000000000000.log");
+    wait_until("an empty segment", TIMEOUT, || first.metadata().is_ok_and(|it| it.len() == 0))?;
+
+    ottla(&node, "config alter topic t -s cleanup.policy=delete", "")?;
+    ottla(&node, ENABLE, "")?;
+    wait_until_remote(&node, "t")
 }
