@@ -12,6 +12,7 @@ mod stream;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{io, iter};
 
@@ -357,6 +358,14 @@ async fn liveness_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode,
 }
 
 fn readiness(telemetry: &Telemetry) -> (StatusCode, &'static str) {
+    // A broker that cannot apply metadata may never learn that it was fenced.
+    if telemetry.node.registration.has_stale_metadata.load(Ordering::Relaxed) {
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "a hung disk keeps the broker from applying cluster metadata\n",
+        );
+    }
+
     match telemetry.node.phase() {
         Some(BrokerPhase::Running) => (StatusCode::OK, "ready\n"),
         Some(BrokerPhase::Starting) => (

@@ -12,6 +12,7 @@ use super::{
 use crate::brokers::{start_all, start_controllers};
 use crate::support::{
     check_failure, http_get, properties_path, run_json, run_kafka_tool, run_line, run_ok,
+    running_node,
 };
 
 /// The index of the active controller, as this broker finds it.
@@ -114,6 +115,21 @@ fn liveness_probe_fails_while_the_metadata_disk_hangs() -> Result<()> {
 
     hang.end()?;
     wait_until("the probe to recover", TIMEOUT, || responds("/livez", 200))
+}
+
+#[test]
+fn combined_node_is_not_ready_while_its_metadata_disk_hangs() -> Result<()> {
+    let http = format!("127.0.0.1:{}", free_port()?);
+    let settings = "broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500";
+    let node = running_node(options(settings).with_property("ottla.http.listener", &http))?;
+    let responds = |status| http_get(&http, "/readyz").is_ok_and(|it| it.0 == status);
+    wait_until("the end of the startup", TIMEOUT, || responds(200))?;
+
+    let hang = HungDisk::start(node.pid()?, &node.data_dir(), &DiskCall::ALL)?;
+    wait_until("the probe to fail", TIMEOUT, || responds(503))?;
+
+    hang.end()?;
+    wait_until("the probe to recover", TIMEOUT, || responds(200))
 }
 
 #[test]
