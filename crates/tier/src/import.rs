@@ -96,6 +96,17 @@ impl<'a> ManifestKey<'a> {
             id: id.parse().ok()?,
         })
     }
+
+    /// Downloads the manifest, and returns its segment; `None` if it was deleted.
+    ///
+    /// # Errors
+    /// The store failed, or the manifest is corrupt.
+    pub async fn describe(
+        self,
+        store: &impl ObjectStore,
+    ) -> Result<Option<RemoteSegment>, ReadError> {
+        Ok(download_manifest(self, store).await?.map(|(_, segment)| segment))
+    }
 }
 
 /// A partition of another cluster, as its objects describe it. Remembers what it has downloaded.

@@ -271,7 +271,7 @@ async fn prepare_copy(
 }
 
 async fn check_and_copy(
-    context: &Context,
+    context: &Arc<Context>,
     partition: &TopicIdPartition,
     id: Uuid,
     job: ExportJob<FsStorage>,

@@ -9,7 +9,8 @@ use ottla_log::{RestartState, TimestampedOffset};
 use ottla_metrics::{Definition, table};
 use ottla_partitions::{REMOTE_NOT_READY, RemoteStorage};
 use ottla_tier::{
-    LogView, ReadError, ReadRequest, RemoteLog, RemoteRecords, RemoteSegment, TopicIdPartition,
+    Event, LogView, PartitionSegments, ReadError, ReadRequest, RemoteLog, RemoteRecords,
+    RemoteSegment, SegmentState, TopicIdPartition,
 };
 use ottla_types::{ErrorCode, Offset, Timestamp};
 
@@ -100,6 +101,29 @@ impl RemoteReads {
             self.context.warn(problem, partition, &error);
             ErrorCode::KafkaStorageError
         })
+    }
+
+    /// Reads the batch at `offset` of a segment that the catalog lacks.
+    pub(crate) fn read_unknown(
+        &self,
+        log: &LogView,
+        segment: &RemoteSegment,
+        offset: Offset,
+    ) -> Poll<Result<Bytes, ErrorCode>> {
+        let mut segments = PartitionSegments::default();
+        segments.apply(Event::CopyStarted(segment.clone()));
+        segments.apply(Event::update(segment, SegmentState::CopyFinished));
+        let mut log = log.clone();
+        log.local_start = segment.offsets.end;
+
+        let mut request = ReadRequest::default();
+        request.offset = offset;
+        request.until = offset.next();
+        request.at_least_one = true;
+
+        let now = self.context.node.clock.now();
+        let read = self.context.reader.read(RemoteLog::new(&log, &segments), &request, now);
+        self.finish(&log.partition, &table::REMOTE_FETCH_ERRORS, read).map_ok(|it| it.to_bytes())
     }
 
     fn require_current_catalog(&self, log: &LogView) -> Result<(), ErrorCode> {

@@ -62,7 +62,7 @@ fn wait_for_state(node: &Node, text: &str) -> Result<()> {
         .with_context(|| format!("{:?}", describe()))
 }
 
-/// Waits until the node's current process has logged `text` at least `times` times.
+/// Waits until the node has logged `text` at least `times` times, in all its runs.
 fn wait_for_log(node: &mut Node, text: &str, times: usize) -> Result<()> {
     let process = node.process()?;
     wait_until(text, TIMEOUT, || times <= process.output().matches(text).count())

@@ -752,3 +752,23 @@ fn segment_that_compaction_has_emptied_is_copied_and_deleted() -> Result<()> {
     ottla(&node, ENABLE, "")?;
     wait_until_remote(&node, "t")
 }
+
+#[test]
+fn segments_whose_metadata_is_lost_are_not_marked_as_superseded() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut node = running_node(tiering_options(&store, ""))?;
+    create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;
+    for value in ["a\n", "b\n", "c\n"] {
+        ottla(&node, "produce t", value)?;
+    }
+    wait_for_log(&mut node, "copied a segment", 2)?;
+
+    trim_metadata(&node)?;
+    node.stop()?;
+    node.restart()?;
+    wait_for_log(&mut node, "copied a segment", 4)?;
+
+    let log = node.process()?.output();
+    ensure!(!log.contains("rollback"), "{log}");
+    Ok(())
+}
