@@ -94,6 +94,26 @@ impl LeaderEpochs {
         }
     }
 
+    /// Adds entries, and moves the start of a known epoch back. Returns false, and changes nothing, if the two contradict
+    /// each other.
+    pub(crate) fn merge(&mut self, other: impl Iterator<Item = (LeaderEpoch, Offset)>) -> bool {
+        let mut entries = Vec::from_iter(self.entries.iter().copied().chain(other));
+        entries.sort_unstable();
+        entries.dedup_by_key(|(epoch, _)| *epoch);
+
+        // An epoch without records gives way to the next.
+        entries.reverse();
+        entries.dedup_by_key(|(_, start)| *start);
+        entries.reverse();
+
+        let is_consistent = entries.is_sorted_by(|a, b| a.1 < b.1);
+        if is_consistent && entries != self.entries {
+            *self = Self { entries, changed: CheckpointState::Stale };
+        }
+
+        is_consistent
+    }
+
     pub(crate) fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.0)
     }
@@ -281,5 +301,15 @@ mod tests {
         for bad in ["1\n0\n", "0\n2\n1 0\n", "0\n1\nx 0\n", "0\n1\n1 -1\n"] {
             assert!(LeaderEpochs::parse(bad).is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn merge_replaces_an_epoch_without_records_and_rejects_a_contradiction() {
+        let mut epochs = LeaderEpochs::parse("0\n2\n0 0\n3 100\n").unwrap();
+        let found = [(LeaderEpoch(1), Offset(0)), (LeaderEpoch(3), Offset(60))];
+
+        assert!(epochs.merge(found.into_iter()));
+        assert!(!epochs.merge([(LeaderEpoch(2), Offset(70))].into_iter()));
+        assert_eq!(epochs.entries(), found);
     }
 }

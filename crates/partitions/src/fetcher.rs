@@ -18,7 +18,7 @@ use ottla_protocol::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
 use ottla_protocol::fetch_response::{FetchResponse, PartitionData};
-use ottla_replica::{EpochEnd, FetchPlan, Fetcher, Position, ReadAhead};
+use ottla_replica::{EpochEnd, EpochSearch, FetchPlan, Fetcher, Position, ReadAhead};
 use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, PartitionIndex, TopicId};
 
 use crate::directories::LogDirectories;
@@ -27,6 +27,7 @@ use crate::purgatory::RequestWaiter;
 use crate::stats::BrokerTopicStats;
 use crate::throttles::{QuotaSide, ReplicationQuotas};
 
+mod epochs;
 mod manager;
 mod metrics;
 mod read_ahead;
@@ -35,6 +36,7 @@ mod restart;
 mod tombstones;
 mod truncation;
 
+use epochs::PendingAppend;
 pub use manager::ReplicaFetcherManager;
 use manager::{FetcherCommand, Inbox, fetcher_number};
 use metrics::FetcherMetrics;
@@ -356,6 +358,7 @@ impl<S: Storage> FetcherTask<S> {
         let mut out_of_range = Vec::new();
         let mut to_restart = Vec::new();
         let mut compacted = Vec::new();
+        let mut pending = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
                 let Some(index) = PartitionIndex::from_wire(data.partition_index) else { continue };
@@ -380,6 +383,9 @@ impl<S: Storage> FetcherTask<S> {
                     }
                     FetchOutcome::OutOfRange => out_of_range.push((partition, sent)),
                     FetchOutcome::Compacted => compacted.push((partition, sent)),
+                    FetchOutcome::NeedsEpochs(search, fetched) => {
+                        pending.push(PendingAppend { partition, sent, fetched, search })
+                    }
                     FetchOutcome::RestartAt(first, fetched) => {
                         to_restart.push((partition, sent, first, fetched))
                     }
@@ -387,6 +393,10 @@ impl<S: Storage> FetcherTask<S> {
             }
         }
 
+        reads_ahead &= pending.is_empty() && compacted.is_empty();
+        if !pending.is_empty() {
+            to_sync.extend(self.append_with_epochs(pending).await);
+        }
         if !compacted.is_empty() {
             let outdated = self.find_logs_with_missed_tombstones(compacted).await;
             diverged.extend(outdated.into_iter().map(|(partition, sent)| (partition, sent, None)));
@@ -456,6 +466,10 @@ impl<S: Storage> FetcherTask<S> {
         if partition.needs_tombstone_check(self.leader, sent, &fetched) {
             return FetchOutcome::Compacted;
         }
+        if let Some(search) = EpochSearch::begin(sent, &fetched) {
+            return FetchOutcome::NeedsEpochs(search, fetched);
+        }
+
         self.append(partition, sent, fetched)
     }
 
@@ -518,6 +532,8 @@ enum FetchOutcome {
     OutOfRange,
     /// The leader has compacted the next records, and may have removed tombstones that this log needs.
     Compacted,
+    /// A leader epoch may start in a gap before one of these batches.
+    NeedsEpochs(EpochSearch, LeaderFetchResponse),
     /// The log must be fully truncated and restarted at this offset before these records are appended: their first
     /// batch begins before the local or the leader's log start offset, or all local records have been deleted.
     RestartAt(Offset, LeaderFetchResponse),

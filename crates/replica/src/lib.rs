@@ -17,6 +17,7 @@
 
 #![doc = include_str!("../README.md")]
 
+mod epoch_search;
 mod fetcher;
 mod follower;
 mod leader;
@@ -24,6 +25,7 @@ mod read_ahead;
 mod replica;
 mod role;
 
+pub use epoch_search::EpochSearch;
 pub use fetcher::{FetchPlan, Fetcher, Position};
 pub use follower::{EpochEnd, ends_at_leader_log_start, truncation_offset};
 pub use leader::{

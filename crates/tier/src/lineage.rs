@@ -3,8 +3,8 @@
 //! Two logs that both have a leader epoch have the same records until it ends in one of them. So epochs show which part of
 //! a remote segment belongs to a log, and which part an unclean election has discarded.
 //!
-//! The start offsets of the epochs may differ all the same. A replica that has fetched a compacted log knows each epoch
-//! only from its first remaining record.
+//! The start offsets of the epochs may differ all the same. A replica that Kafka has copied from a compacted log
+//! knows each epoch only from its first remaining record.
 
 use std::ops::Range;
 

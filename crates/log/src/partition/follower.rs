@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use ottla_record::format::HEADER_LEN;
 use ottla_record::{Batch, BatchHeader, Batches};
-use ottla_types::{LeaderEpoch, WallTime};
+use ottla_types::{LeaderEpoch, Offset, WallTime};
 
 use super::PartitionLog;
 use super::append::{AppendInfo, max_timestamp, read_marker};
-use crate::error::AppendError;
+use crate::error::{AppendError, LogError};
 use crate::producer::TransactionMarker;
 use crate::segment::OutgoingBatch;
 use crate::storage::Storage;
@@ -23,6 +23,43 @@ struct ReplicatedBatch {
 }
 
 impl<S: Storage> PartitionLog<S> {
+    /// Writes the leader's epochs to the checkpoint before the batches that follow their gaps are appended. Recovery cannot
+    /// derive them from those batches, and drops the ones beyond the log's end.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn checkpoint_compacted_epochs(
+        &mut self,
+        epochs: &[(LeaderEpoch, Offset)],
+    ) -> Result<(), LogError> {
+        self.reject_if_failed()?;
+        let mut expected = self.epochs.clone();
+        if !expected.merge(epochs.iter().copied()) {
+            return Ok(());
+        }
+
+        let current = std::mem::replace(&mut self.epochs, expected);
+        let written = self.write_epochs_now();
+        self.epochs = current;
+        self.epochs.set_checkpoint_stale(true);
+        self.checkpointed_epoch = self.checkpointed_epoch.min(self.epochs.latest());
+
+        Ok(written.inspect_err(|error| self.health.fail_unless_shortage(error))?)
+    }
+
+    /// Adds the leader's epochs that start where compaction has removed the batches, once the next batch is appended.
+    /// Returns false if they contradict this log.
+    #[must_use]
+    pub fn add_compacted_epochs(&mut self, epochs: &[(LeaderEpoch, Offset)]) -> bool {
+        let latest = self.epochs.latest();
+        let appended =
+            epochs.iter().filter(|(epoch, start)| Some(*epoch) <= latest && *start < self.end);
+
+        let is_consistent = self.epochs.merge(appended.copied());
+        self.epochs.truncate_from_start(self.log_start_offset());
+        is_consistent
+    }
+
     /// Like [`PartitionLog::append_with_offsets`], but ignores the first batch with a leader epoch above `epoch`, and
     /// all after it. A delayed fetch response may contain records from after the next election, and the follower must
     /// reconcile its log with the new leader before appending those (KAFKA-18723).

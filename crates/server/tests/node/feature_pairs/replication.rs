@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Result, ensure};
 use ottla_client::{Admin, Client, ClientOptions, TopicPartition};
-use ottla_testkit::{DiskFiller, Signal, SmallDisk, TempDir, wait_for, wait_until};
+use ottla_testkit::{DiskFiller, Node, Signal, SmallDisk, TempDir, wait_for, wait_until};
 use ottla_types::{NodeId, PartitionIndex};
 
 use super::isolation::begin_transaction;
@@ -41,6 +41,34 @@ fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
 
     // The leader has kept the tombstone, so the follower has kept its log.
     ensure!(!brokers[1].process()?.output().contains("replicating it again"));
+    Ok(())
+}
+
+#[test]
+fn copy_of_a_compacted_log_has_the_leader_epochs_of_the_original() -> Result<()> {
+    let (_controller, mut brokers) = start_cluster(2, &options("ottla.durability=os"))?;
+    let [leader, copy] = brokers.as_mut_slice() else { unreachable!() };
+    let configs = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
+    create_assigned_topic(leader.bootstrap(), "t", "11", configs)?;
+
+    for _ in 0..3 {
+        leader.stop()?;
+        leader.restart()?;
+        for _ in 0..3 {
+            ottla(leader, "produce t -k key -X enable.idempotence=false", "a\n")?;
+        }
+    }
+    wait_until("compaction", TIMEOUT, || consume(leader, "t").is_ok_and(|it| it == "a\na\n"))?;
+
+    ottla(leader, "partition move t --to 11,12", "")?;
+    copy.kill9()?;
+    copy.restart()?;
+    copy.stop()?;
+    leader.stop()?;
+
+    let read =
+        |node: &Node| std::fs::read_to_string(node.data_dir().join("t-0/leader-epoch-checkpoint"));
+    assert_eq!(read(copy)?, read(leader)?);
     Ok(())
 }
 
