@@ -111,6 +111,7 @@ fn metadata_topic_in_another_cluster_is_rejected() {
         ("other:9091,main-0.main-kafka-brokers.prod.svc:9091", true),
         ("main-kafka-brokers.prod.svc.cluster.local:9091", true),
         ("localhost:9091", true),
+        ("SSL://localhost:9091", true),
         ("localhost:19091", false),
         ("index-kafka-brokers:9091", false),
         ("main-kafka-brokers.staging.svc:9091", false),

@@ -26,7 +26,9 @@ pub(super) fn reject_other_cluster(r: &Reader<'_>, keys: &mut PluginKeys<'_>) {
 
 /// Whether `server` is the listener's address, or a Kubernetes service whose domain has the listener's host.
 fn names_listener(server: &str, listener: &str) -> bool {
-    let Some(server) = host_port(server) else { return false };
+    // Kafka's clients ignore a scheme.
+    let address = server.split_once("://").map_or(server, |(_, address)| address);
+    let Some(server) = host_port(address) else { return false };
     let Some((_, host, port)) = parse_listener_endpoint(listener) else { return false };
     let labels =
         |host: &str| format!(".{}.", host.to_ascii_lowercase().trim_end_matches(".cluster.local"));

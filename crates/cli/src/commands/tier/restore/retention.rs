@@ -60,6 +60,12 @@ pub(super) async fn inherited_configs(
         }
     }
 
+    for (key, value) in &inherited {
+        terminal.info(format!(
+            "tiered topics without a {key} of their own get the source's default, {value}"
+        ));
+    }
+
     Ok(inherited)
 }
 
