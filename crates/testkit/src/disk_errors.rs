@@ -33,7 +33,7 @@ pub enum DiskCall {
     Rename,
     /// Delete a file.
     Remove,
-    /// Read from a position in a file.
+    /// Read from a segment's `.log` file.
     Read,
 }
 
@@ -171,6 +171,10 @@ pub(crate) fn matching_path(
         None => fs::read_link(format!("/proc/{pid}/fd/{value}")).unwrap_or_default(),
         Some(_) => read_path(pid, value)?,
     };
+
+    if call == DiskCall::Read && path.extension().is_none_or(|it| it != "log") {
+        return Ok(None);
+    }
     Ok(path.starts_with(dir).then_some(path))
 }
 

@@ -261,7 +261,10 @@ async fn prepare_copy(
     plan: Plan,
 ) -> Option<ExportJob<FsStorage>> {
     let prepare = move || essential::run("tiering", || replica.prepare_tier_copy(&plan));
-    let prepared = context.runtime.spawn_blocking(|| on_blocking_thread(prepare)).await.ok()?;
+
+    // A new thread inherits the priority of the one that starts it, so a worker of the other runtime must do that.
+    let start = async { tokio::task::spawn_blocking(|| on_blocking_thread(prepare)).await };
+    let prepared = context.runtime.spawn(start).await.ok()?.ok()?;
 
     prepared.unwrap_or_else(|error| {
         context.mark(&table::REMOTE_COPY_ERRORS, partition, 1);

@@ -615,6 +615,19 @@ fn copy_that_is_blocked_in_a_read_gives_up_its_slot() -> Result<()> {
     copy_beside_a_blocked_copy(&[DiskCall::Read, DiskCall::Write], one_slot)
 }
 
+/// They take the locks of partitions, unlike the threads that transfer segments.
+fn check_tiering_threads_have_normal_priority(pid: u32) -> Result<()> {
+    let nice = |stat: &str| Some(stat.rsplit_once(") ")?.1.split(' ').nth(16)?.to_owned());
+    let normal = nice(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?);
+
+    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+        // An idle thread may just have ended.
+        let stat = std::fs::read_to_string(thread?.path().join("stat")).unwrap_or_default();
+        ensure!(!stat.contains("(tiering)") || nice(&stat) == normal, "{stat}");
+    }
+    Ok(())
+}
+
 fn copy_beside_a_blocked_copy(calls: &'static [DiskCall], settings: &str) -> Result<()> {
     let store = TempDir::new("store")?;
     let disks = TempDir::new("disks")?;
@@ -651,7 +664,8 @@ fn copy_beside_a_blocked_copy(calls: &'static [DiskCall], settings: &str) -> Res
     }
 
     ottla(&node, "produce other", "b\n")?;
-    wait_for_log(&mut node, "copied a segment", 1)
+    wait_for_log(&mut node, "copied a segment", 1)?;
+    check_tiering_threads_have_normal_priority(node.pid()?)
 }
 
 #[test]
