@@ -224,6 +224,12 @@ impl Observer {
             // A newly elected leader that is not serving yet also responds this way.
             FetchOutcome::NotLeader if leader_unchanged => Ok(ObserverAction::Pause),
             FetchOutcome::NotLeader => Ok(ObserverAction::Append(Vec::new())),
+            // Release 0.1.2 can offer its previous snapshot while it trims its log. That would undo committed records.
+            FetchOutcome::Snapshot(id)
+                if id.end < self.committed.end && id.epoch <= self.committed.epoch =>
+            {
+                Ok(ObserverAction::Pause)
+            }
             FetchOutcome::Snapshot(id) => {
                 self.pending.clear();
                 Ok(ObserverAction::Snapshot { from: leader, id })
@@ -479,5 +485,18 @@ snapshot 00000000000000000040-0000000006 from 3; Leader(NodeId(3)) in 6 at 40 (6
 the leader sent records that do not follow offset 40: a batch begins at offset 42; Leader(NodeId(3)) in 6 at 40 (6)
 ",
         );
+    }
+
+    #[test]
+    fn snapshot_from_before_the_committed_records_is_not_installed() {
+        for (end, epoch, is_installed) in
+            [(8, 2, false), (8, 3, false), (8, 4, true), (12, 3, true)]
+        {
+            let mut observer = Observer::new(position(10, 3), LeaderEpoch(4));
+            let id = SnapshotId { end: Offset(end), epoch: LeaderEpoch(epoch) };
+
+            let action = observer.handle_response(response(4, 1, 12, FetchOutcome::Snapshot(id)));
+            assert_eq!(matches!(action, Ok(ObserverAction::Snapshot { .. })), is_installed, "{id}");
+        }
     }
 }

@@ -156,6 +156,12 @@ impl ObserverFetch {
         data.log_start_offset = log.log_start_offset().to_wire();
         match validate_position(&log, status, offset, last_epoch) {
             PositionStatus::Valid => {}
+            // The log was trimmed to a new snapshot after the status was published. The observer retries.
+            PositionStatus::Snapshot(id) if id.end < log.log_start_offset() => {
+                data.high_watermark = -1;
+                data.error_code = ErrorCode::NotLeaderOrFollower.code();
+                return FetchAttempt::Ready(data);
+            }
             PositionStatus::Snapshot(id) => {
                 let (end_offset, epoch) = (id.end.to_wire(), id.epoch.to_wire());
                 data.snapshot_id = WireSnapshotId { end_offset, epoch };
