@@ -60,6 +60,7 @@ fn combined_faults_break_no_guarantee() -> Result<()> {
             shape: Some((brokers, 0)),
             only: Some(feature::parse(features)?),
             phases: Some(1),
+            awaits_journal: true,
             ..Options::default()
         };
         let result = campaign::run(&options)?.remove(0);

@@ -22,6 +22,8 @@ pub(super) struct Options {
     pub(super) steps: Option<u64>,
     /// Whether the cluster starts with half of its brokers, and the phases grow and shrink it in turn.
     pub(super) scales: bool,
+    /// Whether the faults wait until a log directory has a journal, which a light load never creates.
+    pub(super) awaits_journal: bool,
     /// How long the campaign keeps starting new seeds; zero runs one seed.
     pub(super) duration: Duration,
     pub(super) keep_going: bool,
@@ -52,6 +54,7 @@ impl Options {
             first_seed: ottla_testkit::seed(1),
             shape,
             scales,
+            awaits_journal: false,
             only: list("OTTLA_ONLY")?,
             without: list("OTTLA_WITHOUT")?.unwrap_or_default(),
             phases: env_number("OTTLA_PHASES")?,

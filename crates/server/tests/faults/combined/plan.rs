@@ -47,6 +47,7 @@ pub(super) struct Plan {
     pub(super) brokers: u32,
     pub(super) controllers: u32,
     pub(super) scales: bool,
+    pub(super) awaits_journal: bool,
     pub(super) file_system: FileSystem,
     /// Number of log directories per broker; each is on its own file system.
     pub(super) log_dirs: usize,
@@ -107,6 +108,7 @@ impl Plan {
             brokers: shape.0,
             controllers: shape.1,
             scales: options.scales,
+            awaits_journal: options.awaits_journal,
             log_dirs: *random.choose(&[2, 2, 2, 3]),
             has_metadata_dir: random.once_in(2),
             broker_configs: draw_broker_configs(random),

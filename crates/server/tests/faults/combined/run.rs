@@ -94,6 +94,11 @@ impl Run {
             workload::spawn(&self.context, &mut self.random)
         };
         self.await_progress()?;
+        if self.context.plan.awaits_journal {
+            self.context.set_load(LoadPattern::Burst);
+            self.watch_until(RECOVERY_TIMEOUT, |run| 0 < run.journal_count())?;
+        }
+
         if let Some((reclaim, bulk)) = phase.reclaim.zip(bulk.as_ref()) {
             self.fill_disk(reclaim, bulk)?;
         }
@@ -183,7 +188,7 @@ impl Run {
         self.context.set_load(step.load);
         match &step.action {
             Action::Inject(fault) => {
-                self.count_journals();
+                self.context.add_to_counter("journals_at_faults", self.journal_count());
                 self.injector.inject(fault, &mut self.nodes, &self.context)?;
                 self.context.add_to_counter("faults", 1);
             }
@@ -326,11 +331,9 @@ impl Run {
         Ok(())
     }
 
-    /// Counts the log directories that have a journal when a fault hits.
-    fn count_journals(&self) {
+    fn journal_count(&self) -> usize {
         let log_dirs = self.context.log_dirs.values().flatten();
-        let journals = log_dirs.filter(|log_dir| log_dir.join("ottla-journal").is_dir());
-        self.context.add_to_counter("journals_at_faults", journals.count());
+        log_dirs.filter(|log_dir| log_dir.join("ottla-journal").is_dir()).count()
     }
 
     fn await_progress(&mut self) -> Result<()> {
