@@ -206,28 +206,9 @@ impl<S: Storage> LogDirectories<S> {
             dir.handle.set_sync_histogram(flush_times.clone());
             dir.handle.set_io_threads(io_threads.clone());
             dir.handle.open_files().set_hard_limit(host.open_partitions_hard_max / opened.len());
-            let Some(log) = &dir.log else { continue };
-            if let Some(replayed) = log.replay_summary() {
-                let (dir, segments, bytes) = (&dir.path, replayed.segments, replayed.bytes);
-                tracing::info!(
-                    dir,
-                    segments,
-                    restored_bytes = bytes,
-                    "replayed the journal after a crash"
-                );
-            }
-            for path in log.quarantined().iter().map(|path| path.display()) {
-                tracing::warn!(%path, "journal batches are not contiguous with their segment; quarantined them and left the \
-                     segment unchanged");
-            }
-            dir.handle.set_reserve(log.reserve().clone(), log.storage().clone());
-            // Cap the journal's size on a small disk: it grows quickly, because each commit occupies a whole block.
-            let total = log.storage().space(log.path()).ok().flatten().map(|space| space.total);
-            let cap = total.and_then(|total| usize::try_from(total / JOURNAL_FRACTION).ok());
-            dir.handle.enable_group_commit(
-                log.journal(host.journal_bytes.min(cap.unwrap_or(usize::MAX))),
-            );
+            Self::start_journal(dir, host);
         }
+
         let checkpointing = opened.iter().map(|_| Mutex::default()).collect();
         let failure_handled = Mutex::new(vec![false; opened.len()]);
 
@@ -263,6 +244,30 @@ impl<S: Storage> LogDirectories<S> {
             unfinished_failures: Mutex::default(),
             should_release_memory: AtomicBool::new(false),
         })
+    }
+
+    /// Logs the result of the journal's replay, and enables group commit.
+    fn start_journal(dir: &DataDir<S>, host: &HostInfo) {
+        let Some(log) = &dir.log else { return };
+        if let Some(replayed) = log.replay_summary() {
+            tracing::info!(
+                dir = dir.path,
+                segments = replayed.segments,
+                restored_bytes = replayed.bytes,
+                "replayed the journal after a crash"
+            );
+        }
+        for path in log.quarantined().iter().map(|path| path.display()) {
+            tracing::warn!(%path, "journal batches are not contiguous with their segment; quarantined them and left the \
+                     segment unchanged");
+        }
+
+        dir.handle.set_reserve(log.reserve().clone(), log.storage().clone());
+        // Cap the journal's size on a small disk: it grows quickly, because each commit occupies a whole block.
+        let total = log.storage().space(log.path()).ok().flatten().map(|space| space.total);
+        let cap = total.and_then(|total| usize::try_from(total / JOURNAL_FRACTION).ok());
+        dir.handle
+            .enable_group_commit(log.journal(host.journal_bytes.min(cap.unwrap_or(usize::MAX))));
     }
 
     /// Ids of the online directories.

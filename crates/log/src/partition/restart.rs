@@ -159,7 +159,8 @@ impl<S: Storage> PartitionLog<S> {
             self.set_lost_epochs(true)?;
         }
 
-        let (storage, dir) = (&*self.location.storage, &self.location.dir);
+        let storage = &*self.location.storage;
+        let dir = &self.location.dir;
         storage.replace_small(&dir.join(file_name(offset, SNAPSHOT_SUFFIX)), &snapshot)?;
         storage.replace_small(&self.epochs_path(), epochs.render().as_bytes())?;
         let empty = self.active_segment_base();

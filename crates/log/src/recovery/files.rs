@@ -40,37 +40,12 @@ pub(super) fn classify_files<S: Storage>(
     let mut entries =
         location.storage.list(&location.dir).map_err(|e| disk_error(&location.dir, e))?;
     entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-    let marker = |entry: &DirEntry| {
-        let segment = segment_of_marker(&entry.name)?;
-        Some(match is_journal_replayed {
-            true => RecoveryStep::Remove(entry.path.clone()),
-            false => RecoveryStep::RemoveJournalMarker { marker: entry.path.clone(), segment },
-        })
-    };
+
     // Remove the journal markers first. Each later step that modifies a segment begins by syncing the directory.
-    let mut steps: Vec<_> = entries.iter().filter_map(marker).collect();
+    let mut steps = journal_marker_removals(&entries, is_journal_replayed);
     steps.extend(finish_swaps(location, &mut entries)?);
-    let mut files: BTreeMap<&str, BTreeMap<Offset, &DirEntry>> = BTreeMap::new();
-    // Sorted by name, so that files are always removed in the same order.
-    let mut leftovers: BTreeMap<&str, &DirEntry> = BTreeMap::new();
-    for entry in entries.iter().filter(|entry| !entry.is_dir) {
-        let name = entry.name.as_str();
-        // The process was killed between creating such a snapshot and writing it.
-        let is_unwritten = entry.len == 0 && offset_in_name(name, SNAPSHOT_SUFFIX).is_some();
-        if is_unwritten
-            || [DELETED_SUFFIX, CLEANED_SUFFIX, ".tmp"].iter().any(|end| name.ends_with(end))
-        {
-            leftovers.insert(name, entry);
-            continue;
-        }
-        for suffix in
-            [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, SNAPSHOT_SUFFIX]
-        {
-            if let Some(offset) = offset_in_name(name, suffix) {
-                files.entry(suffix).or_default().insert(offset, entry);
-            }
-        }
-    }
+
+    let (mut files, mut leftovers) = group_by_suffix(&entries);
     let mut take = |suffix: &str| files.remove(suffix).unwrap_or_default();
     let (logs, indexes, times) = (take(LOG_SUFFIX), take(INDEX_SUFFIX), take(TIME_INDEX_SUFFIX));
     let (txns, snapshots) = (take(TXN_INDEX_SUFFIX), take(SNAPSHOT_SUFFIX));
@@ -86,6 +61,7 @@ pub(super) fn classify_files<S: Storage>(
         steps.push(RecoveryStep::SyncDir);
     }
     steps.extend(leftovers.values().map(|entry| RecoveryStep::Remove(entry.path.clone())));
+
     let mut unindexed = Vec::new();
     let mut rebuild_txn_index_from = None;
     let mut segments = Vec::with_capacity(logs.len());
@@ -120,6 +96,49 @@ pub(super) fn classify_files<S: Storage>(
         leftovers: leftovers.len(),
         has_lost_epochs_marker: entries.iter().any(|entry| entry.name == LOST_EPOCHS_FILE),
     })
+}
+
+fn journal_marker_removals(entries: &[DirEntry], is_journal_replayed: bool) -> Vec<RecoveryStep> {
+    let removal = |entry: &DirEntry| {
+        let segment = segment_of_marker(&entry.name)?;
+        let marker = entry.path.clone();
+        if is_journal_replayed {
+            Some(RecoveryStep::Remove(marker))
+        } else {
+            Some(RecoveryStep::RemoveJournalMarker { marker, segment })
+        }
+    };
+
+    entries.iter().filter_map(removal).collect()
+}
+
+type FilesBySuffix<'a> = BTreeMap<&'static str, BTreeMap<Offset, &'a DirEntry>>;
+
+/// Returns the files of segments and snapshots, and the leftovers of interrupted operations.
+fn group_by_suffix(entries: &[DirEntry]) -> (FilesBySuffix<'_>, BTreeMap<&str, &DirEntry>) {
+    let mut files = FilesBySuffix::new();
+    // Sorted by name, so that files are always removed in the same order.
+    let mut leftovers: BTreeMap<&str, &DirEntry> = BTreeMap::new();
+    for entry in entries.iter().filter(|entry| !entry.is_dir) {
+        let name = entry.name.as_str();
+        // The process was killed between creating such a snapshot and writing it.
+        let is_unwritten = entry.len == 0 && offset_in_name(name, SNAPSHOT_SUFFIX).is_some();
+        if is_unwritten
+            || [DELETED_SUFFIX, CLEANED_SUFFIX, ".tmp"].iter().any(|end| name.ends_with(end))
+        {
+            leftovers.insert(name, entry);
+            continue;
+        }
+        for suffix in
+            [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, SNAPSHOT_SUFFIX]
+        {
+            if let Some(offset) = offset_in_name(name, suffix) {
+                files.entry(suffix).or_default().insert(offset, entry);
+            }
+        }
+    }
+
+    (files, leftovers)
 }
 
 fn is_swap(entry: &DirEntry) -> bool {
