@@ -83,6 +83,10 @@ impl ClusterImage {
             return false;
         }
 
+        if state.leader_epoch.0 == self.initial_partition_epoch() {
+            return true;
+        }
+
         // A broker's epoch is the offset of its registration.
         let recovered_at = self.end().0 - self.end().0 % OFFSET_GAP;
         let is_absent =
@@ -92,8 +96,7 @@ impl ClusterImage {
             return state.isr.iter().chain(&state.elr).chain(&state.last_known_elr).any(is_absent);
         }
 
-        state.leader_epoch.0 == self.initial_partition_epoch()
-            || state.replicas.iter().any(is_absent)
+        state.replicas.iter().any(is_absent)
     }
 
     /// The leader epoch and partition epoch of a new partition; 0 unless the quorum has been recovered.
@@ -182,6 +185,23 @@ mod tests {
         ];
         let image = ClusterImage::from_snapshot(&records, Offset(10), LeaderEpoch(1)).unwrap();
         image.for_recovered_quorum(Offset(500), LeaderEpoch(50), election)
+    }
+
+    #[test]
+    fn first_election_is_never_unclean_even_if_no_eligible_replica_is_absent() {
+        let image = recover(&[2, 3], 4, 1, RecoveryElection::RecordedIsr).unwrap();
+        let end = Offset(4000 * OFFSET_GAP);
+        let epoch = LeaderEpoch(QUORUM_EPOCH_GAP);
+        let image = image.for_recovered_quorum(end, epoch, RecoveryElection::RecordedIsr).unwrap();
+
+        let mut state = PartitionState::clone(
+            image.topic("orders").unwrap().partitions.values().next().unwrap(),
+        );
+        state.last_known_elr = vec![NodeId(2)];
+        assert!(image.awaits_replicas_after_recovery(&state));
+
+        state.leader_epoch.0 += 1;
+        assert!(!image.awaits_replicas_after_recovery(&state));
     }
 
     #[test]

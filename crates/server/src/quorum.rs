@@ -286,7 +286,7 @@ fn consequences(source: &RecoverySource, keep_isr: bool) -> Vec<String> {
     all.push(String::from(match keep_isr {
         true => "Leaders are elected from the recorded ISRs. If an ISR is outdated, acknowledged records are truncated.",
         false => "A replicated partition stays offline until all its replicas are back; the longest log then leads. \
-                  If a broker will not return, run `ottla partition elect --unclean`.",
+                  If a broker will not return, start all the others, and then run `ottla partition elect --unclean`.",
     }));
     all.push(
         "All other controllers lose their vote, and the quorum is dynamic (kraft.version=1)."
