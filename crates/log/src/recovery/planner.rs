@@ -63,6 +63,8 @@ impl<S: Storage> RecoveryPlanner<S> {
     ) -> Result<Self, OpenError> {
         let path = location.dir.join(EPOCHS_FILE);
         let text = location.storage.read_small(&path).map_err(|e| disk_error(&path, e))?;
+        // Even an empty list has a header, so an empty file has lost its content.
+        let text = text.filter(|text| !text.is_empty());
         let epochs =
             text.and_then(|text| LeaderEpochs::parse(&String::from_utf8_lossy(&text)).ok());
         let report =

@@ -304,6 +304,16 @@ fn lost_leader_epochs_and_lost_metadata_expire_nothing() {
 }
 
 #[test]
+fn empty_epoch_checkpoint_counts_as_lost() {
+    let (mut fixture, _) = four_segments();
+    fixture.remote.catalog.take();
+    fixture.storage.replace_small(Path::new("/data/t-0/leader-epoch-checkpoint"), &[]).unwrap();
+
+    fixture.restart(fixture.storage.kill());
+    assert!(fixture.log().has_lost_leader_epochs());
+}
+
+#[test]
 fn outdated_log_start_offset_does_not_revive_discarded_records() {
     let mut fixture = Fixture::new();
     fixture.restart(fixture.storage.kill());
