@@ -156,8 +156,7 @@ impl ObserverFetch {
         data.log_start_offset = log.log_start_offset().to_wire();
         match validate_position(&log, status, offset, last_epoch) {
             PositionStatus::Valid => {}
-            // The log was trimmed to a new snapshot after the status was published. The observer retries.
-            PositionStatus::Snapshot(id) if id.end < log.log_start_offset() => {
+            PositionStatus::Unknown => {
                 data.high_watermark = -1;
                 data.error_code = ErrorCode::NotLeaderOrFollower.code();
                 return FetchAttempt::Ready(data);
@@ -242,7 +241,10 @@ pub(super) fn check_epoch(status: &QuorumStatus, request_epoch: i32) -> Result<(
 }
 
 /// How a follower's fetch position relates to this log.
+#[derive(Debug, PartialEq)]
 enum PositionStatus {
+    /// The log was trimmed to a new snapshot after the status was published. The follower retries.
+    Unknown,
     /// The follower can continue from its position.
     Valid,
     /// The follower needs a snapshot, because its position was deleted or a snapshot is faster.
@@ -264,11 +266,11 @@ fn validate_position(
     let newest = status.snapshot.filter(|id| *id != SnapshotId::BOOTSTRAP);
     if let Some(newest) = newest {
         let oldest = status.oldest_snapshot.unwrap_or(newest);
-        let is_deleted = offset < start || (offset == start && last_epoch != oldest.epoch);
-        if offset == Offset::ZERO || is_deleted || last_epoch < oldest.epoch {
-            return PositionStatus::Snapshot(newest);
+        if let Some(required) = required_snapshot(start, [oldest, newest], offset, last_epoch) {
+            return required;
         }
     }
+
     if offset == Offset::ZERO && start == Offset::ZERO {
         return PositionStatus::Valid;
     }
@@ -284,6 +286,26 @@ fn validate_position(
     } else {
         PositionStatus::Diverging { epoch, end }
     }
+}
+
+/// `None` if the log can validate the position. The snapshot ids may be from before the log was trimmed to `start`.
+fn required_snapshot(
+    start: Offset,
+    [oldest, newest]: [SnapshotId; 2],
+    offset: Offset,
+    last_epoch: LeaderEpoch,
+) -> Option<PositionStatus> {
+    let continues_oldest = oldest.epoch == last_epoch && start <= oldest.end;
+    let is_deleted = offset < start || (offset == start && !continues_oldest);
+    if offset != Offset::ZERO && !is_deleted && oldest.epoch <= last_epoch {
+        return None;
+    }
+
+    Some(if newest.end < start {
+        PositionStatus::Unknown
+    } else {
+        PositionStatus::Snapshot(newest)
+    })
 }
 
 pub(crate) fn fetch_snapshot(
@@ -394,4 +416,28 @@ fn read_chunk(
         return Err(ErrorCode::PositionOutOfRange);
     }
     Ok((size, part))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshots_from_before_a_trim_are_neither_offered_nor_trusted() {
+        let old = SnapshotId { end: Offset(50), epoch: LeaderEpoch(3) };
+        let new = SnapshotId { end: Offset(100), epoch: LeaderEpoch(5) };
+
+        for (snapshots, offset, epoch, expected) in [
+            ([old, old], 90, 5, Some(PositionStatus::Unknown)),
+            ([old, old], 100, 3, Some(PositionStatus::Unknown)),
+            ([old, old], 101, 5, None),
+            ([old, new], 100, 3, Some(PositionStatus::Snapshot(new))),
+            ([new, new], 90, 5, Some(PositionStatus::Snapshot(new))),
+            ([new, new], 100, 5, None),
+        ] {
+            let required =
+                required_snapshot(new.end, snapshots, Offset(offset), LeaderEpoch(epoch));
+            assert_eq!(required, expected, "{snapshots:?} at {offset} in epoch {epoch}");
+        }
+    }
 }

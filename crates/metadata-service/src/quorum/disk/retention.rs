@@ -38,10 +38,11 @@ impl MetadataDisk {
                 break;
             }
             self.advance_log_start(*next, now)?;
+            self.oldest_snapshot = self.oldest_snapshot.max(Some(*next));
+
             let path = self.directory.join(oldest.file_name());
             self.storage.remove_file(&path).map_err(|source| io_error(&path, source))?;
             tracing::info!(snapshot = %oldest, "deleted old metadata snapshot and log segments");
-            self.oldest_snapshot = self.oldest_snapshot.max(Some(*next));
             total -= bytes;
         }
         Ok(())
