@@ -413,7 +413,7 @@ impl<S: Storage> FetcherTask<S> {
             self.handle_out_of_range(out_of_range).await;
         }
         if !to_restart.is_empty() {
-            to_sync.extend(self.restart_logs(to_restart).await);
+            to_sync.extend(self.restart_logs(to_restart, &[]).await);
         }
         if !reads_ahead {
             to_sync.extend(self.stop_read_ahead());
@@ -470,7 +470,7 @@ impl<S: Storage> FetcherTask<S> {
             return FetchOutcome::NeedsEpochs(search, fetched);
         }
 
-        self.append(partition, sent, fetched)
+        self.append(partition, sent, fetched, &[])
     }
 
     fn append(
@@ -478,10 +478,16 @@ impl<S: Storage> FetcherTask<S> {
         partition: &Arc<Partition<S>>,
         sent: &Position,
         fetched: LeaderFetchResponse,
+        gap_epochs: &[(LeaderEpoch, Offset)],
     ) -> FetchOutcome {
         let key = (partition.topic_id(), partition.topic_partition().partition);
         let bytes = fetched.records.len();
-        match partition.append_from_leader(sent, fetched.clone(), self.node.clock.wall()) {
+        match partition.append_with_gap_epochs(
+            sent,
+            fetched.clone(),
+            gap_epochs,
+            self.node.clock.wall(),
+        ) {
             Ok(has_appended) => {
                 self.core.record_success(key);
                 self.core.mark_position_changed(key);

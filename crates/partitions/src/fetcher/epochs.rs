@@ -36,23 +36,13 @@ impl<S: Storage> FetcherTask<S> {
             let complete =
                 Vec::from_iter(pending.extract_if(.., |it| it.search.next_lookup().is_none()));
             for PendingAppend { partition, sent, fetched, search } in complete {
-                if !partition.checkpoint_compacted_epochs(search.found()) {
-                    self.core.record_failure(partition.id(), self.node.clock.now(), max_backoff);
-                    continue;
-                }
-
-                let is_appended = match self.append(&partition, &sent, fetched) {
-                    FetchOutcome::Appended => true,
-                    FetchOutcome::RestartAt(first, fetched) => !self
-                        .restart_logs(vec![(partition.clone(), sent, first, fetched)])
-                        .await
-                        .is_empty(),
-                    _ => false,
-                };
-
-                if is_appended {
-                    partition.add_compacted_epochs(search.found());
-                    appended.push(partition);
+                match self.append(&partition, &sent, fetched, search.found()) {
+                    FetchOutcome::Appended => appended.push(partition),
+                    FetchOutcome::RestartAt(first, fetched) => {
+                        let restart = vec![(partition, sent, first, fetched)];
+                        appended.extend(self.restart_logs(restart, search.found()).await);
+                    }
+                    _ => {}
                 }
             }
             if pending.is_empty() {

@@ -12,7 +12,7 @@ use ottla_protocol::list_offsets_request::{
 use ottla_protocol::list_offsets_response::ListOffsetsPartitionResponse;
 use ottla_replica::{EpochEnd, Position};
 use ottla_sys::blocking::on_blocking_thread;
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::{FetchOutcome, FetcherTask, topic_name};
 use crate::directories::{Truncation, Truncations};
@@ -49,6 +49,7 @@ impl<S: Storage> FetcherTask<S> {
     pub(super) async fn restart_logs(
         &mut self,
         to_restart: Vec<(Arc<Partition<S>>, Position, Offset, LeaderFetchResponse)>,
+        gap_epochs: &[(LeaderEpoch, Offset)],
     ) -> Vec<Arc<Partition<S>>> {
         let truncations = to_restart.iter().map(|(partition, sent, first, _)| {
             (partition.clone(), *sent, Truncation::FullyAndStartAt(*first))
@@ -57,7 +58,7 @@ impl<S: Storage> FetcherTask<S> {
         let mut appended = Vec::new();
         for (partition, sent, first, fetched) in to_restart {
             let at = Position { offset: first, ..sent };
-            if let FetchOutcome::Appended = self.append(&partition, &at, fetched) {
+            if let FetchOutcome::Appended = self.append(&partition, &at, fetched, gap_epochs) {
                 appended.push(partition);
             }
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use ottla_log::{
     Cleanable, CleanedSegments, CompactionError, CompactionJob, DeletedFiles, LogError, Storage,
 };
-use ottla_types::{LeaderEpoch, Offset, WallTime};
+use ottla_types::{Offset, WallTime};
 
 use super::Partition;
 
@@ -84,23 +84,6 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn may_be_compacted_beyond(&self, offset: Offset) -> bool {
         self.is_or_was_compacted()
             && offset < self.high_watermark().max(self.cleaned_offset().unwrap_or_default())
-    }
-
-    /// See [`PartitionLog::checkpoint_compacted_epochs`](ottla_log::PartitionLog::checkpoint_compacted_epochs). Returns
-    /// whether it has succeeded; an error goes to the log directory.
-    pub(crate) fn checkpoint_compacted_epochs(&self, epochs: &[(LeaderEpoch, Offset)]) -> bool {
-        let mut state = self.state.lock();
-        let Some(log) = state.healthy_log() else { return false };
-
-        let written = log.checkpoint_compacted_epochs(epochs);
-        written.inspect_err(|error| self.handle_log_error(&mut state, error)).is_ok()
-    }
-
-    /// See [`PartitionLog::add_compacted_epochs`](ottla_log::PartitionLog::add_compacted_epochs).
-    pub(crate) fn add_compacted_epochs(&self, epochs: &[(LeaderEpoch, Offset)]) {
-        if self.state.lock().healthy_log().is_some_and(|log| !log.add_compacted_epochs(epochs)) {
-            tracing::warn!(partition = %self.topic_partition, ?epochs, "ignoring the leader's epochs, which contradict its batches");
-        }
     }
 
     /// The extra space that a pass may use on a nearly full disk.

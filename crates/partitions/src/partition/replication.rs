@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_log::{AppendError, Priority, Storage};
+use ottla_log::{AppendError, LogError, Priority, Shortage, Storage};
 use ottla_metadata::ClusterImage;
 use ottla_node_context::Clock;
 use ottla_replica::{
@@ -29,6 +29,10 @@ impl<S: Storage> Partition<S> {
         let PartitionInner { replica: Some(replica), waiting, rollbacks, .. } = &mut *state else {
             return false;
         };
+        if new.assignment.isr.contains(&new.own) {
+            self.tombstones.forget_trusted_leader();
+        }
+
         waiting.replicas.mark_changed();
         let (transition, changes) = replica.apply_metadata_with_joining(new, joining, now);
         self.notify_waiters(waiting, &changes);
@@ -238,7 +242,19 @@ impl<S: Storage> Partition<S> {
     pub fn append_from_leader(
         self: &Arc<Self>,
         fetch_position: &Position,
+        fetched: LeaderFetchResponse,
+        now: WallTime,
+    ) -> Result<bool, FollowError> {
+        self.append_with_gap_epochs(fetch_position, fetched, &[], now)
+    }
+
+    /// Like [`Self::append_from_leader`], with the leader epochs that start in the gaps of the batches. They are stored
+    /// under the same lock, or a flush could replace their checkpoint.
+    pub(crate) fn append_with_gap_epochs(
+        self: &Arc<Self>,
+        fetch_position: &Position,
         mut fetched: LeaderFetchResponse,
+        gap_epochs: &[(LeaderEpoch, Offset)],
         now: WallTime,
     ) -> Result<bool, FollowError> {
         let internal = may_use_reserve(self.topic());
@@ -250,7 +266,15 @@ impl<S: Storage> Partition<S> {
         let replica = state.replica.as_mut().ok_or(FollowError::Moved)?;
         let mut attempt = 0;
         let appended = loop {
-            match replica.append_from_leader(fetch_position, fetched.clone(), now) {
+            let stored = if full {
+                Ok(())
+            } else {
+                checkpoint_gap_epochs(replica, fetch_position, gap_epochs)
+            };
+
+            match stored
+                .and_then(|()| replica.append_from_leader(fetch_position, fetched.clone(), now))
+            {
                 Err(FollowError::Refused(error))
                     if internal
                         && self.release_reserve_for(&error, Priority::InternalTopic, attempt) => {}
@@ -260,6 +284,13 @@ impl<S: Storage> Partition<S> {
         };
         let error = match appended {
             Ok(changes) => {
+                if changes.grown
+                    && !gap_epochs.is_empty()
+                    && !replica.log_mut().add_compacted_epochs(gap_epochs)
+                {
+                    tracing::warn!(partition = %self.topic_partition, ?gap_epochs, "ignoring the leader's epochs, which contradict its batches");
+                }
+
                 self.notify_waiters(&mut state.waiting, &changes);
                 if !full {
                     self.unlock_and_track_files(state, changes.grown);
@@ -382,6 +413,25 @@ pub(super) fn record_rollback(
     }
 }
 
+fn checkpoint_gap_epochs<S: Storage>(
+    replica: &mut Replica<S>,
+    sent: &Position,
+    epochs: &[(LeaderEpoch, Offset)],
+) -> Result<(), FollowError> {
+    if epochs.is_empty() || !replica.role().is_fetch_current(sent, replica.log().end_offset()) {
+        return Ok(());
+    }
+
+    let at = sent.offset;
+    replica.log_mut().checkpoint_compacted_epochs(epochs).map_err(|error| match error {
+        LogError::Disk(source) if Shortage::of(&source).is_some() => {
+            FollowError::Refused(AppendError::NoSpace { at, source })
+        }
+        LogError::Disk(source) => FollowError::Refused(AppendError::Disk { at, source }),
+        _ => FollowError::Failed,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -447,5 +497,66 @@ mod tests {
         partition.truncate_fully_and_start_at(&at(), Offset(4), NOW).unwrap();
         assert!(!partition.append_from_leader(&at(), fetched, NOW).unwrap());
         assert_eq!(at().log_start, Offset(4));
+    }
+
+    /// A response with one record, at this offset and in leader epoch 5.
+    fn record_at(offset: u64) -> LeaderFetchResponse {
+        let mut builder = BatchBuilder::new(Compression::None)
+            .leader_epoch(LeaderEpoch(5))
+            .base_offset(Offset(offset));
+        builder.push_pair(Timestamp(1), Some(b"k"), Some(b"x"));
+
+        LeaderFetchResponse {
+            high_watermark: Some(Offset(100)),
+            log_start: None,
+            records: builder.build().unwrap(),
+        }
+    }
+
+    fn follow(partition: &Partition, epoch: u32, is_in_sync: bool) -> Position {
+        let mut replication = single_replica(is_in_sync);
+        replication.leader = Some(NodeId(1));
+        replication.assignment.leader_epoch = LeaderEpoch(epoch);
+        partition.set_replication(&replication, &[], MonoTime::ZERO);
+
+        partition.fetch_position(NodeId(1)).unwrap()
+    }
+
+    #[test]
+    fn gap_epochs_are_on_disk_once_their_batch_is_appended() {
+        let dir = TempDir::new("gap-epochs").unwrap();
+        let partition = follower_from(&dir, Offset(0));
+        let epochs = [(LeaderEpoch(2), Offset(0)), (LeaderEpoch(5), Offset(4))];
+
+        let sent = follow(&partition, 5, false);
+        assert!(partition.append_with_gap_epochs(&sent, record_at(9), &epochs, NOW).unwrap());
+
+        let stored = std::fs::read_to_string(dir.path().join("t-0/leader-epoch-checkpoint"));
+        assert_eq!(stored.unwrap(), "0\n2\n2 0\n5 4\n");
+    }
+
+    #[test]
+    fn trust_in_a_leader_lasts_from_an_empty_log_until_another_leader_or_the_isr() {
+        let dir = TempDir::new("trust").unwrap();
+        let partition = follower_from(&dir, Offset(2));
+        let mut config = partition_config(Durability::Os);
+        Arc::make_mut(&mut config.log).compact = true;
+        partition.config.store(Arc::new(config));
+
+        // Earlier records are in the remote store.
+        let empty = Position { log_start: Offset(0), ..follow(&partition, 5, false) };
+        assert!(!partition.needs_tombstone_check(NodeId(1), &empty, &record_at(2)));
+        partition.append_from_leader(&empty, record_at(2), NOW).unwrap();
+
+        let sent = follow(&partition, 5, false);
+        let checks_gap = || partition.needs_tombstone_check(NodeId(1), &sent, &record_at(9));
+        assert!(!checks_gap());
+
+        assert!(!partition.needs_tombstone_check(NodeId(2), &sent, &record_at(3)));
+        assert!(checks_gap());
+
+        partition.confirm_tombstones(NodeId(1));
+        follow(&partition, 5, true);
+        assert!(checks_gap());
     }
 }

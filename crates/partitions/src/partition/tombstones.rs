@@ -38,6 +38,10 @@ impl TombstoneState {
         }
     }
 
+    pub(super) fn forget_trusted_leader(&self) {
+        self.trusted_leader.store(NO_LEADER, Ordering::Relaxed);
+    }
+
     pub(super) fn kept_from(&self) -> Offset {
         Offset(self.kept_from.load(Ordering::Acquire))
     }
@@ -63,8 +67,11 @@ impl<S: Storage> Partition<S> {
         fetched: &LeaderFetchResponse,
     ) -> bool {
         let trusted_leader = &self.tombstones.trusted_leader;
-        if sent.offset == sent.log_start {
+        if sent.offset == sent.log_start || self.starts_compacted_local_log(sent, fetched) {
             self.confirm_tombstones(leader);
+        } else if trusted_leader.load(Ordering::Relaxed) != leader.to_wire() {
+            // This leader may send values whose tombstones the trusted one has removed.
+            self.tombstones.forget_trusted_leader();
         }
 
         let gap_end =
@@ -74,13 +81,20 @@ impl<S: Storage> Partition<S> {
             if sent.last_epoch == Some(sent.leader_epoch)
                 && fetched.high_watermark.is_some_and(|end| sent.offset >= end)
             {
-                trusted_leader.store(NO_LEADER, Ordering::Relaxed);
+                self.tombstones.forget_trusted_leader();
             }
             return false;
         };
 
         self.record_tombstone_removal(gap_end);
         trusted_leader.load(Ordering::Relaxed) != leader.to_wire()
+    }
+
+    /// A tiered log starts over at the end of a remote segment, and not at its log start offset.
+    fn starts_compacted_local_log(&self, sent: &Position, fetched: &LeaderFetchResponse) -> bool {
+        !fetched.records.is_empty()
+            && self.is_or_was_compacted()
+            && self.with_log(|log| log.local_log_start_offset()) == Some(sent.offset)
     }
 
     /// Records that `leader` has every tombstone that this follower lacks.
