@@ -83,7 +83,8 @@ impl Plan {
         terminal: Terminal,
     ) -> Result<Self, Failure> {
         let backup = &source.backup;
-        let inherited = retention::inherited_configs(admin, backup, terminal).await?;
+        let inherited =
+            retention::inherited_configs(admin, backup, &args.configs, terminal).await?;
         let mut imports = scan::scan(store, source, terminal).await?;
         let mut existing: BTreeMap<_, _> =
             existing.iter().map(|topic| (&topic.name, topic)).collect();

@@ -24,6 +24,7 @@ const DEFAULTS: [(&str, &[(&str, i64)]); 2] = [
 pub(super) async fn inherited_configs(
     admin: &Admin,
     backup: &Backup,
+    overrides: &[(String, String)],
     terminal: Terminal,
 ) -> Result<RawConfigs, Failure> {
     let mut inherited = RawConfigs::new();
@@ -60,6 +61,7 @@ pub(super) async fn inherited_configs(
         }
     }
 
+    inherited.retain(|key, _| overrides.iter().all(|(other, _)| other != key));
     for (key, value) in &inherited {
         terminal.info(format!(
             "tiered topics without a {key} of their own get the source's default, {value}"
