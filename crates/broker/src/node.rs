@@ -232,7 +232,7 @@ impl Node {
             format::identify_directories(&config, &mut usable, requested_id)?;
 
         let layers = Layers::new(settings.texts());
-        let directories = format::take_clean_shutdown_markers(usable)?;
+        let directories = format::take_clean_shutdown_markers(&config, usable)?;
         let identity = NodeIdentity {
             cluster_id,
             node_id: config.node_id,

@@ -236,6 +236,28 @@ impl<S: Storage> LogDirectory<S> {
         Ok(entries.iter().all(|entry| entry.name == LOCK_FILE || entry.name == "lost+found"))
     }
 
+    /// Reads the clean-shutdown marker, and leaves it in place.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn clean_shutdown_marker(&self) -> Result<Option<CleanShutdown>, DirectoryError> {
+        Ok(self.read_text(CLEAN_SHUTDOWN_FILE)?.map(|text| CleanShutdown::parse(&text)))
+    }
+
+    /// Like [`Self::take_clean_shutdown_marker`] for a marker that exists, but keeps its file as `name`.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn rename_clean_shutdown_marker(&self, name: &str) -> Result<(), DirectoryError> {
+        self.discard_outdated_sizes()?;
+
+        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
+        self.storage
+            .rename(&path, &self.path.join(name))
+            .and_then(|()| sync_dir_entries(&*self.storage, &self.path))
+            .map_err(|e| disk_error(&path, e))
+    }
+
     /// Removes the clean-shutdown marker and returns its contents. From then on the directory is considered not cleanly
     /// shut down.
     ///

@@ -193,13 +193,6 @@ impl<S: Storage> LogDirectories<S> {
             opened.push(dir.inspect_err(|_| opened.iter().for_each(|dir| dir.handle.close()))?);
         }
 
-        let last_run = opened.iter().filter_map(|dir| dir.previous_epoch).max();
-        for dir in &opened {
-            if dir.previous_epoch.is_some() && dir.previous_epoch < last_run {
-                dir.mark_as_restored();
-            }
-        }
-
         let io_threads = IoThreads::default();
         io_threads.set(ThreadConfig::read(node.layers.load().texts()).io_threads);
         for dir in &opened {

@@ -92,15 +92,16 @@ fn default_format_options(
 
 /// Removes the clean-shutdown markers, so that a later crash is detected at the next startup.
 pub(super) fn take_clean_shutdown_markers(
+    config: &BrokerConfig,
     directories: Vec<LogDirectory<FsStorage>>,
 ) -> Result<Vec<OpenedDirectory>, StorageError> {
-    directories
+    let (data, metadata) = directories
         .into_iter()
-        .map(|log| {
-            let marker = log.take_clean_shutdown_marker()?;
-            Ok(OpenedDirectory { log, clean_marker: marker })
-        })
-        .collect()
+        .partition(|log| config.dirs.log_dirs.iter().any(|path| log.path() == Path::new(path)));
+
+    let mut opened = OpenedDirectory::take_markers(data)?;
+    opened.extend(OpenedDirectory::take_markers(metadata)?);
+    Ok(opened)
 }
 
 /// Restores the clean-shutdown markers if startup failed only because the data needs a different release. Without the

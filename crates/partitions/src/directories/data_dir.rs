@@ -30,7 +30,7 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// File that stores the operating system's boot id from when a broker last used the directory.
 const BOOT_FILE: &str = "ottla-boot-id";
 
-/// An empty file in a directory that may have been restored from a backup, until elections have taken that into account.
+/// A file in a directory that may have been restored from a backup, until elections have taken that into account.
 const RESTORED_FILE: &str = "ottla-restored";
 
 /// A locked log directory. Its clean-shutdown marker has been read and removed from disk.
@@ -40,6 +40,33 @@ pub struct OpenedDirectory<S: Storage = FsStorage> {
     pub log: LogDirectory<S>,
     /// Contents of the clean-shutdown marker, if there was one.
     pub clean_marker: Option<CleanShutdown>,
+}
+
+impl<S: Storage> OpenedDirectory<S> {
+    /// Removes the clean-shutdown markers, so that a later crash is detected at the next startup.
+    ///
+    /// A marker that is older than another one is the only evidence of a restored disk. It is renamed first, which
+    /// survives a crash and needs no space.
+    ///
+    /// # Errors
+    /// A disk failed.
+    pub fn take_markers(logs: Vec<LogDirectory<S>>) -> Result<Vec<Self>, DirectoryError> {
+        let mut opened = Vec::new();
+        for log in logs {
+            opened.push(Self { clean_marker: log.clean_shutdown_marker()?, log });
+        }
+
+        let epoch = |dir: &Self| dir.clean_marker?.broker_epoch;
+        let last_run = opened.iter().filter_map(epoch).max();
+        for dir in opened.iter().filter(|dir| epoch(dir).is_some() && epoch(dir) < last_run) {
+            dir.log.rename_clean_shutdown_marker(RESTORED_FILE)?;
+        }
+
+        for dir in &opened {
+            dir.log.take_clean_shutdown_marker()?;
+        }
+        Ok(opened)
+    }
 }
 
 /// A configured log directory's path, and the result of opening it.
@@ -205,17 +232,6 @@ impl<S: Storage> DataDir<S> {
     /// Whether the logs may be from a backup, although they agree with their checkpoints.
     pub(super) fn is_restored(&self) -> bool {
         self.is_restored.load(Ordering::Acquire)
-    }
-
-    /// The evidence is in the clean-shutdown markers, which the next startup does not find again.
-    pub(super) fn mark_as_restored(&self) {
-        self.is_restored.store(true, Ordering::Release);
-
-        let Some(log) = self.if_online() else { return };
-        let store = || log.storage().replace_small(&log.path().join(RESTORED_FILE), &[]);
-        if let Err(error) = log.reserve().retry(Priority::Housekeeping, store) {
-            self.handle.report_error(&error);
-        }
     }
 
     pub(super) fn clear_restored_mark(&self) {

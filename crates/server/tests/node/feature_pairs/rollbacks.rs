@@ -218,6 +218,13 @@ fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down()
     restored.stop()?;
     std::fs::remove_dir_all(disk)?;
     copy_directory(&backup, disk)?;
+
+    // The first start fails after it has taken the clean-shutdown markers.
+    let checkpoint = disk.join("log-start-offset-checkpoint");
+    std::fs::write(&checkpoint, "malformed")?;
+    ensure!(restored.restart().is_err());
+    std::fs::write(&checkpoint, "0\n0\n")?;
+
     restored.restart()?;
     ottla(&restored, "produce other-disk", "elected\n")?;
 
