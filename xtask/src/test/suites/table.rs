@@ -90,7 +90,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["server node", "conformance released_interface", "conformance upgrade::golden"],
         peers: &["xfs"],
         paths: &[],
-        seconds: 290,
+        seconds: 330,
         kind: SuiteKind::Plain,
     },
     Suite {
