@@ -109,10 +109,12 @@ fn rejected_record_fails_the_run_unless_a_threshold_allows_it() -> Result<()> {
 #[test]
 fn records_without_a_response_fail_with_their_age_as_latency() -> Result<()> {
     let node = start_node()?;
-    // With the small buffer, most iterations are still queued in the load generator at the end.
+    // With the small buffer, most iterations are still queued in the load generator at the end. With several requests in
+    // flight, a failed write could end the connection before the last response is read.
     for (bug, buffer) in [(Bug::Stalls, 4000), (Bug::Disconnects, 1 << 20)] {
         let scenario = format!(
-            "action: e2e, rate: 100, duration: 500ms, gracefulStop: 2s, client: {{buffer.memory: {buffer}}}"
+            "action: e2e, rate: 100, duration: 500ms, gracefulStop: 2s, \
+             client: {{buffer.memory: {buffer}, max.in.flight.requests.per.connection: 1}}"
         );
         let summary = run_with_bug(&node, bug, &format!("{bug:?}"), (&scenario, ""), 107)?;
         assert_failure(&summary, "45 of 50 iterations did not finish");
