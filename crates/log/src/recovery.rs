@@ -52,6 +52,7 @@ pub struct UnrecoveredLog<S: Storage> {
     info: OpenInfo,
     topic_id: Option<TopicId>,
     after_power_loss: bool,
+    replaceable_from: Option<Offset>,
     discards_torn_tail: bool,
     is_journal_replayed: bool,
     is_tiered: bool,
@@ -77,6 +78,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 topic_id: found,
                 info,
                 after_power_loss: false,
+                replaceable_from: None,
                 discards_torn_tail: false,
                 is_journal_replayed: false,
                 is_tiered: false,
@@ -90,6 +92,13 @@ impl<S: Storage> UnrecoveredLog<S> {
     #[must_use]
     pub fn after_power_loss(self) -> Self {
         Self { after_power_loss: true, ..self }
+    }
+
+    /// Declares that the caller can get the records from `offset` on again. Recovery then quarantines the log from any
+    /// corruption among them, such as the gap that a power loss can leave between unsynced pages.
+    #[must_use]
+    pub fn replaceable_from(self, offset: Option<Offset>) -> Self {
+        Self { replaceable_from: offset, ..self }
     }
 
     /// Makes recovery truncate a torn tail without saving a copy, for a disk that has no space for one. Has no effect
@@ -186,6 +195,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         let topic_id = topic_id.or(info.topic_id);
         let mut planner = planner::RecoveryPlanner::new(location, info, listing)?;
         planner.may_have_gaps &= !after_power_loss;
+        planner.replaceable_from = self.replaceable_from;
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
         planner.check_segments(run)?;
         planner.finish(topic_id, self.is_tiered)

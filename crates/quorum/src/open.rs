@@ -64,6 +64,22 @@ impl DiskContents {
         Ok(entries)
     }
 
+    /// The offset from which the write-ahead log has all batches of the metadata log. It does not depend on
+    /// [`Self::log`]. `None` if the files are missing or corrupt, or if Kafka has used the directory since.
+    pub fn wal_start_offset(&self) -> Option<Offset> {
+        let state = StateFile::decode(self.state.as_ref()?).ok()?;
+        let wal =
+            read_wal(self.wal.as_ref()?).ok().filter(|wal| wal.generation == state.generation)?;
+        let epoch = QuorumState::parse(self.quorum_state.as_ref()?).ok()?.epoch;
+
+        let start = state.trimmed.end;
+        let mut truncated = Self::default();
+        truncated.log.end = start;
+
+        matches!(resume_from_state_file(state, Some(wal), &truncated, Some(epoch)), Ok(Ok(_)))
+            .then_some(start)
+    }
+
     // The snapshots that end beyond the log, newest first.
     fn snapshots_beyond_log(&self) -> Vec<(SnapshotId, &ControlState)> {
         let own = self.snapshot.map(|id| (id, &self.control));

@@ -78,7 +78,15 @@ pub(super) fn open_metadata(
         let trigger =
             SnapshotTrigger::new(snapshots.snapshot_bytes, snapshots.snapshot_interval, now.mono);
         let clean = directory.clean_marker.is_some();
-        MetadataDisk::open(&directory.log, clean, log, now, trigger, retention)
+        MetadataDisk::open(
+            &directory.log,
+            clean,
+            config.roles.controller,
+            log,
+            now,
+            trigger,
+            retention,
+        )
     };
     let (files, disk) = open_disk()?;
     if !config.roles.controller {

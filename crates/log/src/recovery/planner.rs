@@ -33,6 +33,7 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     info: OpenInfo,
     // Whether compaction may have left gaps between segments after the recovery point.
     pub(super) may_have_gaps: bool,
+    pub(super) replaceable_from: Option<Offset>,
     segments: Vec<Segment<S::File>>,
     // Segments with missing indexes, or indexes of an invalid length.
     unindexed: Vec<Offset>,
@@ -72,6 +73,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         Ok(Self {
             location,
             may_have_gaps: info.config.compact,
+            replaceable_from: None,
             info,
             segments: listing.segments,
             unindexed: listing.unindexed,
@@ -246,6 +248,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         (len, written): (u64, u64),
     ) -> Result<(), OpenError> {
         if !self.info.accept_damage
+            && self.replaceable_from.is_none_or(|replaceable| next < replaceable)
             && let Some(detail) = self.reason_not_torn_tail(index, position, next, len)?
         {
             let segment = self.segments[index].base();

@@ -163,6 +163,7 @@ impl MetadataDisk {
     pub fn open(
         root: &LogDirectory<FsStorage>,
         clean: bool,
+        is_controller: bool,
         config: LogConfig,
         now: Now,
         trigger: SnapshotTrigger,
@@ -184,8 +185,13 @@ impl MetadataDisk {
         };
         // Start the log at the oldest snapshot: a power loss may have brought back deleted segments below it.
         let oldest = snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end);
+
+        // The log is not synced before a commit. A voter has the batches in its write-ahead log, and a broker fetches them.
+        let replaceable_from =
+            if is_controller { disk.wal_start_offset() } else { Some(Offset::ZERO) };
         let start = LogOpenOptions {
             clean,
+            replaceable_from: replaceable_from.filter(|_| !clean),
             log_start_offset: oldest,
             config: Arc::new(config),
             now: now.wall,

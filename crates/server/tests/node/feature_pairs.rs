@@ -2,6 +2,7 @@
 
 mod isolation;
 mod page_cache;
+mod power_loss;
 mod quorum;
 mod replication;
 mod rollbacks;

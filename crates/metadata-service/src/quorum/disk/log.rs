@@ -24,6 +24,8 @@ pub(super) struct MetadataLog {
 pub(super) struct LogOpenOptions {
     /// Whether the previous run closed the log cleanly.
     pub(super) clean: bool,
+    /// See [`UnrecoveredLog::replaceable_from`].
+    pub(super) replaceable_from: Option<Offset>,
     /// End offset of the oldest snapshot.
     pub(super) log_start_offset: Offset,
     pub(super) config: Arc<LogConfig>,
@@ -58,8 +60,9 @@ impl MetadataLog {
         let log = match created {
             // `Exists`: a crash during snapshot installation may leave a leader epoch checkpoint but no segment.
             None | Some(Err(OpenError::Exists { .. })) => {
-                let (log, report) =
-                    UnrecoveredLog::open(storage.clone(), directory, info)?.recover()?;
+                let (log, report) = UnrecoveredLog::open(storage.clone(), directory, info)?
+                    .replaceable_from(options.replaceable_from)
+                    .recover()?;
                 if report.truncated_bytes > 0 {
                     let bytes = report.truncated_bytes;
                     tracing::warn!(bytes, "truncated a torn write at the end of the metadata log");

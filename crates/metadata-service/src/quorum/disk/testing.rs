@@ -20,7 +20,7 @@ pub(super) fn open(root: &Path, retention: Retention) -> MetadataDisk {
     let config = LogConfig { segment_bytes: 1, ..LogConfig::default() };
     let trigger = SnapshotTrigger::new(u64::MAX, None, MonoTime::default());
     let root = LogDirectory::open(Arc::new(FsStorage::default()), root).unwrap();
-    MetadataDisk::open(&root, true, config, now(0), trigger, retention).unwrap().0
+    MetadataDisk::open(&root, true, true, config, now(0), trigger, retention).unwrap().0
 }
 
 /// Appends a single-record batch in epoch 1.
