@@ -33,7 +33,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "development",
         &[
-            &["testkit"],
+            &["testkit", "sim-os"],
             &["sim", "storage-sim", "conformance", "xtask"],
             &["benches", "xtask-launcher", "xtask-features"],
         ],
@@ -127,7 +127,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
     ),
     (
         "anyhow",
-        &["testkit", "sim", "storage-sim", "conformance", "benches", "xtask"],
+        &["testkit", "sim-os", "sim", "storage-sim", "conformance", "benches", "xtask"],
         "a library returns an error enum",
     ),
     (
@@ -153,7 +153,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
     ("rand", &[], "take random numbers as arguments; callers get them from `sys`"),
     ("object_store", &["objects"], "use the traits of crate `tier`, which `objects` implements"),
     ("memmap2", &["sys"], "only `sys` maps files"),
-    ("libc", &["sys"], "use rustix; libc is for `sys`, where rustix lacks a call"),
+    ("libc", &["sys", "sim-os"], "use rustix; libc is for `sys`, where rustix lacks a call"),
     ("openssl", &["tls"], "only `tls` handles certificates and keys"),
 ];
 

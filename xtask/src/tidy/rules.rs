@@ -250,9 +250,14 @@ pub(super) fn check_unused_exceptions(sources: &[Source], violations: &mut Vec<V
     }
 }
 
-/// Where unsafe code is allowed. The testkit needs it for a counting allocator and an ioctl that simulates power loss.
-const UNSAFE_PATHS: [&str; 3] =
-    ["crates/sys/", "crates/testkit/src/memory.rs", "crates/testkit/src/power_cut_disk.rs"];
+/// Where unsafe code is allowed. The testkit needs it for a counting allocator and an ioctl that simulates power loss,
+/// and the simulated kernel to start its first process.
+const UNSAFE_PATHS: [&str; 4] = [
+    "crates/sys/",
+    "crates/sim-os/src/supervisor/sandbox.rs",
+    "crates/testkit/src/memory.rs",
+    "crates/testkit/src/power_cut_disk.rs",
+];
 
 fn check_unsafe_code(source: &Source, violations: &mut Vec<Violation>) {
     if !source.code.contains("unsafe ")

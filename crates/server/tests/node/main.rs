@@ -46,6 +46,7 @@ mod recovery;
 mod security;
 mod security_init;
 mod shared_host;
+mod simulation;
 mod slow_output;
 mod startup_errors;
 mod support;

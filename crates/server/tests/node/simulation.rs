@@ -1,0 +1,80 @@
+//! The simulated kernel runs a cluster of unmodified nodes, and replays it exactly.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use ottla_sim_os::{Simulation, Summary};
+use ottla_testkit::{Node, NodeKind, NodeOptions, case_count, wait_until};
+
+use crate::brokers::start_all;
+use crate::support::{binary, run_ok};
+
+fn serve_a_producer() -> Result<Vec<Node>> {
+    let options = NodeOptions::default().with_property("default.replication.factor", "3");
+    let mut nodes = Node::prepare_quorum(3, &options)?;
+    nodes.iter().try_for_each(|node| node.format(NodeKind::Ottla))?;
+    start_all(&mut nodes)?;
+
+    let ottla = |line: &str, stdin| {
+        run_ok(&Vec::from_iter(line.split(' ').chain(["-b", nodes[0].bootstrap()])), stdin)
+    };
+    ottla("topic create t", "")?;
+    ottla("produce t", "a\nb\n")?;
+
+    ensure!(ottla("consume t --from-beginning --exit-at-end", "")? == "a\nb\n");
+    Ok(nodes)
+}
+
+fn run_seed(seed: u64) -> Result<(Simulation, Summary)> {
+    let mut simulation = Simulation::of_current_test(seed)?;
+    simulation.binary = Some(binary());
+
+    let report = simulation.run()?;
+    ensure!(
+        report.summary.failure.is_none(),
+        "seed {seed}: {:?}\n{}",
+        report.summary,
+        report.output
+    );
+    Ok((simulation, report.summary))
+}
+
+#[test]
+fn three_nodes_serve_a_producer_and_each_seed_replays() -> Result<()> {
+    if ottla_sim_os::enter()?.is_some() {
+        return serve_a_producer().map(drop);
+    }
+    if ottla_sim_os::skip_if_unsupported() {
+        return Ok(());
+    }
+
+    let mut hashes = std::collections::BTreeSet::new();
+    for seed in (ottla_testkit::seed(1)..).take(case_count(2).try_into()?) {
+        let (simulation, summary) = run_seed(seed)?;
+
+        simulation.check_replay(&summary)?;
+        ensure!(hashes.insert(summary.hash), "seed {seed} repeats the run of another");
+    }
+    Ok(())
+}
+
+/// The number of calls determines how fast simulated time passes.
+#[test]
+fn idle_cluster_makes_few_system_calls() -> Result<()> {
+    if ottla_sim_os::enter()?.is_some() {
+        let _nodes = serve_a_producer()?;
+        let started = Instant::now();
+        let idle_time = Duration::from_secs(60);
+
+        return wait_until("simulated time to pass", 2 * idle_time, || {
+            idle_time < started.elapsed()
+        });
+    }
+    if ottla_sim_os::skip_if_unsupported() {
+        return Ok(());
+    }
+
+    let (_, summary) = run_seed(1)?;
+    ensure!(summary.calls / summary.elapsed.as_secs() < 1500, "{summary:?}");
+    Ok(())
+}

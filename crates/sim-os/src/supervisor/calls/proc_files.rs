@@ -1,0 +1,47 @@
+//! Replaces the files in `/proc` whose content would differ between two runs.
+
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use syscalls::Sysno;
+
+use super::{CallResult, Outcome, checked, errno, unsupported};
+use crate::supervisor::kernel::Kernel;
+use crate::supervisor::tracee::Call;
+
+impl Kernel {
+    /// `path` is relative to `/proc`. `name` is the address of any short string in the guest.
+    pub(super) fn open_proc_file(&mut self, call: &Call, path: &Path, name: u64) -> CallResult {
+        let mut parts = Vec::from_iter(path.iter().filter_map(|part| part.to_str()));
+        if let Some(pid) = parts.first_mut().filter(|part| part.parse::<u32>().is_ok()) {
+            *pid = "self";
+        }
+
+        let content = match parts.join("/").as_str() {
+            "self/fd" | "self/exe" => return Ok(Outcome::Native),
+            // Without `maps`, Rust only omits its message for a stack overflow of the main thread.
+            "self/maps" | "self/cgroup" | "self/mountinfo" | "self/io" | "mounts"
+            | "filesystems" => return errno(libc::ENOENT),
+            "self/stat" => format!("{} (guest) S{}\n", call.pid.0, " 1".repeat(49)),
+            "stat" => {
+                format!("cpu 0\ncpu0 0\ncpu1 0\nbtime {}\n", self.wall_clock_offset.as_secs())
+            }
+            "meminfo" => "MemTotal:        8388608 kB\n".to_owned(),
+            "sys/vm/max_map_count" => "65530\n".to_owned(),
+            "sys/vm/overcommit_memory" => "0\n".to_owned(),
+            "sys/kernel/random/boot_id" => {
+                let host = self.host_of(call);
+                let boots = self.power_cuts.get(&host).unwrap_or(&0);
+                format!("{host:08x}-0000-4000-8000-{boots:012x}\n")
+            }
+            other => return unsupported(&format!("/proc/{other}")),
+        };
+
+        let descriptor =
+            checked(call.execute_instead(Sysno::memfd_create, [name, libc::MFD_CLOEXEC.into()])?)?;
+        self.processes[&call.pid]
+            .duplicate(descriptor as i32)?
+            .write_all_at(content.as_bytes(), 0)?;
+        Ok(Outcome::Return(descriptor))
+    }
+}

@@ -1,0 +1,93 @@
+//! The hash of a run, and its optional trace file.
+
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::{BufWriter, Write as _};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+
+use super::tracee::Call;
+
+/// How many bytes of each path or write the trace shows.
+const SHOWN_BYTES: usize = 200;
+
+pub(super) struct Trace {
+    hasher: DefaultHasher,
+    calls: u64,
+    file: Option<BufWriter<File>>,
+    /// The paths and data of the current call, if there is a file.
+    details: String,
+}
+
+impl Trace {
+    pub(super) fn create(path: Option<&Path>) -> Result<Self> {
+        let file = path.map(File::create).transpose().context("failed to create the trace file")?;
+
+        Ok(Self {
+            hasher: DefaultHasher::new(),
+            calls: 0,
+            file: file.map(BufWriter::new),
+            details: String::new(),
+        })
+    }
+
+    /// Records bytes that the current call writes.
+    pub(super) fn record_data(&mut self, bytes: &[u8]) {
+        self.hasher.write(bytes);
+        self.add_detail(bytes);
+    }
+
+    /// Paths are not hashed, because those of the binaries differ between checkouts.
+    pub(super) fn record_path(&mut self, path: &Path) {
+        self.add_detail(path.as_os_str().as_encoded_bytes());
+    }
+
+    fn add_detail(&mut self, bytes: &[u8]) {
+        if self.file.is_some() {
+            self.details +=
+                &format!(" \"{}\"", bytes[..bytes.len().min(SHOWN_BYTES)].escape_ascii());
+        }
+    }
+
+    /// Forgets the details of a call that has blocked. It adds them again when it is retried.
+    pub(super) fn discard_details(&mut self) {
+        self.details.clear();
+    }
+
+    /// `result` is `None` if only the real kernel knows it.
+    pub(super) fn record_call(
+        &mut self,
+        now: Duration,
+        call: &Call,
+        result: Option<i64>,
+    ) -> Result<()> {
+        self.calls += 1;
+        (now, call.tid, call.kind.id(), result).hash(&mut self.hasher);
+
+        let Some(file) = &mut self.file else { return Ok(()) };
+        Ok(writeln!(
+            file,
+            "{:.6} {}/{} {} {}({:#x}){} = {} #{:04x}",
+            now.as_secs_f64(),
+            call.pid.0,
+            call.tid.0,
+            call.tid.name(),
+            call.kind,
+            call.args[0],
+            std::mem::take(&mut self.details),
+            result.map_or_else(|| "?".to_owned(), |result| result.to_string()),
+            self.hasher.finish() as u16,
+        )?)
+    }
+
+    pub(super) fn calls(&self) -> u64 {
+        self.calls
+    }
+
+    pub(super) fn finish(&mut self) -> Result<u64> {
+        self.file.iter_mut().try_for_each(BufWriter::flush)?;
+        Ok(self.hasher.finish())
+    }
+}
