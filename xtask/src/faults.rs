@@ -1,7 +1,7 @@
-//! `cargo xtask faults`: injects random operations and faults into real nodes under client load, for a configurable
-//! time.
+//! `cargo xtask faults` and `cargo xtask sim`: random operations and faults under client load, on real nodes or on a
+//! simulated kernel.
 //!
-//! This only forwards its options to one of two tests in `crates/server/tests/faults`.
+//! Both only forward their options to a test in `crates/server/tests/faults`.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,35 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::{build, process};
+use crate::{build, process, workspace};
 
 const COMBINED_TEST: &str = "combined::combined_faults_break_no_guarantee";
+const SIMULATED_TEST: &str = "combined::simulated_faults_break_no_guarantee";
 const FIXED_COUNTS_TEST: &str = "random::random_faults_lose_nothing_and_repeat_nothing";
 
 /// Selects the cluster, the operations and the faults.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
+    #[command(flatten)]
+    run: RunArguments,
+    #[command(flatten)]
+    counts: FaultCounts,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct SimulationArguments {
+    /// Use an optimized build, for long searches. A seed's run differs from that in the tests' build.
+    #[arg(long)]
+    optimized: bool,
+    /// Write every system call of one seed to this file.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["minutes", "seeds"])]
+    trace: Option<PathBuf>,
+    #[command(flatten)]
+    run: RunArguments,
+}
+
+#[derive(clap::Args)]
+struct RunArguments {
     /// Seed of the run; with --minutes, the first seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -35,8 +56,6 @@ pub(crate) struct Arguments {
     record: Option<PathBuf>,
     #[command(flatten)]
     combined: CombinedArguments,
-    #[command(flatten)]
-    counts: FaultCounts,
 }
 
 #[derive(clap::Args)]
@@ -46,8 +65,11 @@ struct CombinedArguments {
     /// Run consecutive seeds for this long or until the first failure, and report the time to failure.
     #[arg(long, value_name = "N")]
     minutes: Option<u64>,
-    /// With --minutes: continue after a failure, and report the time to the first failure of each kind.
-    #[arg(long, requires = "minutes")]
+    /// Run at least this many consecutive seeds.
+    #[arg(long, value_name = "N")]
+    seeds: Option<u64>,
+    /// Continue after a failure, and report the time to the first failure of each kind.
+    #[arg(long)]
     keep_going: bool,
     /// Use exactly these operations and faults, separated by commas; docs/testing.md lists them.
     #[arg(long, value_name = "NAMES")]
@@ -55,7 +77,7 @@ struct CombinedArguments {
     /// Exclude these operations and faults.
     #[arg(long, value_name = "NAMES")]
     without: Option<String>,
-    /// Number of fault phases per run, each followed by recovery and a full check [default: 3].
+    /// Number of fault phases per run, each followed by recovery and a full check [default: 3, or 2 in a simulation].
     #[arg(long, value_name = "N")]
     phases: Option<u64>,
     /// Number of random steps per phase, each of which injects a fault, heals one or waits [default: 9].
@@ -67,7 +89,7 @@ struct CombinedArguments {
     scale: bool,
 }
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 #[group(conflicts_with = "combined")]
 #[command(
     next_help_heading = "Fixed fault counts on one replicated topic (any of these options selects this mode)"
@@ -95,13 +117,38 @@ struct FaultCounts {
 
 /// Runs the test, which prints its own results.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let (test, variables) = test_and_environment(arguments)?;
+    let (test, variables) = test_and_environment(&arguments.run, &arguments.counts)?;
     process::run(test_command(test).envs(variables))
 }
 
+pub(crate) fn simulate(arguments: &SimulationArguments) -> Result<()> {
+    let (_, variables) = test_and_environment(&arguments.run, &FaultCounts::default())?;
+    let mut command =
+        if arguments.optimized { optimized_simulation() } else { test_command(SIMULATED_TEST) };
+
+    if let Some(path) = &arguments.trace {
+        command.env("OTTLA_TRACE", std::path::absolute(path)?);
+    }
+    process::run(command.envs(variables))
+}
+
+fn optimized_simulation() -> Command {
+    let build = ["test", "--profile=simulation", "--package=ottla-server", "--test=faults"];
+
+    let mut command = process::cargo(&workspace::root(), &build);
+    command.args(["--", "--exact", SIMULATED_TEST, "--nocapture"]).env("OTTLA_OPTIMIZED", "1");
+    command
+}
+
 /// Returns the command that runs the combined fault test on `binary` until the first failure, or for about `limit`.
-pub(crate) fn combined_test_command(binary: &Path, limit: Duration, record: &Path) -> Command {
-    let mut command = test_command(COMBINED_TEST);
+pub(crate) fn combined_test_command(
+    is_simulated: bool,
+    binary: &Path,
+    limit: Duration,
+    record: &Path,
+) -> Command {
+    let mut command =
+        if is_simulated { optimized_simulation() } else { test_command(COMBINED_TEST) };
     command.env("OTTLA_MINUTES", (limit.as_secs() / 60).to_string());
     command.env("OTTLA_FAULTS_BINARY", binary).env("OTTLA_RECORD", record);
     command
@@ -114,9 +161,10 @@ fn test_command(test: &str) -> Command {
 }
 
 fn test_and_environment(
-    arguments: &Arguments,
+    arguments: &RunArguments,
+    counts: &FaultCounts,
 ) -> Result<(&'static str, Vec<(&'static str, OsString)>)> {
-    let Arguments { combined, counts, .. } = arguments;
+    let combined = &arguments.combined;
     let counts = [
         ("OTTLA_KILLS", counts.kills, 20),
         ("OTTLA_STOPS", counts.stops, 10),
@@ -129,6 +177,7 @@ fn test_and_environment(
         ("OTTLA_SEED", Some(arguments.seed)),
         ("OTTLA_BROKERS", arguments.brokers),
         ("OTTLA_CONTROLLERS", arguments.controllers),
+        ("OTTLA_SEEDS", combined.seeds),
         ("OTTLA_PHASES", combined.phases),
         ("OTTLA_STEPS", combined.steps),
         ("OTTLA_SCALE", combined.scale.then_some(1)),
@@ -169,7 +218,8 @@ mod tests {
     }
 
     fn parse(line: &str) -> Result<(&'static str, Vec<(&'static str, OsString)>)> {
-        test_and_environment(&CommandLine::try_parse_from(line.split(' '))?.arguments)
+        let Arguments { run, counts } = CommandLine::try_parse_from(line.split(' '))?.arguments;
+        test_and_environment(&run, &counts)
     }
 
     #[test]

@@ -89,9 +89,11 @@ enum Command {
     Embed(embed::Arguments),
     /// Run third-party clients and tools against the real binary.
     Conformance(conformance::Arguments),
-    /// Simulate a cluster with one seed or for hours; arguments are passed to the simulator.
-    Sim {
-        /// Simulator arguments; `cargo xtask sim -- --help` lists them.
+    /// Run whole clusters on a simulated kernel, with random operations and faults that replay from a seed.
+    Sim(faults::SimulationArguments),
+    /// Simulate the state machines of the quorum or a cluster; arguments are passed to the simulator.
+    CoreSim {
+        /// Simulator arguments; `cargo xtask core-sim -- --help` lists them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -129,7 +131,9 @@ enum Command {
 }
 
 fn main() -> std::process::ExitCode {
-    match execute(Arguments::parse().command) {
+    let arguments = simulator::redirect_core_options(std::env::args_os().collect());
+
+    match execute(Arguments::parse_from(arguments).command) {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -157,7 +161,8 @@ fn execute(command: Command) -> Result<()> {
         Command::Tidy => tidy::run(),
         Command::Embed(arguments) => embed::run(&arguments),
         Command::Conformance(arguments) => conformance::run(&arguments),
-        Command::Sim { arguments } => simulator::run("ottla-sim", &arguments),
+        Command::Sim(arguments) => faults::simulate(&arguments),
+        Command::CoreSim { arguments } => simulator::run("ottla-sim", &arguments),
         Command::StorageSim { arguments } => simulator::run("ottla-storage-sim", &arguments),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Fuzz(arguments) => conformance::fuzz(&arguments),

@@ -36,7 +36,7 @@ pub(crate) struct Cluster {
 }
 
 /// Allocates free ports, and opens the proxy ports used for network fault injection.
-pub(crate) struct LocalPorts<'a>(pub(crate) FreePorts, pub(crate) &'a Network);
+pub(crate) struct LocalPorts<'a>(pub(crate) FreePorts, pub(crate) Option<&'a Network>);
 
 impl PortAllocator for LocalPorts<'_> {
     fn allocate_port(&mut self) -> io::Result<u16> {
@@ -44,7 +44,7 @@ impl PortAllocator for LocalPorts<'_> {
     }
 
     fn open_proxy(&mut self, node: NodeId, target: u16) -> io::Result<u16> {
-        self.1.open_proxy(node, target)
+        self.1.map_or(Ok(target), |network| network.open_proxy(node, target))
     }
 }
 
@@ -60,7 +60,7 @@ impl Cluster {
         let network = Network::default();
         let size = ClusterSize { brokers: args.nodes, controllers: args.controllers };
         let port = (args.port != 0).then_some(args.port);
-        let mut ports = LocalPorts(FreePorts::default(), &network);
+        let mut ports = LocalPorts(FreePorts::default(), Some(&network));
         let specs = plan::plan_nodes(size, port, data, &mut ports)
             .map_err(|error| failure("failed to allocate ports", &error))?;
         let overrides = args.overrides.iter().map(|text| {

@@ -46,7 +46,7 @@ pub struct EmbeddedCluster {
 
 impl EmbeddedCluster {
     /// Allocates ports and writes each node's `server.properties` under `data`. Broker IDs start at 1, followed by the
-    /// dedicated controllers; if there are none, each broker is also a controller.
+    /// dedicated controllers; if there are none, each broker is also a controller. [`Self::set_link`] needs the proxies.
     ///
     /// # Errors
     /// Fails if there are no free ports or a file cannot be written.
@@ -55,11 +55,12 @@ impl EmbeddedCluster {
         brokers: u32,
         controllers: u32,
         data: &Path,
+        has_proxies: bool,
     ) -> io::Result<Self> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let network = Network::default();
-        let mut ports = LocalPorts(FreePorts::default(), &network);
+        let mut ports = LocalPorts(FreePorts::default(), has_proxies.then_some(&network));
         let specs = {
             let _entered = runtime.enter();
             plan::plan_nodes(ClusterSize { brokers, controllers }, None, data, &mut ports)?
@@ -169,7 +170,7 @@ mod tests {
     #[test]
     fn runs_the_given_binary_and_reports_its_exit_status_once() {
         let data = std::env::temp_dir().join(format!("ottla-embedded-{}", std::process::id()));
-        let mut cluster = EmbeddedCluster::prepare(Path::new("false"), 1, 1, &data).unwrap();
+        let mut cluster = EmbeddedCluster::prepare(Path::new("false"), 1, 1, &data, true).unwrap();
         let (broker, controller) = (NodeId(1), NodeId(2));
         assert!(cluster.client_port(broker).is_some() && cluster.client_port(controller).is_none());
         assert!(cluster.properties_file(controller).is_file());

@@ -164,7 +164,7 @@ fn run_one(arguments: &Arguments, seed: u64, totals: &mut RunTotals) {
         Err(_) => {
             let step = world.steps();
             let command =
-                format!("cargo xtask sim -- --seed {seed} --until {step}{}", plan.arguments);
+                format!("cargo xtask core-sim -- --seed {seed} --until {step}{}", plan.arguments);
             Some(format!("panicked at step {step}; to reproduce: {command}"))
         }
     };

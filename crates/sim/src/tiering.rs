@@ -72,7 +72,10 @@ struct World {
 pub fn run_tiering_seed(seed: u64) -> Result<TieringCounts> {
     let mut world = World::new(seed);
     let hint = |when, world: &World| {
-        format!("{}{when}; to reproduce: cargo xtask sim --tiering --seed {seed}", world.describe())
+        format!(
+            "{}{when}; to reproduce: cargo xtask core-sim --tiering --seed {seed}",
+            world.describe()
+        )
     };
     for step in 0..STEPS {
         world.step().with_context(|| hint(format!("at step {step}"), &world))?;

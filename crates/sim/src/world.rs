@@ -70,7 +70,7 @@ pub struct Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, step, description, arguments } = self;
-        let command = format!("cargo xtask sim -- --seed {seed} --until {step}{arguments}");
+        let command = format!("cargo xtask core-sim -- --seed {seed} --until {step}{arguments}");
         write!(f, "{description} at step {step}; to reproduce: {command}")
     }
 }

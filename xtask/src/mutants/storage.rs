@@ -1,7 +1,8 @@
-//! `cargo xtask mutants --storage`: measures how long `storage-sim` or `faults` takes to find known storage bugs.
+//! `cargo xtask mutants --storage`: measures how long `storage-sim`, `faults` or `sim` takes to find known bugs.
 //!
 //! Each harness runs its usual seeds from the beginning, with no knowledge of the bug.
 
+mod feature_pairs;
 mod table;
 
 use std::path::Path;
@@ -12,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::{faults, process};
-use table::{MUTANTS, StorageMutant, SwitchableMutation};
+use table::{StorageMutant, SwitchableMutation};
 
 /// The environment variable that lists the enabled switches, as in `[0][7]`.
 const SWITCHES_VARIABLE: &str = "OTTLA_MUTANT_SWITCHES";
@@ -23,6 +24,12 @@ pub(super) enum Harness {
     Simulation,
     /// `cargo xtask faults`
     Nodes,
+    /// `cargo xtask sim --optimized`
+    Cluster,
+}
+
+fn mutants() -> impl Iterator<Item = &'static StorageMutant> {
+    table::MUTANTS.iter().chain(feature_pairs::MUTANTS)
 }
 
 /// Searches for each selected bug for at most `limit`, and fails with the names of any that were not found.
@@ -33,9 +40,8 @@ pub(super) fn run(
     source_copy: &Path,
     directory: &Path,
 ) -> Result<()> {
-    let applies = |it: &&StorageMutant| it.is_simulated || harness == Harness::Nodes;
-    let selected: Vec<_> =
-        MUTANTS.iter().filter(applies).filter(|it| it.name.contains(only)).collect();
+    let applies = |it: &&StorageMutant| it.is_simulated || harness != Harness::Simulation;
+    let selected: Vec<_> = mutants().filter(applies).filter(|it| it.name.contains(only)).collect();
     ensure!(
         !selected.is_empty(),
         "no storage bug for this harness has a name that contains `{only}`"
@@ -49,6 +55,7 @@ pub(super) fn run(
             ("--profile simulation --package ottla-storage-sim", "simulation/storage-sim")
         }
         Harness::Nodes => ("--package ottla-server", "debug/ottla"),
+        Harness::Cluster => ("--profile simulation --package ottla-server", "simulation/ottla"),
     };
     let target = directory.join("target");
     let mut command = process::cargo(source_copy, &["build", "--quiet"]);
@@ -57,9 +64,13 @@ pub(super) fn run(
     for mutant in selected {
         let finding = match harness {
             Harness::Simulation => find_failing_seed(&binary, mutant, limit)?,
-            Harness::Nodes => {
-                find_failing_node_run(&binary, mutant, limit, &directory.join("faults.jsonl"))?
-            }
+            Harness::Nodes | Harness::Cluster => find_failing_node_run(
+                harness == Harness::Cluster,
+                &binary,
+                mutant,
+                limit,
+                &directory.join("faults.jsonl"),
+            )?,
         };
         println!("{}\n    {}", mutant.name, finding.as_deref().unwrap_or("NOT FOUND"));
         missed.extend(finding.is_none().then_some(mutant.name));
@@ -71,7 +82,7 @@ pub(super) fn run(
 /// Returns all distinct switches. A switch's number is its index.
 fn switches() -> Vec<&'static SwitchableMutation> {
     let mut all = Vec::new();
-    for switch in MUTANTS.iter().flat_map(|mutant| mutant.switches) {
+    for switch in mutants().flat_map(|mutant| mutant.switches) {
         if !all.contains(&switch) {
             all.push(switch);
         }
@@ -117,25 +128,38 @@ fn find_failing_seed(
     Ok(Some(format!("{:.1} s, seed {seed}: {violation}", time.as_secs_f64())))
 }
 
-/// Describes the first run on real nodes that violates a guarantee.
+/// Describes the first run of whole nodes that violates a guarantee.
 fn find_failing_node_run(
+    is_simulated: bool,
     binary: &Path,
     mutant: &StorageMutant,
     limit: Duration,
     record: &Path,
 ) -> Result<Option<String>> {
     std::fs::write(record, "")?;
-    let mut campaign = faults::combined_test_command(binary, limit, record);
+    let mut campaign = faults::combined_test_command(is_simulated, binary, limit, record);
     let status =
         campaign.env(SWITCHES_VARIABLE, enabled_switches(mutant)).stdout(Stdio::null()).status()?;
     if status.success() {
         return Ok(None);
     }
     let results = std::fs::read_to_string(record)?;
-    let last: Value = serde_json::from_str(results.lines().last().context("no run finished")?)?;
-    let detail = last["detail"].as_str().context("the harness failed between two runs")?;
-    ensure!(last["failure"] != "HarnessError", "the harness failed: {detail}");
-    Ok(Some(format!("{} s, seed {}: {detail}", last["campaign_seconds"], last["seed"])))
+    let results: Vec<Value> =
+        results.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    let failed = results
+        .iter()
+        .find(|it| it["failure"].is_string())
+        .context("the harness failed between two runs")?;
+
+    let detail = failed["detail"].as_str().unwrap_or_default();
+    ensure!(failed["failure"] != "HarnessError", "the harness failed: {detail}");
+
+    if is_simulated {
+        let mut control = faults::combined_test_command(true, binary, Duration::ZERO, record);
+        process::run(control.env("OTTLA_SEED", failed["seed"].to_string()))
+            .context("the seed also fails without the bug")?;
+    }
+    Ok(Some(format!("{} s, seed {}: {detail}", failed["campaign_seconds"], failed["seed"])))
 }
 
 #[cfg(test)]
@@ -143,14 +167,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_switch_applies_and_every_bug_is_documented() {
+    fn every_switch_applies_and_every_storage_bug_is_documented() {
         let root = crate::workspace::root();
         let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
         for switch in switches() {
             apply_switch(&read(&format!("crates/{}", switch.file)), switch, 0).unwrap();
         }
         let page = read("docs/testing.md");
-        for StorageMutant { name, .. } in MUTANTS {
+        for StorageMutant { name, .. } in table::MUTANTS {
             assert!(
                 page.contains(&format!("| {name} |")),
                 "docs/testing.md does not list `{name}`"

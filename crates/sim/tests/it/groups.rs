@@ -5,7 +5,7 @@ use ottla_testkit::{case_count, scaled, seed};
 
 use crate::seeds::run_plan;
 
-/// Duration of the fault phase: half that of `cargo xtask sim`, so that the same CPU time covers more settings.
+/// Duration of the fault phase: half that of `cargo xtask core-sim`, so that the same CPU time covers more settings.
 const CHAOS_MS: u64 = 300_000;
 
 #[test]

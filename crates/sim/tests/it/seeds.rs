@@ -32,7 +32,7 @@ fn run_groups(seed: u64, chaos_ms: u64) -> World {
 
 pub(crate) fn run_plan(seed: u64, chaos_ms: u64, plan: RunPlan) -> World {
     let flags = plan.arguments;
-    let command = format!("cargo xtask sim -- --seed {seed} --chaos-ms {chaos_ms}{flags}");
+    let command = format!("cargo xtask core-sim -- --seed {seed} --chaos-ms {chaos_ms}{flags}");
     let _replay = ReplayHint::new(command);
     let mut world = World::new(seed, plan);
     if let Err(violation) = run_seed(&mut world, chaos_ms, None) {

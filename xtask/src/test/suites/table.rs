@@ -4,7 +4,13 @@ use super::{Suite, SuiteKind};
 
 /// The smoke tests of the real binary for each row of the README's features. They need no peer and no root.
 pub(super) const SMOKE_TESTS: &[(&str, &[&str])] = &[
-    ("replication", &["server node::cluster::acknowledged_records_survive_leader_kill"]),
+    (
+        "replication",
+        &[
+            "server node::cluster::acknowledged_records_survive_leader_kill",
+            "server faults::combined::simulated_faults_break_no_guarantee",
+        ],
+    ),
     (
         "storage",
         &[
@@ -58,6 +64,7 @@ pub(super) const SMOKE_TESTS: &[(&str, &[&str])] = &[
 pub(super) const IN_PROCESS_TESTS: &[&str] = &[
     "log many_partitions",
     "server faults::combined::checker",
+    "server faults::combined::coverage",
     "server faults::combined::feature",
     "server faults::combined::plan",
     "server faults::combined::replicas",
@@ -90,7 +97,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["server node", "conformance released_interface", "conformance upgrade::golden"],
         peers: &["xfs"],
         paths: &[],
-        seconds: 330,
+        seconds: 345,
         kind: SuiteKind::Plain,
     },
     Suite {

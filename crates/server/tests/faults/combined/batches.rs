@@ -29,6 +29,14 @@ pub(super) fn append_response(
     read: &mut PartitionRead,
     response: PartitionData,
 ) -> Result<(), Violation> {
+    let offsets = [response.log_start_offset, response.last_stable_offset, response.high_watermark];
+    if !offsets.is_sorted() {
+        return Err(ViolationKind::InconsistentOffsets.with_detail(format!(
+            "{} ({}) has log start offset, last stable offset and high watermark {offsets:?}",
+            read.partition, read.source
+        )));
+    }
+
     read.log_start = Offset::from_wire(response.log_start_offset).unwrap_or_default();
     read.time = now();
     let Some(RecordData::Bytes(bytes)) = response.records else { return Ok(()) };

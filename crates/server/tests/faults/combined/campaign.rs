@@ -14,10 +14,10 @@ use super::options::Options;
 use super::plan::Plan;
 use super::run::Run;
 use super::violation::Violation;
-use super::{evidence, feature, interrupt};
+use super::{coverage, evidence, feature, interrupt};
 
 /// The failure kind reported for an error in the test harness, such as a failed mount, rather than a violation.
-const HARNESS_ERROR: &str = "HarnessError";
+pub(super) const HARNESS_ERROR: &str = "HarnessError";
 
 /// The number of error lines from each node's log that a report includes.
 const LOGGED_ERRORS: usize = 3;
@@ -28,41 +28,99 @@ struct Failures {
     seeds: Vec<u64>,
 }
 
-/// Returns the result of each seed as JSON, or an error if any failed.
-pub(super) fn run(options: &Options) -> Result<Vec<Value>> {
-    let started = Instant::now();
-    let mut failures: BTreeMap<String, Failures> = BTreeMap::new();
-    let mut results = Vec::new();
-    for seed in options.first_seed..=u64::MAX {
-        let plan = Plan::draw(seed, options, MountSupport::probe())?;
-        let mut result = run_plan(&plan, options, |kind| !failures.contains_key(kind))?;
-        let elapsed = started.elapsed();
-        result["campaign_seconds"] = json!(elapsed.as_secs());
-        eprintln!("{result}");
-        options.record.iter().try_for_each(|path| append_line(path, &result))?;
-        if let Some(kind) = result["failure"].as_str() {
-            let first = Failures { time_to_first: elapsed, seeds: Vec::new() };
-            failures.entry(kind.to_owned()).or_insert(first).seeds.push(seed);
-        }
-        // Even with `keep_going`, stop if nothing was committed: a binary that cannot start would fail every seed.
-        let can_continue = options.keep_going && result["records_committed"] != 0;
-        results.push(result);
-        if options.duration <= elapsed || !(failures.is_empty() || can_continue) {
-            break;
-        }
-    }
-    let failed: usize = failures.values().map(|it| it.seeds.len()).sum();
-    eprintln!("{} seeds in {} s, {failed} failed", results.len(), started.elapsed().as_secs());
-    for (kind, Failures { time_to_first, seeds }) in &failures {
-        eprintln!("{kind}: first failure after {} s; seeds {seeds:?}", time_to_first.as_secs());
-        eprintln!("  reproduce with: {}", options.repeat_command(seeds[0]));
-    }
-    ensure!(failed == 0, "{failed} of {} seeds failed", results.len());
-    Ok(results)
+/// The results so far.
+pub(super) struct Campaign<'a> {
+    options: &'a Options,
+    started: Instant,
+    started_seeds: u64,
+    must_stop: bool,
+    failures: BTreeMap<String, Failures>,
+    results: Vec<Value>,
 }
 
-/// Runs one seed. Log directories are large, so they are saved only if `is_new_kind` is true for the failure kind.
-fn run_plan(plan: &Plan, options: &Options, is_new_kind: impl Fn(&str) -> bool) -> Result<Value> {
+impl<'a> Campaign<'a> {
+    pub(super) fn new(options: &'a Options) -> Self {
+        Self {
+            options,
+            started: Instant::now(),
+            started_seeds: 0,
+            must_stop: false,
+            failures: BTreeMap::new(),
+            results: Vec::new(),
+        }
+    }
+
+    pub(super) fn next_seed(&mut self) -> Option<u64> {
+        let is_complete = self.options.seeds.max(1) <= self.started_seeds
+            && self.options.duration <= self.started.elapsed();
+        if is_complete || self.must_stop {
+            return None;
+        }
+
+        self.started_seeds += 1;
+        self.options.first_seed.checked_add(self.started_seeds - 1)
+    }
+
+    pub(super) fn record(&mut self, seed: u64, mut result: Value) -> Result<()> {
+        let elapsed = self.started.elapsed();
+        result["campaign_seconds"] = json!(elapsed.as_secs());
+        self.options.record.iter().try_for_each(|path| append_line(path, &result))?;
+
+        if let Some(kind) = result["failure"].as_str() {
+            let first = Failures { time_to_first: elapsed, seeds: Vec::new() };
+            let seeds = &mut self.failures.entry(kind.to_owned()).or_insert(first).seeds;
+            seeds.push(seed);
+
+            if let Some(directory) = result["evidence"].as_str().filter(|_| 1 < seeds.len()) {
+                evidence::remove_disks(Path::new(directory))?;
+            }
+
+            // Even with `keep_going`, stop if nothing was committed: a binary that cannot start would fail every seed.
+            self.must_stop |=
+                !self.options.keep_going || result["records_committed"].as_u64().unwrap_or(0) == 0;
+        }
+
+        self.results.push(result);
+        Ok(())
+    }
+
+    pub(super) fn results(&self) -> &[Value] {
+        &self.results
+    }
+
+    /// Prints the summary, and fails if a seed has failed.
+    pub(super) fn finish(&self) -> Result<()> {
+        let total = self.results.len();
+        let failed: usize = self.failures.values().map(|it| it.seeds.len()).sum();
+        eprintln!("{total} seeds in {} s, {failed} failed", self.started.elapsed().as_secs());
+
+        for (kind, Failures { time_to_first, seeds }) in &self.failures {
+            eprintln!("{kind}: first failure after {} s; seeds {seeds:?}", time_to_first.as_secs());
+            eprintln!("  reproduce with: {}", self.options.repeat_command(seeds[0]));
+        }
+
+        ensure!(failed == 0, "{failed} of {total} seeds failed");
+        Ok(())
+    }
+}
+
+/// Runs seeds on real nodes. Returns the result of each as JSON, or an error if any failed.
+pub(super) fn run(options: &Options) -> Result<Vec<Value>> {
+    let mut campaign = Campaign::new(options);
+
+    while let Some(seed) = campaign.next_seed() {
+        let plan = Plan::draw(seed, options, MountSupport::probe())?;
+        let result = run_plan(&plan, options)?;
+
+        eprintln!("{result}");
+        campaign.record(seed, result)?;
+    }
+
+    campaign.finish()?;
+    Ok(campaign.results)
+}
+
+pub(super) fn run_plan(plan: &Plan, options: &Options) -> Result<Value> {
     let (seed, features) = (plan.seed, feature::join(&plan.features));
     eprintln!("seed {seed}: {}+{} nodes, {features}", plan.brokers, plan.controllers);
     if !plan.skipped.is_empty() {
@@ -86,6 +144,7 @@ fn run_plan(plan: &Plan, options: &Options, is_new_kind: impl Fn(&str) -> bool) 
         "records_committed": checker.committed_count(),
         "records_accepted": checker.accepted_count(),
         "counters": run.context.counters(),
+        "rare_states": coverage::reached_states(&run.nodes),
     });
     drop(checker);
     if let Err(error) = outcome {
@@ -96,11 +155,15 @@ fn run_plan(plan: &Plan, options: &Options, is_new_kind: impl Fn(&str) -> bool) 
             let errors = run.nodes.first_errors(node, LOGGED_ERRORS).into_iter();
             errors.map(move |line| format!("node {node} logged: {line}\n"))
         });
-        let (logged, repeat_command) = (String::from_iter(logged), options.repeat_command(seed));
-        let report = format!("FAILED {plan}{logged}{error:#}\nreproduce with: {repeat_command}\n");
-        eprint!("{report}");
-        match evidence::save(&mut run, &report, is_new_kind(&kind)) {
-            Ok(directory) => eprintln!("evidence: {}", directory.display()),
+        let logged = String::from_iter(logged);
+        eprint!("FAILED seed {seed}\n{logged}{}", run.context.fault_timeline());
+
+        let report = format!("FAILED {plan}{logged}{error:#}\n");
+        match evidence::save(&mut run, &report) {
+            Ok(directory) => {
+                eprintln!("timeline and node logs: {}", directory.display());
+                result["evidence"] = json!(directory);
+            }
             Err(error) => eprintln!("failed to save the evidence: {error:#}"),
         }
         result["failure"] = json!(kind);

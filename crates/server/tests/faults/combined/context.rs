@@ -41,7 +41,8 @@ pub(super) struct Context {
     load: Mutex<LoadPattern>,
     first_violation: OnceLock<Violation>,
     counters: Mutex<BTreeMap<&'static str, u64>>,
-    timeline: Mutex<String>,
+    /// Each line, and whether it is about an operation.
+    timeline: Mutex<Vec<(String, bool)>>,
 }
 
 impl Context {
@@ -135,14 +136,32 @@ impl Context {
 
     /// Adds a line to the timeline, with the time of day in UTC as in the nodes' logs.
     pub(super) fn log(&self, event: impl AsRef<str>) {
+        self.add_to_timeline(event.as_ref(), false);
+    }
+
+    pub(super) fn log_operation(&self, event: impl AsRef<str>) {
+        self.add_to_timeline(event.as_ref(), true);
+    }
+
+    fn add_to_timeline(&self, event: &str, is_operation: bool) {
         let ms = now().0;
         let (hours, minutes, seconds) = (ms / 3_600_000 % 24, ms / 60_000 % 60, ms / 1000 % 60);
         let time = format!("{hours:02}:{minutes:02}:{seconds:02}.{:03}", ms % 1000);
-        lock(&self.timeline).push_str(&format!("{time} {}\n", event.as_ref()));
+        lock(&self.timeline).push((format!("{time} {event}\n"), is_operation));
     }
 
     pub(super) fn timeline(&self) -> String {
-        lock(&self.timeline).clone()
+        lock(&self.timeline).iter().map(|(line, _)| line.as_str()).collect()
+    }
+
+    /// The timeline without the operations, which are many.
+    pub(super) fn fault_timeline(&self) -> String {
+        let timeline = lock(&self.timeline);
+        timeline
+            .iter()
+            .filter(|(_, is_operation)| !is_operation)
+            .map(|(line, _)| line.as_str())
+            .collect()
     }
 
     pub(super) fn payload(&self, len: usize, random: &mut Random) -> Bytes {

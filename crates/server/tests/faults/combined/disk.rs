@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result};
+use ottla_sim_os::{Control, DiskState};
 use ottla_testkit::{DiskFiller, PowerCutDisk, PowerCutFileSystem, SmallDisk, TempDir};
+use ottla_types::NodeId;
 
 use super::feature::{Feature, Features};
 
@@ -15,6 +17,7 @@ pub(super) enum FileSystem {
     Tmpfs,
     Ext4,
     Xfs,
+    Simulated,
 }
 
 /// The file systems that can be mounted here.
@@ -32,8 +35,9 @@ impl MountSupport {
     pub(super) fn probe() -> Self {
         static PROBED: OnceLock<MountSupport> = OnceLock::new();
         let can_mount = |file_system| {
-            let mounted = TempDir::new("probe")
-                .and_then(|dir| Disk::mount(file_system, &dir.path().join("disk"), 1).map(drop));
+            let mounted = TempDir::new("probe").and_then(|dir| {
+                Disk::mount(file_system, NodeId(1), &dir.path().join("disk"), 1).map(drop)
+            });
             mounted
                 .inspect_err(|error| eprintln!("SKIPPED disks on {file_system:?}: {error:#}"))
                 .is_ok()
@@ -89,12 +93,22 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Creates a disk at `directory`. Ext4 and XFS ignore `directory`: their image files have their own mount points.
-    pub(super) fn mount(file_system: FileSystem, directory: &Path, mebibytes: u32) -> Result<Self> {
+    pub(super) fn mount(
+        file_system: FileSystem,
+        node: NodeId,
+        directory: &Path,
+        mebibytes: u32,
+    ) -> Result<Self> {
         let image = |kind| PowerCutDisk::with_size(kind, mebibytes.into()).map(Some);
         let (image, tmpfs) = match file_system {
             FileSystem::Host => (None, None),
             FileSystem::Ext4 => (image(PowerCutFileSystem::Ext4)?, None),
             FileSystem::Xfs => (image(PowerCutFileSystem::Xfs)?, None),
+            FileSystem::Simulated => {
+                std::fs::create_dir_all(directory)?;
+                Control::Mount(node.0, directory.into(), u64::from(mebibytes) << 20).apply()?;
+                (None, None)
+            }
             FileSystem::Tmpfs => {
                 std::fs::create_dir_all(directory)?;
                 let tmpfs = SmallDisk::mount(directory, mebibytes);
@@ -139,6 +153,13 @@ impl Disk {
 
     /// Makes the test's own changes to the disk durable, so that a later power cut does not undo them.
     pub(super) fn sync(&self) -> Result<()> {
+        if ottla_sim_os::is_simulated() {
+            return Ok(ottla_sys::sync_file_system(&std::fs::File::open(&self.root)?)?);
+        }
         self.image.as_ref().map_or(Ok(()), PowerCutDisk::sync)
+    }
+
+    pub(super) fn set_state(&self, state: DiskState) -> Result<()> {
+        Control::SetDisk(self.root.clone(), state).apply()
     }
 }

@@ -20,6 +20,7 @@ pub(super) enum Feature {
     ShareConsumers,
     LargeRecords,
     TieredStorage,
+    ConsumerGroups,
     Kill,
     KillAll,
     Restart,
@@ -38,11 +39,16 @@ pub(super) enum Feature {
     LostLogDirectory,
     SymlinkPartition,
     StoreOutage,
+    HungDisk,
+    FailedFsync,
+    FailedDisk,
+    LongOutage,
+    Panic,
 }
 
 pub(super) type Features = BTreeSet<Feature>;
 
-const NAMES: [(Feature, &str); 31] = [
+const NAMES: [(Feature, &str); 37] = [
     (Feature::DirectoryMoves, "directory-moves"),
     (Feature::Reassignments, "reassignments"),
     (Feature::Compaction, "compaction"),
@@ -56,6 +62,7 @@ const NAMES: [(Feature, &str); 31] = [
     (Feature::ShareConsumers, "share-consumers"),
     (Feature::LargeRecords, "large-records"),
     (Feature::TieredStorage, "tiered-storage"),
+    (Feature::ConsumerGroups, "consumer-groups"),
     (Feature::Kill, "kill"),
     (Feature::KillAll, "kill-all"),
     (Feature::Restart, "restart"),
@@ -74,6 +81,11 @@ const NAMES: [(Feature, &str); 31] = [
     (Feature::LostLogDirectory, "lost-log-directory"),
     (Feature::SymlinkPartition, "symlink-partition"),
     (Feature::StoreOutage, "store-outage"),
+    (Feature::HungDisk, "hung-disk"),
+    (Feature::FailedFsync, "failed-fsync"),
+    (Feature::FailedDisk, "failed-disk"),
+    (Feature::LongOutage, "long-outage"),
+    (Feature::Panic, "panic"),
 ];
 
 impl Feature {
@@ -88,6 +100,17 @@ impl Feature {
     /// Whether the fault schedule injects this feature. Operator actions on a stopped node count as faults.
     pub(super) fn is_fault(self) -> bool {
         Self::Kill <= self
+    }
+
+    pub(super) fn needs_simulation(self) -> bool {
+        matches!(
+            self,
+            Self::HungDisk | Self::FailedFsync | Self::FailedDisk | Self::LongOutage | Self::Panic
+        )
+    }
+
+    pub(super) fn loses_unsynced_data(self) -> bool {
+        matches!(self, Self::PowerCut | Self::FailedFsync | Self::FailedDisk)
     }
 
     /// Whether this feature fills a disk with a topic, and then frees space through Kafka's APIs.

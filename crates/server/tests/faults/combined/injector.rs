@@ -1,19 +1,19 @@
 //! Injects and heals the faults of a schedule. A fault that needs a running process is skipped if there is none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::Result;
 use ottla_devcluster::LinkState;
+use ottla_sim_os::{Control, DiskState};
 use ottla_sys::ProcessSignal;
 use ottla_testkit::{DescriptorLimit, Random, wait_until};
 use ottla_types::NodeId;
 
 use super::context::Context;
-use super::disk::Disk;
 use super::nodes::Nodes;
-use super::schedule::{Fault, FaultEffect, Shutdown};
+use super::schedule::{Fault, FaultEffect, LONG_OUTAGE, Shutdown};
 use super::tampering;
 
 /// A node that is still shutting down after this time is killed; without a quorum, a controlled shutdown is slow.
@@ -31,6 +31,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct Injector {
     random: Random,
+    /// The nodes that the schedule has stopped, and will start again.
+    down: BTreeSet<NodeId>,
     /// Outbound and inbound link state of each partitioned node.
     partitioned: BTreeMap<NodeId, (LinkState, LinkState)>,
     limited: BTreeMap<NodeId, (DescriptorLimit, Vec<TcpStream>)>,
@@ -42,6 +44,7 @@ impl Injector {
     pub(super) fn new(random: Random) -> Self {
         Self {
             random,
+            down: BTreeSet::new(),
             partitioned: BTreeMap::new(),
             limited: BTreeMap::new(),
             refilled: Vec::new(),
@@ -67,7 +70,14 @@ impl Injector {
             Fault::StoreOutage => nodes.store.set_available(false)?,
             Fault::NetworkPartition { node, outbound, inbound } => {
                 self.partitioned.insert(node, (outbound, inbound));
-                self.update_links(nodes);
+                self.update_links(nodes)?;
+            }
+            Fault::FaultyDisk { node, disk, state } => {
+                nodes.set_disk_state(node, disk, state)?;
+            }
+            Fault::LongOutage(node) => {
+                self.shut_down(&[node], Shutdown::Kill, nodes)?;
+                Control::StepWallClock(LONG_OUTAGE).apply()?;
             }
             Fault::SlowDisk { node, sync_delay } => set_sync_delay(nodes, node, sync_delay),
             Fault::FullDisk { node, disk, free_bytes, keeps_filling } => {
@@ -86,14 +96,26 @@ impl Injector {
 
     pub(super) fn heal(&mut self, condition: FaultEffect, nodes: &mut Nodes) -> Result<()> {
         match condition {
-            FaultEffect::Down(node) => nodes.processes.start(node)?,
+            FaultEffect::Down(node) => {
+                self.down.remove(&node);
+                nodes.start(node)?;
+            }
+            FaultEffect::FaultyDisk(node, disk) => {
+                if nodes.set_disk_state(node, disk, DiskState::Healthy)?
+                    && !self.down.contains(&node)
+                {
+                    let shutdown = *self.random.choose(&[Shutdown::Clean, Shutdown::Kill]);
+                    self.shut_down(&[node], shutdown, nodes)?;
+                    self.heal(FaultEffect::Down(node), nodes)?;
+                }
+            }
             FaultEffect::Paused(node) => {
                 drop(nodes.signal_running(&[node], ProcessSignal::Continue)?)
             }
             FaultEffect::StoreDown => nodes.store.set_available(true)?,
             FaultEffect::Partitioned(node) => {
                 self.partitioned.remove(&node);
-                self.update_links(nodes);
+                self.update_links(nodes)?;
             }
             FaultEffect::SlowDisk(node) => set_sync_delay(nodes, node, Duration::ZERO),
             FaultEffect::FullDisk(node, disk) => {
@@ -101,7 +123,10 @@ impl Injector {
                 nodes.disk_mut(node, disk).remove_ballast();
             }
             FaultEffect::OutOfDescriptors(node) => {
-                self.limited.remove(&node).map_or(Ok(()), |(limit, _flood)| limit.restore())?;
+                // A node with a failing disk may have exited.
+                let limited =
+                    self.limited.remove(&node).filter(|_| nodes.processes.pid(node).is_some());
+                limited.map_or(Ok(()), |(limit, _flood)| limit.restore())?;
             }
         }
         Ok(())
@@ -125,17 +150,17 @@ impl Injector {
         shutdown: Shutdown,
         nodes: &mut Nodes,
     ) -> Result<()> {
-        if shutdown == Shutdown::Clean {
+        match shutdown {
             // The exit status is not checked: under other faults a shutdown may fail to write its checkpoints.
-            nodes.stop(victims, STOP_TIMEOUT)?;
-        } else {
-            nodes.kill(victims)?;
+            Shutdown::Clean => drop(nodes.stop(victims, STOP_TIMEOUT)?),
+            Shutdown::Kill => nodes.kill(victims)?,
+            Shutdown::Panic(thread) => nodes.inject_panic(victims[0], thread)?,
+            Shutdown::PowerCut => nodes.cut_power(victims)?,
         }
+        self.down.extend(victims);
+
         // The restarted processes will not have the lowered descriptor limit, so there is nothing to restore.
         self.limited.retain(|node, _| !victims.contains(node));
-        if shutdown == Shutdown::PowerCut {
-            victims.iter().flat_map(|node| nodes.disks(*node)).try_for_each(Disk::cut_power)?;
-        }
         Ok(())
     }
 
@@ -164,15 +189,16 @@ impl Injector {
         Ok(())
     }
 
-    fn update_links(&self, nodes: &Nodes) {
+    fn update_links(&self, nodes: &Nodes) -> Result<()> {
         let ids = nodes.ids();
         for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))) {
             let outbound = self.partitioned.get(&from).map(|states| states.0);
             let inbound = self.partitioned.get(&to).map(|states| states.1);
             let mut states = outbound.into_iter().chain(inbound);
             let faulty = states.find(|state| *state != LinkState::Open && from != to);
-            nodes.processes.set_link(from, to, faulty.unwrap_or(LinkState::Open));
+            nodes.set_link(from, to, faulty.unwrap_or(LinkState::Open))?;
         }
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
-//! Random combinations of operations and faults on real nodes, checked byte for byte.
+//! Random combinations of operations and faults on real nodes or in a simulation, checked byte for byte.
 //!
 //! A seed determines a [`plan`]; a [`run`] executes it while the [`workload`] reports to the [`checker`]. No scenario
-//! targets a particular bug. A seed reproduces the plan but not the timing, so a race may need several attempts.
+//! targets a particular bug. A seed reproduces the plan, and in a [`simulation`] also the timing.
 //! docs/testing.md describes the operations, faults and checks.
 
 mod batches;
@@ -9,11 +9,13 @@ mod broker_client;
 mod campaign;
 mod checker;
 mod context;
+mod coverage;
 mod disk;
 mod evidence;
 mod feature;
 mod injector;
 mod interrupt;
+mod liveness;
 mod nodes;
 mod options;
 mod plan;
@@ -23,12 +25,13 @@ mod replicas;
 mod run;
 mod scaling;
 mod schedule;
+mod simulation;
 mod store;
 mod tampering;
 mod violation;
 mod workload;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use options::Options;
 
@@ -87,4 +90,33 @@ fn cluster_grows_and_shrinks_under_faults() -> Result<()> {
     let faults = result["counters"]["faults_while_scaling"].as_u64();
     ensure!(faults.is_some_and(|count| 0 < count), "the commands met no fault: {result}");
     Ok(())
+}
+
+/// Runs the campaign requested by `cargo xtask sim`, or else a few seeds.
+#[test]
+fn simulated_faults_break_no_guarantee() -> Result<()> {
+    if let Some(seed) = ottla_sim_os::enter()? {
+        return simulation::run_guest(seed);
+    }
+
+    if let Some(options) = Options::from_environment()? {
+        ottla_sim_os::check_support().context("this machine cannot run the simulation")?;
+
+        let is_single_seed = options.seeds == 1 && options.duration.is_zero();
+        let workers = if is_single_seed { 1 } else { std::thread::available_parallelism()?.get() };
+
+        return simulation::run_campaign(&Options { is_simulated: true, ..options }, workers);
+    }
+
+    if ottla_sim_os::skip_if_unsupported() {
+        return Ok(());
+    }
+
+    let options = Options {
+        first_seed: ottla_testkit::seed(4),
+        seeds: ottla_testkit::case_count(3),
+        is_simulated: true,
+        ..Options::default()
+    };
+    simulation::run_campaign(&options, 1)
 }

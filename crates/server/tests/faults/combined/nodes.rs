@@ -1,13 +1,14 @@
 //! The processes and disks of a run: configures, formats, starts and stops nodes, and detects unexpected exits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_devcluster::EmbeddedCluster;
+use ottla_devcluster::{EmbeddedCluster, LinkState};
+use ottla_sim_os::{Control, DiskState};
 use ottla_sys::ProcessSignal;
 use ottla_testkit::{TempDir, run_with_timeout, wait_until};
 use ottla_types::{HostPort, NodeId};
@@ -20,13 +21,19 @@ use super::violation::{Violation, ViolationKind};
 
 const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
+const PANIC_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Short timeouts, so that failover and housekeeping happen many times within a run, and small internal topics.
-const CONFIGS: [(&str, &str); 22] = [
+const CONFIGS: [(&str, &str); 30] = [
     ("auto.create.topics.enable", "false"),
     ("broker.heartbeat.interval.ms", "300"),
     ("broker.session.timeout.ms", "2500"),
+    ("group.consumer.heartbeat.interval.ms", "500"),
+    ("group.consumer.min.heartbeat.interval.ms", "500"),
+    ("group.consumer.min.session.timeout.ms", "4000"),
+    ("group.consumer.session.timeout.ms", "4000"),
+    ("group.min.session.timeout.ms", "4000"),
     ("group.share.heartbeat.interval.ms", "500"),
     ("group.share.initialize.retry.interval.ms", "1000"),
     ("group.share.delivery.count.limit", "10"),
@@ -39,6 +46,10 @@ const CONFIGS: [(&str, &str); 22] = [
     ("initial.broker.registration.timeout.ms", "600000"),
     ("leader.imbalance.check.interval.seconds", "5"),
     ("log.initial.task.delay.ms", "0"),
+    // A long outage must expire neither records nor tombstones that the checker expects.
+    ("log.cleaner.delete.retention.ms", "31536000000"),
+    ("log.retention.ms", "-1"),
+    ("offsets.retention.minutes", "525600"),
     ("log.segment.bytes", "1048576"),
     ("log.segment.delete.delay.ms", "500"),
     ("offsets.topic.num.partitions", "2"),
@@ -54,6 +65,12 @@ pub(super) struct Nodes {
     // Field order is drop order: kill the processes, unmount the disks, then delete the directory.
     pub(super) processes: EmbeddedCluster,
     disks: BTreeMap<NodeId, Vec<Disk>>,
+    metadata_disks: BTreeMap<NodeId, Disk>,
+    /// The length of each node's log after its last injected panic.
+    checked_log_lens: BTreeMap<NodeId, usize>,
+    /// The disks that return I/O errors.
+    failing_disks: BTreeSet<(NodeId, usize)>,
+    is_simulated: bool,
     pub(super) store: Store,
     dir: TempDir,
     binary: PathBuf,
@@ -63,33 +80,107 @@ impl Nodes {
     /// Mounts the disks, formats all nodes, and starts the initial ones.
     pub(super) fn launch(plan: &Plan, binary: &Path) -> Result<Self> {
         let dir = TempDir::new("faults")?;
-        let processes =
-            EmbeddedCluster::prepare(binary, plan.brokers, plan.controllers, dir.path())?;
+        let processes = EmbeddedCluster::prepare(
+            binary,
+            plan.brokers,
+            plan.controllers,
+            dir.path(),
+            !plan.is_simulated(),
+        )?;
         let mut nodes = Self {
             processes,
             disks: BTreeMap::new(),
+            metadata_disks: BTreeMap::new(),
+            checked_log_lens: BTreeMap::new(),
+            failing_disks: BTreeSet::new(),
+            is_simulated: plan.is_simulated(),
             store: Store::create(dir.path())?,
             dir,
             binary: binary.into(),
         };
         // The workload alone never fills a disk of this size.
-        let mebibytes = if plan.has(Feature::LargeRecords) { 768 } else { 384 };
+        let mebibytes = if plan.has(Feature::LargeRecords) { 768 } else { 384 }
+            / u32::from(plan.size_divisor());
         for node in plan.node_ids() {
             let count = if node.0 <= plan.brokers { plan.log_dirs } else { 1 };
             let mount = |index| {
                 let directory = nodes.directory(node).join(format!("disk-{index}"));
-                Disk::mount(plan.file_system, &directory, mebibytes)
+                Disk::mount(plan.file_system, node, &directory, mebibytes)
             };
             let disks = (0..count).map(mount).collect::<Result<_>>()?;
             nodes.disks.insert(node, disks);
+
+            if plan.has_metadata_dir && node.0 <= plan.brokers {
+                let file_system = plan.auxiliary_file_system();
+                let disk = Disk::mount(
+                    file_system,
+                    node,
+                    &nodes.directory(node).join("metadata"),
+                    mebibytes,
+                )?;
+                nodes.metadata_disks.insert(node, disk);
+            }
+
             nodes.configure(plan, node)?;
             nodes.format(node)?;
         }
         plan.node_ids()
             .into_iter()
             .filter(|node| !plan.joins_later(*node))
-            .try_for_each(|node| nodes.processes.start(node))?;
+            .try_for_each(|node| nodes.start(node))?;
         Ok(nodes)
+    }
+
+    /// In a simulation, each node has the host with its id.
+    pub(super) fn start(&mut self, node: NodeId) -> Result<()> {
+        if !self.is_simulated {
+            return Ok(self.processes.start(node)?);
+        }
+
+        Control::SpawnOn(node.0).apply()?;
+        self.processes.start(node)?;
+        Control::SpawnOn(0).apply()
+    }
+
+    pub(super) fn cut_power(&mut self, nodes: &[NodeId]) -> Result<()> {
+        if self.is_simulated {
+            nodes.iter().try_for_each(|node| Control::CutPower(node.0).apply())?;
+            return self.kill(nodes);
+        }
+
+        self.kill(nodes)?;
+        nodes.iter().flat_map(|node| self.disks(*node)).try_for_each(Disk::cut_power)
+    }
+
+    pub(super) fn set_link(&self, from: NodeId, to: NodeId, state: LinkState) -> Result<()> {
+        if !self.is_simulated {
+            self.processes.set_link(from, to, state);
+            return Ok(());
+        }
+
+        let state = match state {
+            LinkState::Open => ottla_sim_os::LinkState::Open,
+            LinkState::Held => ottla_sim_os::LinkState::Dropping,
+            LinkState::Reset => ottla_sim_os::LinkState::Rejecting,
+        };
+        Control::SetLink(from.0, to.0, state).apply()
+    }
+
+    /// Returns whether the disk was returning errors, after which only a restart brings it back online.
+    pub(super) fn set_disk_state(
+        &mut self,
+        node: NodeId,
+        index: usize,
+        state: DiskState,
+    ) -> Result<bool> {
+        let disk = self.disks(node).get(index).unwrap_or_else(|| &self.metadata_disks[&node]);
+        disk.set_state(state)?;
+
+        let was_failing = self.failing_disks.remove(&(node, index));
+        if matches!(state, DiskState::FailingSyncs | DiskState::Failed) {
+            self.failing_disks.insert((node, index));
+        }
+        Ok(was_failing)
     }
 
     pub(super) fn ids(&self) -> Vec<NodeId> {
@@ -163,7 +254,9 @@ impl Nodes {
     /// Fails if a node has exited without being stopped or killed.
     pub(super) fn check_running(&mut self) -> Result<(), Violation> {
         for node in self.ids() {
-            if let Some(status) = self.processes.take_exit_status(node) {
+            if let Some(status) = self.processes.take_exit_status(node)
+                && !(matches!(status.code(), Some(1..=15)) && self.has_lost_essential_disk(node))
+            {
                 return Err(
                     self.exit_violation(node, &format!("exited unexpectedly with {status}"))
                 );
@@ -172,11 +265,45 @@ impl Nodes {
         Ok(())
     }
 
+    /// Whether the metadata log or all log directories return I/O errors.
+    fn has_lost_essential_disk(&self, node: NodeId) -> bool {
+        let is_failing = |index| self.failing_disks.contains(&(node, index));
+        let log_dirs = self.disks(node).len();
+        let metadata_disk = if self.metadata_disks.contains_key(&node) { log_dirs } else { 0 };
+
+        is_failing(metadata_disk) || (0..log_dirs).all(is_failing)
+    }
+
+    /// Fails if the node survives the panic. The node is down afterwards, also if its thread has not run.
+    pub(super) fn inject_panic(&mut self, node: NodeId, thread: &str) -> Result<()> {
+        self.check_no_panic()?;
+        Control::Panic(node.0, thread.to_owned()).apply()?;
+
+        if wait_until("the panic", Duration::from_secs(1), || self.find_panic(node).is_some())
+            .is_ok()
+        {
+            let exited = wait_until("the exit", PANIC_EXIT_TIMEOUT, || {
+                self.processes.take_exit_status(node).is_some()
+            });
+            let detail = format!("node {node} keeps running after a panic of thread {thread}");
+            ensure!(exited.is_ok(), ViolationKind::Unavailable.with_detail(detail));
+        }
+
+        self.kill(&[node])?;
+        self.checked_log_lens.insert(node, self.read_node_log(node).len());
+        Ok(())
+    }
+
+    fn find_panic(&self, node: NodeId) -> Option<String> {
+        let log = self.read_node_log(node);
+        let unchecked = &log[self.checked_log_lens.get(&node).copied().unwrap_or(0)..];
+
+        unchecked.lines().find(|line| line.contains("panicked")).map(str::to_owned)
+    }
+
     pub(super) fn check_no_panic(&self) -> Result<(), Violation> {
         for node in self.ids() {
-            if let Some(line) =
-                self.read_node_log(node).lines().find(|line| line.contains("panicked"))
-            {
+            if let Some(line) = self.find_panic(node) {
                 return Err(ViolationKind::NodeExit.with_detail(format!("node {node}: {line}")));
             }
         }
@@ -231,7 +358,7 @@ impl Nodes {
         running.map(|node| Ok(self.processes.signal(node, signal).map(|()| node)?)).collect()
     }
 
-    fn read_node_log(&self, node: NodeId) -> String {
+    pub(super) fn read_node_log(&self, node: NodeId) -> String {
         let bytes = std::fs::read(self.processes.log_file(node)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }
@@ -255,8 +382,8 @@ impl Nodes {
         let log_dirs =
             Vec::from_iter(self.log_dirs(node).iter().map(|it| it.display().to_string()));
         writeln!(file, "log.dirs={}", log_dirs.join(","))?;
-        if plan.has_metadata_dir && node.0 <= plan.brokers {
-            writeln!(file, "metadata.log.dir={}", self.directory(node).join("metadata").display())?;
+        if let Some(disk) = self.metadata_disks.get(&node) {
+            writeln!(file, "metadata.log.dir={}", disk.log_dir().display())?;
         }
         Ok(())
     }

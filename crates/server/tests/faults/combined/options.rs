@@ -8,6 +8,18 @@ use anyhow::{Result, ensure};
 use super::feature::{self, Features};
 use crate::random::env_number;
 
+/// The variables that affect the run of a seed.
+pub(super) const PLAN_VARIABLES: [&str; 8] = [
+    "OTTLA_MUTANT_SWITCHES",
+    "OTTLA_BROKERS",
+    "OTTLA_CONTROLLERS",
+    "OTTLA_ONLY",
+    "OTTLA_PHASES",
+    "OTTLA_SCALE",
+    "OTTLA_STEPS",
+    "OTTLA_WITHOUT",
+];
+
 /// Constraints on the random plans, and how many seeds to run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Options {
@@ -26,13 +38,16 @@ pub(super) struct Options {
     pub(super) awaits_journal: bool,
     /// How long the campaign keeps starting new seeds; zero runs one seed.
     pub(super) duration: Duration,
+    /// The campaign runs at least this many seeds.
+    pub(super) seeds: u64,
     pub(super) keep_going: bool,
+    pub(super) is_simulated: bool,
     pub(super) binary: Option<PathBuf>,
     pub(super) record: Option<PathBuf>,
 }
 
 impl Options {
-    /// `None` unless `cargo xtask faults` runs this test.
+    /// `None` unless `cargo xtask faults` or `cargo xtask sim` runs this test.
     pub(super) fn from_environment() -> Result<Option<Self>> {
         let Some(minutes) = env_number("OTTLA_MINUTES")? else { return Ok(None) };
         let list = |name| std::env::var(name).ok().map(|text| feature::parse(&text)).transpose();
@@ -60,6 +75,8 @@ impl Options {
             phases: env_number("OTTLA_PHASES")?,
             steps: env_number("OTTLA_STEPS")?,
             duration: Duration::from_secs(60 * minutes),
+            seeds: env_number("OTTLA_SEEDS")?.unwrap_or(1),
+            is_simulated: false,
             keep_going: std::env::var_os("OTTLA_KEEP_GOING").is_some(),
             binary: std::env::var_os(crate::BINARY_VARIABLE).map(PathBuf::from),
             record: std::env::var_os("OTTLA_RECORD").map(PathBuf::from),
@@ -73,12 +90,14 @@ impl Options {
             self.shape.map(|it| format!("--brokers {} --controllers {}", it.0, it.1)),
             self.only.as_ref().map(|it| format!("--only {}", feature::join(it))),
             without.map(|it| format!("--without {}", feature::join(it))),
+            std::env::var_os("OTTLA_OPTIMIZED").map(|_| "--optimized".to_owned()),
             self.scales.then(|| "--scale".to_owned()),
             self.phases.map(|phases| format!("--phases {phases}")),
             self.steps.map(|steps| format!("--steps {steps}")),
             self.binary.as_ref().map(|path| format!("--binary {}", path.display())),
         ];
-        let command = format!("cargo xtask faults --seed {seed}");
+        let task = if self.is_simulated { "sim" } else { "faults" };
+        let command = format!("cargo xtask {task} --seed {seed}");
         arguments.into_iter().flatten().fold(command, |all, next| format!("{all} {next}"))
     }
 }

@@ -18,6 +18,10 @@ use super::schedule::{self, Phase};
 const SHAPES: [(u32, u32); 10] =
     [(1, 0), (1, 0), (1, 0), (1, 0), (1, 1), (2, 1), (3, 0), (3, 0), (3, 1), (4, 0)];
 
+/// A simulation also has the sizes that are too slow for real nodes on few cores.
+const SIMULATED_SHAPES: [(u32, u32); 8] =
+    [(1, 0), (1, 0), (1, 1), (2, 1), (3, 0), (3, 0), (3, 3), (4, 1)];
+
 /// The sizes to which a run with `--scale` grows. The controllers are dedicated, so that any broker can be removed.
 const SCALING_SHAPES: [(u32, u32); 2] = [(6, 1), (6, 3)];
 
@@ -35,6 +39,15 @@ const TUNABLE_CONFIGS: [(&str, &[&str]); 8] = [
     ("compression.type", &["producer", "producer", "producer", "lz4"]),
     ("flush.messages", &["9223372036854775807", "9223372036854775807", "50"]),
     ("ottla.durability", &["fsync", "fsync", "fsync", "fsync", "os"]),
+];
+
+/// The broker configs that only a simulation draws. The small values age a cluster within seconds.
+const SIMULATED_CONFIGS: [(&str, &[&str]); 5] = [
+    ("log.roll.ms", &["2000", "604800000"]),
+    ("metadata.log.max.snapshot.interval.ms", &["3000", "3600000"]),
+    ("metadata.max.retention.ms", &["1000", "604800000"]),
+    ("ottla.log.dir.hang.timeout.ms", &["2000"]),
+    ("ottla.worker.threads", &["1", "2", "2", "4"]),
 ];
 
 /// The parts of a run that its seed determines.
@@ -82,11 +95,17 @@ impl Plan {
         };
         let shapes = if options.scales {
             SCALING_SHAPES.to_vec()
+        } else if options.is_simulated {
+            Vec::from_iter(SIMULATED_SHAPES.into_iter().filter(fits))
         } else {
             Vec::from_iter(SHAPES.into_iter().filter(fits))
         };
         let shape = options.shape.unwrap_or(*random.choose(&shapes));
         ensure!(fits(&shape), "--only names an operation or fault that needs more nodes");
+        ensure!(
+            options.is_simulated || !options.only.iter().flatten().any(|it| it.needs_simulation()),
+            "--only names a fault that only `cargo xtask sim` can inject"
+        );
         if options.scales {
             ensure!(
                 6 <= shape.0 && 0 < shape.1,
@@ -115,14 +134,35 @@ impl Plan {
             topics: Vec::new(),
             phases: Vec::new(),
         };
+        if options.is_simulated {
+            plan.file_system = FileSystem::Simulated;
+            plan.broker_configs
+                .extend(SIMULATED_CONFIGS.map(|(key, values)| (key, *random.choose(values))));
+        }
+
         plan.topics = (0..TOPICS.len()).map(|index| plan.draw_topic(random, index)).collect();
-        let phases = 0..options.phases.unwrap_or(if options.scales { 2 } else { 3 });
+        let phases =
+            0..options.phases.unwrap_or(if options.scales || options.is_simulated { 2 } else { 3 });
         plan.phases = phases.map(|_| schedule::draw_phase(&plan, options.steps, random)).collect();
         Ok(plan)
     }
 
     pub(super) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    pub(super) fn is_simulated(&self) -> bool {
+        self.file_system == FileSystem::Simulated
+    }
+
+    /// The file system of `metadata.log.dir`, and of the targets of symbolic links.
+    pub(super) fn auxiliary_file_system(&self) -> FileSystem {
+        if self.is_simulated() { FileSystem::Simulated } else { FileSystem::Host }
+    }
+
+    /// A simulation has smaller disks and less data, because they are in memory.
+    pub(super) fn size_divisor(&self) -> u8 {
+        if self.is_simulated() { 6 } else { 1 }
     }
 
     /// Whether the topics that are not compacted are tiered.
@@ -157,7 +197,8 @@ impl Plan {
         random: &mut Random,
         (key, values): (&'static str, &[&'static str]),
     ) -> (&'static str, &'static str) {
-        let needs_fsync = self.has(Feature::PowerCut) || self.destroys_replicas();
+        let needs_fsync =
+            self.features.iter().any(|it| it.loses_unsynced_data()) || self.destroys_replicas();
         match *random.choose(values) {
             "os" if needs_fsync => (key, "fsync"),
             value => (key, value),
@@ -171,17 +212,27 @@ impl Plan {
     /// Draws the topic with this index. If the plan has the required features, topic 1 is always compacted, topic 2
     /// trimmed, and topic 3 recreated. Other topics get these traits at random.
     fn draw_topic(&self, random: &mut Random, index: usize) -> TopicPlan {
-        let min_replicas = if self.destroys_replicas() { 2 } else { 1 };
         let max_replicas = u16::try_from(self.brokers.min(3)).unwrap();
+        // The check of availability during a fault needs one topic with three replicas.
+        let min_replicas = if index == 0 && self.is_simulated() {
+            max_replicas
+        } else if self.destroys_replicas() {
+            2
+        } else {
+            1
+        };
         let replication_factor = (*random.choose(&[1, 2, 3, 3])).clamp(min_replicas, max_replicas);
         let mut draw_property =
             |forced_index: usize, one_in| random.once_in(one_in) || index == forced_index;
         let is_compacted = draw_property(1, 2) && 0 < index && self.has(Feature::Compaction);
         let is_trimmed = draw_property(2, 3);
         let is_recreated = draw_property(3, 3) && 0 < index && self.has(Feature::RecreateTopics);
-        // Only unreplicated topics expire tombstones: as in Kafka, a lagging follower could miss them.
-        let drops_tombstones = random.once_in(2) && is_compacted && replication_factor == 1;
-        let sizes: &[u32] = if self.brokers == 1 { &[2, 8, 16, 32] } else { &[2, 4, 8, 12] };
+        let drops_tombstones = random.once_in(2) && is_compacted;
+        let sizes: &[u32] = match self.brokers {
+            _ if self.is_simulated() => &[1, 1, 2, 3],
+            1 => &[2, 8, 16, 32],
+            _ => &[2, 4, 8, 12],
+        };
         let mut configs = TUNABLE_CONFIGS.map(|config| self.draw_value(random, config)).to_vec();
         // Preallocate only for topics with few partitions: it takes up to 1 MiB per partition, and disks are small.
         let partitions = *random.choose(sizes);
@@ -209,6 +260,7 @@ fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> F
     let is_allowed = |it: &Feature| {
         !options.without.contains(it)
             && it.fits_cluster_size(shape.0, shape.1)
+            && (options.is_simulated || !it.needs_simulation())
             && (!options.scales || it.allows_scaling())
     };
     if let Some(only) = &options.only {
@@ -257,6 +309,10 @@ impl fmt::Display for Plan {
         for (number, phase) in (1..).zip(&self.phases) {
             writeln!(f, "  phase {number}")?;
             phase.reclaim.iter().try_for_each(|reclaim| writeln!(f, "    {reclaim:?}"))?;
+            phase
+                .single_fault
+                .iter()
+                .try_for_each(|fault| writeln!(f, "    first, and alone: {fault:?}"))?;
             phase.steps.iter().try_for_each(|step| writeln!(f, "    {step}"))?;
         }
         Ok(())
@@ -274,8 +330,9 @@ mod tests {
 
     #[test]
     fn seed_determines_the_plan_and_every_feature_is_drawn() {
-        let all = plans(&Options::default(), MountSupport::ALL);
-        assert_eq!(all, plans(&Options::default(), MountSupport::ALL));
+        let options = Options { is_simulated: true, ..Options::default() };
+        let all = plans(&options, MountSupport::ALL);
+        assert_eq!(all, plans(&options, MountSupport::ALL));
         assert!(Feature::all().all(|feature| all.iter().any(|plan| plan.has(feature))));
     }
 

@@ -19,7 +19,9 @@ const TOPIC: &str = "bulk";
 
 /// Size of the topic on the full disk. It must exceed twice the broker's disk reserve (at most 24 MiB here), because a
 /// broker resumes writes only once that much is free.
-pub(super) const TOPIC_BYTES: usize = 80 << 20;
+pub(super) fn topic_bytes(context: &Context) -> usize {
+    (80 << 20) / usize::from(context.plan.size_divisor())
+}
 
 /// The space that the ballast file leaves free, for producers to fill.
 pub(super) const HEADROOM_BYTES: usize = 2 << 20;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use ottla_client::{Election, TopicPartition};
 use ottla_protocol::MetadataResponse;
 use ottla_testkit::Random;
 use ottla_types::Offset;
@@ -13,7 +14,7 @@ use super::checker::{Isolation, PartitionId};
 use super::context::Context;
 use super::feature::Feature;
 use super::plan::TOPICS;
-use super::workload::{self, admin, consumer, share, transactions, writer};
+use super::workload::{self, admin, consumer, groups, share, transactions, writer};
 
 /// Succeeds if all topics exist, every partition accepts a write with `acks=all`, and all replicas are in sync.
 pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random) -> Result<()> {
@@ -44,6 +45,9 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
         transactions::commit_with_each_id(context, random)
             .await
             .context("committing a transaction")?;
+    }
+    if context.plan.has(Feature::ConsumerGroups) {
+        groups::ensure_joinable(context, random).await.context("joining a group")?;
     }
     // Check the ISR again, because only after a write does a full ISR show that the followers are caught up.
     agreed_assignments(context).await.map(drop)
@@ -86,6 +90,33 @@ pub(super) async fn verify_all(context: &Context) -> Result<Vec<Assignment>> {
         }
     }
     Ok(all)
+}
+
+/// Makes the replica at this position the leader of each partition, so that [`verify_all`] reads its log.
+pub(super) async fn elect_replica(
+    context: &Context,
+    original: &[Assignment],
+    position: usize,
+) -> Result<()> {
+    let mut targets = Vec::new();
+    let mut leaders = Vec::new();
+
+    for Assignment { partition, replicas, .. } in original {
+        let mut rotated = replicas.clone();
+        rotated.rotate_left(position % replicas.len());
+
+        leaders.push((*partition, Some(rotated[0])));
+        targets.push((TopicPartition::new(partition.topic, partition.index), Some(rotated)));
+    }
+
+    let admin = context.admin();
+    admin.alter_reassignments(&targets, true).await?;
+    admin.elect_leaders(Election::Preferred, None).await?;
+
+    for Assignment { partition, leader, .. } in agreed_assignments(context).await? {
+        ensure!(leaders.contains(&(partition, leader)), "{partition} still has leader {leader:?}");
+    }
+    Ok(())
 }
 
 /// Succeeds if every partition with committed records can be fetched from its leader, even if under-replicated.

@@ -25,7 +25,7 @@ use super::scaling::{self, OperatorCommand};
 use super::schedule::{Action, Fault, FullDiskScenario, LoadPattern, Phase, Shutdown, Step};
 use super::violation::{Violation, ViolationKind};
 use super::workload::{self, share, writer};
-use super::{interrupt, recovery, replicas};
+use super::{interrupt, liveness, recovery, replicas};
 
 /// Time limit for each stage of a recovery, and for the final shutdown.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -77,6 +77,32 @@ impl Run {
             self.drain_share_group()?;
             self.nodes.check_no_panic()?;
         }
+
+        // Pages whose writeback has failed can be read until the cache is gone.
+        if context.plan.is_simulated()
+            && context.plan.features.iter().any(|it| it.loses_unsynced_data())
+        {
+            context.log("final power cut");
+            let nodes = Vec::from_iter(
+                self.nodes.ids().into_iter().filter(|it| !context.absent_brokers().contains(it)),
+            );
+
+            self.nodes.cut_power(&nodes)?;
+            nodes.iter().try_for_each(|node| self.nodes.start(*node))?;
+            assignments = self.recover()?;
+        }
+
+        if context.plan.is_simulated() && 1 < context.plan.brokers {
+            for position in 0..context.members().len().min(3) {
+                self.retry("electing other replicas", async || {
+                    recovery::elect_replica(&context, &assignments, position).await
+                })?;
+                self.retry("reading all partitions", async || {
+                    recovery::verify_all(&context).await
+                })?;
+            }
+        }
+
         if context.plan.has_store() {
             context.log("checking the object store");
             self.nodes.check_store(context.members()[0])?;
@@ -102,6 +128,7 @@ impl Run {
         if let Some((reclaim, bulk)) = phase.reclaim.zip(bulk.as_ref()) {
             self.fill_disk(reclaim, bulk)?;
         }
+        phase.single_fault.iter().try_for_each(|fault| self.survive(fault))?;
         match (self.context.plan.scales, self.context.absent_brokers().is_empty()) {
             (false, _) => phase.steps.iter().try_for_each(|step| self.run_step(step))?,
             (true, false) => self.grow(phase)?,
@@ -119,13 +146,31 @@ impl Run {
         Ok(assignments)
     }
 
+    /// Checks that the cluster works while one fault lasts.
+    fn survive(&mut self, fault: &Fault) -> Result<()> {
+        let context = self.context.clone();
+        let mut random = Random::new(self.random.next_u64());
+
+        context.log(format!("Inject({fault:?}) as the only fault"));
+        self.injector.inject(fault, &mut self.nodes, &context)?;
+        self.watch_until(liveness::FAILOVER_TIME, |_| false)?;
+
+        let mut probe = liveness::Probe::new(&context, fault);
+        self.retry_for(
+            liveness::PROBE_TIMEOUT,
+            "serving clients during a single fault",
+            async || probe.attempt(&mut random).await,
+        )?;
+        context.add_to_counter("single_faults_survived", 1);
+
+        context.log("healing the single fault");
+        fault.conditions().into_iter().try_for_each(|it| self.injector.heal(it, &mut self.nodes))
+    }
+
     /// Starts the absent brokers, and balances the cluster during the steps.
     fn grow(&mut self, phase: &Phase) -> Result<()> {
         let context = self.context.clone();
-        context
-            .absent_brokers()
-            .into_iter()
-            .try_for_each(|node| self.nodes.processes.start(node))?;
+        context.absent_brokers().into_iter().try_for_each(|node| self.nodes.start(node))?;
         context.set_members(context.plan.broker_ids());
         self.retry("adding brokers", async || scaling::ensure_healthy(&context).await)?;
         let balance = format!("cluster balance --yes {}", scaling::THROTTLE);
@@ -248,7 +293,8 @@ impl Run {
             BulkTopic::create(&context, reclaim).await
         })?;
         let mut written = 0;
-        let write = async || bulk.write(&context, &mut written, reclaim::TOPIC_BYTES).await;
+        let write =
+            async || bulk.write(&context, &mut written, reclaim::topic_bytes(&context)).await;
         self.retry("writing the bulk topic", write)?;
         Ok(bulk)
     }
@@ -292,7 +338,7 @@ impl Run {
             let detail =
                 format!("{free} bytes are free in {log_dir:?} after {reclaim:?}: {applied:?}");
             ensure!(
-                reclaim::TOPIC_BYTES as u64 / 2 <= free,
+                reclaim::topic_bytes(&context) as u64 / 2 <= free,
                 ViolationKind::SpaceNotFreed.with_detail(detail)
             );
             Ok(())
@@ -342,17 +388,26 @@ impl Run {
         self.watch_until(PROGRESS_TIMEOUT, |run| before < acknowledged(run)).map(drop)
     }
 
+    fn retry<T>(&mut self, stage: &str, attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        self.retry_for(RECOVERY_TIMEOUT, stage, attempt)
+    }
+
     /// Retries until an attempt succeeds. After the timeout, the last error becomes a violation.
-    fn retry<T>(&mut self, stage: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    fn retry_for<T>(
+        &mut self,
+        timeout: Duration,
+        stage: &str,
+        mut attempt: impl AsyncFnMut() -> Result<T>,
+    ) -> Result<T> {
         self.context.log(stage);
-        let deadline = Instant::now() + RECOVERY_TIMEOUT;
+        let deadline = Instant::now() + timeout;
         loop {
             let error = match self.block_on(attempt())? {
                 Ok(value) => return Ok(value),
                 Err(error) => error,
             };
             if deadline < Instant::now() {
-                let detail = format!("{stage} failed for {RECOVERY_TIMEOUT:?}: {error:#}");
+                let detail = format!("{stage} failed for {timeout:?}: {error:#}");
                 let unavailable = |_| ViolationKind::Unavailable.with_detail(detail);
                 return Err(anyhow!(error.downcast::<Violation>().unwrap_or_else(unavailable)));
             }

@@ -3,10 +3,12 @@
 //! Every fault is healed within its phase, and the cluster must recover fully before the next phase. Each phase may
 //! therefore destroy the replicas of one broker without losing data.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use ottla_devcluster::LinkState;
+use ottla_sim_os::DiskState;
 use ottla_testkit::Random;
 use ottla_types::NodeId;
 
@@ -15,6 +17,12 @@ use super::plan::Plan;
 
 /// The maximum number of faults that are active at once.
 const MAX_ACTIVE: usize = 3;
+
+/// Longer than the default retention of tombstones, and the expiration of producer ids.
+pub(super) const LONG_OUTAGE: Duration = Duration::from_secs(2 * 86_400);
+
+/// Prefixes of the names of threads without which a node cannot work.
+const ESSENTIAL_THREADS: [&str; 4] = ["flush", "observer", "publisher", "quorum"];
 
 /// Each phase picks one of these lists, starts with its first load, and switches at random. The load varies because
 /// constant concurrent writes would mask bugs that show only after such writes stop.
@@ -28,7 +36,11 @@ const LOAD_MIXES: [&[LoadPattern]; 3] = [
 pub(super) struct Phase {
     /// If set, a disk is full during all steps, and its space is reclaimed afterwards.
     pub(super) reclaim: Option<FullDiskScenario>,
+    /// Precedes the steps. The cluster must be available while this fault lasts.
+    pub(super) single_fault: Option<Fault>,
     pub(super) steps: Vec<Step>,
+    /// Each injected fault, with each operation and each fault that is active at the time.
+    pub(super) overlaps: BTreeSet<(Feature, Feature)>,
 }
 
 /// A full-disk scenario: a topic fills one of `broker`'s disks, and after the steps `remedy` must free the space.
@@ -112,6 +124,14 @@ pub(super) enum Fault {
     },
     ConnectionFlood(NodeId),
     StoreOutage,
+    /// The index after the last log directory's is that of `metadata.log.dir`.
+    FaultyDisk {
+        node: NodeId,
+        disk: usize,
+        state: DiskState,
+    },
+    /// The node is killed, and the wall clock steps by [`LONG_OUTAGE`].
+    LongOutage(NodeId),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,6 +139,8 @@ pub(super) enum Shutdown {
     Clean,
     Kill,
     PowerCut,
+    /// The thread with this name panics, if there is one. Otherwise the node is killed.
+    Panic(&'static str),
 }
 
 /// An operator's change to the files of a stopped broker.
@@ -139,6 +161,7 @@ pub(super) enum FaultEffect {
     FullDisk(NodeId, usize),
     OutOfDescriptors(NodeId),
     StoreDown,
+    FaultyDisk(NodeId, usize),
 }
 
 impl LoadPattern {
@@ -154,13 +177,29 @@ impl Tampering {
 }
 
 impl Fault {
-    fn conditions(&self) -> Vec<FaultEffect> {
+    /// The first node that the fault affects.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        match self.conditions()[0] {
+            FaultEffect::Down(node)
+            | FaultEffect::Paused(node)
+            | FaultEffect::Partitioned(node)
+            | FaultEffect::SlowDisk(node)
+            | FaultEffect::FullDisk(node, _)
+            | FaultEffect::OutOfDescriptors(node)
+            | FaultEffect::FaultyDisk(node, _) => Some(node),
+            FaultEffect::StoreDown => None,
+        }
+    }
+
+    pub(super) fn conditions(&self) -> Vec<FaultEffect> {
         vec![match *self {
             Self::Outage { ref nodes, .. } => {
                 return nodes.iter().copied().map(FaultEffect::Down).collect();
             }
             Self::Pause(node) => FaultEffect::Paused(node),
             Self::StoreOutage => FaultEffect::StoreDown,
+            Self::FaultyDisk { node, disk, .. } => FaultEffect::FaultyDisk(node, disk),
+            Self::LongOutage(node) => FaultEffect::Down(node),
             Self::NetworkPartition { node, .. } => FaultEffect::Partitioned(node),
             Self::SlowDisk { node, .. } => FaultEffect::SlowDisk(node),
             Self::FullDisk { node, disk, .. } => FaultEffect::FullDisk(node, disk),
@@ -206,8 +245,25 @@ pub(super) fn draw_phase(plan: &Plan, step_count: Option<u64>, random: &mut Rand
     }
     let victim = *random.choose(&plan.broker_ids());
     let focus = reclaim.map_or(victim, |reclaim| reclaim.broker);
-    let (load, active, steps) = (loads[0], Vec::new(), Vec::new());
-    let mut generator = PhaseGenerator { plan, random, victim, focus, loads, load, active, steps };
+    let mut generator = PhaseGenerator {
+        plan,
+        random,
+        victim,
+        focus,
+        load: loads[0],
+        loads,
+        active: Vec::new(),
+        causes: Vec::new(),
+        steps: Vec::new(),
+        overlaps: BTreeSet::new(),
+    };
+
+    let single_fault = if plan.is_simulated() && reclaim.is_none() && !plan.scales {
+        generator.draw_single_fault(&faults)
+    } else {
+        None
+    };
+
     generator.push(Action::Wait);
     for _ in 0..step_count.unwrap_or(if reclaim.is_some() { 4 } else { 9 }) {
         generator.next_step(&faults);
@@ -215,7 +271,7 @@ pub(super) fn draw_phase(plan: &Plan, step_count: Option<u64>, random: &mut Rand
     while !generator.active.is_empty() {
         generator.heal(|_| true);
     }
-    Phase { reclaim, steps: generator.steps }
+    Phase { reclaim, single_fault, steps: generator.steps, overlaps: generator.overlaps }
 }
 
 fn draw_reclaim(plan: &Plan, features: &[Feature], random: &mut Random) -> FullDiskScenario {
@@ -228,7 +284,7 @@ fn draw_reclaim(plan: &Plan, features: &[Feature], random: &mut Random) -> FullD
     };
     FullDiskScenario {
         broker: *random.choose(&plan.broker_ids()),
-        partitions: *random.choose(&[4, 32, 160]),
+        partitions: *random.choose(if plan.is_simulated() { &[2, 4, 16] } else { &[4, 32, 160] }),
         is_replicated: random.once_in(2) && 1 < plan.brokers,
         remedy,
     }
@@ -244,7 +300,10 @@ struct PhaseGenerator<'a> {
     loads: Vec<LoadPattern>,
     load: LoadPattern,
     active: Vec<FaultEffect>,
+    /// The feature for which each active effect was drawn.
+    causes: Vec<(FaultEffect, Feature)>,
     steps: Vec<Step>,
+    overlaps: BTreeSet<(Feature, Feature)>,
 }
 
 impl PhaseGenerator<'_> {
@@ -265,6 +324,8 @@ impl PhaseGenerator<'_> {
             let mut new = fault.conditions();
             new.retain(|condition| !self.active.contains(condition));
             if !new.is_empty() {
+                self.record_overlaps(feature);
+                self.causes.extend(new.iter().map(|effect| (*effect, feature)));
                 self.active.extend(new);
                 self.push(Action::Inject(fault));
             }
@@ -275,7 +336,52 @@ impl PhaseGenerator<'_> {
         self.random.shuffle(&mut self.active);
         let index = self.active.iter().position(is_eligible).expect("an eligible condition");
         let condition = self.active.swap_remove(index);
+        self.causes.retain(|(effect, _)| *effect != condition);
         self.push(Action::Heal(condition));
+    }
+
+    fn record_overlaps(&mut self, fault: Feature) {
+        let operations = self.plan.features.iter().copied().filter(|it| !it.is_fault());
+
+        for other in operations.chain(self.causes.iter().map(|(_, cause)| *cause)) {
+            self.overlaps.insert((fault.min(other), fault.max(other)));
+        }
+    }
+
+    /// `None` if nothing in the plan must work during the fault.
+    fn draw_single_fault(&mut self, faults: &[Feature]) -> Option<Fault> {
+        use Feature::{
+            FailedDisk, FailedFsync, FullDisk, HungDisk, Kill, NetworkPartition, Pause, PowerCut,
+        };
+
+        let mut survivable = vec![
+            FailedDisk,
+            FailedFsync,
+            FullDisk,
+            HungDisk,
+            Kill,
+            NetworkPartition,
+            Pause,
+            PowerCut,
+        ];
+        survivable.retain(|feature| faults.contains(feature));
+        if survivable.is_empty() {
+            return None;
+        }
+
+        let feature = *self.random.choose(&survivable);
+        let mut fault = self.draw_fault(feature);
+        if let Fault::Outage { nodes, .. } = &mut fault {
+            nodes.truncate(1);
+        }
+
+        let can_check = if self.focus.0 <= self.plan.brokers {
+            3 <= self.plan.brokers
+        } else {
+            3 <= self.plan.controllers
+                || (self.plan.controllers == 1 && self.plan.has(Feature::ConsumerGroups))
+        };
+        can_check.then_some(fault)
     }
 
     fn push(&mut self, action: Action) {
@@ -330,6 +436,21 @@ impl PhaseGenerator<'_> {
             Feature::ConnectionFlood => {
                 Fault::ConnectionFlood(if is_broker { node } else { self.victim })
             }
+            Feature::HungDisk | Feature::FailedFsync | Feature::FailedDisk => {
+                let state = match feature {
+                    Feature::HungDisk => *random.choose(&[DiskState::Hung, DiskState::HungSyncs]),
+                    Feature::FailedFsync => DiskState::FailingSyncs,
+                    _ => DiskState::Failed,
+                };
+                let is_metadata_disk = is_broker && self.plan.has_metadata_dir && random.once_in(3);
+
+                Fault::FaultyDisk {
+                    node,
+                    disk: if is_metadata_disk { self.plan.log_dirs } else { disk },
+                    state,
+                }
+            }
+            Feature::LongOutage => Fault::LongOutage(node),
             _ => self.draw_outage(feature),
         }
     }
@@ -339,6 +460,10 @@ impl PhaseGenerator<'_> {
         let (shutdown, tampering) = match feature {
             Feature::Restart => (Shutdown::Clean, None),
             Feature::PowerCut => (Shutdown::PowerCut, None),
+            Feature::Panic => (
+                Shutdown::Panic(ESSENTIAL_THREADS[self.random.index(ESSENTIAL_THREADS.len())]),
+                None,
+            ),
             Feature::LostPartition => (clean_or_kill, Some(Tampering::RemovePartitions)),
             Feature::LostLogDirectory => (clean_or_kill, Some(Tampering::ReplaceLogDirectory)),
             Feature::SymlinkPartition => (clean_or_kill, Some(Tampering::SymlinkPartitions)),
@@ -346,7 +471,7 @@ impl PhaseGenerator<'_> {
         };
         let first = if tampering.is_some() { self.victim } else { self.focus };
         let others = match feature {
-            Feature::Kill => Vec::new(),
+            Feature::Kill | Feature::Panic => Vec::new(),
             Feature::KillAll => self.plan.node_ids(),
             Feature::PowerCut if self.random.once_in(2) => self.plan.node_ids(),
             _ if self.random.once_in(2) => self.plan.broker_ids(),

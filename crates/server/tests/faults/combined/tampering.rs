@@ -1,9 +1,8 @@
 //! Operator changes to the log directories of a stopped broker. The metadata log is never touched.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use ottla_testkit::Random;
 use ottla_types::NodeId;
 
@@ -36,7 +35,10 @@ pub(super) fn apply(
             let mut chosen = choose_partitions(disks, random)?;
             chosen.retain(|path| !path.is_symlink());
             let target = nodes.directory(broker).join(format!("elsewhere-{:x}", random.next_u64()));
-            chosen.iter().try_for_each(|path| replace_with_symlink(path, &target))?;
+            let target = Disk::mount(plan.auxiliary_file_system(), broker, &target, 512)?;
+
+            chosen.iter().try_for_each(|path| replace_with_symlink(path, &target.log_dir()))?;
+            target.sync()?;
             chosen
         }
         Tampering::ReplaceLogDirectory => {
@@ -82,8 +84,23 @@ fn replace_with_symlink(partition: &Path, parent: &Path) -> Result<()> {
     let parent = parent.join(std::fs::read_dir(parent).map_or(0, Iterator::count).to_string());
     std::fs::create_dir_all(&parent)?;
     let target = parent.join(partition.file_name().context("no directory name")?);
-    // Unlike a rename, `mv` works across file systems.
-    let status = Command::new("mv").arg(partition).arg(&target).status()?;
-    ensure!(status.success(), "mv {} failed", partition.display());
+    // A rename does not work across file systems.
+    copy_tree(partition, &target)?;
+    std::fs::remove_dir_all(partition)?;
     Ok(std::os::unix::fs::symlink(target, partition)?)
+}
+
+/// Follows symbolic links, and keeps the modification times of files.
+pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
+    if !from.is_dir() {
+        std::fs::copy(from, to)?;
+        return Ok(std::fs::File::open(to)?.set_modified(from.metadata()?.modified()?)?);
+    }
+
+    std::fs::create_dir(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let name = entry?.file_name();
+        copy_tree(&from.join(&name), &to.join(&name))?;
+    }
+    Ok(())
 }

@@ -27,10 +27,14 @@ pub(super) enum ViolationKind {
     ResurrectedKey,
     /// A share consumer received a record again after its acceptance was confirmed.
     Redelivery,
+    /// A new member of a consumer group received a record from before a confirmed offset commit.
+    LostOffsetCommit,
     /// A share group never received a committed record.
     UndeliveredRecord,
     /// A batch in a Fetch response or in a segment cannot be parsed, or fails its CRC.
     CorruptBatch,
+    /// A Fetch response breaks the order of log start offset, last stable offset and high watermark.
+    InconsistentOffsets,
     /// The replicas of a partition differ on disk.
     ReplicaMismatch,
     /// A producer received a non-retriable error.

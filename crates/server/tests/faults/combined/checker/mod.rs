@@ -5,6 +5,7 @@
 //! read is known by the time of the read. The checker does no IO and reads no clock.
 
 mod missing;
+mod offsets;
 mod record;
 mod share;
 mod tests;
@@ -26,6 +27,7 @@ type CheckResult<T = ()> = Result<T, Violation>;
 /// The expected state of all partitions.
 #[derive(Debug, Default)]
 pub(super) struct Checker {
+    pub(super) group_offsets: offsets::CommittedOffsets,
     records: Vec<SentRecord>,
     transactions: Vec<TransactionState>,
     partitions: BTreeMap<PartitionId, PartitionModel>,

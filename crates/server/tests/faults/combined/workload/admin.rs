@@ -43,7 +43,9 @@ pub(super) async fn run(context: Arc<Context>, operation: Feature, random: Rando
         }
         match operator.perform(operation).await {
             Ok(()) => operator.context.add_to_counter(operation.name(), 1),
-            Err(error) => operator.context.log(format!("{} failed: {error}", operation.name())),
+            Err(error) => {
+                operator.context.log_operation(format!("{} failed: {error}", operation.name()))
+            }
         }
     }
 }
@@ -130,7 +132,7 @@ impl Operator {
             moves.push((to_topic_partition(&assignment), target.display().to_string()));
         }
         let names = Vec::from_iter(moves.iter().map(|(it, path)| format!("{it} to {path}")));
-        self.context.log(format!("moving on broker {broker}: {}", names.join(", ")));
+        self.context.log_operation(format!("moving on broker {broker}: {}", names.join(", ")));
         self.context.admin().move_replicas_to_dirs(broker, &moves).await?;
         Ok(())
     }
@@ -150,7 +152,7 @@ impl Operator {
             targets.push((to_topic_partition(&assignment), Some(brokers)));
         }
         let names = targets.iter().map(|(it, to)| format!("{it} to {:?}", to.as_deref().unwrap()));
-        self.context.log(format!("reassigning {}", Vec::from_iter(names).join(", ")));
+        self.context.log_operation(format!("reassigning {}", Vec::from_iter(names).join(", ")));
         let admin = self.context.admin();
         admin.alter_reassignments(&targets, true).await?;
         admin.elect_leaders(Election::Preferred, None).await?;
@@ -184,7 +186,8 @@ impl Operator {
             let before = Offset(end.0.saturating_sub(*self.random.choose(&[0, 1, 20, 200])));
             checker.request_delete_records(partition, before);
             requested.push((partition, before));
-            self.context.log(format!("deleting records of {partition} before offset {before}"));
+            self.context
+                .log_operation(format!("deleting records of {partition} before offset {before}"));
             partitions.push(delete_records_request::DeleteRecordsPartition {
                 partition_index: partition.index.to_wire(),
                 offset: before.to_wire(),
@@ -204,7 +207,7 @@ impl Operator {
         let all = client.assignments().await?;
         if let Some(existing) = all.iter().find(|it| it.partition.topic == topic.name) {
             let id = existing.partition.topic_id;
-            self.context.log(format!("deleting topic {} with id {id}", topic.name));
+            self.context.log_operation(format!("deleting topic {} with id {id}", topic.name));
             self.context.checker().request_topic_deletion(id);
             let request = DeleteTopicsRequest {
                 topics: vec![delete_topics_request::DeleteTopicState {
@@ -230,16 +233,16 @@ impl Operator {
         let count =
             u32::try_from(all.iter().filter(|it| it.partition.topic == topic.name).count())?;
         ensure!(
-            count < topic.partitions + MAX_ADDED_PARTITIONS,
+            count < topic.partitions + MAX_ADDED_PARTITIONS.min(topic.partitions),
             "{} already has the maximum number of partitions",
             topic.name
         );
-        self.context.log(format!("adding partition {}-{count}", topic.name));
+        self.context.log_operation(format!("adding partition {}-{count}", topic.name));
         Ok(self.context.admin().create_partitions(topic.name, count + 1, false).await?)
     }
 
     async fn set_topic_config(&self, topic: &str, key: &str, value: &str) -> Result<()> {
-        self.context.log(format!("setting {key}={value} on {topic}"));
+        self.context.log_operation(format!("setting {key}={value} on {topic}"));
         set_configs(&self.context, ResourceType::Topic, topic, &[(key, value)]).await
     }
 

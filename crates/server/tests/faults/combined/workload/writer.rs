@@ -132,7 +132,8 @@ pub(super) fn new_record(
         0 | 1 => Some(format!("unique-{:x}", random.next_u64())),
         _ => Some(format!("key-{}", random.below(topic.keys))),
     };
-    let budget = MAX_LARGE_BYTES / u64::from(context.plan.brokers);
+    let budget =
+        MAX_LARGE_BYTES / u64::from(context.plan.brokers) / u64::from(context.plan.size_divisor());
     let value_len =
         if context.current_load() == LoadPattern::Heavy && context.counter(LARGE_BYTES) < budget {
             let len = 4096 + random.index(8192);

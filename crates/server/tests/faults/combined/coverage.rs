@@ -1,0 +1,82 @@
+//! Reports what a long campaign has not exercised.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+
+use super::disk::MountSupport;
+use super::feature::{self, Feature, Features};
+use super::nodes::Nodes;
+use super::options::Options;
+use super::plan::Plan;
+
+/// A campaign with this many seeds and default options must reach all rare states.
+const LONG_CAMPAIGN_SEEDS: usize = 200;
+
+/// Each state, and the text in a node's log that shows it.
+const RARE_STATES: &[(&str, &str)] = &[
+    ("journal replay", "replayed the journal after a crash"),
+    ("torn write", "truncated an incomplete write"),
+    ("truncation of a follower", "truncated uncommitted records"),
+    ("hung log directory", "the log directory is hung"),
+    ("failed log directory", "the log directory failed"),
+    ("full disk", "the disk or its quota is full"),
+    ("restart after a remote segment", "restarting the log after a remote segment"),
+    ("deletion of remote segments", "deleted remote segments"),
+    ("crash detection", "fencing a crashed broker"),
+    ("injected panic", "essential thread or task has panicked"),
+    ("snapshot sent to an observer", "installed a metadata snapshot from the controllers"),
+    ("trimmed metadata log", "deleted old metadata snapshot"),
+];
+
+pub(super) fn reached_states(nodes: &Nodes) -> Vec<&'static str> {
+    let logs = String::from_iter(nodes.ids().into_iter().map(|node| nodes.read_node_log(node)));
+    RARE_STATES.iter().filter(|(_, text)| logs.contains(text)).map(|(name, _)| *name).collect()
+}
+
+/// Prints the pairs that never overlapped in a seed that passed, and fails if a rare state never occurred.
+pub(super) fn check(options: &Options, results: &[Value]) -> Result<()> {
+    let is_restricted =
+        options.only.is_some() || options.shape.is_some() || !options.without.is_empty();
+    if results.len() < LONG_CAMPAIGN_SEEDS || is_restricted {
+        return Ok(());
+    }
+
+    let mut overlaps = BTreeSet::new();
+    for result in results.iter().filter(|result| result["failure"].is_null()) {
+        let seed = result["seed"].as_u64().context("a result has no seed")?;
+        let plan = Plan::draw(seed, options, MountSupport::ALL)?;
+        overlaps.extend(plan.phases.into_iter().flat_map(|phase| phase.overlaps));
+    }
+
+    // The `free-by-` scenarios are not steps.
+    let stepped = || Feature::all().filter(|feature| !feature.reclaims_disk_space());
+    for fault in stepped().filter(|feature| feature.is_fault()) {
+        let missing: Features = stepped()
+            .filter(|other| *other < fault && !overlaps.contains(&(*other, fault)))
+            .collect();
+        if !missing.is_empty() {
+            eprintln!("{} never overlapped with: {}", fault.name(), feature::join(&missing));
+        }
+    }
+
+    let reached = results.iter().filter_map(|result| result["rare_states"].as_array()).flatten();
+    let mut missing = Vec::from_iter(RARE_STATES.iter().map(|(name, _)| *name));
+    reached.for_each(|state| missing.retain(|name| state != name));
+
+    ensure!(missing.is_empty(), "no seed reached these states: {}", missing.join(", "));
+    Ok(())
+}
+
+#[test]
+fn long_campaign_fails_if_a_rare_state_never_occurs() {
+    let names = Vec::from_iter(RARE_STATES.iter().map(|(name, _)| *name));
+    let check_with = |states: &[&str]| {
+        let result = serde_json::json!({"seed": 1, "rare_states": states});
+        check(&Options::default(), &vec![result; LONG_CAMPAIGN_SEEDS])
+    };
+
+    assert!(check_with(&names).is_ok());
+    assert!(check_with(&names[1..]).unwrap_err().to_string().ends_with(names[0]));
+}

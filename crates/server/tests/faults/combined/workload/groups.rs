@@ -1,0 +1,114 @@
+//! Members of a consumer group that reads the first topic. They commit after each poll, and are replaced often.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use ottla_client::{ConsumerOptions, GroupConsumer, GroupOptions, GroupProtocol, OffsetSpec};
+use ottla_testkit::Random;
+use tokio::task::JoinSet;
+
+use super::pacing_interval;
+use crate::combined::context::{Context, REQUEST_TIMEOUT};
+use crate::combined::plan::TOPICS;
+use crate::combined::violation::ViolationKind;
+
+const GROUP: &str = "readers";
+const TOPIC: &str = TOPICS[0];
+const MEMBERS: usize = 2;
+const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Starts the members. Mixing the protocols converts the group between them. The cluster must be healthy.
+pub(super) fn spawn(context: &Arc<Context>, tasks: &mut JoinSet<()>, random: &mut Random) {
+    context.checker().group_offsets.settle();
+    let classic = *random.choose(&[GroupProtocol::Eager, GroupProtocol::Cooperative]);
+
+    for _ in 0..MEMBERS {
+        let protocol = *random.choose(&[classic, GroupProtocol::Consumer]);
+        tasks.spawn(run(context.clone(), protocol, Random::new(random.next_u64())));
+    }
+}
+
+fn new_member(context: &Context, group: &str, protocol: GroupProtocol) -> GroupConsumer {
+    let mut consumer = ConsumerOptions::default();
+    consumer.reset = Some(OffsetSpec::Earliest);
+
+    let mut options = GroupOptions::default();
+    options.protocol = protocol;
+    options.commit_interval = None;
+    options.heartbeat_interval = POLL_TIMEOUT;
+    options.session_timeout = SESSION_TIMEOUT;
+    options.rebalance_timeout = SESSION_TIMEOUT;
+
+    GroupConsumer::new(context.client(), group, vec![TOPIC.to_owned()], consumer, options)
+}
+
+async fn run(context: Arc<Context>, protocol: GroupProtocol, mut random: Random) {
+    let mut pace = pacing_interval(400);
+
+    loop {
+        let lower_bounds = context.checker().group_offsets.lower_bounds();
+        let mut member = new_member(&context, GROUP, protocol);
+
+        for _ in 0..5 + random.below(15) {
+            pace.tick().await;
+            let Ok(records) = member.poll(POLL_TIMEOUT).await else { break };
+
+            if let Some(record) =
+                records.iter().find(|it| Some(&it.offset) < lower_bounds.get(&it.partition))
+            {
+                let detail = format!(
+                    "a new member received offset {} of {TOPIC}-{} after the commit of offset {}",
+                    record.offset, record.partition, lower_bounds[&record.partition]
+                );
+                context.ok_or_record_violation::<()>(Err(
+                    ViolationKind::LostOffsetCommit.with_detail(detail)
+                ));
+            }
+            commit(&context, &mut member).await;
+        }
+
+        if !random.once_in(4) {
+            let _ = member.leave().await;
+        }
+    }
+}
+
+async fn commit(context: &Context, member: &mut GroupConsumer) {
+    let mut offsets =
+        Vec::from_iter(member.positions().map(|(_, partition, offset)| (partition, offset)));
+    offsets
+        .retain(|(partition, offset)| member.committed_offset(TOPIC, *partition) != Some(*offset));
+    for (partition, offset) in &offsets {
+        context.checker().group_offsets.request(*partition, *offset);
+    }
+
+    // After a request timeout, the client has retried while the first request may still arrive.
+    let started = Instant::now();
+    if member.commit().await.is_err() || REQUEST_TIMEOUT <= started.elapsed() {
+        return;
+    }
+
+    for (partition, offset) in offsets {
+        if member.committed_offset(TOPIC, partition) == Some(offset) {
+            context.checker().group_offsets.confirm(partition, offset);
+            context.add_to_counter("offsets_committed", 1);
+        }
+    }
+}
+
+/// Succeeds if the only member of a new group gets its partitions and their offsets.
+pub(crate) async fn ensure_joinable(context: &Context, random: &mut Random) -> Result<()> {
+    let protocol = *random.choose(&[GroupProtocol::Eager, GroupProtocol::Consumer]);
+    let mut member = new_member(context, &format!("probe-{:x}", random.next_u64()), protocol);
+
+    let started = Instant::now();
+    while member.positions().next().is_none() {
+        ensure!(started.elapsed() < 2 * REQUEST_TIMEOUT, "a new group's member gets no offsets");
+        member.poll(POLL_TIMEOUT).await?;
+    }
+
+    member.commit().await?;
+    Ok(member.leave().await?)
+}
