@@ -189,8 +189,8 @@ fn check(package: &Package) -> Vec<String> {
         }
         let Some(used) = dependency.name.strip_prefix("ottla-") else { continue };
         let Some((layer, tier)) = layer_and_tier(used) else { continue };
-        // All tests may use the testkit, and a crate may dev-depend on itself to enable features for its tests.
-        let is_exempt = dependency.dev && (used == "testkit" || used == name);
+        // All tests may use the test tools, and a crate may dev-depend on itself to enable features for its tests.
+        let is_exempt = dependency.dev && (["testkit", "sim-os"].contains(&used) || used == name);
         if (own_tier <= tier || (own_layer, layer) == (TOOLS, NODE)) && !is_exempt {
             violations.push(format!(
                 "{name} ({own_layer}) uses {used} ({layer}), which is not below it: move the shared code below both"

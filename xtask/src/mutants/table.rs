@@ -73,8 +73,8 @@ pub(crate) const MUTANTS: [Mutant; 26] = [
     Mutant {
         name: "recovery truncates at corruption although valid batches follow",
         file: "recovery/planner.rs",
-        find: "        if !self.info.accept_damage\n            && let Some(detail)",
-        replace: "        if self.info.accept_damage\n            && let Some(detail)",
+        find: "self.replaceable_from.is_none_or(|replaceable| next < replaceable)",
+        replace: "false",
         test: "log",
     },
     Mutant {

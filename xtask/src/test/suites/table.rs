@@ -106,7 +106,7 @@ pub(crate) const SUITES: &[Suite] = &[
         patterns: &["server faults"],
         peers: &["xfs"],
         paths: &[],
-        seconds: 170,
+        seconds: 190,
         kind: SuiteKind::Plain,
     },
     Suite {

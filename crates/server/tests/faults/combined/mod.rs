@@ -92,9 +92,19 @@ fn cluster_grows_and_shrinks_under_faults() -> Result<()> {
     Ok(())
 }
 
-/// Runs the campaign requested by `cargo xtask sim`, or else a few seeds.
+/// Runs the campaign requested by `cargo xtask sim`, or else a seed with one broker.
 #[test]
 fn simulated_faults_break_no_guarantee() -> Result<()> {
+    simulate(4)
+}
+
+/// Its seed has two brokers.
+#[test]
+fn simulated_faults_of_replicas_break_no_guarantee() -> Result<()> {
+    simulate(12)
+}
+
+fn simulate(default_seed: u64) -> Result<()> {
     if let Some(seed) = ottla_sim_os::enter()? {
         return simulation::run_guest(seed);
     }
@@ -113,8 +123,8 @@ fn simulated_faults_break_no_guarantee() -> Result<()> {
     }
 
     let options = Options {
-        first_seed: ottla_testkit::seed(4),
-        seeds: ottla_testkit::case_count(3),
+        first_seed: ottla_testkit::seed(default_seed),
+        seeds: ottla_testkit::case_count(1),
         is_simulated: true,
         ..Options::default()
     };
