@@ -67,9 +67,6 @@ fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
     wait_until("a snapshot", TIMEOUT, || snapshot().is_some())?;
     controllers[victim].stop()?;
     let files = [
-        // Corrupt the metadata log first, while the last shutdown is still clean. After an unclean shutdown, the node
-        // would repair the log from `ottla-quorum.wal` instead of refusing to start.
-        log.join("00000000000000000000.log"),
         controllers[victim].data_dir().join("ottla-quorum.wal"),
         controllers[victim].data_dir().join("ottla-quorum.state"),
         snapshot().context("no snapshot")?,
@@ -88,7 +85,12 @@ fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
     }
     // The quorum works without this node, which starts again once its files are restored.
     create_topic(&observer, "meanwhile", "1")?;
+
+    // It repairs the metadata log by itself, because `ottla-quorum.wal` still has all its batches.
+    corrupt_file(&log.join("00000000000000000000.log"))?;
     controllers[victim].start_as(NodeKind::Ottla)?;
+    ensure!(controllers[victim].process()?.output().contains("truncated a torn write"));
+
     let caught_up = |described: &Value| {
         let mut replicas = described["replicas"].as_array().into_iter().flatten();
         let victim_state =
