@@ -248,7 +248,7 @@ impl Kernel {
     pub(super) fn send_data(&mut self, id: ObjectId, mut bytes: Vec<u8>) {
         self.trace.record_data(&bytes);
 
-        if 1 < bytes.len() && self.random.u32(..16) == 0 {
+        if bytes.len() > 1 && self.random.u32(..16) == 0 {
             let rest = bytes.split_off(self.random.usize(1..bytes.len()));
             self.send(id, Segment::Data(std::mem::replace(&mut bytes, rest)));
         }
@@ -374,7 +374,7 @@ impl Kernel {
     /// Does nothing for another kind of object.
     pub(super) fn close_socket(&mut self, id: ObjectId) {
         let Some(socket) = self.objects.socket(id) else { return };
-        let has_unread_data = 0 < socket.unread_bytes;
+        let has_unread_data = socket.unread_bytes > 0;
         let is_powered_off = self.network.powered_off.contains(&socket.host);
 
         for unaccepted in std::mem::take(&mut socket.accept_queue) {
@@ -401,7 +401,7 @@ impl Kernel {
     pub(super) fn socket_readiness(&mut self, id: ObjectId) -> i32 {
         use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP};
 
-        let is_writable = 0 < self.send_capacity(id);
+        let is_writable = self.send_capacity(id) > 0;
         let socket = self.socket(id);
         let is_closed = socket.state == SocketState::Aborted
             || (socket.has_received_fin && socket.has_sent_fin);

@@ -110,7 +110,7 @@ impl Kernel {
     pub(super) fn release(&mut self, id: ObjectId) {
         let object = self.objects.get(id);
         object.references -= 1;
-        if 0 < object.references {
+        if object.references > 0 {
             return;
         }
 

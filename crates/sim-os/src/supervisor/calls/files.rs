@@ -95,7 +95,7 @@ impl Kernel {
             ((&file.file).stream_position()? - len as u64, len)
         };
 
-        if 0 < len {
+        if len > 0 {
             bytes.truncate(len);
             self.trace.record_data(&bytes);
             self.record_change(&file, FileChange::Write(position, bytes))?;

@@ -187,7 +187,7 @@ impl FileModel {
     /// Writes the durable content to an empty file.
     pub(super) fn load(&self, cache: &File) -> Result<()> {
         cache.set_len(self.len)?;
-        if 0 < self.allocated {
+        if self.allocated > 0 {
             fallocate(cache, FallocateFlags::KEEP_SIZE, 0, self.allocated)?;
         }
 
