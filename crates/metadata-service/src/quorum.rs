@@ -492,6 +492,9 @@ impl QuorumDriver {
                 }
             }
             Output::VotersChanged { kraft_version, .. } => {
+                // Otherwise an election after a power loss could need the vote of a removed controller.
+                exit_on_error("syncing the metadata log", self.disk.sync_log(self.clock.wall()));
+
                 if let Some(controller) = &mut self.controller {
                     controller.set_kraft_version(kraft_version.level());
                 }

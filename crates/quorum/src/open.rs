@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ottla_types::{ErrorOrigin, LeaderEpoch, NodeId, Offset};
 
 use crate::control::ControlState;
-use crate::entry::LogEntry;
+use crate::entry::{EntryKind, LogEntry};
 use crate::ids::{IdTable, RaftId, ReplicaKey};
 use crate::quorum_state::{QuorumState, QuorumStateError};
 use crate::snapshot::SnapshotId;
@@ -204,6 +204,22 @@ pub(crate) struct OpenedState {
     /// The snapshot whose installation was interrupted: the metadata log must restart at its end offset.
     pub(crate) install: Option<SnapshotId>,
     pub(crate) adopted: bool,
+}
+
+impl OpenedState {
+    /// The index of the last entry that is known to be committed.
+    ///
+    /// Voter sets that are two changes apart can have disjoint majorities, and the metadata log may have lost any number
+    /// of changes. But a leader proposes one only after the previous one is committed, and raft starts no election until
+    /// the committed changes are applied.
+    pub(crate) fn commit_index(&self) -> u64 {
+        let mut voter_changes = self.entries.iter().filter(|entry| {
+            matches!(entry.kind, EntryKind::AddVoter(_) | EntryKind::RemoveVoter(_))
+        });
+        let second_to_last = voter_changes.nth_back(1).map_or(0, |entry| entry.index);
+
+        self.applied.index.max(second_to_last)
+    }
 }
 
 pub(crate) fn open(

@@ -568,7 +568,7 @@ fn build_raw_node(
     let hard_state = HardState {
         term: opened.state.term,
         vote: opened.state.vote.map_or(0, RaftId::to_wire),
-        commit: opened.applied.index,
+        commit: opened.commit_index(),
         ..HardState::default()
     };
     let store = RaftStore::new(opened.state.trimmed, opened.entries.clone(), hard_state, voters);

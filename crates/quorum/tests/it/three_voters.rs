@@ -76,6 +76,24 @@ fn observer_that_becomes_a_voter_is_listed_once() {
 }
 
 #[test]
+fn voter_that_lost_its_metadata_log_is_at_most_one_voter_change_behind() {
+    let mut cluster = Cluster::default();
+    cluster.elect(1);
+    for id in 4..=6 {
+        cluster.start(id);
+        cluster.add_voter(1, id);
+        cluster.deliver();
+    }
+
+    cluster.crash(2);
+    cluster.nodes.get_mut(&2).unwrap().files.log.clear();
+    cluster.start(2);
+
+    // Two of the first three voters, and the other four of all six, would be disjoint majorities.
+    assert_eq!(cluster.nodes[&2].quorum.as_ref().unwrap().voters().len(), 5);
+}
+
+#[test]
 fn leader_overtakes_the_later_epoch_of_a_kafka_voter() {
     let mut cluster = Cluster::default();
     cluster.elect(1);
