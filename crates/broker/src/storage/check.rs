@@ -78,7 +78,7 @@ fn check_metadata(
     copy: &MetadataCopy,
 ) -> Result<(), StartError> {
     check_not_superseded(root)?;
-    // After a crash, the start truncates such a tail instead.
+    // After a crash, the start truncates such a tail instead, if it is a torn write or its batches exist elsewhere.
     if copy.has_unreadable_tail && root.join(".kafka_cleanshutdown").exists() {
         return Err(StartError::Metadata(format!(
             "the metadata log is corrupt at offset {}",

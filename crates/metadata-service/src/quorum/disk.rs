@@ -185,23 +185,29 @@ impl MetadataDisk {
         };
         // Start the log at the oldest snapshot: a power loss may have brought back deleted segments below it.
         let oldest = snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end);
+        let snapshot_end = newest.map_or(Offset::ZERO, |id| id.end);
 
-        // The log is not synced before a commit. A voter has the batches in its write-ahead log, and a broker fetches them.
-        let replaceable_from =
-            if is_controller { disk.wal_start_offset() } else { Some(Offset::ZERO) };
-        let start = LogOpenOptions {
+        // The log is not synced before a commit. A voter has the batches in its write-ahead log, and a broker fetches
+        // them. A broker truncates only those that it never synced, because a quorum recovery may need its copy.
+        let replaceable_from = if clean {
+            None
+        } else if is_controller {
+            disk.wal_start_offset()
+        } else {
+            Some(snapshot_end)
+        };
+        let options = LogOpenOptions {
             clean,
-            replaceable_from: replaceable_from.filter(|_| !clean),
+            replaceable_from,
             log_start_offset: oldest,
             config: Arc::new(config),
             now: now.wall,
         };
-        let log = space.write_using_reserve(|| MetadataLog::open(&storage, root, &start))?;
-        let start = newest.map_or(Offset::ZERO, |id| id.end);
-        if log.shared.lock().end_offset() < start {
+        let log = space.write_using_reserve(|| MetadataLog::open(&storage, root, &options))?;
+        if log.shared.lock().end_offset() < snapshot_end {
             // The process crashed after fetching a snapshot but before truncating the log to its end offset.
             space.write_using_reserve(|| {
-                log.modify(now.wall, |log| Ok(log.truncate_fully(start, now.wall)?))
+                log.modify(now.wall, |log| Ok(log.truncate_fully(snapshot_end, now.wall)?))
             })?;
         }
         disk.log = replay(&mut log.shared.lock(), &mut state)?;

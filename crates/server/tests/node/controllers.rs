@@ -89,7 +89,7 @@ fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
     // It repairs the metadata log by itself, because `ottla-quorum.wal` still has all its batches.
     corrupt_file(&log.join("00000000000000000000.log"))?;
     controllers[victim].start_as(NodeKind::Ottla)?;
-    ensure!(controllers[victim].process()?.output().contains("truncated a torn write"));
+    ensure!(controllers[victim].process()?.output().contains("at a torn or corrupt batch"));
 
     let caught_up = |described: &Value| {
         let mut replicas = described["replicas"].as_array().into_iter().flatten();

@@ -60,14 +60,7 @@ impl MetadataLog {
         let log = match created {
             // `Exists`: a crash during snapshot installation may leave a leader epoch checkpoint but no segment.
             None | Some(Err(OpenError::Exists { .. })) => {
-                let (log, report) = UnrecoveredLog::open(storage.clone(), directory, info)?
-                    .replaceable_from(options.replaceable_from)
-                    .recover()?;
-                if report.truncated_bytes > 0 {
-                    let bytes = report.truncated_bytes;
-                    tracing::warn!(bytes, "truncated a torn write at the end of the metadata log");
-                }
-                log
+                recover(storage, &directory, &info, options.replaceable_from)?
             }
             Some(created) => created?,
         };
@@ -90,4 +83,38 @@ impl MetadataLog {
         self.needs_recovery.set(shortage.is_some() && log.is_failed());
         result
     }
+}
+
+fn recover(
+    storage: &Arc<FsStorage>,
+    directory: &Path,
+    info: &OpenInfo,
+    replaceable_from: Option<Offset>,
+) -> Result<FsLog, OpenError> {
+    let open = || {
+        UnrecoveredLog::open(storage.clone(), directory.to_owned(), info.clone())
+            .map(|log| log.replaceable_from(replaceable_from))
+    };
+
+    let (log, report) = match open()?.recover() {
+        // Only a running node frees space, and it needs the reserve to append the records again.
+        Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
+            let recovered = open()?.discarding_torn_tail().recover()?;
+            tracing::warn!(
+                "recovered the metadata log on a full disk: torn or corrupt batches, if any, were truncated without a copy"
+            );
+            recovered
+        }
+        recovered => recovered?,
+    };
+
+    if report.truncated_bytes > 0 {
+        tracing::warn!(
+            offset = %log.end_offset(),
+            bytes = report.truncated_bytes,
+            quarantined = ?report.quarantined,
+            "truncated the metadata log at a torn or corrupt batch; unless the machine has crashed, check the disk"
+        );
+    }
+    Ok(log)
 }

@@ -3,9 +3,13 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::Node;
+use ottla_testkit::{
+    DiskFiller, Node, NodeKind, PowerCutDisk, PowerCutFileSystem, SmallDisk, wait_until,
+};
 
-use super::{consume, options, ottla, start_cluster};
+use super::quorum::add_second_controller;
+use super::{TIMEOUT, consume, options, ottla, start_brokers, start_cluster};
+use crate::brokers::start_controllers;
 
 fn metadata_file(node: &Node, name: &str) -> PathBuf {
     node.data_dir().join("__cluster_metadata-0").join(name)
@@ -49,4 +53,85 @@ fn gap_in_the_unsynced_metadata_log_is_repaired_unless_kafka_may_have_written_it
 
     ensure!(consume(broker, "d")? == "kept\n");
     Ok(())
+}
+
+/// Adds about 30 KB to the metadata log in each round.
+fn write_metadata(node: &Node, rounds: u32) -> Result<()> {
+    for round in 0..rounds {
+        let replicas = Vec::from_iter((1000..5000).map(|index| format!("{index}:{}", round % 9)));
+        let config = format!("leader.replication.throttled.replicas={}", replicas.join(","));
+
+        ottla(node, &format!("config alter topic t -s {config}"), "")?;
+    }
+    Ok(())
+}
+
+#[test]
+fn gap_in_the_metadata_log_is_repaired_on_a_full_disk() -> Result<()> {
+    let mut node = Node::prepare(options(""))?;
+    std::fs::create_dir_all(node.data_dir())?;
+    let Some(disk) = SmallDisk::mount(&node.data_dir(), 32) else {
+        eprintln!("SKIPPED small disk: a tmpfs cannot be mounted here");
+        return Ok(());
+    };
+
+    node.format(NodeKind::Ottla)?;
+    node.start_as(NodeKind::Ottla)?;
+    ottla(&node, "produce t", "kept\n")?;
+
+    // The half after the gap is larger than the reserve of 1 MiB.
+    write_metadata(&node, 100)?;
+    leave_gap_in_metadata_log(&mut node)?;
+    let ballast = DiskFiller::create(disk.path())?;
+    ballast.fill_until_free(0)?;
+
+    node.restart()?;
+    ensure!(consume(&node, "t")? == "kept\n");
+    node.kill9()
+}
+
+#[test]
+fn broker_keeps_a_metadata_log_that_is_corrupt_before_its_snapshot() -> Result<()> {
+    let (_controller, mut brokers) =
+        start_cluster(1, &options("metadata.log.max.record.bytes.between.snapshots=100000"))?;
+    let broker = &mut brokers[0];
+    ottla(broker, "topic create t", "")?;
+
+    // The log is recovered from its oldest snapshot on.
+    write_metadata(broker, 14)?;
+    wait_until("three snapshots", TIMEOUT, || {
+        let files = std::fs::read_dir(metadata_file(broker, "")).into_iter().flatten().flatten();
+        files.filter(|it| it.path().extension().is_some_and(|it| it == "checkpoint")).count() >= 3
+    })?;
+
+    let (segment, content) = leave_gap_in_metadata_log(broker)?;
+    ensure!(broker.restart().is_err() && std::fs::read(segment)? == content);
+    Ok(())
+}
+
+#[test]
+fn removal_of_a_voter_survives_a_power_loss() -> Result<()> {
+    let Ok(disk) = PowerCutDisk::create(PowerCutFileSystem::Xfs) else {
+        eprintln!("SKIPPED power cut: XFS cannot be mounted here");
+        return Ok(());
+    };
+
+    let log_dir = disk.path().join("data").display().to_string();
+    let mut controllers = start_controllers(1, &options("").with_property("log.dirs", &log_dir))?;
+    let broker = start_brokers(1, &controllers, &options(""))?.remove(0);
+    wait_until("a dynamic quorum", TIMEOUT, || {
+        ottla(&broker, "cluster features --upgrade kraft.version=1", "").is_ok()
+    })?;
+
+    let mut second = add_second_controller(&controllers[0], &broker)?;
+    disk.sync()?;
+    ottla(&broker, "quorum remove 2", "")?;
+    second.kill9()?;
+
+    controllers[0].kill9()?;
+    disk.cut_power()?;
+    disk.restore_power()?;
+    controllers[0].restart()?;
+
+    ottla(&broker, "topic create t", "").map(drop)
 }

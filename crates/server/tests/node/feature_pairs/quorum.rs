@@ -163,7 +163,7 @@ fn controller_joins_from_a_snapshot_of_the_static_quorum() -> Result<()> {
     add_second_controller(&controller, &brokers[0]).map(drop)
 }
 
-fn add_second_controller(first: &Node, broker: &Node) -> Result<Node> {
+pub(super) fn add_second_controller(first: &Node, broker: &Node) -> Result<Node> {
     let joining = options("process.roles=controller node.id=2 controller.quorum.voters=")
         .with_property("controller.quorum.bootstrap.servers", first.controller_address());
     let mut new = Node::prepare(joining)?;
