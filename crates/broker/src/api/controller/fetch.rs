@@ -269,6 +269,9 @@ fn validate_position(
         if let Some(required) = required_snapshot(start, [oldest, newest], offset, last_epoch) {
             return required;
         }
+    } else if start != Offset::ZERO && offset <= start {
+        // The status is from before the first snapshot, to which the log has just been trimmed.
+        return PositionStatus::Unknown;
     }
 
     if offset == Offset::ZERO && start == Offset::ZERO {
