@@ -283,11 +283,17 @@ fn consequences(source: &RecoverySource, keep_isr: bool) -> Vec<String> {
     if committed < end {
         all.push(format!("The changes from offset {committed} up to {end} take effect, although they may never have been committed."));
     }
-    all.push(String::from(match keep_isr {
-        true => "Leaders are elected from the recorded ISRs. If an ISR is outdated, acknowledged records are truncated.",
-        false => "A replicated partition stays offline until all its replicas are back; the longest log then leads. \
-                  If a broker will not return, start all the others, and then run `ottla partition elect --unclean`.",
-    }));
+
+    let election = if keep_isr {
+        "Leaders are elected from the recorded ISRs. If an ISR is outdated, acknowledged records are truncated. \
+         A partition whose ISR has lost its disks stays offline until all its replicas are back."
+    } else {
+        "A replicated partition stays offline until all its replicas are back; the longest log then leads."
+    };
+    all.push(format!(
+        "{election} If a broker will not return, start all the others, and then run `ottla partition elect --unclean`."
+    ));
+
     all.push(
         "All other controllers lose their vote, and the quorum is dynamic (kraft.version=1)."
             .to_owned(),
