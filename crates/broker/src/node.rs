@@ -166,8 +166,7 @@ impl From<MetadataDiskError> for StartError {
         if let MetadataDiskError::Level(level) = error {
             return Self::Level(level);
         }
-        let source = std::error::Error::source(&error).map(|source| format!(": {source}"));
-        Self::Metadata(format!("{error}{}", source.unwrap_or_default()))
+        Self::Metadata(error.with_causes())
     }
 }
 

@@ -518,12 +518,13 @@ impl QuorumDriver {
     fn fetch_snapshot(&self, from: ReplicaKey, id: SnapshotId) {
         let (node, controllers) = (self.node.clone(), self.controllers.clone());
         let (commands, epoch) = (self.command_sender.clone(), self.quorum.epoch());
-        let directory = self.disk.directory.clone();
+        let space = self.disk.space.clone();
         self.peers.spawn(async move {
             let fetched =
-                fetch_snapshot::fetch(&node, &controllers, from.node, id, epoch, &directory).await;
+                fetch_snapshot::fetch(&node, &controllers, from.node, id, epoch, space).await;
             let control = fetched.inspect_err(|error| {
-                tracing::warn!(%id, %from, %error, "failed to fetch a metadata snapshot");
+                let source = std::error::Error::source(error);
+                tracing::warn!(%id, %from, %error, source, "failed to fetch a metadata snapshot");
             });
             // Fails only if the quorum thread has exited.
             let _ = commands.send(Command::SnapshotFetched(id, control.ok()));

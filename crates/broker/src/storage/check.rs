@@ -66,7 +66,17 @@ fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
         {
             notes.push(format!("{} was not checked: {source}", path.display()));
         }
-        copy => check_metadata(config, root, meta, &copy?)?,
+        copy => {
+            let copy = copy?;
+            check_metadata(config, root, meta, &copy)?;
+
+            if copy.has_unreadable_tail {
+                notes.push(format!(
+                    "the metadata log is unreadable from offset {}; a start truncates it there, or fails if that could lose a commit",
+                    copy.image.end()
+                ));
+            }
+        }
     }
     Ok(notes)
 }

@@ -124,6 +124,15 @@ pub enum MetadataDiskError {
     Superseded,
 }
 
+impl MetadataDiskError {
+    /// The message, followed by all its causes. Only the last one shows, for example, that the disk is full.
+    pub fn with_causes(&self) -> String {
+        let chain =
+            std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
+        Vec::from_iter(chain.map(ToString::to_string)).join(": ")
+    }
+}
+
 impl From<ApplyError> for MetadataDiskError {
     fn from(error: ApplyError) -> Self {
         match error {
@@ -187,14 +196,14 @@ impl MetadataDisk {
         let oldest = snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end);
         let snapshot_end = newest.map_or(Offset::ZERO, |id| id.end);
 
-        // The log is not synced before a commit. A voter has the batches in its write-ahead log, and a broker fetches
-        // them. A broker truncates only those that it never synced, because a quorum recovery may need its copy.
+        // The log is not synced before a commit. A voter has the batches in its write-ahead log. Brokers and standbys
+        // fetch them again, but truncate nothing that a snapshot has synced: a quorum recovery may need their copy.
         let replaceable_from = if clean {
             None
-        } else if is_controller {
-            disk.wal_start_offset()
-        } else {
+        } else if !is_controller || (disk.wal.is_none() && role::is_standby(root)?) {
             Some(snapshot_end)
+        } else {
+            disk.wal_start_offset()
         };
         let options = LogOpenOptions {
             clean,
@@ -436,7 +445,7 @@ impl MetadataDisk {
 }
 
 /// The metadata partition's directory in the metadata log directory `root`.
-fn log_path(root: &Path) -> PathBuf {
+pub(super) fn log_path(root: &Path) -> PathBuf {
     root.join(format!("{METADATA_TOPIC}-0"))
 }
 

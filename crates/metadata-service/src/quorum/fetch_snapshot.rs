@@ -2,7 +2,6 @@
 //!
 //! The snapshot is written under a temporary name, validated by reading it back in full, and only then renamed.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,7 +17,7 @@ use ottla_quorum::{ControlState, SnapshotId};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
 
 use super::MetadataDiskError;
-use super::disk::PartialSnapshot;
+use super::disk::{MetadataSpace, PartialSnapshot, log_path};
 
 /// Why a Fetch or FetchSnapshot request failed. After a failed snapshot fetch, the leader offers a snapshot again.
 #[derive(Debug, thiserror::Error)]
@@ -44,13 +43,15 @@ pub(crate) enum FetchError {
 }
 
 /// Fetches a snapshot into the metadata log directory; returns its control state.
+///
+/// It may use the disk reserve, because it may have the config change or deletion that frees space.
 pub(super) async fn fetch(
     node: &NodeContext,
     controllers: &ControllerView,
     from: NodeId,
     id: SnapshotId,
     epoch: LeaderEpoch,
-    directory: &Path,
+    space: Arc<MetadataSpace>,
 ) -> Result<ControlState, FetchError> {
     let address = controllers.remote_address(node, from).ok_or(FetchError::NoAddress(from))?;
     let network = node.config.load().network.clone();
@@ -59,27 +60,44 @@ pub(super) async fn fetch(
     let mut link = Link::new(format!("controller-{}-snapshots", node.id()));
     let connection =
         link.connect(&address, timeouts, &node.outgoing.load_full().controllers).await?;
-    let storage = Arc::new(FsStorage::default());
-    let mut incoming = PartialSnapshot::create(&storage, directory, id)?;
+
+    let mut incoming = on_disk(&space, move |space| {
+        let directory = log_path(space.dir());
+        space.write_using_reserve(|| PartialSnapshot::create(&FsStorage::default(), &directory, id))
+    })
+    .await?;
+
     loop {
         let request = build_request(node, id, epoch, incoming.position());
         let (size, bytes) = parse_response(connection.send(&request).await?)?;
         if bytes.is_empty() || size < incoming.position() {
             return Err(FetchError::Malformed);
         }
-        let written = tokio::task::spawn_blocking(move || {
-            incoming.write(&bytes)?;
-            Ok::<_, MetadataDiskError>(incoming)
-        });
-        incoming = written.await.map_err(|_| FetchError::Interrupted)??;
+
+        incoming = on_disk(&space, move |space| {
+            space.write_using_reserve(|| incoming.write(&bytes))?;
+            Ok(incoming)
+        })
+        .await?;
         if incoming.position() >= size {
             break;
         }
     }
-    let directory = directory.to_owned();
-    let accepted =
-        tokio::task::spawn_blocking(move || incoming.validate_and_complete(&storage, &directory));
-    Ok(accepted.await.map_err(|_| FetchError::Interrupted)??)
+
+    on_disk(&space, |space| {
+        incoming.validate_and_complete(&FsStorage::default(), &log_path(space.dir()))
+    })
+    .await
+}
+
+async fn on_disk<T: Send + 'static>(
+    space: &Arc<MetadataSpace>,
+    call: impl FnOnce(&MetadataSpace) -> Result<T, MetadataDiskError> + Send + 'static,
+) -> Result<T, FetchError> {
+    let space = space.clone();
+    let result = tokio::task::spawn_blocking(move || call(&space)).await;
+
+    Ok(result.map_err(|_| FetchError::Interrupted)??)
 }
 
 fn build_request(

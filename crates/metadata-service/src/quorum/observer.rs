@@ -50,6 +50,8 @@ pub struct ObserverArgs {
 
 /// Backoff before the next Fetch if the previous one failed or did not reach a leader.
 const BACKOFF: Duration = Duration::from_millis(50);
+/// Backoff after a failed snapshot download, which starts again from its first byte.
+const SNAPSHOT_BACKOFF: Duration = Duration::from_millis(500);
 /// Minimum interval between two warnings about failed fetches.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -249,12 +251,12 @@ impl ObserverDriver {
         }
         let (node, controllers) = (self.args.node.clone(), self.args.controllers.clone());
         let (commands, epoch) = (self.command_sender.clone(), self.observer.epoch());
-        let directory = self.args.disk.directory.clone();
+        let space = self.args.disk.space.clone();
         self.runtime.spawn(essential::task("snapshot fetch", async move {
-            let fetched =
-                fetch_snapshot::fetch(&node, &controllers, from, id, epoch, &directory).await;
+            let fetched = fetch_snapshot::fetch(&node, &controllers, from, id, epoch, space).await;
             let control = fetched.inspect_err(|error| {
-                tracing::warn!(%id, %from, %error, "failed to fetch a metadata snapshot");
+                let source = std::error::Error::source(error);
+                tracing::warn!(%id, %from, %error, source, "failed to fetch a metadata snapshot");
             });
             let _ = commands.send(Command::SnapshotFetched(id, control.ok()));
         }));
@@ -263,7 +265,7 @@ impl ObserverDriver {
     fn install_snapshot(&mut self, id: SnapshotId, control: Option<ControlState>) {
         let Some(control) = control else {
             self.observer.on_fetch_failed();
-            return self.send_fetch(BACKOFF);
+            return self.send_fetch(SNAPSHOT_BACKOFF);
         };
         let previous = self.args.disk.image.clone();
         exit_on_error("installing a metadata snapshot", self.args.disk.install_snapshot(id));
@@ -277,7 +279,7 @@ impl ObserverDriver {
         let now = self.args.node.clock.wall();
         match self.args.disk.truncate(agreed, now) {
             Ok(control) => self.args.control = control,
-            Err(error) => return self.fail_fatally(&error.to_string()),
+            Err(error) => return self.fail_fatally(&error.with_causes()),
         }
         let end = self.args.disk.image.end();
         tracing::warn!(%end, "truncated uncommitted batches from the metadata log");

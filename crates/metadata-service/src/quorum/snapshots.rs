@@ -94,7 +94,8 @@ pub(super) fn log_and_enforce_retention(
         }
     }
     if let Err(error) = disk.enforce_retention(now) {
-        tracing::error!(%error, "failed to delete old metadata");
+        let source = std::error::Error::source(&error);
+        tracing::error!(%error, source, "failed to delete old metadata");
     }
     written.ok().flatten()
 }

@@ -215,7 +215,8 @@ impl StandbyDriver {
                     (inquiry.kind, inquiry.state)
                 {
                     response.news = self.parts.disk.read_after(from).unwrap_or_else(|error| {
-                        tracing::warn!(%error, "failed to read the metadata log for another standby");
+                        let source = std::error::Error::source(&error);
+tracing::warn!(%error, source, "failed to read the metadata log for another standby");
                         None
                     });
                 }
@@ -355,10 +356,11 @@ impl StandbyDriver {
 
     fn fetch_snapshot(&mut self, from: NodeId, id: SnapshotId) {
         let (node, controllers) = (self.parts.node.clone(), self.parts.controllers.clone());
-        let (epoch, directory) = (self.standby.election().epoch, self.parts.disk.directory.clone());
+        let epoch = self.standby.election().epoch;
+        let space = self.parts.disk.space.clone();
         self.is_fetching_snapshot = true;
         self.spawn(async move {
-            let control = fetch_snapshot::fetch(&node, &controllers, from, id, epoch, &directory);
+            let control = fetch_snapshot::fetch(&node, &controllers, from, id, epoch, space);
             Ok(Replicated::Snapshot(control.await?, id))
         });
     }
@@ -411,7 +413,8 @@ impl StandbyDriver {
         let now = self.parts.node.clock.now();
         if self.last_warning.is_none_or(|at| WARNING_INTERVAL <= now.since(at)) {
             self.last_warning = Some(now);
-            tracing::warn!(%error, "the standby controller failed to replicate the metadata; retrying");
+            let source = std::error::Error::source(error);
+            tracing::warn!(%error, source, "the standby controller failed to replicate the metadata; retrying");
         }
         self.standby.on_leader_lost();
         self.retry_at = now.after(BACKOFF);

@@ -47,6 +47,12 @@ pub fn starts_as_standby(
     Ok(is_from_kafka || role.as_deref() == Some(STANDBY))
 }
 
+/// Whether Ottla last ran on this directory as a standby.
+pub(super) fn is_standby(root: &Path) -> Result<bool, MetadataDiskError> {
+    let role = read_small_file(&FsStorage::default(), &log_path(root).join(ROLE_FILE))?;
+    Ok(role.as_deref() == Some(STANDBY))
+}
+
 impl MetadataDisk {
     /// Records that this node is a Raft voter. Its raft files must be on disk.
     pub(in crate::quorum) fn mark_as_voter(&self) -> Result<(), MetadataDiskError> {

@@ -58,7 +58,7 @@ impl MetadataSpace {
     }
 
     /// Runs an idempotent write, retrying with reserved space if the disk is full.
-    pub(super) fn write_using_reserve<T>(
+    pub(in crate::quorum) fn write_using_reserve<T>(
         &self,
         write: impl FnMut() -> Result<T, MetadataDiskError>,
     ) -> Result<T, MetadataDiskError> {

@@ -1,15 +1,16 @@
-//! What a power loss can leave of unsynced files.
+//! What a power loss can leave of the metadata log, and how a node catches up, also on a full disk.
 
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use ottla_testkit::{
-    DiskFiller, Node, NodeKind, PowerCutDisk, PowerCutFileSystem, SmallDisk, wait_until,
+    DiskFiller, Node, NodeKind, PowerCutDisk, PowerCutFileSystem, SmallDisk, TempDir, wait_until,
 };
 
 use super::quorum::add_second_controller;
-use super::{TIMEOUT, consume, options, ottla, start_brokers, start_cluster};
-use crate::brokers::start_controllers;
+use super::{TIMEOUT, consume, options, ottla, start_brokers, start_cluster, wait_for_log};
+use crate::brokers::{formatted_broker, start_controllers};
+use crate::support::{properties_path, run_ottla, running_node};
 
 fn metadata_file(node: &Node, name: &str) -> PathBuf {
     node.data_dir().join("__cluster_metadata-0").join(name)
@@ -134,4 +135,80 @@ fn removal_of_a_voter_survives_a_power_loss() -> Result<()> {
     controllers[0].restart()?;
 
     ottla(&broker, "topic create t", "").map(drop)
+}
+
+#[test]
+fn broker_with_a_full_disk_catches_up_from_a_snapshot() -> Result<()> {
+    let dir = TempDir::new("disk")?;
+    let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
+        eprintln!("SKIPPED small disk: a tmpfs cannot be mounted here");
+        return Ok(());
+    };
+
+    let trimming = options(
+        "metadata.log.max.record.bytes.between.snapshots=100000 metadata.max.retention.ms=1",
+    );
+    let mut controllers = start_controllers(1, &trimming)?;
+    let other = start_brokers(1, &controllers, &options(""))?.remove(0);
+
+    let log_dir = disk.path().join("data").display().to_string();
+    let mut broker =
+        formatted_broker(12, &controllers, options("").with_property("log.dirs", &log_dir))?;
+    broker.start_as(NodeKind::Ottla)?;
+    broker.stop()?;
+
+    // The snapshot is larger than the part of the reserve that the start releases.
+    for index in 0..10 {
+        let replicas =
+            Vec::from_iter((1000..5000).map(|partition| format!("{partition}:1"))).join(",");
+        ottla(
+            &other,
+            &format!("topic create t{index} -c leader.replication.throttled.replicas={replicas}"),
+            "",
+        )?;
+    }
+    wait_for_log(&mut controllers[0], "deleted old metadata snapshot", 1)?;
+
+    let ballast = DiskFiller::create(disk.path())?;
+    ballast.fill_until_free(0)?;
+
+    broker.restart()?;
+    wait_for_log(&mut broker, "installed a metadata snapshot", 1)
+}
+
+#[test]
+fn standby_repairs_a_gap_in_its_metadata_log() -> Result<()> {
+    let mut controllers = start_controllers(3, &options(""))?;
+    let broker = start_brokers(1, &controllers, &options(""))?.remove(0);
+    ottla(&broker, "topic create t", "")?;
+    write_metadata(&broker, 6)?;
+
+    let standby = &mut controllers[0];
+    leave_gap_in_metadata_log(standby)?;
+    for name in ["ottla-quorum.state", "ottla-quorum.wal"] {
+        std::fs::remove_file(standby.data_dir().join(name))?;
+    }
+    std::fs::write(metadata_file(standby, "ottla-role"), "standby\n")?;
+
+    let checked = run_ottla(&["config", "check", &properties_path(standby)])?;
+    ensure!((checked.stdout + &checked.stderr).contains("is unreadable from offset"));
+
+    standby.restart()?;
+    wait_until("the standby to become a voter", TIMEOUT, || {
+        std::fs::read(metadata_file(standby, "ottla-role")).is_ok_and(|role| role == b"voter\n")
+    })
+}
+
+#[test]
+fn failure_to_open_the_metadata_log_names_its_cause() -> Result<()> {
+    let mut node = running_node(options(""))?;
+    node.kill9()?;
+
+    let file = metadata_file(&node, "partition.metadata");
+    std::fs::remove_file(&file)?;
+    std::fs::create_dir(&file)?;
+
+    let error = format!("{:?}", node.restart().err());
+    ensure!(error.contains("Is a directory"), "{error}");
+    Ok(())
 }
