@@ -281,17 +281,22 @@ impl<E: IndexEntry> SparseIndex<E> {
             return Ok(None);
         }
         let file = self.open_file(storage, dir)?;
-        // A branchless binary search, because the CPU cannot predict the comparisons.
+
+        // A page of the mapping may have to be read from the disk.
+        Ok(ottla_sys::blocking::disk_call(|| self.search(&file, count, predicate)))
+    }
+
+    /// A branchless binary search, because the CPU cannot predict the comparisons.
+    fn search(&self, file: &IndexFile, count: u64, predicate: impl Fn(&E) -> bool) -> Option<E> {
         let (mut low, mut remaining) = (0, count);
         while remaining > 1 {
             let half = remaining / 2;
             let predicate =
-                self.read_entry(&file, low + half).is_some_and(|entry| predicate(&entry));
+                self.read_entry(file, low + half).is_some_and(|entry| predicate(&entry));
             low += if predicate { half } else { 0 };
             remaining -= half;
         }
-        let best = self.read_entry(&file, low).filter(predicate);
-        Ok(best)
+        self.read_entry(file, low).filter(predicate)
     }
 
     fn open_file<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<Arc<IndexFile>> {

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use ottla_codec::{FileRange, Part, Parts};
+use ottla_sys::blocking::disk_call;
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -127,7 +128,7 @@ impl OutputQueue {
         writer.pool().with_scratch(|scratch| {
             let len = file.len.min(remaining);
             let scratch = scratch.get_mut(..len).unwrap_or_default();
-            let read = file.file.read_at(scratch, file.position)?;
+            let read = disk_call(|| file.file.read_at(scratch, file.position))?;
             if read == 0 {
                 return Err(truncated_file_error());
             }
@@ -191,12 +192,10 @@ impl OutputQueue {
 
 /// Sends a file range without copying it through this process, where the platform supports it.
 fn send_file(stream: &TcpStream, range: &FileRange) -> io::Result<usize> {
-    match ottla_sys::sendfile(
-        stream,
-        &range.file,
-        range.position,
-        range.len.min(SENDFILE_BYTES_MAX),
-    )? {
+    let len = range.len.min(SENDFILE_BYTES_MAX);
+
+    // A hung disk can block this call: the pages may have been evicted, or a blocked write may hold the inode's lock.
+    match disk_call(|| ottla_sys::sendfile(stream, &range.file, range.position, len))? {
         0 if range.len > 0 => Err(truncated_file_error()),
         sent => Ok(sent),
     }

@@ -554,3 +554,20 @@ fn options(change: impl FnOnce(&mut ServerOptions)) -> ServerOptions {
     change(&mut options);
     options
 }
+
+#[tokio::test]
+async fn sending_a_file_range_is_announced_as_a_disk_call() {
+    thread_local!(static IS_ANNOUNCED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) });
+    ottla_sys::blocking::set_hook(|_, call| {
+        IS_ANNOUNCED.set(true);
+        call();
+    });
+
+    let fixture = start_server(&[], ServerOptions::default());
+    let mut peer = fixture.connect_peer().await;
+    assert!(!IS_ANNOUNCED.get());
+
+    peer.send(&["file 5000"]).await;
+    peer.read_frame().await.unwrap();
+    assert!(IS_ANNOUNCED.get());
+}

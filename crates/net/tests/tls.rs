@@ -249,3 +249,19 @@ async fn shutdown_does_not_wait_for_handshakes() {
     tokio::time::timeout(TIMEOUT, peer.closed()).await.unwrap();
     drop(silent);
 }
+
+#[tokio::test]
+async fn encrypting_a_file_range_is_announced_as_a_disk_call() {
+    thread_local!(static IS_ANNOUNCED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) });
+    ottla_sys::blocking::set_hook(|_, call| {
+        IS_ANNOUNCED.set(true);
+        call();
+    });
+
+    let fixture = start_server(server_settings("server.pem"), TIMEOUT);
+    let peer = fixture.connect(&client_options("ca.pem", None)).await.unwrap();
+    assert!(!IS_ANNOUNCED.get());
+
+    round_trip(&peer, b"file 5000").await;
+    assert!(IS_ANNOUNCED.get());
+}

@@ -198,8 +198,8 @@ impl Storage for FsStorage {
 
     fn open_index(&self, path: &Path) -> io::Result<Arc<IndexFile>> {
         let file = self.retry_if_out_of_descriptors(|| File::open(path))?;
-        let len = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
-        let index = match ottla_sys::MappedFile::map(&file, len)? {
+        let len = usize::try_from(StorageFile::len(&file)?).map_err(io::Error::other)?;
+        let index = match disk_call(|| ottla_sys::MappedFile::map(&file, len))? {
             Some(mapped) => Arc::new(IndexFile::mapped(mapped)),
             None => {
                 let content = self.read_small(path)?.ok_or(io::ErrorKind::NotFound)?;
@@ -246,7 +246,7 @@ impl StorageFile for File {
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.metadata().map(|metadata| metadata.len())
+        disk_call(|| self.metadata()).map(|metadata| metadata.len())
     }
 
     fn set_modified(&self, time: WallTime) -> io::Result<()> {
