@@ -515,10 +515,10 @@ impl QuorumDriver {
         }
     }
 
-    fn fetch_snapshot(&self, from: ReplicaKey, id: SnapshotId) {
+    fn fetch_snapshot(&mut self, from: ReplicaKey, id: SnapshotId) {
         let (node, controllers) = (self.node.clone(), self.controllers.clone());
         let (commands, epoch) = (self.command_sender.clone(), self.quorum.epoch());
-        let space = self.disk.space.clone();
+        let space = fetch_snapshot::prepare(&mut self.disk, self.clock.wall());
         self.peers.spawn(async move {
             let fetched =
                 fetch_snapshot::fetch(&node, &controllers, from.node, id, epoch, space).await;

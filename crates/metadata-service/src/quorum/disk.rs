@@ -129,7 +129,11 @@ impl MetadataDiskError {
     pub fn with_causes(&self) -> String {
         let chain =
             std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
-        Vec::from_iter(chain.map(ToString::to_string)).join(": ")
+
+        // Some messages already end with their cause.
+        let mut messages = Vec::from_iter(chain.map(ToString::to_string));
+        messages.dedup_by(|cause, message| message.ends_with(cause.as_str()));
+        messages.join(": ")
     }
 }
 

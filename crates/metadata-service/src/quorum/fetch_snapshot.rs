@@ -3,6 +3,7 @@
 //! The snapshot is written under a temporary name, validated by reading it back in full, and only then renamed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_client::ClientError;
@@ -14,10 +15,13 @@ use ottla_protocol::fetch_snapshot_request::{
     FetchSnapshotRequest, PartitionSnapshot, SnapshotId as WireSnapshotId, TopicSnapshot,
 };
 use ottla_quorum::{ControlState, SnapshotId};
-use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, WallTime};
 
-use super::MetadataDiskError;
-use super::disk::{MetadataSpace, PartialSnapshot, log_path};
+use super::disk::{MetadataDisk, MetadataSpace, PartialSnapshot, log_path};
+use super::{MetadataDiskError, exit_on_error};
+
+/// Delays the report of a disk error, because the next attempt follows at once and starts from the first byte.
+const DISK_ERROR_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Why a Fetch or FetchSnapshot request failed. After a failed snapshot fetch, the leader offers a snapshot again.
 #[derive(Debug, thiserror::Error)]
@@ -42,9 +46,15 @@ pub(crate) enum FetchError {
     Interrupted,
 }
 
+/// Syncs the log, because a start does not repair a gap that precedes a snapshot. Returns the argument for [`fetch`].
+pub(super) fn prepare(disk: &mut MetadataDisk, now: WallTime) -> Arc<MetadataSpace> {
+    exit_on_error("syncing the metadata log", disk.sync_log(now));
+    disk.space.clone()
+}
+
 /// Fetches a snapshot into the metadata log directory; returns its control state.
 ///
-/// It may use the disk reserve, because it may have the config change or deletion that frees space.
+/// It may use the disk reserve if that is enough, because it may have the config change or deletion that frees space.
 pub(super) async fn fetch(
     node: &NodeContext,
     controllers: &ControllerView,
@@ -75,7 +85,11 @@ pub(super) async fn fetch(
         }
 
         incoming = on_disk(&space, move |space| {
-            space.write_using_reserve(|| incoming.write(&bytes))?;
+            if size - incoming.position() <= space.reserve().remaining() {
+                space.write_using_reserve(|| incoming.write(&bytes))?;
+            } else {
+                incoming.write(&bytes)?;
+            }
             Ok(incoming)
         })
         .await?;
@@ -97,6 +111,9 @@ async fn on_disk<T: Send + 'static>(
     let space = space.clone();
     let result = tokio::task::spawn_blocking(move || call(&space)).await;
 
+    if matches!(result, Ok(Err(_))) {
+        tokio::time::sleep(DISK_ERROR_BACKOFF).await;
+    }
     Ok(result.map_err(|_| FetchError::Interrupted)??)
 }
 

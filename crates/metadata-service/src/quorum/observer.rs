@@ -50,8 +50,6 @@ pub struct ObserverArgs {
 
 /// Backoff before the next Fetch if the previous one failed or did not reach a leader.
 const BACKOFF: Duration = Duration::from_millis(50);
-/// Backoff after a failed snapshot download, which starts again from its first byte.
-const SNAPSHOT_BACKOFF: Duration = Duration::from_millis(500);
 /// Minimum interval between two warnings about failed fetches.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -251,7 +249,7 @@ impl ObserverDriver {
         }
         let (node, controllers) = (self.args.node.clone(), self.args.controllers.clone());
         let (commands, epoch) = (self.command_sender.clone(), self.observer.epoch());
-        let space = self.args.disk.space.clone();
+        let space = fetch_snapshot::prepare(&mut self.args.disk, node.clock.wall());
         self.runtime.spawn(essential::task("snapshot fetch", async move {
             let fetched = fetch_snapshot::fetch(&node, &controllers, from, id, epoch, space).await;
             let control = fetched.inspect_err(|error| {
@@ -265,7 +263,7 @@ impl ObserverDriver {
     fn install_snapshot(&mut self, id: SnapshotId, control: Option<ControlState>) {
         let Some(control) = control else {
             self.observer.on_fetch_failed();
-            return self.send_fetch(SNAPSHOT_BACKOFF);
+            return self.send_fetch(BACKOFF);
         };
         let previous = self.args.disk.image.clone();
         exit_on_error("installing a metadata snapshot", self.args.disk.install_snapshot(id));

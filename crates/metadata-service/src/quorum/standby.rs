@@ -216,7 +216,7 @@ impl StandbyDriver {
                 {
                     response.news = self.parts.disk.read_after(from).unwrap_or_else(|error| {
                         let source = std::error::Error::source(&error);
-tracing::warn!(%error, source, "failed to read the metadata log for another standby");
+                        tracing::warn!(%error, source, "failed to read the metadata log for another standby");
                         None
                     });
                 }
@@ -357,7 +357,7 @@ tracing::warn!(%error, source, "failed to read the metadata log for another stan
     fn fetch_snapshot(&mut self, from: NodeId, id: SnapshotId) {
         let (node, controllers) = (self.parts.node.clone(), self.parts.controllers.clone());
         let epoch = self.standby.election().epoch;
-        let space = self.parts.disk.space.clone();
+        let space = fetch_snapshot::prepare(&mut self.parts.disk, node.clock.wall());
         self.is_fetching_snapshot = true;
         self.spawn(async move {
             let control = fetch_snapshot::fetch(&node, &controllers, from, id, epoch, space);
