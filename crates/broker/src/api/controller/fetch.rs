@@ -264,14 +264,9 @@ fn validate_position(
     let start = log.log_start_offset();
     // The bootstrap checkpoint is local to this node and is never served.
     let newest = status.snapshot.filter(|id| *id != SnapshotId::BOOTSTRAP);
-    if let Some(newest) = newest {
-        let oldest = status.oldest_snapshot.unwrap_or(newest);
-        if let Some(required) = required_snapshot(start, [oldest, newest], offset, last_epoch) {
-            return required;
-        }
-    } else if start != Offset::ZERO && offset <= start {
-        // The status is from before the first snapshot, to which the log has just been trimmed.
-        return PositionStatus::Unknown;
+    let snapshots = newest.map(|newest| [status.oldest_snapshot.unwrap_or(newest), newest]);
+    if let Some(required) = required_snapshot(start, snapshots, offset, last_epoch) {
+        return required;
     }
 
     if offset == Offset::ZERO && start == Offset::ZERO {
@@ -294,10 +289,14 @@ fn validate_position(
 /// `None` if the log can validate the position. The snapshot ids may be from before the log was trimmed to `start`.
 fn required_snapshot(
     start: Offset,
-    [oldest, newest]: [SnapshotId; 2],
+    snapshots: Option<[SnapshotId; 2]>,
     offset: Offset,
     last_epoch: LeaderEpoch,
 ) -> Option<PositionStatus> {
+    let Some([oldest, newest]) = snapshots else {
+        return (start != Offset::ZERO && offset <= start).then_some(PositionStatus::Unknown);
+    };
+
     let continues_oldest = oldest.epoch == last_epoch && start <= oldest.end;
     let is_deleted = offset < start || (offset == start && !continues_oldest);
     if offset != Offset::ZERO && !is_deleted && oldest.epoch <= last_epoch {
@@ -426,6 +425,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn position_at_the_first_trim_is_unknown_until_its_snapshot_is_published() {
+        let required =
+            |start, offset| required_snapshot(Offset(start), None, Offset(offset), LeaderEpoch(3));
+
+        assert_eq!(required(100, 100), Some(PositionStatus::Unknown));
+        assert_eq!(required(100, 101), None);
+        assert_eq!(required(0, 0), None);
+    }
+
+    #[test]
     fn snapshots_from_before_a_trim_are_neither_offered_nor_trusted() {
         let old = SnapshotId { end: Offset(50), epoch: LeaderEpoch(3) };
         let new = SnapshotId { end: Offset(100), epoch: LeaderEpoch(5) };
@@ -439,7 +448,7 @@ mod tests {
             ([new, new], 100, 5, None),
         ] {
             let required =
-                required_snapshot(new.end, snapshots, Offset(offset), LeaderEpoch(epoch));
+                required_snapshot(new.end, Some(snapshots), Offset(offset), LeaderEpoch(epoch));
             assert_eq!(required, expected, "{snapshots:?} at {offset} in epoch {epoch}");
         }
     }
