@@ -135,6 +135,9 @@ impl Kernel {
             Err(CallError::Errno(errno)) => -i64::from(errno),
             Err(CallError::Fatal(error)) => return Err(error),
             Err(CallError::Blocked(keys, deadline)) => {
+                if keys.contains(&WaitKey::Disk) {
+                    self.trace.note_hung_call(self.scheduler.now(), call)?;
+                }
                 self.trace.discard_details();
                 self.scheduler.block(call.tid, keys, deadline);
                 return Ok(());

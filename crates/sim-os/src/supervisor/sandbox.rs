@@ -107,6 +107,8 @@ pub(super) fn spawn_guest(simulation: &Simulation) -> Result<i32> {
     command.args(&simulation.arguments).current_dir(SCRATCH_DIRECTORY).stdout(io::stderr());
     command.env_clear().envs(&simulation.environment);
     command.envs([("PATH", "/usr/bin:/bin"), ("TMPDIR", SCRATCH_DIRECTORY), ("TZ", "UTC0")]);
+    // Hides the machine's CA certificates.
+    command.envs([("SSL_CERT_FILE", "/dev/null"), ("SSL_CERT_DIR", "/sys")]);
     command.env(SEED_VARIABLE, simulation.seed.to_string());
     if let Some(binary) = &simulation.binary {
         command.env(BINARY_VARIABLE, link_program(binary, "ottla")?);

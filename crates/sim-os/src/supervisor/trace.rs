@@ -1,5 +1,6 @@
 //! The hash of a run, and its optional trace file.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{BufWriter, Write as _};
@@ -66,6 +67,18 @@ impl Trace {
         self.calls += 1;
         (now, call.tid, call.kind.id(), result).hash(&mut self.hasher);
 
+        match result {
+            Some(result) => self.write_line(now, call, result),
+            None => self.write_line(now, call, "?"),
+        }
+    }
+
+    /// Shows a call that may never complete.
+    pub(super) fn note_hung_call(&mut self, now: Duration, call: &Call) -> Result<()> {
+        self.write_line(now, call, "hung")
+    }
+
+    fn write_line(&mut self, now: Duration, call: &Call, result: impl Display) -> Result<()> {
         let Some(file) = &mut self.file else { return Ok(()) };
         Ok(writeln!(
             file,
@@ -77,7 +90,7 @@ impl Trace {
             call.kind,
             call.args[0],
             std::mem::take(&mut self.details),
-            result.map_or_else(|| "?".to_owned(), |result| result.to_string()),
+            result,
             self.hasher.finish() as u16,
         )?)
     }

@@ -34,10 +34,15 @@ const STATX: StatusLayout = StatusLayout {
 
 impl Kernel {
     pub(super) fn stat(&mut self, call: &Call) -> CallResult {
-        self.access_path(call)?;
-        checked(call.execute()?)?;
+        // Even a network file system has the cached attributes of an open file at once.
+        const CACHED: i32 = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
 
         let is_statx = call.kind == Sysno::statx;
+        if !is_statx || call.int(2) & CACHED != CACHED {
+            self.access_path(call)?;
+        }
+        checked(call.execute()?)?;
+
         let (address, layout) = match call.kind {
             Sysno::statx => (call.args[4], STATX),
             Sysno::newfstatat => (call.args[2], STAT),

@@ -89,6 +89,7 @@ impl Kernel {
             // The kernel's encoding of nice value 0.
             Sysno::getpriority => count(20),
             Sysno::setpriority => SUCCESS,
+            Sysno::sysinfo => proc_files::sysinfo(call),
             Sysno::getrandom => self.read_random(call, &[(call.args[0], call.args[1] as usize)]),
 
             Sysno::read | Sysno::readv | Sysno::recvfrom | Sysno::pread64 | Sysno::preadv2 => {

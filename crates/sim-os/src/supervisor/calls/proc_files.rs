@@ -5,9 +5,21 @@ use std::path::Path;
 
 use syscalls::Sysno;
 
-use super::{CallResult, Outcome, checked, errno, unsupported};
+use super::{CallResult, Outcome, SUCCESS, checked, errno, unsupported};
 use crate::supervisor::kernel::Kernel;
 use crate::supervisor::tracee::Call;
+
+const MEMORY_BYTES: u64 = 8 << 30;
+
+/// Reports only the size of the memory, which glibc's `qsort` asks for.
+pub(super) fn sysinfo(call: &Call) -> CallResult {
+    let mut words = [0; size_of::<libc::sysinfo>() / 8];
+    words[std::mem::offset_of!(libc::sysinfo, totalram) / 8] = MEMORY_BYTES;
+    words[std::mem::offset_of!(libc::sysinfo, mem_unit) / 8] = 1;
+
+    call.tid.write_words(call.args[0], &words)?;
+    SUCCESS
+}
 
 impl Kernel {
     /// `path` is relative to `/proc`. `name` is the address of any short string in the guest.
@@ -26,7 +38,7 @@ impl Kernel {
             "stat" => {
                 format!("cpu 0\ncpu0 0\ncpu1 0\nbtime {}\n", self.wall_clock_offset.as_secs())
             }
-            "meminfo" => "MemTotal:        8388608 kB\n".to_owned(),
+            "meminfo" => format!("MemTotal:        {} kB\n", MEMORY_BYTES >> 10),
             "sys/vm/max_map_count" => "65530\n".to_owned(),
             "sys/vm/overcommit_memory" => "0\n".to_owned(),
             "sys/kernel/random/boot_id" => {
