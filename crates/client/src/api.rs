@@ -79,6 +79,7 @@ requests! {
     ShareGroupHeartbeat: ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse;
     ShareFetch: ShareFetchRequest => ShareFetchResponse;
     ShareAcknowledge: ShareAcknowledgeRequest => ShareAcknowledgeResponse;
+    StreamsGroupHeartbeat: StreamsGroupHeartbeatRequest => StreamsGroupHeartbeatResponse;
     StreamsGroupDescribe: StreamsGroupDescribeRequest => StreamsGroupDescribeResponse;
     DescribeShareGroupOffsets: DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
     AlterShareGroupOffsets: AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse;

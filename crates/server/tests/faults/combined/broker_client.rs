@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use ottla_client::{Connection, Request};
+use ottla_client::{Connection, ConnectionOptions, Request};
 use ottla_codec::RecordData;
+use ottla_protocol::list_offsets_response::ListOffsetsPartitionResponse;
 use ottla_protocol::{
     FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse, ProduceRequest,
     fetch_request, fetch_response, list_offsets_request, produce_request,
@@ -16,10 +17,11 @@ use ottla_protocol::{
 use ottla_types::{ErrorCode, HostPort, NodeId, Offset, PartitionIndex, TopicId};
 
 use super::checker::{Isolation, PartitionId};
-use super::context::{Context, connection_options};
+use super::context::Context;
 use super::plan::TOPICS;
+use super::workload::writer::Acks;
 
-const METADATA_MAX_AGE: Duration = Duration::from_millis(300);
+const METADATA_MAX_AGE: Duration = Duration::from_millis(1000);
 
 /// The `timeout_ms` in requests. It is below the client's timeout, so that the broker's timeout error is received.
 pub(super) const BROKER_TIMEOUT_MS: i32 = 3000;
@@ -39,6 +41,7 @@ pub(super) struct Assignment {
 pub(super) struct BrokerClient {
     pub(super) node: NodeId,
     address: HostPort,
+    options: ConnectionOptions,
     connection: Option<Connection>,
     cached_led_partitions: Option<(Instant, Vec<PartitionId>)>,
 }
@@ -48,6 +51,7 @@ impl BrokerClient {
         Self {
             node,
             address: context.brokers[&node].clone(),
+            options: context.connection.clone(),
             connection: None,
             cached_led_partitions: None,
         }
@@ -56,7 +60,7 @@ impl BrokerClient {
     pub(super) async fn send<Q: Request>(&mut self, request: &Q) -> Result<Q::Response> {
         let connection = match self.connection.take() {
             Some(connection) => connection,
-            None => Connection::open(self.address.clone(), &connection_options()).await?,
+            None => Connection::open(self.address.clone(), &self.options).await?,
         };
         let response = connection.send(request).await?;
         self.connection = Some(connection);
@@ -89,7 +93,7 @@ impl BrokerClient {
     /// Sends one batch per partition in one request. Returns each base offset or error, in the same order.
     pub(super) async fn produce(
         &mut self,
-        acks: i16,
+        acks: Acks,
         batches: &[(PartitionId, Bytes)],
     ) -> Result<Vec<Result<Offset, ErrorCode>>> {
         let topic = |batches: &[(PartitionId, Bytes)]| produce_request::TopicProduceData {
@@ -103,7 +107,7 @@ impl BrokerClient {
         let topic_data = batches.chunk_by(|a, b| a.0.topic_id == b.0.topic_id).map(topic).collect();
         let request = ProduceRequest {
             transactional_id: None,
-            acks,
+            acks: if acks == Acks::All { -1 } else { 1 },
             timeout_ms: BROKER_TIMEOUT_MS,
             topic_data,
         };
@@ -160,9 +164,19 @@ impl BrokerClient {
 
     /// The log start offset. ListOffsets uses topic names, so the result may belong to a recreated topic.
     pub(super) async fn log_start(&mut self, partition: PartitionId) -> Result<Offset> {
+        let found = self.list_offset(partition, EARLIEST).await?;
+        Offset::from_wire(found.offset)
+            .with_context(|| format!("{partition} has no log start offset"))
+    }
+
+    pub(super) async fn list_offset(
+        &mut self,
+        partition: PartitionId,
+        timestamp: i64,
+    ) -> Result<ListOffsetsPartitionResponse> {
         let partitions = vec![list_offsets_request::ListOffsetsPartition {
             partition_index: partition.index.to_wire(),
-            timestamp: EARLIEST,
+            timestamp,
             ..Default::default()
         }];
         let request = ListOffsetsRequest {
@@ -177,9 +191,10 @@ impl BrokerClient {
         let response = self.send(&request).await?;
         let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
         let found = found.context("empty ListOffsets response")?;
-        let error = error_code(found.error_code).name();
-        Offset::from_wire(found.offset)
-            .with_context(|| format!("ListOffsets of {partition}: {error}"))
+
+        let code = error_code(found.error_code);
+        ensure!(code.is_none(), "ListOffsets of {partition}: {}", code.name());
+        Ok(found.clone())
     }
 }
 

@@ -75,9 +75,10 @@ impl<'a> Campaign<'a> {
                 evidence::remove_disks(Path::new(directory))?;
             }
 
-            // Even with `keep_going`, stop if nothing was committed: a binary that cannot start would fail every seed.
-            self.must_stop |=
-                !self.options.keep_going || result["records_committed"].as_u64().unwrap_or(0) == 0;
+            // Even with `keep_going`, stop if no seed has committed anything: a binary that cannot start would fail every seed.
+            let has_committed = |result: &Value| result["records_committed"].as_u64() > Some(0);
+            self.must_stop |= !self.options.keep_going
+                || !self.results.iter().chain([&result]).any(has_committed);
         }
 
         self.results.push(result);

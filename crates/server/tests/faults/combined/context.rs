@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use anyhow::Result;
 use bytes::Bytes;
 use ottla_client::{Admin, Client, ClientOptions, ConnectionOptions};
 use ottla_testkit::Random;
@@ -30,6 +31,7 @@ const PAYLOAD_POOL_BYTES: usize = 1 << 20;
 pub(super) struct Context {
     pub(super) plan: Plan,
     pub(super) brokers: BTreeMap<NodeId, HostPort>,
+    pub(super) connection: ConnectionOptions,
     pub(super) log_dirs: BTreeMap<NodeId, Vec<PathBuf>>,
     /// Random bytes. Record values are slices of this buffer, so the checker can keep every value without copying it.
     payload_pool: Bytes,
@@ -46,14 +48,21 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(plan: &Plan, nodes: &Nodes) -> Self {
+    pub(super) fn new(plan: &Plan, nodes: &Nodes) -> Result<Self> {
         let mut checker = Checker::default();
         for topic in &plan.topics {
             let policy = checker.policy_mut(topic.name);
             policy.is_compacted = topic.is_compacted;
             policy.delete_retention_ms = topic.delete_retention_ms;
         }
-        Self {
+
+        let mut connection = ConnectionOptions::default();
+        connection.request_timeout = REQUEST_TIMEOUT;
+        connection.outbound.connect_timeout = REQUEST_TIMEOUT;
+        nodes.security.of_workload()?.apply(&mut connection);
+
+        Ok(Self {
+            connection,
             plan: plan.clone(),
             brokers: nodes.addresses(),
             log_dirs: plan.broker_ids().into_iter().map(|id| (id, nodes.log_dirs(id))).collect(),
@@ -68,7 +77,7 @@ impl Context {
             first_violation: OnceLock::new(),
             counters: Mutex::default(),
             timeline: Mutex::default(),
-        }
+        })
     }
 
     /// The brokers that belong to the cluster now.
@@ -172,22 +181,16 @@ impl Context {
     /// A client without connections or cached metadata.
     pub(super) fn client(&self) -> Client {
         let mut options = ClientOptions::new(self.brokers.values().cloned().collect());
-        options.connection = connection_options();
+        options.connection = self.connection.clone();
         options.api_timeout = RETRY_TIMEOUT;
-        options.metadata_max_age = Duration::from_secs(1);
+        options.metadata_max_age =
+            Duration::from_secs(if self.plan.is_simulated() { 5 } else { 1 });
         Client::new(options)
     }
 
     pub(super) fn admin(&self) -> Admin {
         Admin::new(self.client())
     }
-}
-
-pub(super) fn connection_options() -> ConnectionOptions {
-    let mut options = ConnectionOptions::default();
-    options.request_timeout = REQUEST_TIMEOUT;
-    options.outbound.connect_timeout = REQUEST_TIMEOUT;
-    options
 }
 
 /// The wall clock, which the nodes share.

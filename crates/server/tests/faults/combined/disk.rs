@@ -126,6 +126,12 @@ impl Disk {
         self.root.join("data")
     }
 
+    pub(super) fn wipe(&self) -> Result<()> {
+        std::fs::remove_dir_all(self.log_dir())?;
+        std::fs::create_dir(self.log_dir())?;
+        self.sync()
+    }
+
     pub(super) fn free_bytes(&self) -> Result<u64> {
         ottla_testkit::free_bytes(&self.root)
     }

@@ -21,6 +21,19 @@ pub(super) enum Feature {
     LargeRecords,
     TieredStorage,
     ConsumerGroups,
+    StreamsGroups,
+    Tls,
+    Sasl,
+    S3,
+    DynamicQuorum,
+    VoterChanges,
+    PlacementCommands,
+    ReplaceMetadata,
+    QuorumRecovery,
+    BrokerRestore,
+    ClusterRestore,
+    TierRestore,
+    ProxyRestart,
     Kill,
     KillAll,
     Restart,
@@ -44,11 +57,15 @@ pub(super) enum Feature {
     FailedDisk,
     LongOutage,
     Panic,
+    CorruptSegment,
+    StoreErrors,
+    RejectedTopic,
+    FreeByTiering,
 }
 
 pub(super) type Features = BTreeSet<Feature>;
 
-const NAMES: [(Feature, &str); 37] = [
+const NAMES: [(Feature, &str); 54] = [
     (Feature::DirectoryMoves, "directory-moves"),
     (Feature::Reassignments, "reassignments"),
     (Feature::Compaction, "compaction"),
@@ -63,6 +80,19 @@ const NAMES: [(Feature, &str); 37] = [
     (Feature::LargeRecords, "large-records"),
     (Feature::TieredStorage, "tiered-storage"),
     (Feature::ConsumerGroups, "consumer-groups"),
+    (Feature::StreamsGroups, "streams-groups"),
+    (Feature::Tls, "tls"),
+    (Feature::Sasl, "sasl"),
+    (Feature::S3, "s3"),
+    (Feature::DynamicQuorum, "dynamic-quorum"),
+    (Feature::VoterChanges, "voter-changes"),
+    (Feature::PlacementCommands, "placement-commands"),
+    (Feature::ReplaceMetadata, "replace-metadata"),
+    (Feature::QuorumRecovery, "quorum-recovery"),
+    (Feature::BrokerRestore, "broker-restore"),
+    (Feature::ClusterRestore, "cluster-restore"),
+    (Feature::TierRestore, "tier-restore"),
+    (Feature::ProxyRestart, "proxy-restart"),
     (Feature::Kill, "kill"),
     (Feature::KillAll, "kill-all"),
     (Feature::Restart, "restart"),
@@ -86,6 +116,10 @@ const NAMES: [(Feature, &str); 37] = [
     (Feature::FailedDisk, "failed-disk"),
     (Feature::LongOutage, "long-outage"),
     (Feature::Panic, "panic"),
+    (Feature::CorruptSegment, "corrupt-segment"),
+    (Feature::StoreErrors, "store-errors"),
+    (Feature::RejectedTopic, "rejected-topic"),
+    (Feature::FreeByTiering, "free-by-tiering"),
 ];
 
 impl Feature {
@@ -102,10 +136,39 @@ impl Feature {
         Self::Kill <= self
     }
 
+    /// Whether this feature is a sequence of steps that starts from a healthy cluster, after the faults of a phase.
+    pub(super) fn is_procedure(self) -> bool {
+        matches!(
+            self,
+            Self::ReplaceMetadata
+                | Self::QuorumRecovery
+                | Self::BrokerRestore
+                | Self::ClusterRestore
+                | Self::ProxyRestart
+        )
+    }
+
+    pub(super) fn needs_store(self) -> bool {
+        self.needs_s3()
+            || matches!(
+                self,
+                Self::TieredStorage | Self::StoreOutage | Self::TierRestore | Self::FreeByTiering
+            )
+    }
+
+    pub(super) fn needs_s3(self) -> bool {
+        matches!(self, Self::S3 | Self::StoreErrors | Self::RejectedTopic)
+    }
+
     pub(super) fn needs_simulation(self) -> bool {
         matches!(
             self,
-            Self::HungDisk | Self::FailedFsync | Self::FailedDisk | Self::LongOutage | Self::Panic
+            Self::ProxyRestart
+                | Self::HungDisk
+                | Self::FailedFsync
+                | Self::FailedDisk
+                | Self::LongOutage
+                | Self::Panic
         )
     }
 
@@ -117,13 +180,19 @@ impl Feature {
     pub(super) fn reclaims_disk_space(self) -> bool {
         matches!(
             self,
-            Self::FreeByRetention | Self::FreeByDeleteRecords | Self::FreeByTopicDeletion
+            Self::FreeByRetention
+                | Self::FreeByDeleteRecords
+                | Self::FreeByTopicDeletion
+                | Self::FreeByTiering
         )
     }
 
-    /// Random reassignments would keep undoing the operator's, and a disk that stays full would block them.
+    /// Random reassignments would keep undoing the operator's, and a disk that stays full would block them. A
+    /// procedure expects all brokers.
     pub(super) fn allows_scaling(self) -> bool {
-        self != Self::Reassignments && !self.reclaims_disk_space()
+        !matches!(self, Self::Reassignments | Self::PlacementCommands | Self::TierRestore)
+            && !self.reclaims_disk_space()
+            && !self.is_procedure()
     }
 
     pub(super) fn fills_a_disk(self) -> bool {
@@ -131,14 +200,27 @@ impl Feature {
     }
 
     pub(super) fn destroys_replicas(self) -> bool {
-        matches!(self, Self::LostPartition | Self::LostLogDirectory)
+        matches!(
+            self,
+            Self::LostPartition
+                | Self::LostLogDirectory
+                | Self::CorruptSegment
+                | Self::BrokerRestore
+        )
     }
 
     /// Whether this feature is possible, and loses no data, in a cluster of this size.
     pub(super) fn fits_cluster_size(self, brokers: u32, controllers: u32) -> bool {
+        let voters = if controllers == 0 { brokers } else { controllers };
+
         match self {
-            Self::NetworkPartition => 1 < brokers + controllers,
-            Self::Reassignments | Self::LostPartition | Self::LostLogDirectory => 1 < brokers,
+            Self::NetworkPartition => brokers + controllers > 1,
+            Self::Reassignments | Self::PlacementCommands => brokers > 1,
+            Self::VoterChanges => voters > 1,
+            Self::ReplaceMetadata => controllers > 0 || voters >= 3,
+            Self::BrokerRestore => brokers > 1 && (controllers > 0 || voters >= 3),
+            Self::ProxyRestart => brokers > 1 && controllers > 0,
+            _ if self.destroys_replicas() => brokers > 1,
             _ => true,
         }
     }

@@ -14,6 +14,7 @@ use ottla_types::NodeId;
 use super::context::Context;
 use super::nodes::Nodes;
 use super::schedule::{Fault, FaultEffect, LONG_OUTAGE, Shutdown};
+use super::store::StoreState;
 use super::tampering;
 
 /// A node that is still shutting down after this time is killed; without a quorum, a controlled shutdown is slow.
@@ -61,13 +62,13 @@ impl Injector {
             Fault::Outage { nodes: ref victims, shutdown, tampering } => {
                 self.shut_down(victims, shutdown, nodes)?;
                 if let Some(action) = tampering {
-                    let (plan, random) = (&context.plan, &mut self.random);
-                    let changed = tampering::apply(action, plan, nodes, victims[0], random)?;
+                    let changed =
+                        tampering::apply(action, context, nodes, victims[0], &mut self.random)?;
                     context.log(format!("{action:?}: {changed:?}"));
                 }
             }
             Fault::Pause(node) => drop(nodes.signal_running(&[node], ProcessSignal::Pause)?),
-            Fault::StoreOutage => nodes.store.set_available(false)?,
+            Fault::Store(state) => nodes.store.set_state(state)?,
             Fault::NetworkPartition { node, outbound, inbound } => {
                 self.partitioned.insert(node, (outbound, inbound));
                 self.update_links(nodes)?;
@@ -112,7 +113,7 @@ impl Injector {
             FaultEffect::Paused(node) => {
                 drop(nodes.signal_running(&[node], ProcessSignal::Continue)?)
             }
-            FaultEffect::StoreDown => nodes.store.set_available(true)?,
+            FaultEffect::StoreDown => nodes.store.set_state(StoreState::Healthy)?,
             FaultEffect::Partitioned(node) => {
                 self.partitioned.remove(&node);
                 self.update_links(nodes)?;

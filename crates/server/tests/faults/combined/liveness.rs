@@ -70,7 +70,7 @@ impl<'a> Probe<'a> {
 
             let leader = leader.with_context(|| format!("{partition} has no leader"))?;
             let client = &mut BrokerClient::new(self.context, leader);
-            match writer::write(self.context, client, &[partition], writer::ACKS_ALL, random)
+            match writer::write(self.context, client, &[partition], writer::Acks::All, random)
                 .await
                 .as_deref()
             {

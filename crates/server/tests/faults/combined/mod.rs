@@ -17,6 +17,7 @@ mod injector;
 mod interrupt;
 mod liveness;
 mod nodes;
+mod operator;
 mod options;
 mod plan;
 mod reclaim;
@@ -25,9 +26,11 @@ mod replicas;
 mod run;
 mod scaling;
 mod schedule;
+mod security;
 mod simulation;
 mod store;
 mod tampering;
+mod tiering;
 mod violation;
 mod workload;
 
@@ -95,13 +98,13 @@ fn cluster_grows_and_shrinks_under_faults() -> Result<()> {
 /// Runs the campaign requested by `cargo xtask sim`, or else a seed with one broker.
 #[test]
 fn simulated_faults_break_no_guarantee() -> Result<()> {
-    simulate(4)
+    simulate(164)
 }
 
-/// Its seed has two brokers.
+/// Its seed has two brokers, TLS and SASL.
 #[test]
 fn simulated_faults_of_replicas_break_no_guarantee() -> Result<()> {
-    simulate(12)
+    simulate(139)
 }
 
 fn simulate(default_seed: u64) -> Result<()> {

@@ -1,64 +1,29 @@
-//! The processes and disks of a run: configures, formats, starts and stops nodes, and detects unexpected exits.
+//! The processes and disks of a run: starts and stops nodes, and detects unexpected exits.
+
+mod setup;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use ottla_devcluster::{EmbeddedCluster, LinkState};
 use ottla_sim_os::{Control, DiskState};
 use ottla_sys::ProcessSignal;
-use ottla_testkit::{TempDir, run_with_timeout, wait_until};
+use ottla_testkit::{TempDir, wait_until};
 use ottla_types::{HostPort, NodeId};
 
 use super::disk::Disk;
 use super::feature::Feature;
 use super::plan::Plan;
+use super::security::ClusterSecurity;
 use super::store::Store;
 use super::violation::{Violation, ViolationKind};
 
 const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
 const PANIC_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Short timeouts, so that failover and housekeeping happen many times within a run, and small internal topics.
-const CONFIGS: [(&str, &str); 30] = [
-    ("auto.create.topics.enable", "false"),
-    ("broker.heartbeat.interval.ms", "300"),
-    ("broker.session.timeout.ms", "2500"),
-    ("group.consumer.heartbeat.interval.ms", "500"),
-    ("group.consumer.min.heartbeat.interval.ms", "500"),
-    ("group.consumer.min.session.timeout.ms", "4000"),
-    ("group.consumer.session.timeout.ms", "4000"),
-    ("group.min.session.timeout.ms", "4000"),
-    ("group.share.heartbeat.interval.ms", "500"),
-    ("group.share.initialize.retry.interval.ms", "1000"),
-    ("group.share.delivery.count.limit", "10"),
-    ("group.share.min.heartbeat.interval.ms", "500"),
-    ("group.share.min.record.lock.duration.ms", "3000"),
-    ("group.share.min.session.timeout.ms", "4000"),
-    ("group.share.record.lock.duration.ms", "3000"),
-    ("group.share.session.timeout.ms", "4000"),
-    // As in Kafka, a broker exits if it cannot register in time, so allow for restarts during a long quorum outage.
-    ("initial.broker.registration.timeout.ms", "600000"),
-    ("leader.imbalance.check.interval.seconds", "5"),
-    ("log.initial.task.delay.ms", "0"),
-    // A long outage must expire neither records nor tombstones that the checker expects.
-    ("log.cleaner.delete.retention.ms", "31536000000"),
-    ("log.retention.ms", "-1"),
-    ("offsets.retention.minutes", "525600"),
-    ("log.segment.bytes", "1048576"),
-    ("log.segment.delete.delay.ms", "500"),
-    ("offsets.topic.num.partitions", "2"),
-    ("replica.fetch.backoff.ms", "200"),
-    ("replica.lag.time.max.ms", "3000"),
-    ("share.coordinator.state.topic.num.partitions", "2"),
-    ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "500"),
-    ("transaction.state.log.num.partitions", "2"),
-];
 
 #[derive(Debug)]
 pub(super) struct Nodes {
@@ -72,8 +37,13 @@ pub(super) struct Nodes {
     failing_disks: BTreeSet<(NodeId, usize)>,
     is_simulated: bool,
     pub(super) store: Store,
+    pub(super) security: ClusterSecurity,
+    /// Whether the configs have `controller.quorum.bootstrap.servers` instead of the voters.
+    pub(super) has_dynamic_quorum: bool,
+    pub(super) cluster_id: &'static str,
+    controllers: Vec<NodeId>,
+    static_voters: String,
     dir: TempDir,
-    binary: PathBuf,
 }
 
 impl Nodes {
@@ -88,16 +58,22 @@ impl Nodes {
             !plan.is_simulated(),
         )?;
         let mut nodes = Self {
+            static_voters: setup::read_static_voters(&processes.properties_file(NodeId(1)))?,
             processes,
             disks: BTreeMap::new(),
             metadata_disks: BTreeMap::new(),
             checked_log_lens: BTreeMap::new(),
             failing_disks: BTreeSet::new(),
             is_simulated: plan.is_simulated(),
-            store: Store::create(dir.path())?,
+            store: Store::create(plan, dir.path())?,
+            security: ClusterSecurity::create(plan, dir.path())?,
+            has_dynamic_quorum: false,
+            cluster_id: CLUSTER_ID,
+            controllers: plan.controller_ids(),
             dir,
-            binary: binary.into(),
         };
+        std::fs::write(nodes.operator_config(), nodes.security.client_properties("node"))?;
+
         // The workload alone never fills a disk of this size.
         let mebibytes = if plan.has(Feature::LargeRecords) { 768 } else { 384 }
             / u32::from(plan.size_divisor());
@@ -122,8 +98,10 @@ impl Nodes {
             }
 
             nodes.configure(plan, node)?;
-            nodes.format(node)?;
         }
+
+        nodes.set_dynamic_quorum(plan.has(Feature::DynamicQuorum))?;
+        nodes.format_cluster()?;
         plan.node_ids()
             .into_iter()
             .filter(|node| !plan.joins_later(*node))
@@ -211,44 +189,23 @@ impl Nodes {
         self.disks(node).iter().map(Disk::log_dir).collect()
     }
 
-    /// Formats a stopped node's empty directories.
-    pub(super) fn format(&self, node: NodeId) -> Result<()> {
-        let mut command = Command::new(&self.binary);
-        command.args(["storage", "format", "--ignore-formatted", "--cluster-id", CLUSTER_ID]);
-        command.arg("--config").arg(self.processes.properties_file(node));
-        let result = run_with_timeout(&mut command, "", FORMAT_TIMEOUT)
-            .with_context(|| format!("running {}", self.binary.display()))?;
-        ensure!(
-            result.code == Some(0),
-            "formatting node {node} failed: {}{}",
-            result.stdout,
-            result.stderr
-        );
-        Ok(())
+    /// The log directories, followed by `metadata.log.dir` if it is separate.
+    pub(super) fn all_disks(&self, node: NodeId) -> impl Iterator<Item = &Disk> {
+        self.disks(node).iter().chain(self.metadata_disks.get(&node))
     }
 
-    /// Fails if an object is missing, corrupt or orphaned, or an offset is in no segment.
-    pub(super) fn check_store(&self, broker: NodeId) -> Result<()> {
-        let mut command = Command::new(&self.binary);
-        command.args([
-            "tier",
-            "check",
-            "--checksums",
-            "-b",
-            &self.addresses()[&broker].to_string(),
-        ]);
-        let result = run_with_timeout(
-            command.arg(self.processes.properties_file(broker)),
-            "",
-            FORMAT_TIMEOUT,
-        )?;
-        ensure!(
-            result.code == Some(0),
-            "ottla tier check failed: {}{}",
-            result.stdout,
-            result.stderr
-        );
-        Ok(())
+    pub(super) fn metadata_disk(&self, node: NodeId) -> &Disk {
+        self.metadata_disks.get(&node).unwrap_or(&self.disks(node)[0])
+    }
+
+    /// The directory with all files of the run.
+    pub(super) fn root(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// The client config of a super user.
+    pub(super) fn operator_config(&self) -> PathBuf {
+        self.root().join("operator.properties")
     }
 
     /// Fails if a node has exited without being stopped or killed.
@@ -361,30 +318,5 @@ impl Nodes {
     pub(super) fn read_node_log(&self, node: NodeId) -> String {
         let bytes = std::fs::read(self.processes.log_file(node)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
-    }
-
-    /// Appends to a node's `server.properties`, in which the last value of a key applies.
-    fn configure(&self, plan: &Plan, node: NodeId) -> Result<()> {
-        let path = self.processes.properties_file(node);
-        let mut file = std::fs::File::options().append(true).open(path)?;
-        for (key, value) in CONFIGS.iter().chain(&plan.broker_configs) {
-            writeln!(file, "{key}={value}")?;
-        }
-        if plan.has_store() {
-            write!(file, "{}", self.store.properties())?;
-        }
-        let keys = [
-            "min.insync.replicas",
-            "share.coordinator.state.topic.min.isr",
-            "transaction.state.log.min.isr",
-        ];
-        keys.iter().try_for_each(|key| writeln!(file, "{key}={}", plan.brokers.min(2)))?;
-        let log_dirs =
-            Vec::from_iter(self.log_dirs(node).iter().map(|it| it.display().to_string()));
-        writeln!(file, "log.dirs={}", log_dirs.join(","))?;
-        if let Some(disk) = self.metadata_disks.get(&node) {
-            writeln!(file, "metadata.log.dir={}", disk.log_dir().display())?;
-        }
-        Ok(())
     }
 }

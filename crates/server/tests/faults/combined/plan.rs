@@ -61,6 +61,9 @@ pub(super) struct Plan {
     pub(super) controllers: u32,
     pub(super) scales: bool,
     pub(super) awaits_journal: bool,
+    /// Divides the rate of the busy clients. A simulation spends its CPU time better on more seeds than on more requests,
+    /// and some bugs need an idle partition.
+    pub(super) slowdown: u64,
     pub(super) file_system: FileSystem,
     /// Number of log directories per broker; each is on its own file system.
     pub(super) log_dirs: usize,
@@ -113,7 +116,7 @@ impl Plan {
             );
             ensure!(
                 options.only.iter().flatten().all(|it| it.allows_scaling()),
-                "--scale excludes reassignments and the free-by-* faults"
+                "--scale excludes reassignments, placement commands, procedures and the free-by-* faults"
             );
         }
         let (features, skipped) = draw_features(random, options, shape)
@@ -128,6 +131,7 @@ impl Plan {
             controllers: shape.1,
             scales: options.scales,
             awaits_journal: options.awaits_journal,
+            slowdown: 1,
             log_dirs: *random.choose(&[2, 2, 2, 3]),
             has_metadata_dir: random.once_in(2),
             broker_configs: draw_broker_configs(random),
@@ -136,6 +140,7 @@ impl Plan {
         };
         if options.is_simulated {
             plan.file_system = FileSystem::Simulated;
+            plan.slowdown = *random.choose(&[12, 30, 30, 80]);
             plan.broker_configs
                 .extend(SIMULATED_CONFIGS.map(|(key, values)| (key, *random.choose(values))));
         }
@@ -167,7 +172,20 @@ impl Plan {
 
     /// Whether the topics that are not compacted are tiered.
     pub(super) fn has_store(&self) -> bool {
-        self.has(Feature::TieredStorage) || self.has(Feature::StoreOutage)
+        self.features.iter().any(|feature| feature.needs_store())
+    }
+
+    /// Whether a store is an S3 server. Only that one can bring back the objects that a restored cluster expects.
+    pub(super) fn uses_s3(&self) -> bool {
+        self.features.iter().any(|feature| feature.needs_s3())
+            || (self.has_store() && self.has(Feature::ClusterRestore))
+    }
+
+    /// The nodes with the controller role.
+    pub(super) fn controller_ids(&self) -> Vec<NodeId> {
+        let mut ids = self.node_ids();
+        ids.retain(|node| self.controllers == 0 || node.0 > self.brokers);
+        ids
     }
 
     pub(super) fn broker_ids(&self) -> Vec<NodeId> {
@@ -268,9 +286,12 @@ fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> F
     }
     let one_in = |feature: Feature| match feature {
         Feature::Kill => 2,
-        Feature::LargeRecords | Feature::TieredStorage => 4,
-        Feature::StoreOutage => 6,
-        _ if feature.reclaims_disk_space() => 8,
+        Feature::FreeByTiering => 16,
+        _ if feature.needs_store() => 9,
+        _ if feature.reclaims_disk_space() => 12,
+        Feature::LargeRecords | Feature::StreamsGroups | Feature::PlacementCommands => 4,
+        Feature::Tls | Feature::Sasl | Feature::CorruptSegment => 6,
+        _ if feature.is_procedure() => 5,
         _ if feature.is_fault() => 4,
         _ => 2,
     };
@@ -314,6 +335,10 @@ impl fmt::Display for Plan {
                 .iter()
                 .try_for_each(|fault| writeln!(f, "    first, and alone: {fault:?}"))?;
             phase.steps.iter().try_for_each(|step| writeln!(f, "    {step}"))?;
+            phase
+                .procedure
+                .iter()
+                .try_for_each(|it| writeln!(f, "    after the recovery: {it:?}"))?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use super::checker::PartitionId;
 use super::context::{Context, now};
 use super::schedule::{FullDiskRemedy, FullDiskScenario};
 use super::workload::admin::{create_unless_exists, set_configs};
-use super::workload::writer::ACKS_ALL;
+use super::workload::writer::Acks;
 
 const TOPIC: &str = "bulk";
 
@@ -84,7 +84,7 @@ impl BulkTopic {
             builder.push_pair(now(), None, Some(&value));
             let batch = builder.build()?;
             let batches = Vec::from_iter(self.partitions.iter().map(|it| (*it, batch.clone())));
-            let results = client.produce(ACKS_ALL, &batches).await?;
+            let results = client.produce(Acks::All, &batches).await?;
             *written += value.len() * results.iter().filter(|result| result.is_ok()).count();
             if let Some(code) = results.into_iter().find_map(Result::err) {
                 bail!("writing to {TOPIC}: {}", code.name());
@@ -99,6 +99,10 @@ impl BulkTopic {
         match self.reclaim.remedy {
             FullDiskRemedy::RetentionTime => set(("retention.ms", "1")).await,
             FullDiskRemedy::RetentionSize => set(("retention.bytes", "0")).await,
+            FullDiskRemedy::Tiering => {
+                let configs = [("remote.storage.enable", "true"), ("local.retention.ms", "1")];
+                set_configs(context, ResourceType::Topic, TOPIC, &configs).await
+            }
             FullDiskRemedy::TopicDeletion => delete_topic(context).await,
             FullDiskRemedy::DeleteRecords => {
                 let everything = (0..self.reclaim.partitions).map(|it| (PartitionIndex(it), None));

@@ -32,7 +32,7 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
             all.iter().filter(|it| it.leader == Some(broker)).map(|it| it.partition),
         );
         let client = &mut BrokerClient::new(context, broker);
-        let failed = writer::write(context, client, &led, writer::ACKS_ALL, random).await?;
+        let failed = writer::write(context, client, &led, writer::Acks::All, random).await?;
         if let Some((partition, code)) = failed.first() {
             bail!(
                 "broker {broker} rejects writes to {} partitions, including {partition} with error {}",
@@ -79,7 +79,12 @@ pub(super) async fn verify_all(context: &Context) -> Result<Vec<Assignment>> {
         for Assignment { partition, leader, .. } in &all {
             let client =
                 clients.iter_mut().find(|it| Some(it.node) == *leader).context("no leader")?;
-            reads.push(consumer::read_to_end(context, client, *partition, isolation).await?);
+            let read = consumer::read_to_end(context, client, *partition, isolation).await?;
+
+            if isolation == Isolation::ReadUncommitted {
+                consumer::check_lookups(client, &read).await?;
+            }
+            reads.push(read);
         }
         let compacted =
             context.ok_or_record_violation(context.checker().check_all_partitions(&reads));
@@ -157,7 +162,7 @@ pub(super) async fn ensure_delivered(context: &Context) -> Result<()> {
 }
 
 /// The workload's partitions, provided that all brokers agree on them and report every partition as fully replicated.
-async fn agreed_assignments(context: &Context) -> Result<Vec<Assignment>> {
+pub(super) async fn agreed_assignments(context: &Context) -> Result<Vec<Assignment>> {
     let mut agreed: Option<Vec<Assignment>> = None;
     for broker in context.members() {
         let metadata = BrokerClient::new(context, broker).metadata().await;
@@ -175,7 +180,17 @@ async fn agreed_assignments(context: &Context) -> Result<Vec<Assignment>> {
         let has_topic = |name: &&str| reported.iter().any(|it| it.partition.topic == *name);
         ensure!(TOPICS.iter().all(has_topic), "a topic is missing");
     }
-    agreed.context("no brokers")
+
+    let agreed = agreed.context("no brokers")?;
+    for Assignment { partition, replicas, .. } in &agreed {
+        let factor =
+            context.plan.topic(partition.topic).context("unknown topic")?.replication_factor;
+        ensure!(
+            replicas.len() == usize::from(factor),
+            "{partition} is on {replicas:?}, not on {factor} brokers"
+        );
+    }
+    Ok(agreed)
 }
 
 fn ensure_in_sync(metadata: &MetadataResponse) -> Result<()> {

@@ -52,7 +52,7 @@ pub(super) fn check_all(context: &Context, assignments: &[Assignment]) -> Result
     Ok(())
 }
 
-fn find_partition_directory(
+pub(super) fn find_partition_directory(
     partition: PartitionId,
     log_dirs: &[PathBuf],
 ) -> Result<PathBuf, Violation> {
@@ -67,13 +67,17 @@ fn find_partition_directory(
     Ok(found.remove(0))
 }
 
-fn load(partition: PartitionId, directory: &Path) -> Result<Replica> {
-    let segments = crate::corruption::matching_files(directory, ".log")?;
+pub(super) fn first_base_offset(segments: &[PathBuf]) -> Result<Offset> {
     let base_offset = |path: &PathBuf| path.file_stem()?.to_str()?.parse().ok().map(Offset);
-    let start = segments
+    segments
         .first()
         .map_or(Some(Offset::ZERO), base_offset)
-        .context("no base offset in the segment name")?;
+        .context("no base offset in the segment name")
+}
+
+fn load(partition: PartitionId, directory: &Path) -> Result<Replica> {
+    let segments = crate::corruption::matching_files(directory, ".log")?;
+    let start = first_base_offset(&segments)?;
     let source = directory.display().to_string();
     let mut read = empty_read(partition, source, Isolation::ReadUncommitted, start);
     let mut batches = BTreeMap::new();

@@ -3,6 +3,10 @@
 //!
 //! Everything here runs on the test's thread, which owns the nodes. Every wait also watches for violations.
 
+mod commands;
+mod full_disk;
+mod procedures;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,24 +23,30 @@ use super::context::Context;
 use super::feature::Feature;
 use super::injector::Injector;
 use super::nodes::Nodes;
-use super::plan::Plan;
-use super::reclaim::{self, BulkTopic};
-use super::scaling::{self, OperatorCommand};
-use super::schedule::{Action, Fault, FullDiskScenario, LoadPattern, Phase, Shutdown, Step};
+use super::operator::{self, OperatorCommand};
+use super::plan::{Plan, TOPICS};
+use super::schedule::{Action, Fault, LoadPattern, Phase, Step};
+use super::store::StoreState;
+use super::tiering::{self, LocalStarts};
 use super::violation::{Violation, ViolationKind};
-use super::workload::{self, share, writer};
-use super::{interrupt, liveness, recovery, replicas};
+use super::workload::{self, share, streams, writer};
+use super::{interrupt, liveness, recovery, replicas, scaling, security, tampering};
+use procedures::ClusterBackup;
 
 /// Time limit for each stage of a recovery, and for the final shutdown.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time limit for a balance or a drain, once the faults have ended.
-const SCALING_TIMEOUT: Duration = Duration::from_secs(240);
+/// A check of the store can race with a copy or deletion, so it is repeated for this long.
+const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a step waits for a write to be acknowledged. A timeout is not an error: active faults may block all writes.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Longer than a broker takes to notice a changed topic, and to write the backup in the object store.
+const BACKUP_DELAY: Duration = Duration::from_secs(7);
+
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Longest time between two checks for violations.
 const WATCH_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,12 +54,13 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Run {
     // Fields are dropped in this order: the clients stop before the nodes.
     runtime: Runtime,
-    /// The scaling command that has not succeeded yet.
+    /// The command that has not succeeded yet.
     command: Option<OperatorCommand>,
     injector: Injector,
     pub(super) nodes: Nodes,
     pub(super) context: Arc<Context>,
     random: Random,
+    backup: ClusterBackup,
 }
 
 impl Run {
@@ -57,14 +68,25 @@ impl Run {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let nodes = Nodes::launch(plan, binary)?;
-        let context = Arc::new(Context::new(plan, &nodes));
+        let context = Arc::new(Context::new(plan, &nodes)?);
         let mut random = Random::new(!plan.seed);
         let injector = Injector::new(Random::new(random.next_u64()));
-        Ok(Self { runtime, command: None, injector, nodes, context, random })
+        Ok(Self {
+            runtime,
+            command: None,
+            injector,
+            nodes,
+            context,
+            random,
+            backup: ClusterBackup::default(),
+        })
     }
 
     pub(super) fn execute(&mut self) -> Result<()> {
         let context = self.context.clone();
+        if context.plan.has(Feature::Sasl) {
+            security::GRANTS.into_iter().try_for_each(|line| self.run_command(line))?;
+        }
         if context.plan.has(Feature::ShareConsumers) {
             self.retry("configuring the share group", async || {
                 share::configure_group(&context).await
@@ -73,8 +95,16 @@ impl Run {
         let mut assignments = self.recover()?;
         for (number, phase) in (1..).zip(&context.plan.phases) {
             context.log(format!("phase {number}"));
+            phase.procedure.iter().try_for_each(|procedure| self.prepare(*procedure))?;
             assignments = self.run_phase(phase)?;
+
+            if let Some(procedure) = phase.procedure {
+                self.perform(procedure)?;
+                assignments = self.recover()?;
+            }
+
             self.drain_share_group()?;
+            self.assign_streams_tasks(&assignments)?;
             self.nodes.check_no_panic()?;
         }
 
@@ -88,7 +118,7 @@ impl Run {
             );
 
             self.nodes.cut_power(&nodes)?;
-            nodes.iter().try_for_each(|node| self.nodes.start(*node))?;
+            self.start(&nodes)?;
             assignments = self.recover()?;
         }
 
@@ -103,23 +133,61 @@ impl Run {
             }
         }
 
-        if context.plan.has_store() {
-            context.log("checking the object store");
-            self.nodes.check_store(context.members()[0])?;
+        let local_starts = self.check_store()?;
+
+        context.log("final shutdown");
+        self.shut_down(&self.nodes.ids())?;
+        replicas::check_all(&context, &assignments)?;
+
+        if context.plan.has(Feature::TierRestore) {
+            self.restore_from_store(&local_starts)?;
         }
-        self.shut_down()?;
-        replicas::check_all(&context, &assignments)
+        Ok(())
+    }
+
+    /// Fails if tiering has stalled, an object is missing, corrupt or orphaned, or an offset is in no segment.
+    fn check_store(&mut self) -> Result<LocalStarts> {
+        let context = self.context.clone();
+        if !context.plan.has_store() {
+            return Ok(LocalStarts::new());
+        }
+
+        let starts =
+            self.retry("tiering", async || tiering::ensure_caught_up(&context, None).await)?;
+
+        let mut check =
+            operator::online_command(&context, &self.nodes, "tier check --checksums --json");
+        check.arg(self.nodes.processes.properties_file(context.members()[0]));
+        self.retry_for(STORE_CHECK_TIMEOUT, "checking the store", async || {
+            tiering::run_check(&context, &mut check)
+        })?;
+
+        if context.plan.has(Feature::TierRestore) {
+            self.watch_until(BACKUP_DELAY, |_| false)?;
+        }
+        Ok(starts)
+    }
+
+    fn start(&mut self, nodes: &[NodeId]) -> Result<()> {
+        nodes.iter().try_for_each(|node| self.nodes.start(*node))
+    }
+
+    fn start_clients(&mut self) -> Result<JoinSet<()>> {
+        let clients = {
+            let _entered = self.runtime.enter();
+            workload::spawn(&self.context, &mut self.random)
+        };
+
+        self.await_progress()?;
+        Ok(clients)
     }
 
     fn run_phase(&mut self, phase: &Phase) -> Result<Vec<Assignment>> {
         self.context.set_load(phase.steps[0].load);
         self.context.pauses_directory_moves.store(false, Ordering::Relaxed);
         let bulk = phase.reclaim.map(|reclaim| self.write_bulk_topic(reclaim)).transpose()?;
-        let clients = {
-            let _entered = self.runtime.enter();
-            workload::spawn(&self.context, &mut self.random)
-        };
-        self.await_progress()?;
+
+        let clients = self.start_clients()?;
         if self.context.plan.awaits_journal {
             self.context.set_load(LoadPattern::Burst);
             self.watch_until(RECOVERY_TIMEOUT, |run| 0 < run.journal_count())?;
@@ -130,7 +198,7 @@ impl Run {
         }
         phase.single_fault.iter().try_for_each(|fault| self.survive(fault))?;
         match (self.context.plan.scales, self.context.absent_brokers().is_empty()) {
-            (false, _) => phase.steps.iter().try_for_each(|step| self.run_step(step))?,
+            (false, _) => self.run_steps_with_commands(phase)?,
             (true, false) => self.grow(phase)?,
             (true, true) => self.shrink(phase)?,
         }
@@ -139,7 +207,14 @@ impl Run {
         if let Some((reclaim, bulk)) = phase.reclaim.zip(bulk.as_ref()) {
             self.reclaim_space(phase, reclaim, bulk)?;
         }
-        let (assignments, context) = (self.recover()?, self.context.clone());
+
+        self.await_repairs()?;
+        let assignments = self.recover()?;
+
+        let context = self.context.clone();
+        if context.plan.has(Feature::VoterChanges) {
+            self.add_all_voters()?;
+        }
         if context.plan.scales {
             self.retry("checking the placement", async || scaling::ensure_scaled(&context).await)?;
         }
@@ -155,6 +230,23 @@ impl Run {
         self.injector.inject(fault, &mut self.nodes, &context)?;
         self.watch_until(liveness::FAILOVER_TIME, |_| false)?;
 
+        match fault {
+            Fault::Store(StoreState::Rejecting(topic)) => {
+                context.set_load(LoadPattern::Idle);
+                self.retry("tiering the other topics", async || {
+                    tiering::ensure_caught_up(&context, Some(topic)).await
+                })?;
+            }
+            // The command must fail if the quorum needs the voter.
+            Fault::Outage { .. }
+                if context.plan.has(Feature::VoterChanges) && self.nodes.has_dynamic_quorum =>
+            {
+                let voter = *random.choose(&context.plan.controller_ids());
+                self.try_command(format!("--timeout 5 quorum remove {voter}"))?;
+            }
+            _ => {}
+        }
+
         let mut probe = liveness::Probe::new(&context, fault);
         self.retry_for(
             liveness::PROBE_TIMEOUT,
@@ -165,66 +257,6 @@ impl Run {
 
         context.log("healing the single fault");
         fault.conditions().into_iter().try_for_each(|it| self.injector.heal(it, &mut self.nodes))
-    }
-
-    /// Starts the absent brokers, and balances the cluster during the steps.
-    fn grow(&mut self, phase: &Phase) -> Result<()> {
-        let context = self.context.clone();
-        context.absent_brokers().into_iter().try_for_each(|node| self.nodes.start(node))?;
-        context.set_members(context.plan.broker_ids());
-        self.retry("adding brokers", async || scaling::ensure_healthy(&context).await)?;
-        let balance = format!("cluster balance --yes {}", scaling::THROTTLE);
-        self.run_command(&balance, &phase.steps)?;
-        // The command has left out the brokers that were down when it planned.
-        self.retry("catching up", async || scaling::ensure_healthy(&context).await)?;
-        self.run_command(&balance, &[])
-    }
-
-    /// Drains a random half of the brokers during the steps, then stops and unregisters them.
-    fn shrink(&mut self, phase: &Phase) -> Result<()> {
-        let mut members = self.context.members();
-        self.random.shuffle(&mut members);
-        let leaving = members.split_off(members.len() / 2);
-        let ids = Vec::from_iter(leaving.iter().map(NodeId::to_string)).join(" ");
-        self.run_command(&format!("broker drain {ids} {}", scaling::THROTTLE), &phase.steps)?;
-        self.nodes.stop(&leaving, RECOVERY_TIMEOUT)?;
-        self.context.set_members(members);
-        leaving
-            .iter()
-            .try_for_each(|id| self.run_command(&format!("broker unregister {id} --yes"), &[]))?;
-        self.await_progress()
-    }
-
-    /// Runs a command during the faults in `steps`, if there are any, and then again until it succeeds.
-    fn run_command(&mut self, line: &str, steps: &[Step]) -> Result<()> {
-        let is_fault = |step: &Step| matches!(step.action, Action::Inject(_));
-        let (before, during) = steps.split_at(steps.iter().position(is_fault).unwrap_or(0));
-        before.iter().try_for_each(|step| self.run_step(step))?;
-        let log = self.nodes.directory(NodeId(1)).with_file_name("command.log");
-        if !during.is_empty() {
-            // One move at a time, so that the moves overlap with many faults.
-            self.command = Some(OperatorCommand::new(format!("{line} --max-moves 1"), log.clone()));
-            let head_start = Duration::from_millis(300 + self.random.below(700));
-            self.watch_until(head_start, |run| run.command.is_none())?;
-        }
-        for step in during {
-            if let Some(command) = &mut self.command {
-                self.context.add_to_counter("faults_while_scaling", is_fault(step).into());
-                if self.random.once_in(6) {
-                    command.kill()?;
-                }
-            }
-            self.run_step(step)?;
-        }
-        self.context.set_load(LoadPattern::Wide);
-        self.context.pauses_directory_moves.store(true, Ordering::Relaxed);
-        // Resume at the default concurrency: a partition may have hundreds of segments, each copied with an fsync.
-        self.command.iter_mut().try_for_each(OperatorCommand::kill)?;
-        self.command = Some(OperatorCommand::new(line.to_owned(), log));
-        self.watch_until(SCALING_TIMEOUT, |run| run.command.is_none())?;
-        let unfinished = self.command.as_ref().map(OperatorCommand::describe);
-        unfinished
-            .map_or(Ok(()), |detail| Err(ViolationKind::Unavailable.with_detail(detail).into()))
     }
 
     fn run_step(&mut self, step: &Step) -> Result<()> {
@@ -250,12 +282,7 @@ impl Run {
     fn recover(&mut self) -> Result<Vec<Assignment>> {
         let (context, mut random) = (self.context.clone(), Random::new(self.random.next_u64()));
         let started = Instant::now();
-        for node in self.nodes.ids().into_iter().filter(|id| !context.absent_brokers().contains(id))
-        {
-            if !self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(node))? {
-                bail!(ViolationKind::Unavailable.with_detail(format!("node {node} is not ready")));
-            }
-        }
+        self.await_readiness()?;
         self.retry("becoming writable", async || {
             recovery::ensure_writable(&context, &mut random).await
         })?;
@@ -269,6 +296,51 @@ impl Run {
                 .retry("finishing moves", async || recovery::count_moves(&context, moves).await)?;
         }
         self.retry("reading all partitions", async || recovery::verify_all(&context).await)
+    }
+
+    fn await_readiness(&mut self) -> Result<()> {
+        let context = self.context.clone();
+
+        for node in self.nodes.ids().into_iter().filter(|id| !context.absent_brokers().contains(id))
+        {
+            if !self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(node))? {
+                bail!(ViolationKind::Unavailable.with_detail(format!("node {node} is not ready")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The next phase may destroy the other copy of a corrupt batch.
+    fn await_repairs(&mut self) -> Result<()> {
+        let context = self.context.clone();
+        if context.counter(tampering::CORRUPTED_SEGMENTS) == 0 {
+            return Ok(());
+        }
+
+        for log_dir in context.members().iter().flat_map(|broker| &context.log_dirs[broker]) {
+            let verify = async || match operator::run_offline(&format!(
+                "log verify {}",
+                log_dir.display()
+            )) {
+                Err(error) if !error.to_string().contains("no partitions found") => Err(error),
+                _ => Ok(()),
+            };
+            self.retry("repairing corrupt segments", verify)?;
+        }
+        Ok(())
+    }
+
+    fn assign_streams_tasks(&mut self, assignments: &[Assignment]) -> Result<()> {
+        let context = self.context.clone();
+        if !context.plan.has(Feature::StreamsGroups) {
+            return Ok(());
+        }
+
+        let tasks = assignments.iter().filter(|it| it.partition.topic == TOPICS[0]).count();
+        let mut application = streams::Application::new(&mut self.random);
+        self.retry("assigning streams tasks", async || {
+            application.ensure_assigned(&context, tasks).await
+        })
     }
 
     fn drain_share_group(&mut self) -> Result<()> {
@@ -287,73 +359,14 @@ impl Run {
         self.stop_clients(members)
     }
 
-    fn write_bulk_topic(&mut self, reclaim: FullDiskScenario) -> Result<BulkTopic> {
-        let context = self.context.clone();
-        let bulk = self.retry("creating the bulk topic", async || {
-            BulkTopic::create(&context, reclaim).await
-        })?;
-        let mut written = 0;
-        let write =
-            async || bulk.write(&context, &mut written, reclaim::topic_bytes(&context)).await;
-        self.retry("writing the bulk topic", write)?;
-        Ok(bulk)
-    }
-
-    /// Fills the disk: a ballast file takes most of the free space, and writes to the bulk topic take the rest.
-    fn fill_disk(&mut self, reclaim: FullDiskScenario, bulk: &BulkTopic) -> Result<()> {
-        let context = self.context.clone();
-        context.log(format!("{reclaim:?}: filling disk {}", bulk.disk));
-        self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(reclaim::HEADROOM_BYTES as u64)?;
-        let rejected = self.block_on(bulk.write(&context, &mut 0, 16 * reclaim::HEADROOM_BYTES))?;
-        context.log(format!("result of filling the bulk topic: {rejected:?}"));
-        context.add_to_counter("faults", 1);
-        Ok(())
-    }
-
-    /// Checks that the remedy frees space and that the cluster recovers, both before the ballast file is removed.
-    fn reclaim_space(
-        &mut self,
-        phase: &Phase,
-        reclaim: FullDiskScenario,
-        bulk: &BulkTopic,
-    ) -> Result<()> {
-        let context = self.context.clone();
-        // Take any space that became free during the steps, so that the remedy has to work on a completely full disk.
-        self.nodes.disk_mut(reclaim.broker, bulk.disk).fill(0)?;
-        self.retry("changing configs on a full disk", async || {
-            reclaim::change_configs(&context).await
-        })?;
-        // Skip the read after a power cut: a partition may be unreadable until there is space to replay the journal.
-        let is_power_cut =
-            |it: &Fault| matches!(it, Fault::Outage { shutdown: Shutdown::PowerCut, .. });
-        if !phase.faults().any(is_power_cut) {
-            self.retry("reading on a full disk", async || {
-                recovery::ensure_readable(&context).await
-            })?;
-        }
-        let log_dir = &context.log_dirs[&reclaim.broker][bulk.disk];
-        self.retry("freeing space", async || {
-            let applied = bulk.apply_remedy(&context).await;
-            let free = ottla_testkit::free_bytes(log_dir)?;
-            let detail =
-                format!("{free} bytes are free in {log_dir:?} after {reclaim:?}: {applied:?}");
-            ensure!(
-                reclaim::topic_bytes(&context) as u64 / 2 <= free,
-                ViolationKind::SpaceNotFreed.with_detail(detail)
-            );
-            Ok(())
-        })?;
-        self.recover()?;
-        self.nodes.disk_mut(reclaim.broker, bulk.disk).remove_ballast();
-        self.retry("deleting the bulk topic", async || reclaim::delete_topic(&context).await)
-    }
-
-    /// Shuts down all nodes: brokers first, because their controlled shutdown needs the dedicated controllers.
-    fn shut_down(&mut self) -> Result<()> {
+    /// Brokers go first, because their controlled shutdown needs the dedicated controllers.
+    fn shut_down(&mut self, nodes: &[NodeId]) -> Result<()> {
         self.check_violations_and_refill_disks()?;
-        self.context.log("final shutdown");
+
         for group in [self.context.plan.broker_ids(), self.nodes.ids()] {
-            let running = group.into_iter().filter(|it| self.nodes.processes.pid(*it).is_some());
+            let running = group
+                .into_iter()
+                .filter(|it| nodes.contains(it) && self.nodes.processes.pid(*it).is_some());
             let running = Vec::from_iter(running);
             let statuses = self.nodes.stop(&running, RECOVERY_TIMEOUT)?;
             for node in running {
@@ -401,6 +414,8 @@ impl Run {
     ) -> Result<T> {
         self.context.log(stage);
         let deadline = Instant::now() + timeout;
+        let mut backoff = RETRY_BACKOFF;
+
         loop {
             let error = match self.block_on(attempt())? {
                 Ok(value) => return Ok(value),
@@ -411,7 +426,8 @@ impl Run {
                 let unavailable = |_| ViolationKind::Unavailable.with_detail(detail);
                 return Err(anyhow!(error.downcast::<Violation>().unwrap_or_else(unavailable)));
             }
-            self.watch_until(RETRY_BACKOFF, |_| false)?;
+            self.watch_until(backoff, |_| false)?;
+            backoff = MAX_RETRY_BACKOFF.min(backoff + backoff / 4);
         }
     }
 
@@ -447,7 +463,7 @@ impl Run {
         self.context.violation().map_or(Ok(()), Err)?;
         self.nodes.check_running()?;
         if let Some(command) = &mut self.command
-            && command.poll(&self.context)?
+            && command.poll(&self.context, &self.nodes)?
         {
             self.command = None;
         }

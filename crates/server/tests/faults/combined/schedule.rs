@@ -14,6 +14,7 @@ use ottla_types::NodeId;
 
 use super::feature::Feature;
 use super::plan::Plan;
+use super::store::StoreState;
 
 /// The maximum number of faults that are active at once.
 const MAX_ACTIVE: usize = 3;
@@ -39,8 +40,21 @@ pub(super) struct Phase {
     /// Precedes the steps. The cluster must be available while this fault lasts.
     pub(super) single_fault: Option<Fault>,
     pub(super) steps: Vec<Step>,
+    /// Follows the recovery from the steps.
+    pub(super) procedure: Option<Procedure>,
     /// Each injected fault, with each operation and each fault that is active at the time.
     pub(super) overlaps: BTreeSet<(Feature, Feature)>,
+}
+
+/// The backup for a restore is made at the start of the phase.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Procedure {
+    ReplaceMetadata(NodeId),
+    /// The controller that becomes the only voter.
+    RecoverQuorum(NodeId),
+    RestoreBroker(NodeId),
+    RestoreCluster,
+    RestartProxy,
 }
 
 /// A full-disk scenario: a topic fills one of `broker`'s disks, and after the steps `remedy` must free the space.
@@ -58,6 +72,7 @@ pub(super) enum FullDiskRemedy {
     RetentionSize,
     DeleteRecords,
     TopicDeletion,
+    Tiering,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -123,7 +138,7 @@ pub(super) enum Fault {
         headroom: i64,
     },
     ConnectionFlood(NodeId),
-    StoreOutage,
+    Store(StoreState),
     /// The index after the last log directory's is that of `metadata.log.dir`.
     FaultyDisk {
         node: NodeId,
@@ -143,12 +158,13 @@ pub(super) enum Shutdown {
     Panic(&'static str),
 }
 
-/// An operator's change to the files of a stopped broker.
+/// A change to the files of a stopped broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tampering {
     RemovePartitions,
     ReplaceLogDirectory,
     SymlinkPartitions,
+    CorruptSegments,
 }
 
 /// The effect of a fault, until it is healed.
@@ -197,7 +213,7 @@ impl Fault {
                 return nodes.iter().copied().map(FaultEffect::Down).collect();
             }
             Self::Pause(node) => FaultEffect::Paused(node),
-            Self::StoreOutage => FaultEffect::StoreDown,
+            Self::Store(_) => FaultEffect::StoreDown,
             Self::FaultyDisk { node, disk, .. } => FaultEffect::FaultyDisk(node, disk),
             Self::LongOutage(node) => FaultEffect::Down(node),
             Self::NetworkPartition { node, .. } => FaultEffect::Partitioned(node),
@@ -271,7 +287,27 @@ pub(super) fn draw_phase(plan: &Plan, step_count: Option<u64>, random: &mut Rand
     while !generator.active.is_empty() {
         generator.heal(|_| true);
     }
-    Phase { reclaim, single_fault, steps: generator.steps, overlaps: generator.overlaps }
+
+    let PhaseGenerator { steps, overlaps, .. } = generator;
+    Phase { reclaim, single_fault, steps, procedure: draw_procedure(plan, random), overlaps }
+}
+
+fn draw_procedure(plan: &Plan, random: &mut Random) -> Option<Procedure> {
+    let features = Vec::from_iter(plan.features.iter().filter(|it| it.is_procedure()));
+    if features.is_empty() {
+        return None;
+    }
+
+    let controllers = plan.controller_ids();
+    let replaceable = if controllers.len() >= 3 { plan.node_ids() } else { plan.broker_ids() };
+
+    Some(match random.choose(&features) {
+        Feature::ReplaceMetadata => Procedure::ReplaceMetadata(*random.choose(&replaceable)),
+        Feature::QuorumRecovery => Procedure::RecoverQuorum(*random.choose(&controllers)),
+        Feature::BrokerRestore => Procedure::RestoreBroker(*random.choose(&plan.broker_ids())),
+        Feature::ClusterRestore => Procedure::RestoreCluster,
+        _ => Procedure::RestartProxy,
+    })
 }
 
 fn draw_reclaim(plan: &Plan, features: &[Feature], random: &mut Random) -> FullDiskScenario {
@@ -280,6 +316,7 @@ fn draw_reclaim(plan: &Plan, features: &[Feature], random: &mut Random) -> FullD
             *random.choose(&[FullDiskRemedy::RetentionTime, FullDiskRemedy::RetentionSize])
         }
         Feature::FreeByDeleteRecords => FullDiskRemedy::DeleteRecords,
+        Feature::FreeByTiering => FullDiskRemedy::Tiering,
         _ => FullDiskRemedy::TopicDeletion,
     };
     FullDiskScenario {
@@ -354,6 +391,10 @@ impl PhaseGenerator<'_> {
             FailedDisk, FailedFsync, FullDisk, HungDisk, Kill, NetworkPartition, Pause, PowerCut,
         };
 
+        if faults.contains(&Feature::RejectedTopic) && self.random.once_in(2) {
+            return Some(self.draw_fault(Feature::RejectedTopic));
+        }
+
         let mut survivable = vec![
             FailedDisk,
             FailedFsync,
@@ -411,7 +452,11 @@ impl PhaseGenerator<'_> {
         let disk = if is_broker { random.index(self.plan.log_dirs) } else { 0 };
         match feature {
             Feature::Pause => Fault::Pause(node),
-            Feature::StoreOutage => Fault::StoreOutage,
+            Feature::StoreOutage => Fault::Store(StoreState::Down),
+            Feature::StoreErrors => Fault::Store(StoreState::Unreliable),
+            Feature::RejectedTopic => {
+                Fault::Store(StoreState::Rejecting(random.choose(&self.plan.topics).name))
+            }
             Feature::NetworkPartition => {
                 use LinkState::{Held, Open, Reset};
                 let (outbound, inbound) =
@@ -467,6 +512,7 @@ impl PhaseGenerator<'_> {
             Feature::LostPartition => (clean_or_kill, Some(Tampering::RemovePartitions)),
             Feature::LostLogDirectory => (clean_or_kill, Some(Tampering::ReplaceLogDirectory)),
             Feature::SymlinkPartition => (clean_or_kill, Some(Tampering::SymlinkPartitions)),
+            Feature::CorruptSegment => (clean_or_kill, Some(Tampering::CorruptSegments)),
             _ => (Shutdown::Kill, None),
         };
         let first = if tampering.is_some() { self.victim } else { self.focus };

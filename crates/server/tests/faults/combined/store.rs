@@ -1,48 +1,92 @@
-//! The object store of a run with tiered topics: a directory whose key prefix is a symbolic link, so that an outage
-//! starts and ends atomically.
+//! The object store of a run with tiered topics, and its faults.
+
+mod s3;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
+use super::plan::Plan;
+pub(super) use s3::Objects;
+use s3::S3Server;
+
 const PREFIX: &str = "cluster";
 
-#[derive(Debug)]
-pub(super) struct Store {
-    dir: PathBuf,
-}
-
-impl Store {
-    pub(super) fn create(parent: &Path) -> Result<Self> {
-        let store = Self { dir: parent.join("store") };
-        std::fs::create_dir_all(store.dir.join("objects"))?;
-        std::fs::write(store.dir.join("not-a-directory"), "")?;
-        store.set_available(true)?;
-        Ok(store)
-    }
-
-    pub(super) fn set_available(&self, is_available: bool) -> Result<()> {
-        let link = self.dir.join("new-link");
-        std::os::unix::fs::symlink(
-            if is_available { "objects" } else { "not-a-directory" },
-            &link,
-        )?;
-        Ok(std::fs::rename(link, self.dir.join(PREFIX))?)
-    }
-
-    /// The lines for a node's `server.properties`.
-    pub(super) fn properties(&self) -> String {
-        format!(
-            "remote.log.storage.system.enable=true
-rsm.config.storage.backend.class=io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage
-rsm.config.storage.root={}
-rsm.config.key.prefix={PREFIX}/
+const COMMON_PROPERTIES: &str = "\
 rlmm.config.remote.log.metadata.topic.num.partitions=2
 remote.log.manager.task.interval.ms=500
 remote.log.manager.task.retry.backoff.max.ms=1000
 ottla.tier.backup.interval.ms=1000
-",
-            self.dir.display()
-        )
+";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StoreState {
+    Healthy,
+    Down,
+    /// Requests fail, hang or complete late at random, and responses are lost or cut off.
+    Unreliable,
+    /// Writes of this topic's objects are denied.
+    Rejecting(&'static str),
+}
+
+#[derive(Debug)]
+pub(super) enum Store {
+    /// Its key prefix is a symbolic link, so that an outage starts and ends atomically.
+    Directory(PathBuf),
+    S3(S3Server),
+}
+
+impl Store {
+    pub(super) fn create(plan: &Plan, parent: &Path) -> Result<Self> {
+        if plan.uses_s3() {
+            return Ok(Self::S3(S3Server::start(plan.seed)?));
+        }
+
+        let root = parent.join("store");
+        std::fs::create_dir_all(root.join("objects"))?;
+        std::fs::write(root.join("not-a-directory"), "")?;
+
+        let store = Self::Directory(root);
+        store.set_state(StoreState::Healthy)?;
+        Ok(store)
+    }
+
+    pub(super) fn set_state(&self, state: StoreState) -> Result<()> {
+        match self {
+            Self::S3(server) => server.bucket().state = state,
+            Self::Directory(root) => {
+                let target =
+                    if state == StoreState::Healthy { "objects" } else { "not-a-directory" };
+                let link = root.join("new-link");
+
+                std::os::unix::fs::symlink(target, &link)?;
+                std::fs::rename(link, root.join(PREFIX))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The lines for a node's `server.properties`.
+    pub(super) fn properties(&self) -> String {
+        match self {
+            Self::Directory(root) => format!(
+                "remote.log.storage.system.enable=true
+rsm.config.storage.backend.class=io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage
+rsm.config.storage.root={}
+rsm.config.key.prefix={PREFIX}/
+{COMMON_PROPERTIES}",
+                root.display()
+            ),
+            Self::S3(server) => format!(
+                "ottla.tier.url=s3://bucket/{PREFIX}
+rsm.config.storage.s3.endpoint.url=http://{}
+rsm.config.storage.aws.access.key.id=test
+rsm.config.storage.aws.secret.access.key=test
+rsm.config.storage.s3.api.call.attempt.timeout=1500
+rsm.config.storage.s3.api.call.timeout=3000
+{COMMON_PROPERTIES}",
+                server.address
+            ),
+        }
     }
 }

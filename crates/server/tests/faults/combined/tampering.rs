@@ -1,28 +1,43 @@
-//! Operator changes to the log directories of a stopped broker. The metadata log is never touched.
+//! Changes to the log directories of a stopped broker. The metadata log is never touched.
 
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use ottla_record::Batches;
 use ottla_testkit::Random;
-use ottla_types::NodeId;
+use ottla_types::{NodeId, PartitionIndex};
 
+use super::checker::PartitionId;
+use super::context::Context;
 use super::disk::Disk;
 use super::nodes::Nodes;
-use super::plan::{Plan, TOPICS};
+use super::plan::TOPICS;
 use super::schedule::Tampering;
 
 const INTERNAL_TOPICS: [&str; 3] =
     ["__consumer_offsets", "__share_group_state", "__transaction_state"];
 
-/// Applies the action, and returns the directories that it changed.
+pub(super) const CORRUPTED_SEGMENTS: &str = "corrupted_segments";
+
+/// Applies the action, and returns the paths that it changed.
 pub(super) fn apply(
     tampering: Tampering,
-    plan: &Plan,
+    context: &Context,
     nodes: &mut Nodes,
     broker: NodeId,
     random: &mut Random,
 ) -> Result<Vec<PathBuf>> {
+    let plan = &context.plan;
     let changed = match tampering {
+        Tampering::CorruptSegments => {
+            let mut segments = Vec::new();
+            for directory in choose_partitions(nodes.disks(broker).iter(), random)? {
+                segments.extend(corrupt_closed_segment(context, &directory, random)?);
+            }
+            context.add_to_counter(CORRUPTED_SEGMENTS, segments.len());
+            segments
+        }
         Tampering::RemovePartitions => {
             let chosen = choose_partitions(nodes.disks(broker).iter(), random)?;
             // For a symbolic link this removes only the link.
@@ -46,8 +61,7 @@ pub(super) fn apply(
             let disk = nodes.disk_mut(broker, first + random.index(plan.log_dirs - first));
             let log_dir = disk.log_dir();
             disk.remove_ballast();
-            std::fs::remove_dir_all(&log_dir)?;
-            std::fs::create_dir(&log_dir)?;
+            disk.wipe()?;
             nodes.format(broker)?;
             vec![log_dir]
         }
@@ -79,6 +93,45 @@ fn choose_partitions<'a>(
     Ok(found)
 }
 
+/// Flips a bit in a committed batch, so another replica has it. Spares the first topic, because a share group would use up
+/// its delivery attempts.
+fn corrupt_closed_segment(
+    context: &Context,
+    directory: &Path,
+    random: &mut Random,
+) -> Result<Option<PathBuf>> {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let (topic, index) = name.rsplit_once('-').context("not a partition directory")?;
+    let Some(topic) =
+        context.plan.topic(topic).filter(|it| !it.is_recreated && it.name != TOPICS[0])
+    else {
+        return Ok(None);
+    };
+
+    let mut segments = crate::corruption::matching_files(directory, ".log")?;
+    segments.pop();
+    random.shuffle(&mut segments);
+    let Some(segment) = segments.pop() else { return Ok(None) };
+    let Some(Ok(batch)) = Batches::new(std::fs::read(&segment)?.into()).next() else {
+        return Ok(None);
+    };
+
+    let partition = PartitionId {
+        topic: topic.name,
+        topic_id: context.stable_topic_id(topic.name),
+        index: PartitionIndex(index.parse()?),
+    };
+    if batch.header().next_offset() > context.checker().committed_end(partition) {
+        return Ok(None);
+    }
+
+    let last = batch.bytes().len() - 1;
+    let file = std::fs::File::options().write(true).open(&segment)?;
+    file.write_all_at(&[batch.bytes()[last] ^ 1], last as u64)?;
+    file.sync_all()?;
+    Ok(Some(segment))
+}
+
 fn replace_with_symlink(partition: &Path, parent: &Path) -> Result<()> {
     // Use a new subdirectory for each partition, because two log directories may hold partitions of the same name.
     let parent = parent.join(std::fs::read_dir(parent).map_or(0, Iterator::count).to_string());
@@ -90,7 +143,7 @@ fn replace_with_symlink(partition: &Path, parent: &Path) -> Result<()> {
     Ok(std::os::unix::fs::symlink(target, partition)?)
 }
 
-/// Follows symbolic links, and keeps the modification times of files.
+/// Follows symbolic links, and keeps the modification times of files. Omits the disk reserve, as a backup does.
 pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
     if !from.is_dir() {
         std::fs::copy(from, to)?;
@@ -100,7 +153,9 @@ pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
         let name = entry?.file_name();
-        copy_tree(&from.join(&name), &to.join(&name))?;
+        if name != "ottla-reserve" {
+            copy_tree(&from.join(&name), &to.join(&name))?;
+        }
     }
     Ok(())
 }

@@ -29,11 +29,14 @@ pub(super) enum ViolationKind {
     Redelivery,
     /// A new member of a consumer group received a record from before a confirmed offset commit.
     LostOffsetCommit,
+    /// Two members of a streams group own the same active task.
+    SharedTask,
     /// A share group never received a committed record.
     UndeliveredRecord,
     /// A batch in a Fetch response or in a segment cannot be parsed, or fails its CRC.
     CorruptBatch,
-    /// A Fetch response breaks the order of log start offset, last stable offset and high watermark.
+    /// A Fetch response breaks the order of log start offset, last stable offset and high watermark, or ListOffsets
+    /// disagrees with the records.
     InconsistentOffsets,
     /// The replicas of a partition differ on disk.
     ReplicaMismatch,
@@ -43,7 +46,7 @@ pub(super) enum ViolationKind {
     NodeExit,
     /// The cluster did not become readable, writable and fully replicated in time.
     Unavailable,
-    /// Retention, DeleteRecords or topic deletion did not free space on a full disk.
+    /// Retention, DeleteRecords, topic deletion or tiering did not free space on a full disk.
     SpaceNotFreed,
 }
 

@@ -25,7 +25,7 @@ pub(super) use share::ShareEpoch;
 type CheckResult<T = ()> = Result<T, Violation>;
 
 /// The expected state of all partitions.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Checker {
     pub(super) group_offsets: offsets::CommittedOffsets,
     records: Vec<SentRecord>,
@@ -39,7 +39,7 @@ pub(super) struct Checker {
     share_epoch: ShareEpoch,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct SentRecord {
     partition: PartitionId,
     content: RecordContent,
@@ -66,7 +66,7 @@ enum TopicDeletion {
     Confirmed,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct PartitionModel {
     committed: BTreeMap<Offset, RecordId>,
     /// All sent records for each key, in send order.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_types::{Offset, PartitionIndex};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CommittedOffsets {
     confirmed: BTreeMap<PartitionIndex, Offset>,
     /// The commits that may still arrive, and replace a later one.

@@ -19,7 +19,7 @@ pub(crate) struct PartitionId {
 
 impl PartitionId {
     /// Whether both have the same topic name and partition index, ignoring the topic id.
-    pub(super) fn has_same_name(self, other: Self) -> bool {
+    pub(crate) fn has_same_name(self, other: Self) -> bool {
         (self.topic, self.index) == (other.topic, other.index)
     }
 }
@@ -87,7 +87,7 @@ pub(crate) struct PartitionRead {
 }
 
 impl PartitionRead {
-    pub(super) fn contains(&self, offset: Offset) -> bool {
+    pub(crate) fn contains(&self, offset: Offset) -> bool {
         self.records.binary_search_by_key(&offset, |(offset, _)| *offset).is_ok()
     }
 }

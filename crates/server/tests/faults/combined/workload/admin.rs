@@ -35,7 +35,9 @@ const MAX_ADDED_PARTITIONS: u32 = 6;
 
 pub(super) async fn run(context: Arc<Context>, operation: Feature, random: Random) {
     let mut operator = Operator { context, random };
-    let mut pace = pacing_interval(*operator.random.choose(&[200, 600, 1800]));
+    let periods =
+        if operator.context.plan.is_simulated() { [400, 1500, 4000] } else { [200, 600, 1800] };
+    let mut pace = pacing_interval(*operator.random.choose(&periods));
     loop {
         pace.tick().await;
         if operator.random.once_in(3) {
@@ -57,10 +59,9 @@ pub(crate) async fn create_topic(context: &Context, topic: &TopicPlan) -> Result
         (true, false) => "compact",
         (false, _) => "delete",
     };
-    let min_isr = topic.replication_factor.min(2).to_string();
     let tombstones = topic.delete_retention_ms.map(|ms| ms.to_string());
     let mut configs = topic.configs.clone();
-    configs.extend([("cleanup.policy", policy), ("min.insync.replicas", &min_isr)]);
+    configs.push(("cleanup.policy", policy));
     configs.extend(tombstones.as_deref().map(|ms| ("delete.retention.ms", ms)));
     if topic.is_tiered {
         configs.extend([("remote.storage.enable", "true"), ("local.retention.bytes", "1")]);

@@ -4,19 +4,25 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
+use ottla_protocol::fetch_response::PartitionData;
 use ottla_testkit::Random;
 use ottla_types::{ErrorCode, NodeId, Offset};
 
-use super::pacing_interval;
+use super::load_interval;
 use crate::combined::batches::{append_response, empty_read};
 use crate::combined::broker_client::{BrokerClient, error_code};
 use crate::combined::checker::{Isolation, PartitionId, PartitionRead};
 use crate::combined::context::Context;
+use crate::combined::tampering::CORRUPTED_SEGMENTS;
+use crate::combined::violation::ViolationKind;
 
 const PARTITION_MAX_BYTES: i32 = 64 << 10;
 const PENDING_READS_MAX: u32 = 20;
 const SCAN_MAX_BYTES: i32 = 4 << 20;
+
+/// The ListOffsets timestamp that selects the record with the highest timestamp.
+const MAX_TIMESTAMP: i64 = -3;
 
 pub(super) async fn run(
     context: Arc<Context>,
@@ -26,7 +32,7 @@ pub(super) async fn run(
 ) {
     let mut client = BrokerClient::new(&context, broker);
     let mut positions = HashMap::new();
-    let mut pace = pacing_interval(150);
+    let mut pace = load_interval(&context, 150);
     loop {
         pace.tick().await;
         positions.retain(|_, _| !random.once_in(60));
@@ -51,10 +57,8 @@ async fn fetch_once(
         if response.error_code == 0 {
             let mut read =
                 empty_read(partition, format!("broker {}", client.node), isolation, from);
-            let appended = append_response(&mut read, response);
-            context.ok_or_record_violation(
-                appended.and_then(|()| context.checker().check_read(&read)),
-            );
+            append_checked(context, &mut read, response)?;
+            context.ok_or_record_violation(context.checker().check_read(&read));
             positions.insert(partition, read.range.end);
         } else if error_code(response.error_code) == ErrorCode::OffsetOutOfRange {
             positions.insert(partition, client.log_start(partition).await.unwrap_or_default());
@@ -80,9 +84,8 @@ pub(crate) async fn read_to_end(
         let code = error_code(response.error_code);
         ensure!(code.is_none(), "fetching offset {from} of {partition}: {}", code.name());
         let (high_watermark, last_stable) = (response.high_watermark, response.last_stable_offset);
-        if context.ok_or_record_violation(append_response(&mut read, response)).is_none() {
-            bail!("{partition} is corrupt");
-        }
+        append_checked(context, &mut read, response)?;
+
         // Read at least to the last committed record, because a new leader's high watermark may briefly be lower.
         let end = context.checker().committed_end(partition).to_wire().max(high_watermark);
         if end <= read.range.end.to_wire() {
@@ -98,4 +101,46 @@ pub(crate) async fn read_to_end(
              last stable offset {last_stable}, committed up to {end}"
         );
     }
+}
+
+/// A leader serves a batch that the test has corrupted until the scrubber finds it.
+fn append_checked(
+    context: &Context,
+    read: &mut PartitionRead,
+    response: PartitionData,
+) -> Result<()> {
+    let Err(violation) = append_response(read, response) else { return Ok(()) };
+
+    if violation.kind != ViolationKind::CorruptBatch || context.counter(CORRUPTED_SEGMENTS) == 0 {
+        context.ok_or_record_violation::<()>(Err(violation.clone()));
+    }
+    Err(violation.into())
+}
+
+/// Compares ListOffsets with a complete read. Retention or compaction in between can fail an attempt, and a result may be
+/// a transaction marker, which the read omits.
+pub(crate) async fn check_lookups(client: &mut BrokerClient, read: &PartitionRead) -> Result<()> {
+    let timestamps = Vec::from_iter(read.records.iter().map(|(_, content)| content.timestamp.0));
+    let Some(&highest) = timestamps.iter().max() else { return Ok(()) };
+    let mismatch = |problem| {
+        ViolationKind::InconsistentOffsets.with_detail(format!("{}: {problem}", read.partition))
+    };
+
+    let found = client.list_offset(read.partition, MAX_TIMESTAMP).await?;
+    ensure!(
+        found.timestamp >= highest,
+        mismatch(format!("the highest timestamp is {highest}, not {found:?}"))
+    );
+
+    let target = timestamps[timestamps.len() / 2];
+    let (expected, _) = read.records[timestamps.iter().take_while(|it| **it < target).count()];
+    let found = Offset::from_wire(client.list_offset(read.partition, target).await?.offset);
+
+    let is_earlier_marker =
+        |offset| (read.log_start..expected).contains(&offset) && !read.contains(offset);
+    ensure!(
+        found.is_some_and(|offset| offset == expected || is_earlier_marker(offset)),
+        mismatch(format!("timestamp {target} is at offset {expected}, not {found:?}"))
+    );
+    Ok(())
 }

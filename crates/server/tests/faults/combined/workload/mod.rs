@@ -7,6 +7,7 @@ pub(super) mod consumer;
 pub(super) mod groups;
 pub(super) mod producer;
 pub(super) mod share;
+pub(super) mod streams;
 pub(super) mod transactions;
 pub(super) mod writer;
 
@@ -45,6 +46,9 @@ pub(super) fn spawn(context: &Arc<Context>, random: &mut Random) -> JoinSet<()> 
     if context.plan.has(Feature::ConsumerGroups) {
         groups::spawn(context, &mut tasks, &mut fork());
     }
+    if context.plan.has(Feature::StreamsGroups) {
+        tasks.spawn(streams::run(context.clone(), fork()));
+    }
     for operation in admin::OPERATIONS.into_iter().filter(|it| context.plan.has(*it)) {
         tasks.spawn(admin::run(context.clone(), operation, fork()));
     }
@@ -57,15 +61,14 @@ pub(super) fn isolation_levels(context: &Context) -> Vec<Isolation> {
     committed.into_iter().chain([Isolation::ReadUncommitted]).collect()
 }
 
+/// Limits the loop of a busy client, whose period on real nodes is `period_ms`.
+pub(super) fn load_interval(context: &Context, period_ms: u64) -> Interval {
+    let slowdown = context.plan.slowdown;
+    pacing_interval((period_ms * slowdown).min(400 + 25 * slowdown))
+}
+
 /// Limits a loop to one iteration per period.
 pub(super) fn pacing_interval(period_ms: u64) -> Interval {
-    // A simulation spends its CPU time better on more seeds than on more requests.
-    let period_ms = if ottla_sim_os::is_simulated() && period_ms < 200 {
-        (12 * period_ms).min(700)
-    } else {
-        period_ms
-    };
-
     let mut interval = tokio::time::interval(Duration::from_millis(period_ms));
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     interval

@@ -9,7 +9,7 @@ use ottla_client::{Producer, ProducerOptions, Receipt};
 use ottla_testkit::Random;
 use ottla_types::PartitionIndex;
 
-use super::pacing_interval;
+use super::load_interval;
 use super::writer::{as_new_record, borrowed_headers, new_record};
 use crate::combined::checker::{PartitionId, RecordId, TransactionId};
 use crate::combined::context::{Context, RETRY_TIMEOUT};
@@ -20,7 +20,7 @@ const MAX_BUFFERED_BYTES: usize = 64 << 10;
 
 pub(super) async fn run(context: Arc<Context>, mut random: Random) {
     let mut producer = new_producer(&context, ProducerOptions::default());
-    let mut pace = pacing_interval(50);
+    let mut pace = load_interval(&context, 50);
     loop {
         pace.tick().await;
         if context.current_load().is_concurrent()

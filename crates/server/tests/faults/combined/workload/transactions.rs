@@ -7,7 +7,7 @@ use anyhow::Result;
 use ottla_client::{Producer, ProducerOptions};
 use ottla_testkit::Random;
 
-use super::pacing_interval;
+use super::load_interval;
 use super::producer::{new_producer, send_random_records};
 use crate::combined::context::Context;
 
@@ -26,7 +26,7 @@ enum TransactionEnding {
 
 pub(super) async fn run(context: Arc<Context>, number: usize, mut random: Random) {
     let mut producer = transactional_producer(&context, number);
-    let mut pace = pacing_interval(100);
+    let mut pace = load_interval(&context, 100);
     loop {
         pace.tick().await;
         if !context.current_load().is_concurrent() {

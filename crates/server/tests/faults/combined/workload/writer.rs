@@ -10,15 +10,20 @@ use ottla_record::{BatchBuilder, Compression, NewRecord};
 use ottla_testkit::Random;
 use ottla_types::{ErrorCode, NodeId};
 
-use super::pacing_interval;
+use super::load_interval;
 use crate::combined::broker_client::BrokerClient;
 use crate::combined::checker::{PartitionId, RecordContent, RecordId, TransactionId};
 use crate::combined::context::{Context, now};
 use crate::combined::schedule::LoadPattern;
 use crate::combined::violation::ViolationKind;
 
-pub(crate) const ACKS_ALL: i16 = -1;
-const ACKS_LEADER: i16 = 1;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Acks {
+    All,
+    Leader,
+    /// `acks=1` in a situation in which the records must survive.
+    LeaderWithoutLoss,
+}
 
 /// Counter of the partition writes that brokers have acknowledged with `acks=all`.
 pub(crate) const ACKNOWLEDGED_BATCHES: &str = "acknowledged_batches";
@@ -38,9 +43,11 @@ pub(super) const WRITERS: usize = 4;
 /// truncate.
 pub(super) async fn run(context: Arc<Context>, broker: NodeId, number: usize, mut random: Random) {
     let mut client = BrokerClient::new(&context, broker);
-    let acks = if number == WRITERS - 1 { ACKS_LEADER } else { ACKS_ALL };
+    let acks = if number == WRITERS - 1 { Acks::Leader } else { Acks::All };
     let brokers = u64::from(context.plan.brokers);
-    let (mut fast, mut normal) = (pacing_interval(5 * brokers), pacing_interval(50 * brokers));
+    let mut fast = load_interval(&context, 5 * brokers);
+    let mut normal = load_interval(&context, 50 * brokers);
+
     loop {
         let load = context.current_load();
         let is_serial = load == LoadPattern::Serial && number == 0;
@@ -68,7 +75,7 @@ pub(crate) async fn write(
     context: &Context,
     client: &mut BrokerClient,
     partitions: &[PartitionId],
-    acks: i16,
+    acks: Acks,
     random: &mut Random,
 ) -> Result<Vec<(PartitionId, ErrorCode)>> {
     let (ids, batches): (Vec<_>, Vec<_>) =
@@ -78,7 +85,7 @@ pub(crate) async fn write(
     let mut failed = Vec::new();
     for ((partition, ids), result) in partitions.iter().zip(ids).zip(results) {
         match result {
-            Ok(base) if acks == ACKS_ALL => {
+            Ok(base) if acks != Acks::Leader => {
                 context.add_to_counter(ACKNOWLEDGED_BATCHES, 1);
                 for (delta, id) in (0..).zip(ids) {
                     context.ok_or_record_violation(context.checker().commit_record(
@@ -89,6 +96,15 @@ pub(crate) async fn write(
                 }
             }
             Ok(_) => {}
+            Err(ErrorCode::NotEnoughReplicas) if has_one_replica(context, *partition) => {
+                let detail = format!(
+                    "broker {} needs more replicas of {partition}, which has one",
+                    client.node
+                );
+                context.ok_or_record_violation::<()>(Err(
+                    ViolationKind::Unavailable.with_detail(detail)
+                ));
+            }
             Err(code) if code.retriable() => failed.push((*partition, code)),
             Err(code) => {
                 let detail =
@@ -100,6 +116,10 @@ pub(crate) async fn write(
         }
     }
     Ok(failed)
+}
+
+fn has_one_replica(context: &Context, partition: PartitionId) -> bool {
+    context.plan.topic(partition.topic).is_some_and(|topic| topic.replication_factor == 1)
 }
 
 fn build_batch(

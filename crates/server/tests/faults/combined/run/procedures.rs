@@ -1,0 +1,278 @@
+//! The procedures of docs/quorum.md, docs/backup.md and docs/tiered-storage.md, on a cluster that has survived faults.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use ottla_devcluster::LinkState;
+use ottla_log::storage::if_exists;
+use ottla_testkit::Random;
+use ottla_types::NodeId;
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+use super::{RECOVERY_TIMEOUT, Run};
+use crate::combined::broker_client::BrokerClient;
+use crate::combined::checker::Checker;
+use crate::combined::disk::Disk;
+use crate::combined::operator::run_offline;
+use crate::combined::schedule::{LoadPattern, Procedure};
+use crate::combined::store::{Objects, Store};
+use crate::combined::tampering::copy_tree;
+use crate::combined::tiering::{self, LocalStarts};
+use crate::combined::workload::writer::{self, Acks};
+
+const NEW_CLUSTER_ID: &str = "b3R0bGEtbmV3LWNsdXN0ZQ";
+
+/// Longer than crash detection takes, and a third of the session timeout.
+const PROXY_DOWNTIME: Duration = Duration::from_millis(800);
+
+/// The clients run for this long after a procedure.
+const LOAD_TIME: Duration = Duration::from_secs(2);
+
+/// What a restore of the whole cluster rolls back, apart from the disks.
+#[derive(Default)]
+pub(super) struct ClusterBackup {
+    checker: Checker,
+    objects: Objects,
+    has_dynamic_quorum: bool,
+}
+
+impl Run {
+    /// Makes the cold backup that a procedure needs, if any.
+    pub(super) fn prepare(&mut self, procedure: Procedure) -> Result<()> {
+        let nodes = match procedure {
+            Procedure::RestoreBroker(broker) => vec![broker],
+            Procedure::RestoreCluster => self.nodes.ids(),
+            _ => return Ok(()),
+        };
+
+        self.context.log(format!("cold backup of {nodes:?}"));
+        self.shut_down(&nodes)?;
+
+        for (disk, copy) in nodes.iter().flat_map(|node| self.backup_paths(*node)) {
+            if_exists(std::fs::remove_dir_all(&copy))?;
+            copy_tree(&disk.log_dir(), &copy)?;
+        }
+
+        self.backup.checker = self.context.checker().clone();
+        self.backup.has_dynamic_quorum = self.nodes.has_dynamic_quorum;
+        if let Store::S3(server) = &self.nodes.store {
+            self.backup.objects = server.bucket().objects.clone();
+        }
+
+        self.start(&nodes)?;
+        self.recover().map(drop)
+    }
+
+    pub(super) fn perform(&mut self, procedure: Procedure) -> Result<()> {
+        self.context.log(format!("{procedure:?}"));
+        self.context.set_load(LoadPattern::Wide);
+
+        // A rollback needs new clients, and their reassignments may lose records with `acks=1`.
+        match procedure {
+            Procedure::RestoreCluster => self.restore_cluster()?,
+            Procedure::RestartProxy => self.restart_proxy()?,
+            _ => {}
+        }
+
+        let clients = self.start_clients()?;
+        match procedure {
+            Procedure::ReplaceMetadata(node) => {
+                self.nodes.kill(&[node])?;
+                self.start_without_metadata(node)?;
+            }
+            Procedure::RecoverQuorum(controller) => self.recover_quorum(controller)?,
+            Procedure::RestoreBroker(broker) => self.restore_broker(broker)?,
+            _ => {}
+        }
+
+        self.watch_until(LOAD_TIME, |_| false)?;
+        self.context.add_to_counter("procedures", 1);
+        self.stop_clients(clients)
+    }
+
+    fn backup_paths(&self, node: NodeId) -> impl Iterator<Item = (&Disk, PathBuf)> {
+        let parent = self.nodes.directory(node);
+        self.nodes
+            .all_disks(node)
+            .zip((0..).map(move |index| parent.join(format!("backup-{index}"))))
+    }
+
+    fn unpack_backup(&self, node: NodeId) -> Result<()> {
+        for (disk, copy) in self.backup_paths(node) {
+            std::fs::remove_dir_all(disk.log_dir())?;
+            copy_tree(&copy, &disk.log_dir())?;
+            disk.sync()?;
+        }
+        Ok(())
+    }
+
+    fn restore_broker(&mut self, broker: NodeId) -> Result<()> {
+        if self.random.once_in(2) {
+            self.nodes.kill(&[broker])?;
+        } else {
+            self.nodes.stop(&[broker], RECOVERY_TIMEOUT)?;
+        }
+        self.unpack_backup(broker)?;
+
+        if self.context.plan.controller_ids().contains(&broker) {
+            return self.start_without_metadata(broker);
+        }
+        self.nodes.start(broker)
+    }
+
+    fn restore_cluster(&mut self) -> Result<()> {
+        let nodes = self.nodes.ids();
+        self.nodes.kill(&nodes)?;
+        nodes.iter().try_for_each(|node| self.unpack_backup(*node))?;
+
+        let backup = std::mem::take(&mut self.backup);
+        *self.context.checker() = backup.checker;
+        self.nodes.set_dynamic_quorum(backup.has_dynamic_quorum)?;
+
+        // The later objects stay, and the deleted ones return.
+        if let Store::S3(server) = &self.nodes.store {
+            for (key, object) in backup.objects {
+                server.bucket().objects.entry(key).or_insert(object);
+            }
+        }
+
+        self.start(&nodes)?;
+        self.recover().map(drop)
+    }
+
+    /// "Recover one node" in docs/quorum.md.
+    fn start_without_metadata(&mut self, node: NodeId) -> Result<()> {
+        let is_controller = self.context.plan.controller_ids().contains(&node);
+        let needs_new_directory_id = is_controller && self.nodes.has_dynamic_quorum;
+
+        if is_controller {
+            let admin = self.context.admin();
+            self.retry("finding the quorum's leader", async || {
+                Ok(admin.describe_quorum().await?)
+            })?;
+        }
+
+        let disk = self.nodes.metadata_disk(node);
+        let remove = |name| if_exists(std::fs::remove_file(disk.log_dir().join(name)));
+        std::fs::remove_dir_all(disk.log_dir().join("__cluster_metadata-0"))?;
+        remove("ottla-quorum.state")?;
+        remove("ottla-quorum.wal")?;
+
+        if needs_new_directory_id {
+            remove("meta.properties")?;
+            remove("bootstrap.checkpoint")?;
+            self.nodes.format(node)?;
+        }
+        disk.sync()?;
+        self.nodes.start(node)?;
+
+        if needs_new_directory_id {
+            self.change_voter(node, false, &format!("quorum remove {node}"))?;
+            self.add_all_voters()?;
+        }
+        Ok(())
+    }
+
+    /// "Recover from a lost majority" in docs/quorum.md. It uses the newest copy of all, so that nothing may be lost.
+    fn recover_quorum(&mut self, first_voter: NodeId) -> Result<()> {
+        let nodes = self.nodes.ids();
+        self.nodes.kill(&nodes)?;
+        self.nodes.set_dynamic_quorum(true)?;
+
+        let mut copies = Vec::new();
+        for node in &nodes {
+            let report: Value =
+                serde_json::from_str(&self.run_quorum_command(*node, "recover --dry-run --json")?)?;
+            let number =
+                |name| report["copies"][0][name].as_u64().with_context(|| report.to_string());
+            copies.push((number("epoch")?, number("end_offset")?, self.random.next_u64(), *node));
+        }
+
+        let (.., newest) = copies.into_iter().max().context("there are no nodes")?;
+        let mut recover = "recover --yes".to_owned();
+        if newest != first_voter {
+            recover += &format!(" --from {}", self.nodes.metadata_disk(newest).log_dir().display());
+        }
+        self.context.log_operation(self.run_quorum_command(first_voter, &recover)?);
+
+        let controllers = self.context.plan.controller_ids();
+        let (others, first): (Vec<_>, Vec<_>) =
+            nodes.into_iter().partition(|node| *node != first_voter && controllers.contains(node));
+        self.start(&first)?;
+        self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(first_voter))?;
+
+        for controller in others {
+            self.run_quorum_command(controller, "rejoin --yes")?;
+            self.nodes.start(controller)?;
+        }
+        self.add_all_voters()
+    }
+
+    fn run_quorum_command(&self, node: NodeId, line: &str) -> Result<String> {
+        run_offline(&format!(
+            "quorum {line} --config {}",
+            self.nodes.processes.properties_file(node).display()
+        ))
+    }
+
+    /// Resets all connections between the nodes. No broker fails, so the writes with `acks=1` meanwhile must survive.
+    fn restart_proxy(&mut self) -> Result<()> {
+        // Otherwise the controller might move a leader during the writes.
+        self.run_command("partition elect")?;
+        self.watch_until(PROXY_DOWNTIME, |_| false)?;
+
+        self.set_all_links(LinkState::Reset)?;
+        self.watch_until(PROXY_DOWNTIME / 2, |_| false)?;
+
+        let mut writers = JoinSet::new();
+        for broker in self.context.members() {
+            let context = self.context.clone();
+            let mut random = Random::new(self.random.next_u64());
+
+            let write = async move {
+                let client = &mut BrokerClient::new(&context, broker);
+                let led = client.led_partitions().await?;
+                writer::write(&context, client, &led, Acks::LeaderWithoutLoss, &mut random).await
+            };
+            writers.spawn_on(write, self.runtime.handle());
+        }
+
+        self.watch_until(PROXY_DOWNTIME / 2, |_| false)?;
+        self.set_all_links(LinkState::Open)?;
+        self.block_on(writers.join_all())?;
+        self.recover().map(drop)
+    }
+
+    fn set_all_links(&self, state: LinkState) -> Result<()> {
+        for from in self.nodes.ids() {
+            for to in self.nodes.ids().into_iter().filter(|to| *to != from) {
+                self.nodes.set_link(from, to, state)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the stopped cluster with an empty one, and restores that from the object store.
+    pub(super) fn restore_from_store(&mut self, lost: &LocalStarts) -> Result<()> {
+        let context = self.context.clone();
+        let nodes = self.nodes.ids();
+
+        context.log("formatting a new cluster");
+        nodes.iter().flat_map(|node| self.nodes.all_disks(*node)).try_for_each(Disk::wipe)?;
+        self.nodes.cluster_id = NEW_CLUSTER_ID;
+        self.nodes.format_cluster()?;
+
+        self.start(&nodes)?;
+        self.await_readiness()?;
+
+        let config = self.nodes.processes.properties_file(nodes[0]);
+        self.run_command(&format!("tier restore {} --yes", config.display()))?;
+        self.retry("reading the restored topics", async || {
+            tiering::verify_restored(&context, lost).await
+        })?;
+
+        self.shut_down(&nodes)
+    }
+}

@@ -1,0 +1,98 @@
+//! Checks that tiering keeps up, and that a new cluster gets the tiered records from the store.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::run_with_timeout;
+use ottla_types::Offset;
+use serde_json::Value;
+
+use super::broker_client::{Assignment, BrokerClient};
+use super::checker::{Isolation, PartitionId};
+use super::context::Context;
+use super::feature::Feature;
+use super::operator::COMMAND_TIMEOUT;
+use super::violation::ViolationKind;
+use super::workload::consumer;
+use super::{recovery, replicas};
+
+/// With `local.retention.bytes=1`, a closed segment stays only while the active one is empty.
+const MAX_LOCAL_SEGMENTS: usize = 2;
+
+/// The offset below which each partition's records are only in the store.
+pub(super) type LocalStarts = BTreeMap<PartitionId, Offset>;
+
+/// Succeeds if the leaders of all tiered topics but `except` have deleted their old segments.
+pub(super) async fn ensure_caught_up(
+    context: &Context,
+    except: Option<&str>,
+) -> Result<LocalStarts> {
+    let mut starts = LocalStarts::new();
+
+    for Assignment { partition, leader, .. } in
+        BrokerClient::new(context, context.members()[0]).assignments().await?
+    {
+        let topic = context.plan.topic(partition.topic).context("unknown topic")?;
+        if !topic.is_tiered || Some(topic.name) == except {
+            continue;
+        }
+
+        let leader = leader.with_context(|| format!("{partition} has no leader"))?;
+        let directory = replicas::find_partition_directory(partition, &context.log_dirs[&leader])?;
+        let segments = crate::corruption::matching_files(&directory, ".log")?;
+        ensure!(
+            segments.len() <= MAX_LOCAL_SEGMENTS,
+            "{directory:?} still has {} segments",
+            segments.len()
+        );
+
+        starts.insert(partition, replicas::first_base_offset(&segments)?);
+    }
+    Ok(starts)
+}
+
+/// Runs `ottla tier check --json`.
+pub(super) fn run_check(context: &Context, command: &mut Command) -> Result<()> {
+    let output = run_with_timeout(command, "", COMMAND_TIMEOUT)?;
+    let report: Value =
+        serde_json::from_str(&output.stdout).with_context(|| output.stderr.clone())?;
+
+    // A rollback forgets the later objects, and a late request can write one again after its deletion.
+    let may_have_orphans =
+        context.plan.has(Feature::ClusterRestore) || context.plan.has(Feature::StoreErrors);
+
+    for problem in report["problems"].as_array().with_context(|| report.to_string())? {
+        ensure!(
+            may_have_orphans && problem["kind"] == "orphan",
+            "ottla tier check reports {problem}"
+        );
+    }
+    Ok(())
+}
+
+/// Reads the restored partitions as if they were the lost ones.
+pub(super) async fn verify_restored(context: &Context, lost: &LocalStarts) -> Result<()> {
+    let restored = recovery::agreed_assignments(context).await?;
+
+    for (partition, local_start) in lost {
+        let found = restored.iter().find(|it| it.partition.has_same_name(*partition));
+        let found = found.with_context(|| format!("{partition} was not restored"))?;
+        let client = &mut BrokerClient::new(context, found.leader.context("no leader")?);
+
+        // A restore aborts the transactions whose markers were not copied.
+        let mut read =
+            consumer::read_to_end(context, client, found.partition, Isolation::ReadUncommitted)
+                .await?;
+        read.partition = *partition;
+        context.ok_or_record_violation(context.checker().check_read(&read));
+
+        let detail = format!(
+            "{partition} was tiered up to {local_start}, but is restored up to {}",
+            read.range.end
+        );
+        ensure!(read.range.end >= *local_start, ViolationKind::LostRecord.with_detail(detail));
+        context.add_to_counter("records_restored", read.records.len());
+    }
+    Ok(())
+}
