@@ -145,7 +145,7 @@ pub(super) fn run_plan(plan: &Plan, options: &Options) -> Result<Value> {
         "records_committed": checker.committed_count(),
         "records_accepted": checker.accepted_count(),
         "counters": run.context.counters(),
-        "rare_states": coverage::reached_states(&run.nodes),
+        "rare_states": coverage::reached_states(&run.context, &run.nodes),
     });
     drop(checker);
     if let Err(error) = outcome {

@@ -13,7 +13,7 @@ use ottla_testkit::Random;
 use ottla_types::{HostPort, NodeId, Timestamp, TopicId};
 
 use super::broker_client::Assignment;
-use super::checker::Checker;
+use super::checker::{Checker, PartitionId};
 use super::nodes::Nodes;
 use super::plan::Plan;
 use super::schedule::LoadPattern;
@@ -39,6 +39,7 @@ pub(super) struct Context {
     /// Stops the random log directory moves, which would keep undoing those of a scaling command.
     pub(super) pauses_directory_moves: AtomicBool,
     members: Mutex<Vec<NodeId>>,
+    corrupt_replicas: Mutex<Vec<(NodeId, PartitionId)>>,
     checker: Mutex<Checker>,
     load: Mutex<LoadPattern>,
     first_violation: OnceLock<Violation>,
@@ -72,6 +73,7 @@ impl Context {
             members: Mutex::new(
                 plan.broker_ids().into_iter().filter(|id| !plan.joins_later(*id)).collect(),
             ),
+            corrupt_replicas: Mutex::default(),
             checker: Mutex::new(checker),
             load: Mutex::new(LoadPattern::Wide),
             first_violation: OnceLock::new(),
@@ -92,6 +94,11 @@ impl Context {
     /// The brokers that have not joined yet, or have been removed.
     pub(super) fn absent_brokers(&self) -> Vec<NodeId> {
         self.plan.broker_ids().into_iter().filter(|id| !self.members().contains(id)).collect()
+    }
+
+    /// The replicas that the test has corrupted, until it has seen their repair.
+    pub(super) fn corrupt_replicas(&self) -> MutexGuard<'_, Vec<(NodeId, PartitionId)>> {
+        lock(&self.corrupt_replicas)
     }
 
     pub(super) fn checker(&self) -> MutexGuard<'_, Checker> {

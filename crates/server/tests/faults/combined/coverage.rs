@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
+use super::context::Context;
 use super::disk::MountSupport;
 use super::feature::{self, Feature, Features};
 use super::nodes::Nodes;
@@ -30,9 +31,25 @@ const RARE_STATES: &[(&str, &str)] = &[
     ("trimmed metadata log", "deleted old metadata snapshot"),
 ];
 
-pub(super) fn reached_states(nodes: &Nodes) -> Vec<&'static str> {
+/// The counters of features that would check nothing if all their attempts failed.
+const REQUIRED_COUNTERS: [&str; 6] = [
+    "batches_during_proxy_restart",
+    "corrupted_segments",
+    "offsets_committed",
+    "records_restored",
+    "single_faults_survived",
+    "streams_tasks_assigned",
+];
+
+fn all_states() -> Vec<&'static str> {
+    RARE_STATES.iter().map(|(name, _)| *name).chain(REQUIRED_COUNTERS).collect()
+}
+
+pub(super) fn reached_states(context: &Context, nodes: &Nodes) -> Vec<&'static str> {
     let logs = String::from_iter(nodes.ids().into_iter().map(|node| nodes.read_node_log(node)));
-    RARE_STATES.iter().filter(|(_, text)| logs.contains(text)).map(|(name, _)| *name).collect()
+    let logged = RARE_STATES.iter().filter(|(_, text)| logs.contains(text)).map(|(name, _)| *name);
+
+    logged.chain(REQUIRED_COUNTERS.into_iter().filter(|name| context.counter(name) > 0)).collect()
 }
 
 /// Prints the pairs that never overlapped in a seed that passed, and fails if a rare state never occurred.
@@ -62,7 +79,7 @@ pub(super) fn check(options: &Options, results: &[Value]) -> Result<()> {
     }
 
     let reached = results.iter().filter_map(|result| result["rare_states"].as_array()).flatten();
-    let mut missing = Vec::from_iter(RARE_STATES.iter().map(|(name, _)| *name));
+    let mut missing = all_states();
     reached.for_each(|state| missing.retain(|name| state != name));
 
     ensure!(missing.is_empty(), "no seed reached these states: {}", missing.join(", "));
@@ -71,7 +88,7 @@ pub(super) fn check(options: &Options, results: &[Value]) -> Result<()> {
 
 #[test]
 fn long_campaign_fails_if_a_rare_state_never_occurs() {
-    let names = Vec::from_iter(RARE_STATES.iter().map(|(name, _)| *name));
+    let names = all_states();
     let check_with = |states: &[&str]| {
         let result = serde_json::json!({"seed": 1, "rare_states": states});
         check(&Options::default(), &vec![result; LONG_CAMPAIGN_SEEDS])

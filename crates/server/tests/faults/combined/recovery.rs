@@ -79,12 +79,7 @@ pub(super) async fn verify_all(context: &Context) -> Result<Vec<Assignment>> {
         for Assignment { partition, leader, .. } in &all {
             let client =
                 clients.iter_mut().find(|it| Some(it.node) == *leader).context("no leader")?;
-            let read = consumer::read_to_end(context, client, *partition, isolation).await?;
-
-            if isolation == Isolation::ReadUncommitted {
-                consumer::check_lookups(client, &read).await?;
-            }
-            reads.push(read);
+            reads.push(consumer::read_to_end(context, client, *partition, isolation).await?);
         }
         let compacted =
             context.ok_or_record_violation(context.checker().check_all_partitions(&reads));
@@ -92,6 +87,12 @@ pub(super) async fn verify_all(context: &Context) -> Result<Vec<Assignment>> {
             context.set_counter("records_compacted", compacted.unwrap_or_default());
             let trimmed = reads.iter().map(|read| usize::try_from(read.log_start.0).unwrap());
             context.set_counter("offsets_trimmed", trimmed.sum());
+
+            for (Assignment { leader, .. }, read) in all.iter().zip(&reads) {
+                let client =
+                    clients.iter_mut().find(|it| Some(it.node) == *leader).context("no leader")?;
+                consumer::check_lookups(context, client, read).await?;
+            }
         }
     }
     Ok(all)

@@ -30,7 +30,7 @@ use super::store::StoreState;
 use super::tiering::{self, LocalStarts};
 use super::violation::{Violation, ViolationKind};
 use super::workload::{self, share, streams, writer};
-use super::{interrupt, liveness, recovery, replicas, scaling, security, tampering};
+use super::{interrupt, liveness, recovery, replicas, scaling, security};
 use procedures::ClusterBackup;
 
 /// Time limit for each stage of a recovery, and for the final shutdown.
@@ -155,11 +155,12 @@ impl Run {
         let starts =
             self.retry("tiering", async || tiering::ensure_caught_up(&context, None).await)?;
 
+        let allowed_orphans = self.nodes.store.allowed_orphans();
         let mut check =
             operator::online_command(&context, &self.nodes, "tier check --checksums --json");
         check.arg(self.nodes.processes.properties_file(context.members()[0]));
         self.retry_for(STORE_CHECK_TIMEOUT, "checking the store", async || {
-            tiering::run_check(&context, &mut check)
+            tiering::run_check(&mut check, &allowed_orphans)
         })?;
 
         if context.plan.has(Feature::TierRestore) {
@@ -299,21 +300,27 @@ impl Run {
     }
 
     fn await_readiness(&mut self) -> Result<()> {
-        let context = self.context.clone();
+        let mut nodes = self.nodes.ids();
+        nodes.retain(|node| !self.context.absent_brokers().contains(node));
 
-        for node in self.nodes.ids().into_iter().filter(|id| !context.absent_brokers().contains(id))
-        {
-            if !self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(node))? {
-                bail!(ViolationKind::Unavailable.with_detail(format!("node {node} is not ready")));
-            }
-        }
+        nodes.into_iter().try_for_each(|node| self.await_readiness_of(node))
+    }
+
+    fn await_readiness_of(&mut self, node: NodeId) -> Result<()> {
+        let is_ready =
+            self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(node))?;
+
+        ensure!(
+            is_ready,
+            ViolationKind::Unavailable.with_detail(format!("node {node} is not ready"))
+        );
         Ok(())
     }
 
     /// The next phase may destroy the other copy of a corrupt batch.
     fn await_repairs(&mut self) -> Result<()> {
         let context = self.context.clone();
-        if context.counter(tampering::CORRUPTED_SEGMENTS) == 0 {
+        if context.corrupt_replicas().is_empty() {
             return Ok(());
         }
 
@@ -327,6 +334,8 @@ impl Run {
             };
             self.retry("repairing corrupt segments", verify)?;
         }
+
+        context.corrupt_replicas().clear();
         Ok(())
     }
 

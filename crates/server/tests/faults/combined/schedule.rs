@@ -455,7 +455,9 @@ impl PhaseGenerator<'_> {
             Feature::StoreOutage => Fault::Store(StoreState::Down),
             Feature::StoreErrors => Fault::Store(StoreState::Unreliable),
             Feature::RejectedTopic => {
-                Fault::Store(StoreState::Rejecting(random.choose(&self.plan.topics).name))
+                let tiered =
+                    Vec::from_iter(self.plan.topics.iter().filter(|topic| topic.is_tiered));
+                Fault::Store(StoreState::Rejecting(random.choose(&tiered).name))
             }
             Feature::NetworkPartition => {
                 use LinkState::{Held, Open, Reset};

@@ -2,6 +2,7 @@
 
 mod s3;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -64,6 +65,13 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn allowed_orphans(&self) -> BTreeSet<String> {
+        match self {
+            Self::S3(server) => server.bucket().allowed_orphans.clone(),
+            Self::Directory(_) => BTreeSet::new(),
+        }
     }
 
     /// The lines for a node's `server.properties`.

@@ -18,8 +18,6 @@ use super::schedule::Tampering;
 const INTERNAL_TOPICS: [&str; 3] =
     ["__consumer_offsets", "__share_group_state", "__transaction_state"];
 
-pub(super) const CORRUPTED_SEGMENTS: &str = "corrupted_segments";
-
 /// Applies the action, and returns the paths that it changed.
 pub(super) fn apply(
     tampering: Tampering,
@@ -33,9 +31,9 @@ pub(super) fn apply(
         Tampering::CorruptSegments => {
             let mut segments = Vec::new();
             for directory in choose_partitions(nodes.disks(broker).iter(), random)? {
-                segments.extend(corrupt_closed_segment(context, &directory, random)?);
+                segments.extend(corrupt_closed_segment(context, broker, &directory, random)?);
             }
-            context.add_to_counter(CORRUPTED_SEGMENTS, segments.len());
+            context.add_to_counter("corrupted_segments", segments.len());
             segments
         }
         Tampering::RemovePartitions => {
@@ -97,6 +95,7 @@ fn choose_partitions<'a>(
 /// its delivery attempts.
 fn corrupt_closed_segment(
     context: &Context,
+    broker: NodeId,
     directory: &Path,
     random: &mut Random,
 ) -> Result<Option<PathBuf>> {
@@ -129,6 +128,8 @@ fn corrupt_closed_segment(
     let file = std::fs::File::options().write(true).open(&segment)?;
     file.write_all_at(&[batch.bytes()[last] ^ 1], last as u64)?;
     file.sync_all()?;
+
+    context.corrupt_replicas().push((broker, partition));
     Ok(Some(segment))
 }
 

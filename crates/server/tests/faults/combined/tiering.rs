@@ -1,6 +1,6 @@
 //! Checks that tiering keeps up, and that a new cluster gets the tiered records from the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,7 +11,6 @@ use serde_json::Value;
 use super::broker_client::{Assignment, BrokerClient};
 use super::checker::{Isolation, PartitionId};
 use super::context::Context;
-use super::feature::Feature;
 use super::operator::COMMAND_TIMEOUT;
 use super::violation::ViolationKind;
 use super::workload::consumer;
@@ -53,20 +52,22 @@ pub(super) async fn ensure_caught_up(
 }
 
 /// Runs `ottla tier check --json`.
-pub(super) fn run_check(context: &Context, command: &mut Command) -> Result<()> {
+pub(super) fn run_check(command: &mut Command, allowed_orphans: &BTreeSet<String>) -> Result<()> {
     let output = run_with_timeout(command, "", COMMAND_TIMEOUT)?;
     let report: Value =
         serde_json::from_str(&output.stdout).with_context(|| output.stderr.clone())?;
 
-    // A rollback forgets the later objects, and a late request can write one again after its deletion.
-    let may_have_orphans =
-        context.plan.has(Feature::ClusterRestore) || context.plan.has(Feature::StoreErrors);
+    let problems = report["problems"].as_array().with_context(|| report.to_string())?;
+    ensure!(
+        output.code == Some(0) || !problems.is_empty(),
+        "ottla tier check failed: {}",
+        output.stderr
+    );
 
-    for problem in report["problems"].as_array().with_context(|| report.to_string())? {
-        ensure!(
-            may_have_orphans && problem["kind"] == "orphan",
-            "ottla tier check reports {problem}"
-        );
+    for problem in problems {
+        let is_allowed =
+            problem["detail"].as_str().is_some_and(|key| allowed_orphans.contains(key));
+        ensure!(is_allowed && problem["kind"] == "orphan", "ottla tier check reports {problem}");
     }
     Ok(())
 }

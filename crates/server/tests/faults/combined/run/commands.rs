@@ -1,7 +1,7 @@
 //! The commands that the operator runs during the faults, and those that restore the cluster's layout afterwards.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use ottla_types::NodeId;
@@ -94,18 +94,24 @@ impl Run {
     /// Looks at the quorum before each attempt, because a command that has failed may have taken effect.
     pub(super) fn change_voter(&mut self, node: NodeId, is_voter: bool, line: &str) -> Result<()> {
         let admin = self.context.admin();
+        let deadline = Instant::now() + RECOVERY_TIMEOUT;
 
-        for _ in 0..5 {
+        loop {
             let quorum =
                 self.retry("listing the voters", async || Ok(admin.describe_quorum().await?))?;
             if quorum.voters.iter().any(|voter| voter.id == node) == is_voter {
                 return Ok(());
             }
 
+            if deadline < Instant::now() {
+                bail!(
+                    ViolationKind::Unavailable.with_detail(format!("ottla {line} has no effect"))
+                );
+            }
+
             self.try_command(line.to_owned())?;
             self.watch_until(super::RETRY_BACKOFF, |_| false)?;
         }
-        bail!(ViolationKind::Unavailable.with_detail(format!("ottla {line} has no effect")))
     }
 
     /// Starts the absent brokers, and balances the cluster during the steps.

@@ -11,7 +11,7 @@ use ottla_types::NodeId;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::{RECOVERY_TIMEOUT, Run};
+use super::Run;
 use crate::combined::broker_client::BrokerClient;
 use crate::combined::checker::Checker;
 use crate::combined::disk::Disk;
@@ -112,7 +112,7 @@ impl Run {
         if self.random.once_in(2) {
             self.nodes.kill(&[broker])?;
         } else {
-            self.nodes.stop(&[broker], RECOVERY_TIMEOUT)?;
+            self.shut_down(&[broker])?;
         }
         self.unpack_backup(broker)?;
 
@@ -131,11 +131,8 @@ impl Run {
         *self.context.checker() = backup.checker;
         self.nodes.set_dynamic_quorum(backup.has_dynamic_quorum)?;
 
-        // The later objects stay, and the deleted ones return.
         if let Store::S3(server) = &self.nodes.store {
-            for (key, object) in backup.objects {
-                server.bucket().objects.entry(key).or_insert(object);
-            }
+            server.bucket().undelete(backup.objects);
         }
 
         self.start(&nodes)?;
@@ -201,7 +198,7 @@ impl Run {
         let (others, first): (Vec<_>, Vec<_>) =
             nodes.into_iter().partition(|node| *node != first_voter && controllers.contains(node));
         self.start(&first)?;
-        self.watch_until(RECOVERY_TIMEOUT, |run| run.nodes.processes.is_ready(first_voter))?;
+        self.await_readiness_of(first_voter)?;
 
         for controller in others {
             self.run_quorum_command(controller, "rejoin --yes")?;

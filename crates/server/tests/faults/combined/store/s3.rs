@@ -1,7 +1,7 @@
 //! An S3 server with one bucket in memory. It checks no signature, and has no multipart uploads, which small segments do
 //! not need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -34,6 +34,8 @@ pub(crate) struct S3Server {
 #[derive(Debug)]
 pub(crate) struct Bucket {
     pub(crate) objects: Objects,
+    /// The keys that a rollback has forgotten, or a late request may have written after their deletion.
+    pub(super) allowed_orphans: BTreeSet<String>,
     pub(super) state: StoreState,
     random: Random,
 }
@@ -63,6 +65,7 @@ impl S3Server {
 
         let bucket = Bucket {
             objects: Objects::new(),
+            allowed_orphans: BTreeSet::new(),
             state: StoreState::Healthy,
             random: Random::new(seed),
         };
@@ -89,6 +92,10 @@ async fn serve(mut stream: BufReader<TcpStream>, bucket: Arc<Mutex<Bucket>>) -> 
 
         if let Some(RequestFault::Delay(delay)) = fault {
             let _ = tokio::time::timeout(delay, stream.fill_buf()).await;
+
+            if request.method == "PUT" {
+                bucket.lock().unwrap().allowed_orphans.insert(request.key.clone());
+            }
         }
 
         let response = match fault {
@@ -148,6 +155,16 @@ impl Request {
 }
 
 impl Bucket {
+    /// Brings back the objects that were deleted after a backup. The later ones stay.
+    pub(crate) fn undelete(&mut self, backup: Objects) {
+        let later = self.objects.keys().filter(|key| !backup.contains_key(*key));
+        self.allowed_orphans.extend(later.cloned());
+
+        for (key, object) in backup {
+            self.objects.entry(key).or_insert(object);
+        }
+    }
+
     fn draw_fault(&mut self, request: &Request) -> Option<RequestFault> {
         match self.state {
             StoreState::Down => Some(RequestFault::Error(503, "ServiceUnavailable")),

@@ -14,7 +14,6 @@ use crate::combined::batches::{append_response, empty_read};
 use crate::combined::broker_client::{BrokerClient, error_code};
 use crate::combined::checker::{Isolation, PartitionId, PartitionRead};
 use crate::combined::context::Context;
-use crate::combined::tampering::CORRUPTED_SEGMENTS;
 use crate::combined::violation::ViolationKind;
 
 const PARTITION_MAX_BYTES: i32 = 64 << 10;
@@ -57,7 +56,7 @@ async fn fetch_once(
         if response.error_code == 0 {
             let mut read =
                 empty_read(partition, format!("broker {}", client.node), isolation, from);
-            append_checked(context, &mut read, response)?;
+            append_checked(context, client.node, &mut read, response)?;
             context.ok_or_record_violation(context.checker().check_read(&read));
             positions.insert(partition, read.range.end);
         } else if error_code(response.error_code) == ErrorCode::OffsetOutOfRange {
@@ -84,7 +83,7 @@ pub(crate) async fn read_to_end(
         let code = error_code(response.error_code);
         ensure!(code.is_none(), "fetching offset {from} of {partition}: {}", code.name());
         let (high_watermark, last_stable) = (response.high_watermark, response.last_stable_offset);
-        append_checked(context, &mut read, response)?;
+        append_checked(context, client.node, &mut read, response)?;
 
         // Read at least to the last committed record, because a new leader's high watermark may briefly be lower.
         let end = context.checker().committed_end(partition).to_wire().max(high_watermark);
@@ -106,12 +105,15 @@ pub(crate) async fn read_to_end(
 /// A leader serves a batch that the test has corrupted until the scrubber finds it.
 fn append_checked(
     context: &Context,
+    broker: NodeId,
     read: &mut PartitionRead,
     response: PartitionData,
 ) -> Result<()> {
     let Err(violation) = append_response(read, response) else { return Ok(()) };
 
-    if violation.kind != ViolationKind::CorruptBatch || context.counter(CORRUPTED_SEGMENTS) == 0 {
+    if violation.kind != ViolationKind::CorruptBatch
+        || !context.corrupt_replicas().contains(&(broker, read.partition))
+    {
         context.ok_or_record_violation::<()>(Err(violation.clone()));
     }
     Err(violation.into())
@@ -119,11 +121,22 @@ fn append_checked(
 
 /// Compares ListOffsets with a complete read. Retention or compaction in between can fail an attempt, and a result may be
 /// a transaction marker, which the read omits.
-pub(crate) async fn check_lookups(client: &mut BrokerClient, read: &PartitionRead) -> Result<()> {
+pub(crate) async fn check_lookups(
+    context: &Context,
+    client: &mut BrokerClient,
+    read: &PartitionRead,
+) -> Result<()> {
     let timestamps = Vec::from_iter(read.records.iter().map(|(_, content)| content.timestamp.0));
     let Some(&highest) = timestamps.iter().max() else { return Ok(()) };
+
+    let topic = context.plan.topic(read.partition.topic);
     let mismatch = |problem| {
-        ViolationKind::InconsistentOffsets.with_detail(format!("{}: {problem}", read.partition))
+        let violation = ViolationKind::InconsistentOffsets
+            .with_detail(format!("{}: {problem}", read.partition));
+        if topic.is_some_and(|topic| !topic.is_trimmed && !topic.is_compacted) {
+            context.ok_or_record_violation::<()>(Err(violation.clone()));
+        }
+        violation
     };
 
     let found = client.list_offset(read.partition, MAX_TIMESTAMP).await?;

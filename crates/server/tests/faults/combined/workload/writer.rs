@@ -87,6 +87,10 @@ pub(crate) async fn write(
         match result {
             Ok(base) if acks != Acks::Leader => {
                 context.add_to_counter(ACKNOWLEDGED_BATCHES, 1);
+                if acks == Acks::LeaderWithoutLoss {
+                    context.add_to_counter("batches_during_proxy_restart", 1);
+                }
+
                 for (delta, id) in (0..).zip(ids) {
                     context.ok_or_record_violation(context.checker().commit_record(
                         id,
