@@ -3,7 +3,7 @@
 //! The nodes are children of that process and exit with it. This module injects faults through that process's HTTP
 //! endpoint, and queries the nodes' state with `ottla` commands.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::binary::ottla_binary;
 use crate::dev::DevNode;
 use crate::http::{http_exchange, http_get};
 use crate::java::run_with_timeout;
+use crate::power_cut_disk::{PowerCutDisk, PowerCutFileSystem};
 use crate::temp_dir::TempDir;
 use crate::wait::{wait_for, wait_until};
 
@@ -32,6 +33,8 @@ pub struct Cluster {
     data: PathBuf,
     is_stopped: bool,
     _dir: TempDir,
+    /// Dropped last, because the nodes use them.
+    disks: Vec<PowerCutDisk>,
 }
 
 /// State of a partition, as `ottla topic describe` shows it.
@@ -65,18 +68,24 @@ impl Cluster {
         Self::start_in(TempDir::on_empty_disk("cluster")?, (brokers, controllers), overrides)
     }
 
-    /// Like [`Self::start`], with one node for each data directory in `disks`. The directories may be on different
-    /// disks.
-    pub fn start_on_disks(disks: &[&Path], overrides: &[&str]) -> Result<Self> {
+    /// Like [`Self::start`], with each node on a disk of its own, for [`Self::cut_power`].
+    pub fn start_on_power_cut_disks(nodes: u32, overrides: &[&str]) -> Result<Self> {
+        let disks = (0..nodes).map(|_| PowerCutDisk::create(PowerCutFileSystem::Ext4));
+        let disks =
+            disks.collect::<Result<Vec<_>>>().context("this test needs root and loop devices")?;
+
         let dir = TempDir::new("cluster")?;
-        for (node, disk) in (1..).zip(disks) {
-            let (node_dir, data) =
-                (dir.path().join(format!("data/node-{node}")), disk.join("data"));
+        for (node, disk) in (1..).zip(&disks) {
+            let node_dir = dir.path().join(format!("data/node-{node}"));
+            let data = disk.path().join("data");
             std::fs::create_dir_all(&node_dir)?;
             std::fs::create_dir_all(&data)?;
             std::os::unix::fs::symlink(data, node_dir.join("data"))?;
         }
-        Self::start_in(dir, (u32::try_from(disks.len())?, 0), overrides)
+
+        let mut cluster = Self::start_in(dir, (nodes, 0), overrides)?;
+        cluster.disks = disks;
+        Ok(cluster)
     }
 
     fn start_in(dir: TempDir, size: (u32, u32), overrides: &[&str]) -> Result<Self> {
@@ -87,7 +96,7 @@ impl Cluster {
             vec!["--nodes", &brokers, "--controllers", &controllers, "--data", &path];
         overrides.iter().for_each(|text| arguments.extend(["--override", text]));
         let dev = DevNode::start_with_timeout(&arguments, WAIT_TIMEOUT)?;
-        Ok(Self { dev, data, is_stopped: false, _dir: dir })
+        Ok(Self { dev, data, is_stopped: false, _dir: dir, disks: Vec::new() })
     }
 
     /// Bootstrap servers: the addresses of all brokers.
@@ -140,6 +149,18 @@ impl Cluster {
     /// Kills a node (SIGKILL).
     pub fn kill9(&self, node: u64) -> Result<()> {
         self.inject_fault(&format!("kill/{node}")).map(drop)
+    }
+
+    /// Cuts the power of all these nodes at almost the same moment.
+    pub fn cut_power(&self, nodes: &[u64]) -> Result<()> {
+        nodes.iter().try_for_each(|node| self.pause(*node))?;
+        nodes.iter().try_for_each(|node| self.disk(*node)?.cut_power())?;
+        nodes.iter().try_for_each(|node| self.kill9(*node))
+    }
+
+    /// A node's disk, after [`Self::start_on_power_cut_disks`].
+    pub fn disk(&self, node: u64) -> Result<&PowerCutDisk> {
+        self.disks.get(usize::try_from(node)? - 1).context("no disk for this node")
     }
 
     /// Suspends a node (SIGSTOP).
@@ -264,9 +285,20 @@ impl Cluster {
 
 /// Runs an `ottla` command with the given bootstrap servers; fails unless the command succeeds.
 pub fn run_ottla_at(bootstrap: &str, arguments: &[&str], stdin: &str) -> Result<String> {
+    run_ottla_within(bootstrap, arguments, stdin, COMMAND_TIMEOUT)
+}
+
+pub(crate) fn run_ottla_within(
+    bootstrap: &str,
+    arguments: &[&str],
+    stdin: &str,
+    timeout: Duration,
+) -> Result<String> {
     let mut command = Command::new(ottla_binary()?);
-    command.args(["-b", bootstrap]).args(arguments).env_remove("OTTLA_LOG");
-    let output = run_with_timeout(&mut command, stdin, COMMAND_TIMEOUT)?;
+    command.args(["-b", bootstrap]).args(arguments).env("XDG_CONFIG_HOME", "/nonexistent");
+    command.env_remove("OTTLA_LOG").env_remove("OTTLA_BROKERS").env_remove("OTTLA_PROFILE");
+
+    let output = run_with_timeout(&mut command, stdin, timeout)?;
     ensure!(
         output.code == Some(0),
         "{arguments:?} exited with {:?}: {}",

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::binary::ottla_binary;
+use crate::cluster::run_ottla_within;
+use crate::files::matching_files;
 use crate::java::{ClassArchive, Java, SMALL_BROKER_FLAGS, run_with_timeout};
 use crate::ports::free_port;
 use crate::probe::responds_to_api_versions;
@@ -21,13 +23,18 @@ use crate::usage::ResourceUsage;
 use crate::wait::wait_until;
 
 /// The 16 bytes `ottla-test-clust`, in Kafka's base64 format for UUIDs.
-const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
+pub const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
+
+pub(crate) const VOTERS: &str = "controller.quorum.voters";
+pub(crate) const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 
 /// Timeout for a node to start responding; a JVM on a loaded machine needs most of it.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
+const LOG_TIMEOUT: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Exit code of a JVM terminated by SIGTERM: 128 plus the signal number.
@@ -85,18 +92,32 @@ impl NodeOptions {
         self.properties.push((name.to_string(), value.to_string()));
         self
     }
+
+    /// Adds several properties.
+    #[must_use]
+    pub fn with_properties(self, properties: &[(&str, &str)]) -> Self {
+        properties.iter().fold(self, |options, (name, value)| options.with_property(name, value))
+    }
+
+    /// Makes these the options of a broker-only node that uses the same quorum as `node`.
+    #[must_use]
+    pub fn for_broker_of(self, node: &Node) -> Self {
+        self.with_property("process.roles", "broker")
+            .with_property(VOTERS, node.property(VOTERS))
+            .with_property(BOOTSTRAP_SERVERS, node.property(BOOTSTRAP_SERVERS))
+    }
 }
 
 /// A node with its own directory, ports and log file; it is killed on drop.
 #[derive(Debug)]
 pub struct Node {
-    kind: NodeKind,
+    pub(crate) kind: NodeKind,
     /// The Ottla binary or directory of Kafka jars to run instead of the default; see [`Self::use_program`].
     program: Option<PathBuf>,
     /// See [`Self::delay_syncs`].
     sync_delay: Option<Duration>,
     process: Option<Process>,
-    properties: BTreeMap<String, String>,
+    pub(crate) properties: BTreeMap<String, String>,
     options: NodeOptions,
     bootstrap: String,
     controller: String,
@@ -112,17 +133,7 @@ impl Node {
         controller_node: &Self,
         options: NodeOptions,
     ) -> Result<Self> {
-        let mut options = options.with_property("process.roles", "broker");
-        match controller_node.properties.get("controller.quorum.voters") {
-            Some(voters) => options = options.with_property("controller.quorum.voters", voters),
-            None => {
-                options = options.with_property("controller.quorum.voters", "").with_property(
-                    "controller.quorum.bootstrap.servers",
-                    controller_node.controller_address(),
-                );
-            }
-        }
-        Self::start(kind, options)
+        Self::start(kind, options.for_broker_of(controller_node))
     }
 
     /// Starts the target of conformance tests: one node or, with `OTTLA_CONFORMANCE_TARGET=cluster` or `kafka-cluster`,
@@ -136,10 +147,7 @@ impl Node {
         if !cluster || options.properties.iter().any(|(name, _)| is_node_specific(name)) {
             return Self::start(kind, options);
         }
-        let mut replicated = NodeOptions::default();
-        for (name, value) in REPLICATED_PROPERTIES {
-            replicated = replicated.with_property(name, value);
-        }
+        let mut replicated = NodeOptions::default().with_properties(REPLICATED_PROPERTIES);
         replicated.properties.extend(options.properties);
         let options = NodeOptions { properties: replicated.properties, ..options };
         let mut node = Self::start(kind, options.clone())?;
@@ -159,21 +167,6 @@ impl Node {
         Ok(node)
     }
 
-    /// Prepares `count` nodes, numbered from 1, whose controllers form one quorum. They are neither formatted nor
-    /// started. None of them responds until a majority is running.
-    pub fn prepare_quorum(count: u32, options: &NodeOptions) -> Result<Vec<Self>> {
-        let prepare =
-            |id: u32| Self::prepare(options.clone().with_property("node.id", &id.to_string()));
-        let mut nodes = (1..=count).map(prepare).collect::<Result<Vec<_>>>()?;
-        let voters: Vec<_> =
-            (1..).zip(&nodes).map(|(id, node)| format!("{id}@{}", node.controller)).collect();
-        for node in &mut nodes {
-            node.properties.insert("controller.quorum.voters".into(), voters.join(","));
-            node.write_properties()?;
-        }
-        Ok(nodes)
-    }
-
     /// Creates a directory with a `server.properties`; nothing is formatted or started.
     pub fn prepare(options: NodeOptions) -> Result<Self> {
         let dir = TempDir::new("node")?;
@@ -188,8 +181,8 @@ impl Node {
                 properties.insert(name.clone(), value.clone());
             }
         }
-        if !properties.contains_key("controller.quorum.voters") {
-            let servers = properties.entry("controller.quorum.bootstrap.servers".into());
+        if !properties.contains_key(VOTERS) {
+            let servers = properties.entry(BOOTSTRAP_SERVERS.into());
             servers.or_insert_with(|| controller.clone());
         }
         // A controller-only node has no client listener, so requests go to its controller listener.
@@ -219,6 +212,20 @@ impl Node {
         Ok(node)
     }
 
+    /// The value of a property; empty if it is not set.
+    pub(crate) fn property(&self, name: &str) -> &str {
+        self.properties.get(name).map_or("", String::as_str)
+    }
+
+    pub(crate) fn has_role(&self, role: &str) -> bool {
+        self.property("process.roles").contains(role)
+    }
+
+    /// The directory id that [`crate::NodeSet::initial_controllers`] assigns to this node.
+    pub fn initial_directory_id(&self) -> String {
+        format!("{:B>21}A", self.property("node.id"))
+    }
+
     /// Adds or replaces a property for future starts.
     pub fn set_property(&mut self, name: &str, value: &str) -> Result<()> {
         self.properties.insert(name.to_owned(), value.to_owned());
@@ -238,35 +245,35 @@ impl Node {
 
     /// The address of a listener.
     pub fn listener(&self, name: &str) -> Result<&str> {
-        let all = self.properties.get("listeners").map(String::as_str).unwrap_or_default();
-        let mut all = all.split(',').filter_map(|one| one.split_once("://"));
+        let mut all = self.property("listeners").split(',').filter_map(|one| one.split_once("://"));
         let found = all.find(|(other, _)| *other == name).map(|(_, address)| address);
         found.with_context(|| format!("no listener named {name}"))
     }
 
     /// Formats the node's storage with `ottla storage format` or Kafka's `StorageTool`, according to `kind`.
     pub fn format(&self, kind: NodeKind) -> Result<()> {
-        let file = self.properties_file();
-        let file = file.to_str().context("path")?;
-        let is_broker = self.properties.get("process.roles").is_some_and(|r| r == "broker");
         // Without static voters, the controller must be formatted as the initial voter.
-        let standalone = !is_broker && !self.properties.contains_key("controller.quorum.voters");
+        let standalone = self.has_role("controller") && !self.properties.contains_key(VOTERS);
+        self.run_format(kind, if standalone { &["--standalone"] } else { &[] })
+    }
+
+    /// Formats the node's storage with its current program. Only `flags` select the initial voters.
+    pub fn format_with(&self, flags: &[&str]) -> Result<()> {
+        self.run_format(self.kind, flags)
+    }
+
+    fn run_format(&self, kind: NodeKind, flags: &[&str]) -> Result<()> {
         let mut command = match kind {
             NodeKind::Ottla => {
                 let mut command = Command::new(self.binary()?);
-                command.args(["storage", "format", "--cluster-id", CLUSTER_ID, "--config", file]);
+                command.arg("storage");
                 command
             }
-            NodeKind::Kafka => {
-                let mut command = self.java()?.command(&[], "kafka.tools.StorageTool");
-                command.args(["format", "--cluster-id", CLUSTER_ID, "--config", file]);
-                command
-            }
+            NodeKind::Kafka => self.java()?.command(&[], "kafka.tools.StorageTool"),
         };
-        if standalone {
-            command.arg("--standalone");
-        }
-        command.args(&self.options.format_arguments);
+        command.args(["format", "--cluster-id", CLUSTER_ID, "--config"]);
+        command.arg(self.properties_file()).args(flags).args(&self.options.format_arguments);
+
         let output = run_with_timeout(&mut command, "", READY_TIMEOUT)?;
         ensure!(output.code == Some(0), "formatting failed:\n{}{}", output.stdout, output.stderr);
         Ok(())
@@ -363,6 +370,29 @@ impl Node {
     /// Kills the node (SIGKILL).
     pub fn kill9(&mut self) -> Result<()> {
         self.process.take().context("the node is not running")?.kill9()
+    }
+
+    /// Runs an `ottla` command line, split at spaces, against this node; fails unless the command succeeds.
+    pub fn ottla(&self, line: &str, stdin: &str) -> Result<String> {
+        run_ottla_within(&self.bootstrap, &Vec::from_iter(line.split(' ')), stdin, COMMAND_TIMEOUT)
+    }
+
+    /// The values of all records in a topic, one per line.
+    pub fn consume(&self, topic: &str) -> Result<String> {
+        self.ottla(&format!("consume {topic} --from-beginning --exit-at-end"), "")
+    }
+
+    /// Waits until the node has logged `text` at least `times` times, in all its runs.
+    pub fn wait_for_log(&self, text: &str, times: usize) -> Result<()> {
+        let process = self.process.as_ref().context("the node is not running")?;
+        wait_until(text, LOG_TIMEOUT, || process.output().matches(text).count() >= times)
+            .with_context(|| process.output())
+    }
+
+    /// The snapshot files of the node's metadata log, oldest first.
+    pub fn metadata_snapshots(&self) -> Vec<PathBuf> {
+        let log = self.data_dir().join("__cluster_metadata-0");
+        matching_files(&log, ".checkpoint").unwrap_or_default()
     }
 
     /// The running process.
@@ -495,7 +525,7 @@ fn default_properties(dir: &Path, bootstrap: &str, controller: &str) -> BTreeMap
     let pairs = [
         ("process.roles", "broker,controller"),
         ("node.id", "1"),
-        ("controller.quorum.voters", &voters),
+        (VOTERS, &voters),
         ("controller.listener.names", "CONTROLLER"),
         ("listeners", &listeners),
         ("advertised.listeners", &advertised),

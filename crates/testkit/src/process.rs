@@ -77,6 +77,12 @@ impl Process {
         waited.with_context(|| self.output_tail())
     }
 
+    /// Waits until the process has printed `text`.
+    pub fn wait_for_output(&self, text: &str, timeout: Duration) -> Result<()> {
+        wait_until(text, timeout, || self.output().contains(text))
+            .with_context(|| self.output_tail())
+    }
+
     /// The memory and CPU time that the process has used so far.
     pub fn usage(&self) -> Result<ResourceUsage> {
         ResourceUsage::of(self.pid())

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, TempDir, free_port, ottla_binary, run_ottla_at,
-    wait_until,
+    Node, NodeKind, NodeOptions, NodeSet, Process, Role, TempDir, free_port, ottla_binary,
+    run_ottla_at, wait_until,
 };
 use serde_json::{Value, json};
 
@@ -44,13 +44,10 @@ impl Broker {
     }
 
     /// Formats the storage of `count` nodes without starting them. The default replication factor is `count`.
-    pub(super) fn prepare(&self, count: u32, options: NodeOptions) -> Result<Vec<Node>> {
-        let mut nodes = Node::prepare_quorum(count, &cluster_options(count, options))?;
-        for node in &mut nodes {
-            node.use_program(self.binary.clone());
-            node.format(self.kind())?;
-        }
-        Ok(nodes)
+    pub(super) fn prepare(&self, count: u32, options: NodeOptions) -> Result<NodeSet> {
+        NodeSet::builder(count, Role::Combined, &cluster_options(count, options))
+            .program(self.kind(), self.binary.clone())
+            .format()
     }
 }
 
@@ -65,9 +62,7 @@ pub(super) fn cluster_options(count: u32, mut options: NodeOptions) -> NodeOptio
 }
 
 pub(super) fn node_options(properties: &[(&str, &str)]) -> NodeOptions {
-    properties
-        .iter()
-        .fold(NodeOptions::default(), |all, (name, value)| all.with_property(name, value))
+    NodeOptions::default().with_properties(properties)
 }
 
 /// The path of a file in benches/scenarios.
@@ -79,7 +74,9 @@ pub(super) fn scenario_path(name: &str) -> PathBuf {
 pub(super) struct Contestant {
     pub(super) name: String,
     pub(super) bootstrap: String,
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: NodeSet,
+    /// Not among `processes`, because their CPU time must not count.
+    pub(super) delay_lines: Vec<Process>,
     /// The bootstrap servers and client flags that `ottla load` uses instead of `bootstrap`, if set.
     load_target: Option<Vec<String>>,
     processes: Vec<Process>,
@@ -91,7 +88,8 @@ impl Contestant {
         Ok(Self {
             name: name.to_owned(),
             bootstrap: String::new(),
-            nodes: Vec::new(),
+            nodes: NodeSet::default(),
+            delay_lines: Vec::new(),
             load_target: None,
             processes: Vec::new(),
             dir: TempDir::new("bench")?,
@@ -100,21 +98,12 @@ impl Contestant {
 
     pub(super) fn start(broker: &Broker, count: u32, options: NodeOptions) -> Result<Self> {
         let mut nodes = broker.prepare(count, options)?;
-        // Start the nodes in parallel, because none becomes ready until a majority of the quorum is running.
-        std::thread::scope(|scope| {
-            let threads: Vec<_> = nodes
-                .iter_mut()
-                .map(|node| scope.spawn(|| node.start_with_timeout(broker.kind(), NODE_TIMEOUT)))
-                .collect();
-            threads
-                .into_iter()
-                .try_for_each(|thread| thread.join().ok().context("a thread panicked")?.map(drop))
-        })?;
+        nodes.for_each_concurrently(|node| node.start_with_timeout(broker.kind(), NODE_TIMEOUT))?;
         Self::of_running_nodes(broker, nodes)
     }
 
-    pub(super) fn of_running_nodes(broker: &Broker, nodes: Vec<Node>) -> Result<Self> {
-        let bootstrap = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+    pub(super) fn of_running_nodes(broker: &Broker, nodes: NodeSet) -> Result<Self> {
+        let bootstrap = nodes.bootstrap_servers();
         Ok(Self { bootstrap, nodes, ..Self::new(broker.name)? })
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Node, Process, free_port, wait_until};
+use ottla_testkit::{Node, NodeSet, Process, Role, free_port, wait_until};
 
 use super::compare::Arguments;
 use super::contestant::{
@@ -31,27 +31,21 @@ const LISTENER: &str = "REPLICATION";
 const WARM_UP_ROUNDS: u32 = 2;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
-struct DelayedCluster {
-    brokers: Contestant,
-    /// Not among the contestant's processes, because their CPU time must not count.
-    _delay_lines: Vec<Process>,
-}
-
 pub(super) fn measure(arguments: &Arguments, driver: &Driver, results: &mut Results) -> Result<()> {
-    let start = |broker| DelayedCluster::start(&broker, driver);
+    let start = |broker| start_cluster(&broker, driver);
     let mut clusters = arguments.brokers().into_iter().map(start).collect::<Result<Vec<_>>>()?;
-    for kafka in clusters.iter().filter(|it| it.brokers.name == KAFKA) {
-        warm_up(&kafka.brokers, &[PRODUCE, PRODUCE], arguments.warm_up_rounds(WARM_UP_ROUNDS));
+    for kafka in clusters.iter().filter(|it| it.name == KAFKA) {
+        warm_up(kafka, &[PRODUCE, PRODUCE], arguments.warm_up_rounds(WARM_UP_ROUNDS));
     }
     // All of these rounds come first, because a restart undoes a JVM's warm-up.
     for _ in (0..arguments.rounds()).filter(|_| arguments.selects(SUITE, PRODUCE)) {
         for cluster in &clusters {
-            measure_scenario(SUITE, (PRODUCE, &[WRITE_CPU, BYTE_RATE]), &cluster.brokers, results)?;
+            measure_scenario(SUITE, (PRODUCE, &[WRITE_CPU, BYTE_RATE]), cluster, results)?;
         }
         clusters.reverse();
     }
     for _ in (0..arguments.slow_suite_rounds()).filter(|_| arguments.selects(SUITE, CATCH_UP)) {
-        for DelayedCluster { brokers, .. } in &mut clusters {
+        for brokers in &mut clusters {
             let rate = measure_catch_up(brokers).with_context(|| brokers.name.clone())?;
             let key = [SUITE, "A restarted follower catches up", "MB/s"];
             results.add(key, &brokers.name, Some(rate / 1e6));
@@ -61,38 +55,32 @@ pub(super) fn measure(arguments: &Arguments, driver: &Driver, results: &mut Resu
     Ok(())
 }
 
-impl DelayedCluster {
-    fn start(broker: &Broker, driver: &Driver) -> Result<Self> {
-        let protocols = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,{LISTENER}:PLAINTEXT");
-        let mut options = cluster_options(
-            3,
-            node_options(&[
-                ("listener.security.protocol.map", &protocols),
-                ("inter.broker.listener.name", LISTENER),
-            ]),
-        );
-        options.listeners = vec![LISTENER];
-        let (mut nodes, mut delay_lines) = (Vec::<Node>::new(), Vec::new());
-        for id in ["1", "2", "3"] {
-            let mut options = options.clone().with_property("node.id", id);
-            if let Some(controller) = nodes.first().map(Node::controller_address) {
-                options = options
-                    .with_property("process.roles", "broker")
-                    .with_property("controller.quorum.voters", &format!("1@{controller}"));
-            }
-            let mut node = Node::prepare(options)?;
-            delay_lines.push(start_delay_line(&mut node, driver)?);
-            node.delay_syncs(SYNC_DELAY);
-            node.use_program(broker.binary.clone());
-            node.format(broker.kind())?;
-            node.start_with_timeout(broker.kind(), NODE_TIMEOUT)?;
-            nodes.push(node);
-        }
-        Ok(Self {
-            brokers: Contestant::of_running_nodes(broker, nodes)?,
-            _delay_lines: delay_lines,
-        })
+fn start_cluster(broker: &Broker, driver: &Driver) -> Result<Contestant> {
+    let protocols = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,{LISTENER}:PLAINTEXT");
+    let mut options = cluster_options(
+        3,
+        node_options(&[
+            ("listener.security.protocol.map", &protocols),
+            ("inter.broker.listener.name", LISTENER),
+        ]),
+    );
+    options.listeners = vec![LISTENER];
+
+    let mut nodes = NodeSet::builder(1, Role::Combined, &options)
+        .nodes(2, Role::Broker, &options)
+        .program(broker.kind(), broker.binary.clone())
+        .prepare()?;
+    let mut delay_lines = Vec::new();
+    for node in nodes.iter_mut() {
+        delay_lines.push(start_delay_line(node, driver)?);
+        node.delay_syncs(SYNC_DELAY);
+        node.format(broker.kind())?;
+        node.start_with_timeout(broker.kind(), NODE_TIMEOUT)?;
     }
+
+    let mut cluster = Contestant::of_running_nodes(broker, nodes)?;
+    cluster.delay_lines = delay_lines;
+    Ok(cluster)
 }
 
 /// Starts a delay line to the node's replication listener, and makes the node advertise it.

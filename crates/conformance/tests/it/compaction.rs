@@ -6,14 +6,16 @@
 )]
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ottla_conformance::{Driver, ensure_java, run_tool};
 use ottla_record::{Batch, Batches, Compression, DecompressLimits};
-use ottla_testkit::{Node, NodeKind, NodeOptions, Random, TempDir, wait_until};
+use ottla_testkit::{
+    Node, NodeKind, NodeOptions, Random, TempDir, copy_tree, matching_files, wait_until,
+};
 use ottla_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -27,12 +29,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn both_cleaners_retain_the_same_records() -> Result<()> {
     ensure_java!();
     let written = TempDir::new("written")?;
-    let mut node = Node::prepare(options_with_cleaner(false))?;
-    node.format(NodeKind::Kafka)?;
-    node.start_as(NodeKind::Kafka)?;
+    let mut node = Node::start(NodeKind::Kafka, options_with_cleaner(false))?;
     let latest = fill_topics(&mut Driver::start(node.bootstrap())?)?;
     node.stop()?;
-    copy_dir(&node.data_dir(), written.path())?;
+    copy_tree(&node.data_dir(), written.path())?;
 
     let [kafka, ottla] =
         [NodeKind::Kafka, NodeKind::under_test()].map(|kind| compact_copy(written.path(), kind));
@@ -158,9 +158,9 @@ fn write_transactions(
 /// Starts a node on a copy of `written`, and stops it once its cleaner has compacted both topics.
 fn compact_copy(written: &Path, kind: NodeKind) -> Result<Node> {
     let mut node = Node::prepare(options_with_cleaner(true))?;
-    copy_dir(written, &node.data_dir())?;
+    copy_tree(written, &node.data_dir())?;
     let active = |topic: &str| -> Result<String> {
-        let names = segment_files(&written.join(format!("{topic}-0")))?;
+        let names = matching_files(&written.join(format!("{topic}-0")), ".log")?;
         let last_segment =
             names.last().context("segments")?.file_stem().context("no file name")?.to_owned();
         let offset: u64 = last_segment.to_str().context("the file name is not UTF-8")?.parse()?;
@@ -177,33 +177,6 @@ fn compact_copy(written: &Path, kind: NodeKind) -> Result<Node> {
     .with_context(|| format!("{kind:?}: {expected:?} in\n{text}\n{}", node.output_tail()))?;
     node.stop()?;
     Ok(node)
-}
-
-fn copy_dir(from: &Path, to: &Path) -> Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_dir(&entry.path(), &target)?;
-        } else {
-            std::fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the segment files of a partition, in order.
-fn segment_files(dir: &Path) -> Result<Vec<PathBuf>> {
-    let mut names = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "log") {
-            names.push(path);
-        }
-    }
-    names.sort();
-    Ok(names)
 }
 
 /// Checks that the files of the plain topic are identical, ignoring files that are pending deletion.
@@ -233,7 +206,7 @@ fn check_same_files(kafka: &Path, ottla: &Path) -> Result<()> {
 /// Returns each batch as a string, without the fields that depend on the codec's implementation or the compaction time.
 fn describe_batches(dir: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
-    for path in segment_files(dir)? {
+    for path in matching_files(dir, ".log")? {
         for batch in Batches::new(Bytes::from(std::fs::read(&path)?)) {
             let batch = Batch::parse_checked(batch?.into_bytes())?;
             let mut header = *batch.header();
@@ -257,7 +230,7 @@ fn describe_batches(dir: &Path) -> Result<Vec<String>> {
 /// Checks with `kafka-dump-log` that the batches and indexes are valid.
 fn check_with_dump_log(dir: &Path) -> Result<()> {
     let logs: Vec<String> =
-        segment_files(dir)?.iter().map(|path| path.display().to_string()).collect();
+        matching_files(dir, ".log")?.iter().map(|path| path.display().to_string()).collect();
     let files: Vec<String> = logs
         .iter()
         .flat_map(|log| {

@@ -19,9 +19,7 @@ fn start_with_session_timeout(session_ms: &str) -> Result<NodeFixture> {
         ("group.consumer.min.session.timeout.ms", "3000"),
         ("group.consumer.assignment.interval.ms", "0"),
     ];
-    let options =
-        overrides.into_iter().fold(NodeOptions::default(), |all, (k, v)| all.with_property(k, v));
-    NodeFixture::start_with(options)
+    NodeFixture::start_with(NodeOptions::default().with_properties(&overrides))
 }
 
 /// Starts a member of group `g`. `subscription` is a list of topics or a pattern.

@@ -7,8 +7,7 @@ use anyhow::{Context, Result, ensure};
 use ottla_conformance::script::{Endpoint, ScriptRunner};
 use ottla_conformance::{Driver, ensure_java, tool_class};
 use ottla_testkit::{
-    Cluster, Java, Node, NodeKind, NodeOptions, TempDir, ottla_binary, run_ottla_at,
-    run_with_timeout, wait_until,
+    Cluster, Java, Node, NodeKind, NodeOptions, TempDir, ottla_binary, run_with_timeout, wait_until,
 };
 use serde_json::{Value, json};
 
@@ -23,10 +22,6 @@ fn run_script(node: &Node, script: &str) -> Result<Value> {
     ScriptRunner::connect_to_endpoints(node, endpoints)?
         .run(script)
         .with_context(|| node.output_tail())
-}
-
-fn run_ottla(node: &Node, line: &str, input: &str) -> Result<String> {
-    run_ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), input)
 }
 
 /// The cluster has Ottla's default feature levels, so member records have the padded null marker.
@@ -61,11 +56,11 @@ fn check_mixed_cluster(controller: NodeKind, options: NodeOptions) -> Result<()>
         Node::start_broker(kind, &controller, options.clone().with_property("node.id", id))
     };
     let (ottla, mut kafka) = (start(NodeKind::Ottla, "2")?, start(NodeKind::Kafka, "3")?);
-    run_ottla(&ottla, "topic create t -p 1 -r 2 -c min.insync.replicas=2", "")?;
+    ottla.ottla("topic create t -p 1 -r 2 -c min.insync.replicas=2", "")?;
     run_script(&ottla, "FindCoordinator 3 {\"key\": \"g\"}\n  until errorCode = 0")?;
     take_turn(&ottla, [2, 3], 0)?;
     take_turn(&kafka, [3, 2], 1)?;
-    run_ottla(&ottla, "cluster features --upgrade metadata.version=33", "")?;
+    ottla.ottla("cluster features --upgrade metadata.version=33", "")?;
     take_turn(&ottla, [2, 3], 2)?;
     take_turn(&kafka, [3, 2], 3)?;
     kafka.stop()?;
@@ -89,9 +84,9 @@ fn take_turn(node: &Node, replicas: [u32; 2], turn: usize) -> Result<()> {
         ];
         run_script(node, &script.join("\n"))?;
     }
-    run_ottla(node, "produce t --acks all", &format!("{turn}\n"))?;
+    node.ottla("produce t --acks all", &format!("{turn}\n"))?;
     let expected = String::from_iter((0..=turn).map(|it| format!("{it}\n")));
-    assert_eq!(run_ottla(node, "consume t --from-beginning --exit-at-end", "")?, expected);
+    assert_eq!(node.ottla("consume t --from-beginning --exit-at-end", "")?, expected);
     let join = json!({"groupId": "g", "memberId": turn.to_string(), "rebalanceTimeoutMs": 60000,
         "subscribedTopicNames": ["t"], "topicPartitions": []});
     run_script(node, &format!("ConsumerGroupHeartbeat 1 {join}\n  until errorCode = 0"))?;
@@ -111,14 +106,14 @@ fn static_streams_instance_restarts_without_a_rebalance_and_describes_its_topolo
         .with_property("group.streams.initial.rebalance.delay.ms", "0")
         .with_property("transaction.state.log.num.partitions", "1");
     let node = Node::start(NodeKind::under_test(), options)?;
-    run_ottla(&node, "topic create lines", "")?;
-    run_ottla(&node, "topic create counts", "")?;
+    node.ottla("topic create lines", "")?;
+    node.ottla("topic create counts", "")?;
     let mut driver = Driver::start_with(Java::kafka_4_4()?, node.bootstrap())?;
     let config = json!({"application.id": "app", "group.protocol": "streams", "group.instance.id": "one",
         "state.dir": node.dir().join("state")});
     let mut runs = Vec::new();
     for count in 1..=2 {
-        run_ottla(&node, "produce lines", "word\n")?;
+        node.ottla("produce lines", "word\n")?;
         driver.call(
             &json!({"do": "countWords", "from": "lines", "to": "counts", "config": config}),
         )?;
@@ -154,14 +149,14 @@ fn cidr_acls_and_controller_unregistration_need_the_4_4_metadata_version() -> Re
         let request = format!("CreateAcls 3 {}", json!({"creations": [acl]}));
         Ok(run_script(&node, &request)?["results"][0]["errorCode"].take())
     };
-    run_ottla(&node, "topic create t", "")?;
-    run_ottla(&node, "topic create t2", "")?;
+    node.ottla("topic create t", "")?;
+    node.ottla("topic create t2", "")?;
     assert_eq!(create_acl(allow, "127.0.0.0/8")?, 35);
     assert_eq!(
         run_script(&node, r#"UnregisterController 0 {"controllerId": 9}"#)?["errorCode"],
         35
     );
-    run_ottla(&node, "cluster upgrade finalize --to 4.4 --yes", "")?;
+    node.ottla("cluster upgrade finalize --to 4.4 --yes", "")?;
     assert_eq!(create_acl(allow, "127.0.0.0/33")?, 42);
     for (permission, host, is_allowed) in [
         (allow, "127.0.1.0/24", false),
@@ -169,9 +164,7 @@ fn cidr_acls_and_controller_unregistration_need_the_4_4_metadata_version() -> Re
         (deny, "127.0.0.0/31", false),
     ] {
         assert_eq!(create_acl(permission, host)?, 0);
-        wait_until(host, TIMEOUT, || {
-            run_ottla(&node, "topic describe t", "").is_ok() == is_allowed
-        })?;
+        wait_until(host, TIMEOUT, || node.ottla("topic describe t", "").is_ok() == is_allowed)?;
     }
 
     // A source topic pattern does not match the denied topic.

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::ensure_java;
 use ottla_conformance::script::{self, ScriptRunner};
 use ottla_testkit::{
-    DiskFiller, Node, NodeKind, NodeOptions, Signal, SmallDisk, TempDir, run_ottla_at, wait_until,
+    DiskFiller, Node, NodeKind, NodeOptions, NodeSet, Signal, SmallDisk, TempDir, wait_until,
 };
 use serde_json::Value;
 
@@ -18,7 +18,7 @@ const RECORDS: &str = "one\ntwo\n";
 
 struct MixedCluster {
     // Fields are dropped in declaration order. The brokers come first because they hold files on the disks.
-    brokers: Vec<Node>,
+    brokers: NodeSet,
     controller: Node,
     disks: Vec<SmallDisk>,
     log_dirs: Vec<PathBuf>,
@@ -38,7 +38,10 @@ impl MixedCluster {
             .with_property("remote.log.storage.system.enable", "true")
             .with_property("broker.session.timeout.ms", timeout_ms);
         let (controller, dir) = (Node::start(NodeKind::Kafka, options)?, TempDir::new("disks")?);
-        let (mut brokers, mut disks, mut log_dirs) = (Vec::new(), Vec::new(), Vec::new());
+
+        let mut brokers = NodeSet::default();
+        let mut disks = Vec::new();
+        let mut log_dirs = Vec::new();
         for id in ["2", "3"] {
             let mount_point = dir.path().join(id);
             std::fs::create_dir(&mount_point)?;
@@ -56,19 +59,14 @@ impl MixedCluster {
         }
         let cluster = Self { brokers, controller, disks, log_dirs, _dir: dir };
         let create = format!("topic create t -p 2 -r 2 -c min.insync.replicas={min_isr}");
-        wait_until("both brokers", TIMEOUT, || cluster.run_ottla(&create, "").is_ok())?;
+        wait_until("both brokers", TIMEOUT, || cluster.brokers.ottla(&create, "").is_ok())?;
         cluster.wait_until_in_sync()?;
-        cluster.run_ottla("produce t --partition 0 --acks all", RECORDS)?;
+        cluster.brokers.ottla("produce t --partition 0 --acks all", RECORDS)?;
         Ok(cluster)
     }
 
-    fn run_ottla(&self, line: &str, input: &str) -> Result<String> {
-        let brokers = Vec::from_iter(self.brokers.iter().map(Node::bootstrap)).join(",");
-        run_ottla_at(&brokers, &Vec::from_iter(line.split(' ')), input)
-    }
-
     fn partitions(&self) -> Vec<Value> {
-        let listed = self.run_ottla("partition list t --json", "").unwrap_or_default();
+        let listed = self.brokers.ottla("partition list t --json", "").unwrap_or_default();
         serde_json::from_str(&listed).unwrap_or_default()
     }
 
@@ -78,9 +76,7 @@ impl MixedCluster {
             seen = self.partitions();
             seen.len() == 2 && seen.iter().all(&condition)
         })
-        .with_context(|| {
-            format!("{seen:?}\n{}", String::from_iter(self.brokers.iter().map(Node::output_tail)))
-        })
+        .with_context(|| format!("{seen:?}\n{}", self.brokers.log_tails()))
     }
 
     fn wait_until_in_sync(&self) -> Result<()> {
@@ -89,14 +85,9 @@ impl MixedCluster {
         })
     }
 
-    fn wait_for_log_line(&mut self, broker: usize, text: &str) -> Result<()> {
-        let process = self.brokers[broker].process()?;
-        wait_until(text, TIMEOUT, || process.output().contains(text))
-            .with_context(|| process.output_tail())
-    }
-
     fn check_records(&self) -> Result<()> {
-        let read = self.run_ottla("consume t --partition 0 --from-beginning --exit-at-end", "")?;
+        let read =
+            self.brokers.ottla("consume t --partition 0 --from-beginning --exit-at-end", "")?;
         ensure!(read.starts_with(RECORDS), "{read:.100}");
         Ok(())
     }
@@ -185,13 +176,13 @@ fn a_restored_replica_leads_unless_it_was_still_catching_up() -> Result<()> {
 fn an_unclean_election_skips_a_missing_log() -> Result<()> {
     ensure_java!();
     let mut cluster = MixedCluster::start(1)?;
-    cluster.run_ottla("partition move t --to 2,3 --partition 0", "")?;
-    cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
+    cluster.brokers.ottla("partition move t --to 2,3 --partition 0", "")?;
+    cluster.brokers.stop_all()?;
     std::fs::remove_dir_all(cluster.log_dirs[0].join("t-0"))?;
     cluster.brokers[0].restart()?;
     wait_until("an election", TIMEOUT, || {
         // Ignore the result: the election must fail for partition 0, whose log is missing.
-        drop(cluster.run_ottla("partition elect --unclean t --yes", ""));
+        drop(cluster.brokers.ottla("partition elect --unclean t --yes", ""));
         cluster.partitions().iter().any(|partition| partition["leader"].is_u64())
     })?;
     cluster
@@ -207,18 +198,17 @@ fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
     ensure_java!();
     let mut cluster = MixedCluster::start(2)?;
     let segment = |log_dir: &PathBuf| log_dir.join("t-0/00000000000000000000.log");
-    cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
+    cluster.brokers.stop_all()?;
     let original_len = segment(&cluster.log_dirs[0]).metadata()?.len();
     cluster.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
     cluster.wait_until_in_sync()?;
-    cluster.run_ottla("produce t --partition 0 --acks all", "lost\n")?;
-    cluster.brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
+    cluster.brokers.ottla("produce t --partition 0 --acks all", "lost\n")?;
+    cluster.brokers.stop_all()?;
     for log_dir in &cluster.log_dirs {
         std::fs::File::options().write(true).open(segment(log_dir))?.set_len(original_len)?;
     }
     cluster.brokers.iter_mut().try_for_each(|broker| broker.restart().map(drop))?;
-    (0..2)
-        .try_for_each(|broker| cluster.wait_for_log_line(broker, "the replica has lost records"))?;
+    cluster.brokers.iter().try_for_each(|it| it.wait_for_log("the replica has lost records", 1))?;
     cluster.wait_for_partitions(
         "only the intact replicas to lead",
         only_second_partition_has_leader,
@@ -229,7 +219,7 @@ fn operator_can_elect_one_of_several_truncated_logs() -> Result<()> {
     }
     cluster.brokers[0].restart()?;
     wait_until("an election", TIMEOUT, || {
-        cluster.run_ottla("partition elect --unclean t --yes", "").is_ok()
+        cluster.brokers.ottla("partition elect --unclean t --yes", "").is_ok()
     })?;
     cluster.wait_until_in_sync()?;
     cluster.check_records()
@@ -255,11 +245,11 @@ fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     for partition in 0..2 {
         let produce = format!("--timeout 1 produce t --partition {partition} --acks 1");
         ensure!(
-            cluster.run_ottla(&produce, &large).is_err(),
+            cluster.brokers.ottla(&produce, &large).is_err(),
             "the write to partition {partition} succeeded on a full disk"
         );
     }
-    (0..2).try_for_each(|broker| cluster.wait_for_log_line(broker, "No space left on device"))?;
+    cluster.brokers.iter().try_for_each(|it| it.wait_for_log("No space left on device", 1))?;
     cluster.controller.process()?.signal(Signal::CONT)?;
     cluster.wait_for_partitions("a leader after the handover", |partition| {
         partition["leader"].is_u64() && partition["isr"][1].is_null()
@@ -267,7 +257,7 @@ fn partitions_stay_readable_when_all_disks_fill_up_at_once() -> Result<()> {
     cluster.check_records()?;
     drop(ballasts);
     cluster.wait_until_in_sync()?;
-    cluster.run_ottla("produce t --acks all", &large).map(drop)
+    cluster.brokers.ottla("produce t --acks all", &large).map(drop)
 }
 
 #[test]

@@ -127,7 +127,7 @@ fn aborted_run_is_still_checked_and_exits_like_k6() -> Result<()> {
         &mut load.command("run plan.yaml --out csv=-")?,
         &load.dir.path().join("log"),
     )?;
-    wait_until("a record", TIMEOUT, || running.output().contains("kafka_records_sent,"))?;
+    running.wait_for_output("kafka_records_sent,", TIMEOUT)?;
     running.terminate()?;
     ensure!(
         running.wait(TIMEOUT)?.code() == Some(105) && running.output().contains("✓ nothing lost"),

@@ -1,7 +1,6 @@
 //! An Apache Kafka broker under our controller. It replicates the metadata log from the start or from a snapshot,
 //! registers, is unfenced, and serves clients according to the controller's decisions.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -211,15 +210,6 @@ fn follower_stops_reading_ahead_from_a_kafka_leader() -> Result<()> {
     Ok(())
 }
 
-fn metadata_snapshot_files(node: &Node) -> Vec<PathBuf> {
-    let dir = node.data_dir().join("__cluster_metadata-0");
-    let files = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path());
-    let mut found: Vec<PathBuf> =
-        files.filter(|path| path.extension().is_some_and(|e| e == "checkpoint")).collect();
-    found.sort();
-    found
-}
-
 /// Returns options with short segments and low retention, so that a snapshot soon replaces the metadata log's start.
 fn short_metadata_retention() -> NodeOptions {
     NodeOptions::default()
@@ -240,7 +230,7 @@ fn grow_until_first_segment_is_deleted(driver: &mut Driver, node: &Node) -> Resu
         created.is_ok() && !first.exists()
     })?;
     ensure!(
-        metadata_snapshot_files(node)
+        node.metadata_snapshots()
             .iter()
             .any(|path| path.metadata().is_ok_and(|m| m.len() > 10_000))
     );
@@ -256,10 +246,7 @@ fn kafka_broker_bootstraps_from_a_snapshot() -> Result<()> {
         ottla.create_topic("before", 3)?;
         grow_until_first_segment_is_deleted(&mut ottla.driver, &ottla.node)?;
         let kafka = start_kafka_broker(&ottla.node)?;
-        ensure!(
-            !metadata_snapshot_files(&kafka).is_empty(),
-            "the broker has not fetched a snapshot"
-        );
+        ensure!(!kafka.metadata_snapshots().is_empty(), "the broker has not fetched a snapshot");
         let mut kafka_driver = Driver::start(kafka.bootstrap())?;
         wait_for_topics(&mut kafka_driver, &["many-000"])?;
         check_mixed_cluster(&mut ottla, &mut kafka_driver, &kafka)

@@ -284,9 +284,7 @@ fn member_leaves_its_group_after_a_rejected_commit() -> Result<()> {
         )
         .with_property("allow.everyone.if.no.acl.found", "true");
     let node = Node::start(NodeKind::under_test(), options)?;
-    let ottla = |line: &str, stdin| {
-        ottla_testkit::run_ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), stdin)
-    };
+    let ottla = |line: &str, stdin| node.ottla(line, stdin);
     ottla("topic create t", "")?;
     ottla("produce t", "a\n")?;
     run_step("rejected commit", async {

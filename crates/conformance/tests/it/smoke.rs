@@ -6,33 +6,26 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_conformance::script::{self, ScriptRunner};
-use ottla_testkit::{
-    Node, NodeKind, NodeOptions, TempDir, free_port, http_get, run_ottla_at, wait_until,
-};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, free_port, http_get, wait_until};
 use serde_json::{Value, json};
 
 use crate::tiered_storage::prompt_options;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs `ottla` with arguments that are separated by spaces.
-fn ottla(node: &Node, line: &str, stdin: &str) -> Result<String> {
-    run_ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), stdin)
-}
-
 #[test]
 fn compaction_keeps_the_last_record_of_each_key() -> Result<()> {
     let options = NodeOptions::default().with_property("log.cleaner.backoff.ms", "100");
     let node = Node::start(NodeKind::Ottla, options)?;
     let configs = "-c cleanup.policy=compact -c segment.ms=1 -c min.cleanable.dirty.ratio=0";
-    ottla(&node, &format!("topic create t -p 1 {configs}"), "")?;
+    node.ottla(&format!("topic create t -p 1 {configs}"), "")?;
 
     // The second batch rolls the segment, so that the first can be compacted.
-    ottla(&node, "produce t -K :", "a:old\nb:only\na:new\n")?;
-    ottla(&node, "produce t -K :", "c:active\n")?;
+    node.ottla("produce t -K :", "a:old\nb:only\na:new\n")?;
+    node.ottla("produce t -K :", "c:active\n")?;
 
     wait_until("compaction", TIMEOUT, || {
-        let values = ottla(&node, "consume t --from-beginning --exit-at-end", "");
+        let values = node.ottla("consume t --from-beginning --exit-at-end", "");
         values.is_ok_and(|values| values == "only\nnew\nactive\n")
     })
 }
@@ -43,15 +36,15 @@ fn tiered_records_are_read_from_the_store() -> Result<()> {
     let url = format!("file://{}", bucket.path().display());
     let node =
         Node::start(NodeKind::Ottla, prompt_options().with_property("ottla.tier.url", &url))?;
-    ottla(&node, "topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1", "")?;
+    node.ottla("topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1", "")?;
 
-    ottla(&node, "produce t", "one\ntwo\n")?;
+    node.ottla("produce t", "one\ntwo\n")?;
     let partition = node.data_dir().join("t-0");
     wait_until("the local segment to be deleted", TIMEOUT, || {
         partition.is_dir() && !partition.join("00000000000000000000.log").exists()
     })?;
 
-    assert_eq!(ottla(&node, "consume t --from-beginning --exit-at-end", "")?, "one\ntwo\n");
+    assert_eq!(node.ottla("consume t --from-beginning --exit-at-end", "")?, "one\ntwo\n");
     Ok(())
 }
 
@@ -59,13 +52,13 @@ fn tiered_records_are_read_from_the_store() -> Result<()> {
 fn dynamic_config_applies_without_a_restart() -> Result<()> {
     let node = Node::start(NodeKind::Ottla, NodeOptions::default())?;
     let record = "x".repeat(2000);
-    ottla(&node, "topic create t -p 1", "")?;
-    ottla(&node, "produce t", &record)?;
+    node.ottla("topic create t -p 1", "")?;
+    node.ottla("produce t", &record)?;
 
-    ottla(&node, "config alter broker 1 --set message.max.bytes=1000", "")?;
+    node.ottla("config alter broker 1 --set message.max.bytes=1000", "")?;
 
     wait_until("the record to be rejected", TIMEOUT, || {
-        ottla(&node, "produce t", &record)
+        node.ottla("produce t", &record)
             .is_err_and(|error| format!("{error:#}").contains("MESSAGE_TOO_LARGE"))
     })
 }
@@ -75,7 +68,7 @@ fn streams_group_member_gets_its_tasks() -> Result<()> {
     let options =
         NodeOptions::default().with_property("group.streams.initial.rebalance.delay.ms", "0");
     let node = Node::start(NodeKind::Ottla, options)?;
-    ottla(&node, "topic create input -p 3", "")?;
+    node.ottla("topic create input -p 3", "")?;
 
     let mut runner = ScriptRunner::connect(&node)?;
     let mut send = |api: &str, request: &Value| -> Result<Value> {
@@ -102,7 +95,7 @@ fn web_console_serves_its_page_and_lists_topics() -> Result<()> {
         .with_property("ottla.http.listener", &address)
         .with_property("ottla.console.mode", "read-only");
     let node = Node::start(NodeKind::Ottla, options)?;
-    ottla(&node, "topic create orders", "")?;
+    node.ottla("topic create orders", "")?;
 
     let (status, page) = http_get(&address, "/console/")?;
     ensure!(status == 200 && page.contains("<script"), "{status}: {page}");

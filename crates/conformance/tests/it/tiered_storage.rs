@@ -14,7 +14,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::Driver;
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, ottla_binary, run_ottla_at, run_with_timeout, wait_for, wait_until,
+    Node, NodeKind, NodeOptions, NodeSet, Role, ottla_binary, run_ottla_at, run_with_timeout,
+    wait_for, wait_until,
 };
 use serde_json::{Value, json};
 
@@ -34,9 +35,7 @@ pub(crate) fn prompt_options() -> NodeOptions {
         ("ottla.tier.backup.interval.ms", "200"),
         ("ottla.tier.loopback.only", "true"),
     ];
-    settings
-        .iter()
-        .fold(NodeOptions::default(), |options, (key, value)| options.with_property(key, value))
+    NodeOptions::default().with_properties(&settings)
 }
 
 /// Runs `ottla` with arguments that are separated by spaces.
@@ -65,22 +64,11 @@ fn files_below(dir: &Path) -> BTreeSet<PathBuf> {
 }
 
 /// Starts three combined nodes.
-fn start_cluster(options: NodeOptions) -> Result<Vec<Node>> {
-    let replicated =
-        ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
-    let mut nodes = Node::prepare_quorum(
-        3,
-        &replicated.iter().fold(options, |options, key| options.with_property(key, "3")),
-    )?;
-    nodes.iter().try_for_each(|node| node.format(NodeKind::Ottla))?;
-    std::thread::scope(|scope| {
-        let starts: Vec<_> =
-            nodes.iter_mut().map(|node| scope.spawn(|| node.start_as(NodeKind::Ottla))).collect();
-        starts
-            .into_iter()
-            .try_for_each(|start| start.join().expect("starting does not panic").map(drop))
-    })?;
-    Ok(nodes)
+fn start_cluster(options: NodeOptions) -> Result<NodeSet> {
+    let options = options
+        .with_property("offsets.topic.replication.factor", "3")
+        .with_property("transaction.state.log.replication.factor", "3");
+    NodeSet::builder(3, Role::Combined, &options).start()
 }
 
 /// Runs `ottla tier COMMAND` with a node's config file and further arguments, and returns its exit code and output.
@@ -94,14 +82,9 @@ pub(crate) fn exercise_store(
     settings: &[(&str, &str)],
     reader_setting: Option<(&str, &str)>,
 ) -> Result<()> {
-    let options = settings
-        .iter()
-        .fold(prompt_options(), |options, (key, value)| options.with_property(key, value));
+    let options = prompt_options().with_properties(settings);
     let source = Node::start(NodeKind::Ottla, options.clone())?;
-    let reader = Node::start(
-        NodeKind::Ottla,
-        reader_setting.into_iter().fold(options, |it, (key, value)| it.with_property(key, value)),
-    )?;
+    let reader = Node::start(NodeKind::Ottla, options.with_properties(reader_setting.as_slice()))?;
     ottla(
         source.bootstrap(),
         "topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1 -c segment.bytes=20MB",

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use ottla_conformance::ensure_java;
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, ottla_binary, peer_path, peers_dir, report_skip, run_with_timeout,
+    Node, NodeKind, NodeOptions, NodeSet, Role, ottla_binary, peer_path, peers_dir, report_skip,
+    run_with_timeout,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -68,14 +69,8 @@ fn main_views_work_against_kafka() -> Result<()> {
 #[test]
 fn overview_shows_a_mixed_cluster() -> Result<()> {
     ensure_java!();
-    let mut nodes = Node::prepare_quorum(3, &NodeOptions::default())?;
-    nodes.iter().try_for_each(|node| node.format(NodeKind::Ottla))?;
-    // Neither node responds without the other.
-    std::thread::scope(|scope| {
-        let start = |node| scope.spawn(|| Node::start_as(node, NodeKind::Ottla));
-        let threads = Vec::from_iter(nodes[1..].iter_mut().map(start));
-        threads.into_iter().try_for_each(|it| it.join().ok().context("a panic")?.map(drop))
-    })?;
+    let mut nodes = NodeSet::builder(3, Role::Combined, &NodeOptions::default()).format()?;
+    nodes.start_range(1..3)?;
     nodes[0].start_as(NodeKind::Kafka)?;
     run_test_file("mixed", &[("OTTLA_BOOTSTRAP", nodes[1].bootstrap())])
 }

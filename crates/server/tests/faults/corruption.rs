@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+pub(crate) use ottla_testkit::matching_files;
 use ottla_testkit::{Cluster, wait_until};
 use serde_json::Value;
 
@@ -54,15 +55,6 @@ fn apply_corruption(path: &Path, change: CorruptionKind) -> Result<()> {
 
 pub(crate) fn data_dir(cluster: &Cluster, node: u64) -> PathBuf {
     Path::new(cluster.node_info(node)["folder"].as_str().unwrap_or_default()).join("data")
-}
-
-/// The files in a directory whose names end with `suffix`, sorted.
-pub(crate) fn matching_files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
-    let entries = std::fs::read_dir(dir).with_context(|| dir.display().to_string())?;
-    let mut matching_files = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
-    matching_files.retain(|path| path.display().to_string().ends_with(suffix));
-    matching_files.sort();
-    Ok(matching_files)
 }
 
 /// Corrupts one file in each partition of a stopped node.

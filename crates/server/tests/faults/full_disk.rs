@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, SmallDisk, is_ci, wait_until};
+use ottla_testkit::{Cluster, SmallDisk, copy_tree, is_ci, wait_until};
 
 use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, create_topic, ensure_no_anomalies, start_with_dedicated_controllers};
@@ -27,9 +27,7 @@ fn move_data_to_small_disk(cluster: &Cluster) -> Result<Option<SmallDisk>> {
     std::fs::rename(&data, &before)?;
     std::fs::create_dir(&data)?;
     let disk = SmallDisk::mount(&data, 64);
-    let mut copy = std::process::Command::new("cp");
-    copy.arg("-a").arg(before.join(".")).arg(&data);
-    ensure!(copy.status()?.success(), "failed to copy the data");
+    copy_tree(&before, &data)?;
     cluster.start_node(SMALL_DISK_NODE)?;
     Ok(disk)
 }

@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_history::{Anomaly, Report};
-use ottla_testkit::{Cluster, select_ottla_binary, set_ottla_binary};
+use ottla_testkit::{Cluster, matching_files, select_ottla_binary, set_ottla_binary};
 
 const TOPIC: &str = "facts";
 
@@ -62,12 +62,6 @@ fn select_binary() {
 fn start_cluster(nodes: u32, extra: &[&str]) -> Result<Cluster> {
     select_binary();
     Cluster::start(nodes, &[&FAST_FAILOVER_CONFIGS, extra].concat())
-}
-
-/// A cluster with one node for each of these data directories.
-fn start_cluster_on_disks(disks: &[&Path]) -> Result<Cluster> {
-    select_binary();
-    Cluster::start_on_disks(disks, &FAST_FAILOVER_CONFIGS)
 }
 
 fn start_with_dedicated_controllers(brokers: u32, controllers: u32) -> Result<Cluster> {
@@ -144,10 +138,7 @@ fn ensure_replicas_equal(cluster: Cluster) -> Result<()> {
 
 /// The concatenated segments of a partition.
 fn read_segments(dir: &str) -> Result<Vec<u8>> {
-    let entries = std::fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
-    let mut files = entries.collect::<std::io::Result<Vec<_>>>()?;
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
-    files.sort();
+    let files = matching_files(Path::new(dir), ".log")?;
     let parts = files.iter().map(std::fs::read).collect::<std::io::Result<Vec<_>>>()?;
     Ok(parts.concat())
 }

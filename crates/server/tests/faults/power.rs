@@ -3,11 +3,10 @@
 //! Some tests simulate this by truncating a killed node's log to its recovery point. The others cut the power of a file
 //! system, which needs root; `cargo xtask power-cuts` runs them.
 
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, PowerCutDisk, PowerCutFileSystem, Random, seed, wait_until};
+use anyhow::{Result, ensure};
+use ottla_testkit::{Cluster, Random, seed, wait_until};
 
 use crate::corruption::{data_dir, matching_files};
 use crate::workload::{Workload, WorkloadSpec};
@@ -133,55 +132,17 @@ fn without_fsync_a_short_log_is_reported_as_loss_unless_power_was_cut() -> Resul
     cluster.stop()
 }
 
-/// A cluster in which each node has a disk whose power can be cut.
-struct PowerCutCluster {
-    cluster: Cluster,
-    disks: Vec<PowerCutDisk>,
-}
+/// Starts the nodes, and returns them with the requested number of power cuts. Prints a message and returns `None` if
+/// these tests are not enabled.
+fn start_if_enabled(nodes: u32) -> Result<Option<(Cluster, u64)>> {
+    let Ok(cuts) = std::env::var("OTTLA_NODE_CUTS") else {
+        eprintln!("skipped: node power cuts run only with `cargo xtask power-cuts`");
+        return Ok(None);
+    };
 
-impl PowerCutCluster {
-    /// Starts the nodes, and returns them with the requested number of power cuts. Prints a message and returns `None`
-    /// if these tests are not enabled.
-    fn start(nodes: u32) -> Result<Option<(Self, u64)>> {
-        let Ok(cuts) = std::env::var("OTTLA_NODE_CUTS") else {
-            eprintln!("skipped: node power cuts run only with `cargo xtask power-cuts`");
-            return Ok(None);
-        };
-        let disks = (0..nodes).map(|_| PowerCutDisk::create(PowerCutFileSystem::Ext4));
-        let disks =
-            disks.collect::<Result<Vec<_>>>().context("this test needs root and loop devices")?;
-        let paths: Vec<_> = disks.iter().map(PowerCutDisk::path).collect();
-        let paths: Vec<&Path> = paths.iter().map(AsRef::as_ref).collect();
-        let cluster = crate::start_cluster_on_disks(&paths)?;
-        Ok(Some((Self { cluster, disks }, cuts.parse()?)))
-    }
-
-    /// Cuts the power of all these nodes at almost the same moment.
-    fn cut_power(&self, nodes: &[u64]) -> Result<()> {
-        nodes.iter().try_for_each(|node| self.cluster.pause(*node))?;
-        nodes.iter().try_for_each(|node| self.disk(*node)?.cut_power())?;
-        nodes.iter().try_for_each(|node| self.cluster.kill9(*node))
-    }
-
-    fn restore_power(&self, nodes: &[u64]) -> Result<()> {
-        for node in nodes {
-            self.disk(*node)?.restore_power()?;
-            self.cluster.start_node(*node)?;
-        }
-        Ok(())
-    }
-
-    fn disk(&self, node: u64) -> Result<&PowerCutDisk> {
-        self.disks.get(usize::try_from(node)? - 1).context("no disk for this node")
-    }
-
-    /// Stops the cluster first, because it uses the disks.
-    fn stop(self) -> Result<()> {
-        let Self { cluster, disks } = self;
-        cluster.stop()?;
-        drop(disks);
-        Ok(())
-    }
+    crate::select_binary();
+    let cluster = Cluster::start_on_power_cut_disks(nodes, &crate::FAST_FAILOVER_CONFIGS)?;
+    Ok(Some((cluster, cuts.parse()?)))
 }
 
 /// One, two or all nodes lose power at once, as often as requested. All acknowledged records must have been synced.
@@ -197,34 +158,37 @@ fn acknowledged_records_survive_power_cuts_with_many_partitions() -> Result<()> 
 }
 
 fn run_power_cuts(load: WorkloadSpec) -> Result<()> {
-    let Some((powered, cuts)) = PowerCutCluster::start(3)? else { return Ok(()) };
+    let Some((cluster, cuts)) = start_if_enabled(3)? else { return Ok(()) };
     let seed = seed(1);
     let mut random = Random::new(seed);
-    create_topic(&powered.cluster, load.partitions, 3)?;
-    let workload = Workload::start(&powered.cluster, TOPIC, load)?;
+    create_topic(&cluster, load.partitions, 3)?;
+    let workload = Workload::start(&cluster, TOPIC, load)?;
     for cut in 0..cuts {
         workload.wait_progress(1 + random.below(200))?;
         let mut nodes = vec![1, 2, 3];
         random.shuffle(&mut nodes);
         nodes.truncate(1 + random.index(3));
-        powered.cut_power(&nodes)?;
+        cluster.cut_power(&nodes)?;
         eprintln!("power cut {cut} of {cuts}, seed {seed}: nodes {nodes:?}");
-        powered.restore_power(&nodes)?;
-        powered.cluster.wait_ready()?;
-        powered.cluster.wait_in_sync(TOPIC)?;
+        for node in nodes {
+            cluster.disk(node)?.restore_power()?;
+            cluster.start_node(node)?;
+        }
+        cluster.wait_ready()?;
+        cluster.wait_in_sync(TOPIC)?;
     }
     ensure_no_anomalies(&workload.finish()?, &[])?;
-    powered.stop()
+    cluster.stop()
 }
 
 /// J30: the scenario of [`crate::metadata`] with a power cut instead of a kill, so that the only copy of the committed
 /// record is on the voter's disk.
 #[test]
 fn one_voter_preserves_committed_metadata_across_power_cut() -> Result<()> {
-    let Some((powered, _)) = PowerCutCluster::start(5)? else { return Ok(()) };
-    crate::metadata::check_single_voter_preserves_metadata(&powered.cluster, |node| {
-        powered.cut_power(&[node])?;
-        powered.disk(node)?.restore_power()
+    let Some((cluster, _)) = start_if_enabled(5)? else { return Ok(()) };
+    crate::metadata::check_single_voter_preserves_metadata(&cluster, |node| {
+        cluster.cut_power(&[node])?;
+        cluster.disk(node)?.restore_power()
     })?;
-    powered.stop()
+    cluster.stop()
 }

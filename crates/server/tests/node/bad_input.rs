@@ -82,7 +82,7 @@ fn valid_input_is_processed_and_errors_name_the_line() -> Result<()> {
 #[test]
 fn errors_in_a_reassignment_file_name_the_line() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "t", "-p", "2"], "")?;
+    node.ottla("topic create t -p 2", "")?;
     let (link, file) =
         (node.dir().join("kafka-reassign-partitions.sh"), node.dir().join("plan.json"));
     std::os::unix::fs::symlink(binary(), &link)?;

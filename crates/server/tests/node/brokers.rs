@@ -1,76 +1,50 @@
 //! Brokers with dedicated controllers.
 
-use std::io::Write as _;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, NodeSet, Role, wait_until};
 use serde_json::Value;
 
-use crate::support::{binary, run_json, run_ok};
+use crate::support::{formatted_node, node_set, run_json, run_ok, running_node};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts controllers with the ids 1, 2 and so on.
-pub(crate) fn start_controllers(count: usize, options: &NodeOptions) -> Result<Vec<Node>> {
-    binary();
-    let prepared = |id: usize| {
-        let options = options.clone().with_property("process.roles", "controller");
-        Node::prepare(options.with_property("node.id", &id.to_string()))
-    };
-    let mut nodes = (1..=count).map(prepared).collect::<Result<Vec<_>>>()?;
-    let voters = quorum_voters_config(&nodes);
-    for node in &nodes {
-        let mut file = std::fs::OpenOptions::new().append(true).open(node.properties_file())?;
-        writeln!(file, "controller.quorum.voters={voters}")?;
-        drop(file);
-        node.format(NodeKind::Ottla)?;
-    }
-    start_all(&mut nodes)?;
-    Ok(nodes)
+pub(crate) fn start_controllers(count: u32, options: &NodeOptions) -> Result<NodeSet> {
+    node_set(count, Role::Controller, options).start()
 }
 
-pub(crate) fn quorum_voters_config(controllers: &[Node]) -> String {
-    let voter = |(id, node): (usize, &Node)| format!("{id}@{}", node.controller_address());
-    (1..).zip(controllers).map(voter).collect::<Vec<_>>().join(",")
+/// Starts brokers with the ids 11, 12 and so on.
+pub(crate) fn start_brokers(
+    count: usize,
+    controller: &Node,
+    options: &NodeOptions,
+) -> Result<NodeSet> {
+    let formatted = (11..11 + count).map(|id| formatted_broker(id, controller, options.clone()));
+    let mut brokers = formatted.collect::<Result<NodeSet>>()?;
+
+    brokers.start_all()?;
+    Ok(brokers)
 }
 
-/// A broker that uses these controllers, formatted but not started.
-pub(crate) fn formatted_broker(
-    id: usize,
-    controllers: &[Node],
-    options: NodeOptions,
-) -> Result<Node> {
-    let options =
-        options.with_property("process.roles", "broker").with_property("node.id", &id.to_string());
-    let node = Node::prepare(
-        options.with_property("controller.quorum.voters", &quorum_voters_config(controllers)),
-    )?;
-    node.format(NodeKind::Ottla)?;
-    Ok(node)
+pub(crate) fn start_broker(id: usize, controller: &Node, options: NodeOptions) -> Result<Node> {
+    running_node(options.for_broker_of(controller).with_property("node.id", &id.to_string()))
 }
 
-/// Starts the nodes concurrently, because they may wait for each other.
-pub(crate) fn start_all(nodes: &mut [Node]) -> Result<()> {
-    std::thread::scope(|scope| {
-        let starts: Vec<_> =
-            nodes.iter_mut().map(|node| scope.spawn(|| node.start_as(NodeKind::Ottla))).collect();
-        starts.into_iter().try_for_each(|thread| {
-            thread.join().ok().context("a startup thread panicked")?.map(drop)
-        })
-    })
+/// A broker that uses the quorum of `controller`, formatted but not started.
+pub(crate) fn formatted_broker(id: usize, controller: &Node, options: NodeOptions) -> Result<Node> {
+    formatted_node(options.for_broker_of(controller).with_property("node.id", &id.to_string()))
 }
 
 pub(crate) fn create_topic(node: &Node, topic: &str, partitions: &str) -> Result<()> {
-    run_ok(&["-b", node.bootstrap(), "topic", "create", topic, "--partitions", partitions], "")?;
-    Ok(())
+    node.ottla(&format!("topic create {topic} --partitions {partitions}"), "").map(drop)
 }
 
 /// Waits until each of these brokers reports the topic to clients.
 fn wait_for_topic_on(nodes: &[Node], topic: &str) -> Result<()> {
     for node in nodes {
-        let list_topics = || run_ok(&["-b", node.bootstrap(), "topic", "list"], "");
+        let list_topics = || node.ottla("topic list", "");
         wait_until("the topic on each broker", TIMEOUT, || {
             list_topics().is_ok_and(|text| text.contains(topic))
         })
@@ -90,12 +64,10 @@ pub(crate) fn quorum_leader(node: &Node) -> Option<usize> {
 #[test]
 fn cluster_with_dedicated_controllers_survives_any_node_kill() -> Result<()> {
     let mut controllers = start_controllers(3, &NodeOptions::default())?;
-    let new = |id| formatted_broker(id, &controllers, NodeOptions::default());
-    let mut brokers = (11..=13).map(new).collect::<Result<Vec<_>>>()?;
-    start_all(&mut brokers)?;
+    let mut brokers = start_brokers(3, &controllers[0], &NodeOptions::default())?;
     create_topic(&brokers[0], "first", "6")?;
     wait_for_topic_on(&brokers, "first")?;
-    let all = brokers.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+    let all = brokers.bootstrap_servers();
     run_ok(&["-b", &all, "produce", "first"], "a\nb\nc\n")?;
     let read = ["-b", &all, "consume", "first", "--from-beginning", "--exit-at-end"];
     ensure!(run_ok(&read, "")?.lines().count() == 3);
@@ -124,10 +96,9 @@ fn cluster_with_dedicated_controllers_survives_any_node_kill() -> Result<()> {
     wait_for_topic_on(&brokers, "meanwhile")?;
     ensure!(run_ok(&read, "")?.lines().count() == 3);
     // Brokers first, because their controlled shutdown needs the controllers.
-    for node in brokers.iter_mut().chain(&mut controllers) {
-        node.stop()?;
-    }
-    ensure_same_metadata(&brokers.iter().chain(&controllers).collect::<Vec<_>>())
+    brokers.stop_all()?;
+    controllers.stop_all()?;
+    ensure_same_metadata(&brokers.iter().chain(controllers.iter()).collect::<Vec<_>>())
 }
 
 /// Checks that all nodes have the same metadata hash at the highest offset that every node has reached.
@@ -146,12 +117,6 @@ fn ensure_same_metadata(nodes: &[&Node]) -> Result<()> {
     Ok(())
 }
 
-fn checkpoints(node: &Node) -> Vec<PathBuf> {
-    let dir = node.data_dir().join("__cluster_metadata-0");
-    let files = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path());
-    files.filter(|path| path.extension().is_some_and(|e| e == "checkpoint")).collect()
-}
-
 #[test]
 fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
     // Segments are short, old metadata is deleted immediately, and a fetch returns only part of a snapshot.
@@ -162,10 +127,8 @@ fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
         .with_property("metadata.max.idle.interval.ms", "100")
         .with_property("controller.quorum.fetch.snapshot.max.bytes", "4096");
     let mut controllers = start_controllers(1, &short_retention)?;
-    let mut first = formatted_broker(11, &controllers, NodeOptions::default())?;
-    let mut late = formatted_broker(12, &controllers, NodeOptions::default())?;
-    first.start_as(NodeKind::Ottla)?;
-    late.start_as(NodeKind::Ottla)?;
+    let first = start_broker(11, &controllers[0], NodeOptions::default())?;
+    let mut late = start_broker(12, &controllers[0], NodeOptions::default())?;
     late.stop()?;
     let first_segment =
         controllers[0].data_dir().join("__cluster_metadata-0/00000000000000000000.log");
@@ -176,10 +139,9 @@ fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
     })?;
     // Two brokers must fetch the snapshot: one whose log ends before it, and a new one without a log.
     late.restart()?;
-    ensure!(!checkpoints(&late).is_empty(), "the broker fetched no snapshot");
-    let new = formatted_broker(13, &controllers, NodeOptions::default())?;
+    ensure!(!late.metadata_snapshots().is_empty(), "the broker fetched no snapshot");
+    let new = start_broker(13, &controllers[0], NodeOptions::default())?;
     let mut nodes = [first, late, new];
-    nodes[2].start_as(NodeKind::Ottla)?;
     create_topic(&nodes[1], "after", "1")?;
     wait_for_topic_on(&nodes, "many-001")?;
     wait_for_topic_on(&nodes, "after")?;
@@ -193,12 +155,8 @@ fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
 #[test]
 fn broker_with_different_cluster_id_is_rejected() -> Result<()> {
     let controllers = start_controllers(1, &NodeOptions::default())?;
-    let options = NodeOptions::default()
-        .with_property("process.roles", "broker")
-        .with_property("node.id", "11");
-    let options =
-        options.with_property("controller.quorum.voters", &quorum_voters_config(&controllers));
-    let mut node = Node::prepare(options)?;
+    let options = NodeOptions::default().with_property("node.id", "11");
+    let mut node = Node::prepare(options.for_broker_of(&controllers[0]))?;
     let file = node.properties_file().display().to_string();
     let other = ["storage", "format", "--cluster-id", "AAAAAAAAAAAAAAAAAAAAAQ", "--config", &file];
     run_ok(&other, "")?;

@@ -116,8 +116,7 @@ fn librdkafka_file_and_password_work_in_any_encoding() -> Result<()> {
     run_ok(&[&format[..], &overrides].concat(), "")?;
     let server = [&["server", &file][..], &overrides].concat();
     let process = Process::start(&mut command(&server), &dir.path().join("log"))?;
-    wait_until("the node to be ready", TIMEOUT, || process.output().contains(" ready"))
-        .with_context(|| process.output())?;
+    process.wait_for_output(" ready", TIMEOUT)?;
 
     let (identity, config) = (path("node-1/node.pem"), path("client.conf"));
     let text = format!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use ottla_testkit::{NodeOptions, TempDir, run_with_timeout};
 
-use crate::support::{binary, run_ok, running_node};
+use crate::support::{binary, running_node};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -24,7 +24,7 @@ fn console_consumer(bootstrap: &str, rest: &str) -> Result<(String, String)> {
 fn closed_pipe_commits_the_printed_records_only() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
     let lines: String = (0..5000).map(|number| format!("{number:0100}\n")).collect();
-    run_ok(&["-b", node.bootstrap(), "produce", "t"], &lines)?;
+    node.ottla("produce t", &lines)?;
     console_consumer(node.bootstrap(), "--topic t --group g | head -n 2000")?;
     let (next, _) = console_consumer(node.bootstrap(), "--topic t --group g --max-messages 1")?;
     // The last write may have been read in part, and the pipe holds 64 KiB that `head` never reads.
@@ -35,7 +35,7 @@ fn closed_pipe_commits_the_printed_records_only() -> Result<()> {
 #[test]
 fn formatter_error_commits_through_the_failing_record() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
-    run_ok(&["-b", node.bootstrap(), "produce", "t"], "four\nbad\nnext\n")?;
+    node.ottla("produce t", "four\nbad\nnext\n")?;
     let integers = "--value-deserializer org.apache.kafka.common.serialization.IntegerDeserializer";
     let (printed, errors) =
         console_consumer(node.bootstrap(), &format!("--topic t --group g {integers}"))?;
@@ -50,6 +50,6 @@ fn topic_is_not_created_if_the_config_forbids_it() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
     let options = "--timeout-ms 1500 --command-property allow.auto.create.topics=false";
     console_consumer(node.bootstrap(), &format!("--topic typo {options}"))?;
-    ensure!(!run_ok(&["-b", node.bootstrap(), "topic", "list"], "")?.contains("typo"));
+    ensure!(!node.ottla("topic list", "")?.contains("typo"));
     Ok(())
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use ottla_client::{Client, ClientOptions, HostPort, OutgoingRecord, Producer, ProducerOptions};
-use ottla_testkit::{Node, NodeOptions, Process, wait_until};
+use ottla_testkit::{Node, NodeOptions, Process};
 
-use crate::support::{check_failure, check_line, command, run_line, run_ok, running_node};
+use crate::support::{check_failure, check_line, command, run_line, running_node};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -15,19 +15,10 @@ fn start(node: &Node, log: &str, line: &str) -> Result<Process> {
     Process::start(command.args(line.split(' ')), &node.dir().join(log))
 }
 
-fn wait_for_output(process: &Process, text: &str) -> Result<()> {
-    wait_until(text, TIMEOUT, || process.output().contains(text)).with_context(|| process.output())
-}
-
 #[test]
 fn consume_with_count_commits_only_the_printed_records() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
-    let run = |command: &str, stdin| {
-        run_ok(
-            &Vec::from_iter(["-b", node.bootstrap()].into_iter().chain(command.split(' '))),
-            stdin,
-        )
-    };
+    let run = |line: &str, stdin| node.ottla(line, stdin);
     run("topic create t -p 1", "")?;
     // One batch, so that the first poll returns more records than `--count` allows.
     run("produce t", "a\nb\nc\nd\ne\n")?;
@@ -100,16 +91,16 @@ fn pattern_follows_created_and_deleted_topics() -> Result<()> {
     let timing = "-X metadata.max.age.ms=100 -X heartbeat.interval.ms=100";
     let member =
         start(&node, "member.log", &format!("consume -r log.* -g m --from-beginning {timing}"))?;
-    wait_for_output(&consumer, "still waiting for a topic whose whole name matches")?;
+    consumer.wait_for_output("still waiting for a topic whose whole name matches", TIMEOUT)?;
     run("produce catalog", "other\n", "created")?;
     run("produce log-a", "first\n", "created")?;
-    wait_for_output(&consumer, "first\n")?;
-    wait_for_output(&member, "first\n")?;
+    consumer.wait_for_output("first\n", TIMEOUT)?;
+    member.wait_for_output("first\n", TIMEOUT)?;
     run("topic delete log-a --yes", "", "")?;
-    wait_for_output(&consumer, "topic log-a was deleted")?;
+    consumer.wait_for_output("topic log-a was deleted", TIMEOUT)?;
     run("produce log-b", "second\n", "created")?;
-    wait_for_output(&consumer, "second\n")?;
-    wait_for_output(&member, "second\n")?;
+    consumer.wait_for_output("second\n", TIMEOUT)?;
+    member.wait_for_output("second\n", TIMEOUT)?;
     assert!(!consumer.output().contains("other"));
     let in_group = "consume -r log.* x -g g --from-beginning -e";
     assert_eq!(run(in_group, "", "group g does not exist; creating it")?, "second\n");
@@ -156,14 +147,14 @@ fn idle_consumer_says_what_it_waits_for() -> Result<()> {
     let at_end = start(&node, "end.log", "consume t")?;
     let ahead = start(&node, "ahead.log", "consume t --offset 0:9")?;
     let member = start(&node, "member.log", "consume gone --share-group g")?;
-    wait_for_output(&blocked, "still waiting for the open transaction of producer")?;
-    wait_for_output(&at_end, "--from-beginning includes existing ones")?;
-    wait_for_output(&ahead, "still waiting for t-0 to reach offset 9")?;
+    blocked.wait_for_output("still waiting for the open transaction of producer", TIMEOUT)?;
+    at_end.wait_for_output("--from-beginning includes existing ones", TIMEOUT)?;
+    ahead.wait_for_output("still waiting for t-0 to reach offset 9", TIMEOUT)?;
     runtime.block_on(producer.commit())?;
     assert!(blocked.wait(TIMEOUT)?.success() && blocked.output().ends_with("pending\n"));
-    wait_for_output(&member, "still waiting for records that share group g")?;
+    member.wait_for_output("still waiting for records that share group g", TIMEOUT)?;
     check_line(node.bootstrap(), "topic delete gone --yes", "", "")?;
-    wait_for_output(&member, "still waiting for topic gone, which no longer exists")
+    member.wait_for_output("still waiting for topic gone, which no longer exists", TIMEOUT)
 }
 
 #[test]

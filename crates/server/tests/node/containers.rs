@@ -4,10 +4,11 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
-use ottla_testkit::{Node, NodeOptions, Process, run_with_timeout, wait_until};
+use ottla_testkit::{Node, NodeOptions, Process, Role, run_with_timeout};
 
 use crate::support::{
-    binary, check_failure, command, formatted_node, properties_path, run_json, run_ok, run_ottla,
+    binary, check_failure, command, formatted_node, node_set, properties_path, run_json, run_ok,
+    run_ottla,
 };
 
 /// Starts a node without a properties file, configured by environment variables with this prefix.
@@ -24,12 +25,10 @@ fn start_from_env(node: &Node, prefix: &str) -> Process {
 
 #[test]
 fn containers_with_the_same_cluster_id_form_a_cluster() {
-    binary();
-    let nodes = Node::prepare_quorum(2, &NodeOptions::default()).unwrap();
+    let nodes = node_set(2, Role::Combined, &NodeOptions::default()).prepare().unwrap();
     let processes = [start_from_env(&nodes[0], "KAFKA_"), start_from_env(&nodes[1], "KAFKA_CFG_")];
     for process in &processes {
-        let is_ready = || process.output().contains(" ready");
-        wait_until("the node to be ready", Duration::from_secs(30), is_ready).unwrap();
+        process.wait_for_output(" ready", Duration::from_secs(30)).unwrap();
     }
     let info = run_json(&["-b", nodes[0].bootstrap(), "cluster", "info"]).unwrap();
     assert_eq!(info["cluster_id"], "two-containers", "{info}");
@@ -76,8 +75,7 @@ fn format_arguments_are_read_from_storage_format_args() {
     }
     let mut command = start("\"--standalone --ignore-formatted --release-version 4.0\"");
     let process = Process::start(&mut command, &node.dir().join("own.log")).unwrap();
-    let is_ready = || process.output().contains(" ready");
-    wait_until("the node to be ready", Duration::from_secs(30), is_ready).unwrap();
+    process.wait_for_output(" ready", Duration::from_secs(30)).unwrap();
     let info = run_json(&["-b", node.bootstrap(), "cluster", "info"]).unwrap();
     assert_eq!(info["cluster_id"], "alone", "{info}");
 }

@@ -28,10 +28,6 @@ fn start_node_with_topic() -> Result<(Node, String)> {
     Ok((node, http))
 }
 
-fn consume(node: &Node) -> Result<String> {
-    run_ottla_at(node.bootstrap(), &["consume", "t", "--from-beginning", "--exit-at-end"], "")
-}
-
 #[test]
 fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     let (mut node, http) = start_node_with_topic()?;
@@ -40,16 +36,14 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     let flood =
         (0..70).map(|_| TcpStream::connect(node.bootstrap())).collect::<io::Result<Vec<_>>>()?;
     let process = node.process()?;
-    wait_until("the listener to pause", TIMEOUT, || {
-        process.output().contains("new connections wait")
-    })?;
+    process.wait_for_output("new connections wait", TIMEOUT)?;
     let (status, text) = http_get(&http, "/healthz")?;
     ensure!(status == 503 && text.contains("new connections are delayed"), "{status} {text}");
     ensure!(http_get(&http, "/readyz")?.0 == 200);
     drop(flood);
     wait_until("health", TIMEOUT, || http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200))?;
     run_ottla_at(node.bootstrap(), &["produce", "t"], "after\n")?;
-    ensure!(consume(&node)? == "before\nafter\n");
+    ensure!(node.consume("t")? == "before\nafter\n");
     node.stop().map(drop)
 }
 
@@ -79,7 +73,7 @@ fn start_node_with_few_descriptors() -> Result<Node> {
     run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", &count], "")?;
     produce_to_each_partition(&node)?;
     restart_with_512_descriptors(&mut node)?;
-    ensure!(consume(&node)?.lines().count() == PARTITIONS);
+    ensure!(node.consume("t")?.lines().count() == PARTITIONS);
     let output = node.process()?.output();
     ensure!(output.contains("started loading logs") && output.contains("finished loading logs"));
     Ok(node)
@@ -109,7 +103,7 @@ fn fetch_copies_at_most_4_mib_or_one_batch_when_descriptors_are_scarce() -> Resu
         let size = clients[0].receive_bytes(("Fetch", 4))?.len();
         ensure!(size / MB == expected_mb, "{size} bytes at offset {offset}");
     }
-    ensure!(consume(&node)? == records);
+    ensure!(node.consume("t")? == records);
     node.stop().map(drop)
 }
 
@@ -122,7 +116,7 @@ fn unread_fetch_response_leaves_descriptors_free() -> Result<()> {
         json!([{"topic": "t", "partitions": Vec::from_iter((0..PARTITIONS).map(partition))}]);
     let mut stalled = JsonClient::connect(node.bootstrap())?;
     stalled.send(FETCH, &json!({"replicaId": -1, "maxBytes": 50 << 20, "topics": topics}))?;
-    ensure!(consume(&node)?.lines().count() == PARTITIONS);
+    ensure!(node.consume("t")?.lines().count() == PARTITIONS);
     // This fails if any partition has an error.
     let response = stalled.receive(FETCH)?;
     let partitions = response["responses"][0]["partitions"].as_array().into_iter().flatten();
@@ -153,7 +147,7 @@ fn unread_share_fetch_response_leaves_descriptors_free() -> Result<()> {
     run(&format!("consume t --share-group g -n {PARTITIONS}"))?;
     produce_to_each_partition(&node)?;
     stalled.send(SHARE_FETCH, &request(1, PARTITIONS, 30_000))?;
-    ensure!(consume(&node)?.lines().count() == 2 * PARTITIONS);
+    ensure!(node.consume("t")?.lines().count() == 2 * PARTITIONS);
     // This fails if any partition has an error.
     let response = stalled.receive(SHARE_FETCH)?;
     let partitions = response["responses"][0]["partitions"].as_array().into_iter().flatten();
@@ -198,6 +192,6 @@ fn exhausted_quota_or_file_table_does_not_fail_the_log_directory() -> Result<()>
             http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200)
         })?;
     }
-    ensure!(consume(&node)? == sent);
+    ensure!(node.consume("t")? == sent);
     node.stop().map(drop)
 }

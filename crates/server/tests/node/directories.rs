@@ -1,18 +1,19 @@
 //! Log directory failures, at startup and at runtime.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{Admin, Client, ClientOptions, TopicPartition};
 use ottla_testkit::{
-    DiskCall, Node, NodeOptions, TempDir, fail_disk_call, free_port, http_get, wait_until,
+    DiskCall, Node, NodeOptions, NodeSet, TempDir, copy_tree, fail_disk_call, free_port, http_get,
+    matching_files, wait_until,
 };
 use ottla_types::{NodeId, PartitionIndex};
 use serde_json::Value;
 
-use crate::brokers::{formatted_broker, start_all, start_controllers};
+use crate::brokers::{formatted_broker, start_controllers};
 use crate::support::{
     check_failure, properties_path, run_json, run_ok, run_ottla, run_ottla_with_input, running_node,
 };
@@ -33,7 +34,7 @@ fn node_starts_with_an_offline_directory_unless_it_holds_the_metadata() {
     node.restart().unwrap();
     let output = node.process().unwrap().output();
     assert!(output.contains("the log directory failed and is offline"), "{output}");
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "t"], "").unwrap();
+    node.ottla("topic create t", "").unwrap();
     node.stop().unwrap();
 
     std::fs::remove_file(&second).unwrap();
@@ -88,13 +89,7 @@ fn duplicate_partition_is_served_from_the_assigned_directory() {
     node.stop().unwrap();
     // Save an empty copy of each partition. The copies are later put into the other log directory as stale duplicates.
     for (name, from) in names.map(|name| (name, dir_index(name))) {
-        let (from, to) = (dirs[from].join(name), dirs[1 - from].join(name));
-        std::fs::create_dir(&to).unwrap();
-        for entry in std::fs::read_dir(&from).unwrap() {
-            let path = entry.unwrap().path();
-            std::fs::copy(&path, to.join(path.file_name().unwrap())).unwrap();
-        }
-        std::fs::rename(&to, temp_dir.path().join(name)).unwrap();
+        copy_tree(&dirs[from].join(name), &temp_dir.path().join(name)).unwrap();
     }
     node.restart().unwrap();
     for partition in ["0", "1"] {
@@ -106,8 +101,7 @@ fn duplicate_partition_is_served_from_the_assigned_directory() {
         std::fs::rename(temp_dir.path().join(name), dirs[1 - from].join(name)).unwrap();
     }
     node.restart().unwrap();
-    let consume = ["-b", &bootstrap, "consume", "t", "--from-beginning", "--exit-at-end"];
-    let mut values: Vec<_> = run_ok(&consume, "").unwrap().lines().map(String::from).collect();
+    let mut values: Vec<_> = node.consume("t").unwrap().lines().map(String::from).collect();
     values.sort();
     assert_eq!(values, ["value 0", "value 1"]);
 }
@@ -133,8 +127,7 @@ fn empty_partition_directory_is_not_served_while_the_assigned_log_dir_is_offline
     std::fs::remove_file(&second)?;
     std::fs::rename(&moved_dir, &second)?;
     node.restart()?;
-    let consume = ["-b", &bootstrap, "consume", "t", "--from-beginning", "--exit-at-end"];
-    ensure!(run_ok(&consume, "")? == "kept\n");
+    ensure!(node.consume("t")? == "kept\n");
     Ok(())
 }
 
@@ -155,8 +148,7 @@ fn deleted_records_stay_deleted_after_a_move_and_a_kill() -> Result<()> {
     wait_until("the move", TIMEOUT, || target.join("t-0").exists())?;
     node.kill9()?;
     node.restart()?;
-    let read =
-        run_ok(&["-b", &bootstrap, "consume", "t", "--from-beginning", "--exit-at-end"], "")?;
+    let read = node.consume("t")?;
     ensure!(read == "kept\n", "{read}");
     Ok(())
 }
@@ -193,7 +185,7 @@ fn future_log_from_a_failed_directory_is_not_trusted() -> Result<()> {
     let (source, target) =
         if first.join("t-0").exists() { (first, second) } else { (second, first) };
     move_replica(&bootstrap, &target)?;
-    let future = files_with_suffix(&target, "-future")?.pop().context("no future log")?;
+    let future = matching_files(&target, "-future")?.pop().context("no future log")?;
     let pid = node.process()?.pid();
     let failed = std::thread::scope(|scope| {
         let error = io::Error::from_raw_os_error(5);
@@ -212,7 +204,7 @@ fn future_log_from_a_failed_directory_is_not_trusted() -> Result<()> {
     ensure!(!target.join(".kafka_cleanshutdown").exists());
 
     // Simulate a future log in which only the first segment's data was lost.
-    let segments = files_with_suffix(&source.join("t-0"), ".log")?;
+    let segments = matching_files(&source.join("t-0"), ".log")?;
     ensure!(segments.len() == 3, "{segments:?}");
     for (index, segment) in segments.iter().enumerate() {
         let bytes = if index == 0 { Vec::new() } else { std::fs::read(segment)? };
@@ -249,10 +241,7 @@ fn resumed_move_does_not_resurrect_a_deleted_key() -> Result<()> {
     ensure!(first.join("t-0").exists());
     node.stop()?;
     let future = second.join(format!("t-0.{}-future", "ab".repeat(16)));
-    std::fs::create_dir(&future)?;
-    for file in files_with_suffix(&first.join("t-0"), "")? {
-        std::fs::copy(&file, future.join(file.file_name().context("no file name")?))?;
-    }
+    copy_tree(&first.join("t-0"), &future)?;
     std::fs::rename(&second, &moved_dir)?;
     std::fs::write(&second, "no directory")?;
     node.restart()?;
@@ -313,15 +302,6 @@ fn move_replica(bootstrap: &str, target: &Path) -> Result<()> {
     })
 }
 
-/// The entries of a directory whose names end with `suffix`, sorted.
-fn files_with_suffix(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
-    let all = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
-    let mut paths = all.collect::<Result<Vec<_>>>()?;
-    paths.retain(|path| path.to_string_lossy().ends_with(suffix));
-    paths.sort();
-    Ok(paths)
-}
-
 /// The partitions of a topic, as reported by this broker.
 fn partitions(node: &Node, topic: &str) -> Result<Vec<Value>> {
     let listed = run_json(&["-b", node.bootstrap(), "partition", "list", topic])?;
@@ -344,14 +324,15 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let options = NodeOptions::default()
         .with_property("log.dirs", &list)
-        .with_property("ottla.http.listener", &http);
-    let mut brokers = vec![
-        formatted_broker(11, &controllers, options.with_property("metadata.log.dir", &metadata))?,
-        formatted_broker(12, &controllers, NodeOptions::default())?,
-        formatted_broker(13, &controllers, NodeOptions::default())?,
-    ];
-    start_all(&mut brokers)?;
-    let all = brokers.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+        .with_property("ottla.http.listener", &http)
+        .with_property("metadata.log.dir", &metadata);
+    let mut brokers = NodeSet::from_iter([
+        formatted_broker(11, &controllers[0], options)?,
+        formatted_broker(12, &controllers[0], NodeOptions::default())?,
+        formatted_broker(13, &controllers[0], NodeOptions::default())?,
+    ]);
+    brokers.start_all()?;
+    let all = brokers.bootstrap_servers();
     let create = ["topic", "create", "t", "-p", "12", "-r", "3", "-c", "min.insync.replicas=2"];
     run_ok(&[&["-b", &all], &create[..]].concat(), "")?;
     let all_in_sync = |described: &[Value]| {

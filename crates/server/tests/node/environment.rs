@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ottla_testkit::{NodeOptions, Process, wait_until};
+use ottla_testkit::{NodeOptions, Process};
 
-use crate::support::{command, formatted_node, properties_path, run_json, run_ok};
+use crate::support::{command, formatted_node, properties_path, run_json};
 
 /// The number of partitions of a new topic on a node with these settings.
 fn default_partition_count(variables: &[(&str, &str)], overrides: &[&str]) -> u64 {
@@ -16,9 +16,8 @@ fn default_partition_count(variables: &[(&str, &str)], overrides: &[&str]) -> u6
     }
     command.envs(variables.iter().copied());
     let process = Process::start(&mut command, &node.dir().join("own.log")).unwrap();
-    let timeout = Duration::from_secs(30);
-    wait_until("the node to be ready", timeout, || process.output().contains(" ready")).unwrap();
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "t"], "").unwrap();
+    process.wait_for_output(" ready", Duration::from_secs(30)).unwrap();
+    node.ottla("topic create t", "").unwrap();
     let topic = run_json(&["-b", node.bootstrap(), "topic", "describe", "t"]).unwrap();
     topic[0]["partitions"].as_array().unwrap().len() as u64
 }

@@ -17,7 +17,7 @@ use ottla_protocol::{EndTxnRequest, FindCoordinatorRequest};
 use ottla_testkit::{Cluster, Node, NodeKind, NodeOptions, Signal, wait_until};
 use ottla_types::ErrorCode;
 
-use crate::brokers::{formatted_broker, start_controllers};
+use crate::brokers::{formatted_broker, start_broker, start_controllers};
 use crate::support::{binary, check_failure, create_assigned_topic, metric, run_ok, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -84,27 +84,25 @@ fn broken_connections_and_a_pause_fence_no_broker() -> Result<()> {
 fn restarted_broker_registers_at_once_but_a_copy_of_a_running_one_does_not() -> Result<()> {
     let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
     let controllers = start_controllers(1, &options)?;
-    let mut broker = formatted_broker(11, &controllers, options.clone())?;
-    broker.start_as(NodeKind::Ottla)?;
+    let mut broker = start_broker(11, &controllers[0], options.clone())?;
     broker.kill9()?;
     broker.start_with_timeout(NodeKind::Ottla, TIMEOUT)?;
 
     let impatient = options.with_property("initial.broker.registration.timeout.ms", "3000");
-    let mut copy = formatted_broker(11, &controllers, impatient)?;
+    let mut copy = formatted_broker(11, &controllers[0], impatient)?;
     let meta = "meta.properties";
     std::fs::copy(broker.data_dir().join(meta), copy.data_dir().join(meta))?;
     broker.process()?.signal(Signal::STOP)?;
     let error = copy.start_as(NodeKind::Ottla).err().context("the copy has registered")?;
     ensure!(format!("{error:#}").contains("two brokers have the same node.id"), "{error:#}");
     broker.process()?.signal(Signal::CONT)?;
-    run_ok(&["-b", broker.bootstrap(), "topic", "create", "t"], "").map(drop)
+    broker.ottla("topic create t", "").map(drop)
 }
 
 #[test]
 fn forwarded_request_times_out_with_an_error_response() -> Result<()> {
     let mut controllers = start_controllers(1, &NodeOptions::default())?;
-    let mut broker = formatted_broker(11, &controllers, NodeOptions::default())?;
-    broker.start_as(NodeKind::Ottla)?;
+    let broker = start_broker(11, &controllers[0], NodeOptions::default())?;
     controllers[0].kill9()?;
     let result = run_ottla(&["-b", broker.bootstrap(), "--timeout", "27", "topic", "create", "t"])?;
     check_failure("topic create", &result, 4, &["timed out waiting for the active controller"])
@@ -116,15 +114,13 @@ fn stable_offsets_and_fatal_transaction_errors_need_the_controller_or_the_follow
     let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
 
     let mut controllers = start_controllers(1, &options)?;
-    let mut broker = formatted_broker(11, &controllers, options.clone())?;
-    broker.start_as(NodeKind::Ottla)?;
-    let mut follower = formatted_broker(12, &controllers, options)?;
-    follower.start_as(NodeKind::Ottla)?;
+    let broker = start_broker(11, &controllers[0], options.clone())?;
+    let mut follower = start_broker(12, &controllers[0], options)?;
     for topic in ["__consumer_offsets", "__transaction_state"] {
         create_assigned_topic(broker.bootstrap(), topic, "11:12", "")?;
     }
 
-    run_ok(&["-b", broker.bootstrap(), "topic", "create", "t"], "")?;
+    broker.ottla("topic create t", "")?;
     let commit = ["group", "reset-offsets", "g", "-t", "t", "--to-earliest", "--yes"];
     run_ok(&[&["-b", broker.bootstrap()], &commit[..]].concat(), "")?;
     let runtime = tokio::runtime::Runtime::new()?;
@@ -246,7 +242,7 @@ fn silently_dropped_heartbeat_connection_fences_no_broker() -> Result<()> {
     let before = connections();
     proxy.silenced.store(before, Ordering::SeqCst);
     wait_until("a new heartbeat connection", TIMEOUT, || before < connections())?;
-    run_ok(&["-b", broker.bootstrap(), "topic", "create", "t"], "")?;
+    broker.ottla("topic create t", "")?;
     let log = broker.process()?.output();
     ensure!(log.matches("has been unfenced").count() == 1, "{log}");
     Ok(())

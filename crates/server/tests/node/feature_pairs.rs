@@ -8,15 +8,14 @@ mod replication;
 mod rollbacks;
 mod tiering;
 
-use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Node, NodeOptions, wait_until};
+use anyhow::{Context as _, Result};
+use ottla_testkit::{Node, NodeOptions, NodeSet, copy_tree, files_below, wait_until};
 
-use crate::brokers::{formatted_broker, start_all, start_controllers};
-use crate::support::{check_failure, properties_path, run_kafka_tool, run_line, run_ok};
+use crate::brokers::{start_brokers, start_controllers};
+use crate::support::{properties_path, run_kafka_tool, run_ok};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -30,30 +29,11 @@ fn options(settings: &str) -> NodeOptions {
 }
 
 /// Starts controller 1, and brokers with ids from 11.
-fn start_cluster(brokers: usize, options: &NodeOptions) -> Result<(Node, Vec<Node>)> {
+fn start_cluster(brokers: usize, options: &NodeOptions) -> Result<(Node, NodeSet)> {
     let mut controllers = start_controllers(1, options)?;
-    let brokers = start_brokers(brokers, &controllers, options)?;
+    let brokers = start_brokers(brokers, &controllers[0], options)?;
 
     Ok((controllers.remove(0), brokers))
-}
-
-fn start_brokers(count: usize, controllers: &[Node], options: &NodeOptions) -> Result<Vec<Node>> {
-    let formatted = (11..11 + count).map(|id| formatted_broker(id, controllers, options.clone()));
-    let mut brokers = formatted.collect::<Result<Vec<_>>>()?;
-    start_all(&mut brokers)?;
-
-    Ok(brokers)
-}
-
-fn ottla(node: &Node, line: &str, stdin: &str) -> Result<String> {
-    let result = run_line(node.bootstrap(), line, stdin)?;
-    check_failure(line, &result, 0, &[])?;
-
-    Ok(result.stdout)
-}
-
-fn consume(node: &Node, topic: &str) -> Result<String> {
-    ottla(node, &format!("consume {topic} --from-beginning --exit-at-end"), "")
 }
 
 /// Waits until `kafka-topics.sh` shows `text` in the description of topic `t`.
@@ -63,23 +43,30 @@ fn wait_for_state(node: &Node, text: &str) -> Result<()> {
         .with_context(|| format!("{:?}", describe()))
 }
 
-/// Waits until the node has logged `text` at least `times` times, in all its runs.
-fn wait_for_log(node: &mut Node, text: &str, times: usize) -> Result<()> {
-    let process = node.process()?;
-    wait_until(text, TIMEOUT, || times <= process.output().matches(text).count())
-        .with_context(|| process.output())
+/// Stops a node, and returns a copy of its log directory.
+fn stop_and_back_up(node: &mut Node) -> Result<PathBuf> {
+    node.stop()?;
+
+    let backup = node.dir().join("backup");
+    copy_tree(&node.data_dir(), &backup)?;
+    Ok(backup)
 }
 
-fn copy_directory(from: &Path, to: &Path) -> Result<()> {
-    ensure!(Command::new("cp").arg("-R").args([from, to]).status()?.success());
+/// Replaces `dir` with a backup. As with `cp -R`, modification times do not reveal the backup's age to the broker.
+fn restore_backup(backup: &Path, dir: &Path) -> Result<()> {
+    std::fs::remove_dir_all(dir)?;
+    copy_tree(backup, dir)?;
+
+    for file in files_below(dir) {
+        std::fs::File::open(file)?.set_modified(SystemTime::now())?;
+    }
     Ok(())
 }
 
 /// Recovers the quorum on a stopped controller, after replacing its directory with `copy` if there is one, and starts it.
 fn recover_quorum(controller: &mut Node, copy: Option<&Path>) -> Result<()> {
     if let Some(copy) = copy {
-        std::fs::remove_dir_all(controller.data_dir())?;
-        copy_directory(copy, &controller.data_dir())?;
+        restore_backup(copy, &controller.data_dir())?;
     }
 
     recover_quorum_with(controller, &[])

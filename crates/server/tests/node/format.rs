@@ -1,11 +1,9 @@
 //! `ottla storage format` and `info`: every option, and startup on the formatted directories.
 
-use ottla_testkit::{Node, NodeKind, NodeOptions};
+use ottla_testkit::{CLUSTER_ID, Node, NodeKind, NodeOptions};
 use serde_json::Value;
 
 use crate::support::{binary, check_failure, properties_path, run_json, run_ok, run_ottla};
-
-const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
 fn prepared_node(options: NodeOptions) -> (Node, String) {
     binary();
@@ -20,12 +18,7 @@ fn format_command<'a>(file: &'a str, extra_args: &[&'a str]) -> Vec<&'a str> {
 
 /// A node whose properties list no voters.
 fn dynamic_quorum_node() -> (Node, String) {
-    let (node, file) =
-        prepared_node(NodeOptions::default().with_property("controller.quorum.voters", ""));
-    let servers = format!("controller.quorum.bootstrap.servers={}\n", node.controller_address());
-    let text = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, text + &servers).unwrap();
-    (node, file)
+    prepared_node(NodeOptions::default().with_property("controller.quorum.voters", ""))
 }
 
 fn feature_level(features: &Value, name: &str) -> i64 {
@@ -66,7 +59,7 @@ fn static_voter_is_formatted_once_and_reformatting_is_rejected() {
     assert_eq!(info["directories"][0]["cluster_id"], CLUSTER_ID, "{info}");
     assert_eq!(info["directories"][0]["node_id"], 1);
     node.start_as(NodeKind::Ottla).unwrap();
-    let id = run_ok(&["-b", node.bootstrap(), "cluster", "id"], "").unwrap();
+    let id = node.ottla("cluster id", "").unwrap();
     assert_eq!(id.trim(), CLUSTER_ID);
     node.stop().unwrap();
 }
@@ -111,7 +104,7 @@ fn format_applies_release_version_and_feature_levels() {
     let features = run_json(&["-b", node.bootstrap(), "cluster", "features"]).unwrap();
     assert!((25..30).contains(&feature_level(&features, "metadata.version")), "{features}");
     assert_eq!(feature_level(&features, "group.version"), 0);
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "works"], "").unwrap();
+    node.ottla("topic create works", "").unwrap();
     node.stop().unwrap();
 }
 

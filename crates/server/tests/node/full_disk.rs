@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ottla_client::{Acknowledgement, Client, ClientOptions, HostPort, ShareConsumer, ShareOptions};
 use ottla_testkit::{
     DiskFiller, Node, NodeOptions, PowerCutDisk, PowerCutFileSystem, ProgramOutput, SmallDisk,
-    TempDir, free_bytes, free_port, is_ci, run_ottla_at, wait_until,
+    TempDir, copy_tree, free_bytes, free_port, is_ci, wait_until,
 };
 
 use crate::support::{http_get, run_ottla_with_input, running_node};
@@ -53,7 +53,7 @@ fn check_full_disk_recovery(disk: &Path) -> Result<()> {
     let ballast = DiskFiller::create(disk)?;
     // Leave a tenth of the disk for records, about three times the broker's disk reserve (1/32 of the disk).
     ballast.fill_until_free((free_bytes(disk)? / 10).max(8 << 20))?;
-    fixture.run_command_line("produce small", "0\n")?;
+    fixture.node.ottla("produce small", "0\n")?;
     let remedies = [
         ("topic alter large0 --config retention.ms=1000", false),
         ("topic trim large1 --before end --yes", true),
@@ -67,7 +67,7 @@ fn check_full_disk_recovery(disk: &Path) -> Result<()> {
             fixture.produce_until_full(&format!("large{round}"))?;
         }
         fixture.check_full_disk_is_reported()?;
-        let read = fixture.run_command_line(
+        let read = fixture.node.ottla(
             &format!("consume large{round} --from-beginning --exit-at-end --format %o\\n"),
             "",
         )?;
@@ -75,21 +75,20 @@ fn check_full_disk_recovery(disk: &Path) -> Result<()> {
             acknowledged <= read.lines().count(),
             "{acknowledged} records were acknowledged, but only these offsets were read: {read}"
         );
-        let consumed = fixture
-            .run_command_line("consume small --group g --from-beginning --exit-at-end", "")?;
+        let consumed =
+            fixture.node.ottla("consume small --group g --from-beginning --exit-at-end", "")?;
         ensure!(
             consumed == format!("{round}\n"),
             "the group must resume at its committed offset: {consumed}"
         );
-        fixture.run_command_line(remedy, "")?;
+        fixture.node.ottla(remedy, "")?;
         wait_until("a healthy node", TIMEOUT, || {
             http_get(&fixture.http, "/healthz").is_ok_and(|it| it.0 == 200)
         })?;
-        fixture.run_command_line("produce small", &format!("{}\n", round + 1))?;
+        fixture.node.ottla("produce small", &format!("{}\n", round + 1))?;
     }
     ensure!(
-        fixture.run_command_line("consume small --from-beginning --exit-at-end", "")?
-            == "0\n1\n2\n3\n"
+        fixture.node.ottla("consume small --from-beginning --exit-at-end", "")? == "0\n1\n2\n3\n"
     );
     ensure!(fixture.node.process()?.output().contains("the disk has space again"));
     fixture.node.stop().map(drop)
@@ -101,10 +100,6 @@ struct FullDiskNode {
 }
 
 impl FullDiskNode {
-    fn run_command_line(&self, line: &str, input: &str) -> Result<String> {
-        run_ottla_at(self.node.bootstrap(), &Vec::from_iter(line.split(' ')), input)
-    }
-
     fn run(&self, arguments: &[&str], input: &str) -> Result<ProgramOutput> {
         run_ottla_with_input(
             &[&["-b", self.node.bootstrap(), "--timeout", "3"], arguments].concat(),
@@ -113,7 +108,7 @@ impl FullDiskNode {
     }
 
     fn create_and_fill(&self, topic: &str) -> Result<usize> {
-        self.run_command_line(&format!("topic create {topic} --config segment.bytes=1048576"), "")?;
+        self.node.ottla(&format!("topic create {topic} --config segment.bytes=1048576"), "")?;
         self.produce_until_full(topic)
     }
 
@@ -170,11 +165,12 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
     let http = format!("127.0.0.1:{}", free_port()?);
     let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &http))?;
     let mut fixture = FullDiskNode { node, http };
-    fixture.run_command_line("topic create linked --config segment.bytes=1048576", "")?;
-    fixture.run_command_line("produce linked", "first\n")?;
+    fixture.node.ottla("topic create linked --config segment.bytes=1048576", "")?;
+    fixture.node.ottla("produce linked", "first\n")?;
     fixture.node.stop()?;
     let link = fixture.node.data_dir().join("linked-0");
-    ensure!(std::process::Command::new("mv").args([&link, disk.path()]).status()?.success());
+    copy_tree(&link, &disk.path().join("linked-0"))?;
+    std::fs::remove_dir_all(&link)?;
     std::os::unix::fs::symlink(disk.path().join("linked-0"), &link)?;
     fixture.node.restart()?;
     fixture.produce_until_full("linked")?;
@@ -183,14 +179,14 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
         fixture.run(&["produce", "linked"], "small\n")?.code != Some(0),
         "a record was accepted"
     );
-    fixture.run_command_line("produce other", "record\n")?;
+    fixture.node.ottla("produce other", "record\n")?;
     let (status, text) = http_get(&fixture.http, "/healthz")?;
     ensure!(status == 503 && text.contains("symbolic link"), "{status} {text}");
-    fixture.run_command_line("topic alter linked --config retention.ms=1000", "")?;
+    fixture.node.ottla("topic alter linked --config retention.ms=1000", "")?;
     wait_until("a healthy node", TIMEOUT, || {
         http_get(&fixture.http, "/healthz").is_ok_and(|it| it.0 == 200)
     })?;
-    fixture.run_command_line("produce linked", "last\n")?;
+    fixture.node.ottla("produce linked", "last\n")?;
     let output = fixture.node.process()?.output();
     ensure!(!output.contains("or its quota is"), "{output}");
     fixture.node.stop().map(drop)
@@ -209,9 +205,7 @@ fn share_partition_on_a_full_disk_confirms_only_persisted_acknowledgements() {
         .with_property("share.coordinator.state.topic.num.partitions", "1")
         .with_property("share.coordinator.write.timeout.ms", "500");
     let mut node = running_node(options).unwrap();
-    let ottla = |line: &str, input: &str| {
-        run_ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), input).unwrap()
-    };
+    let ottla = |line: &str, input: &str| node.ottla(line, input).unwrap();
     ottla("produce jobs", &"job\n".repeat(RECORDS));
     ottla("config alter group workers --set share.auto.offset.reset=earliest", "");
     let (runtime, address) = (tokio::runtime::Runtime::new().unwrap(), node.bootstrap().to_owned());

@@ -89,10 +89,7 @@ fn topic_detail_aggregates_partitions_in_every_output() {
         )
         .with_property("ottla.otlp.interval.ms", "500");
     let node = running_node(options).unwrap();
-    let run = |line: &str, stdin| {
-        run_ok(&Vec::from_iter(["-b", node.bootstrap()].into_iter().chain(line.split(' '))), stdin)
-            .unwrap()
-    };
+    let run = |line: &str, stdin| node.ottla(line, stdin).unwrap();
     let produce = || {
         run("produce t --partition 0", "one\n");
         run("produce t --partition 2", "two\nthree\n");

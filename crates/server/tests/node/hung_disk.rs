@@ -15,13 +15,13 @@ use ottla_protocol::alter_replica_log_dirs_request::{
 };
 use ottla_protocol::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use ottla_testkit::{
-    DiskCall, HungDisk, Node, NodeKind, NodeOptions, TempDir, free_port, responds_to_api_versions,
+    DiskCall, HungDisk, Node, NodeOptions, TempDir, free_port, responds_to_api_versions,
     run_with_timeout, wait_for, wait_until,
 };
 use ottla_types::{ErrorCode, PartitionIndex};
 use serde_json::Value;
 
-use crate::brokers::{formatted_broker, start_controllers};
+use crate::brokers::{start_broker, start_controllers};
 use crate::support::{command, create_assigned_topic, http_get, run_json, run_ok};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ const PARTITIONS: usize = 8;
 const GROUPS: [&str; 2] = ["a", "b"];
 const COMMIT: [&str; 6] = ["group", "reset-offsets", "-t", "t", "--to-earliest", "--yes"];
 
-struct TestCluster {
+struct HungDiskScenario {
     controller: Node,
     broker: Node,
     peer: Node,
@@ -42,7 +42,7 @@ struct TestCluster {
     _disks: TempDir,
 }
 
-impl TestCluster {
+impl HungDiskScenario {
     fn start(log_dirs: &[&str], session_timeout_ms: &str) -> Result<Self> {
         let options = NodeOptions::default()
             .with_property("broker.session.timeout.ms", session_timeout_ms)
@@ -60,10 +60,8 @@ impl TestCluster {
             .with_property("metadata.log.dir", &path(&"metadata"))
             .with_property("ottla.http.listener", &http);
         own.environment.push(("TOKIO_WORKER_THREADS".to_owned(), "2".to_owned()));
-        let mut broker = formatted_broker(11, &controllers, own)?;
-        let mut peer = formatted_broker(12, &controllers, options)?;
-        broker.start_as(NodeKind::Ottla)?;
-        peer.start_as(NodeKind::Ottla)?;
+        let broker = start_broker(11, &controllers[0], own)?;
+        let peer = start_broker(12, &controllers[0], options)?;
         let bad_dir = disks.path().join(log_dirs[0]);
         let cluster =
             Self { controller: controllers.remove(0), broker, peer, bad_dir, http, _disks: disks };
@@ -158,9 +156,7 @@ impl TestCluster {
         ensure!(log.contains("the log directory responds again"), "{log}");
         // Broker 11 must have every acknowledged record.
         self.peer.stop()?;
-        let consume =
-            ["-b", self.broker.bootstrap(), "consume", "t", "--from-beginning", "--exit-at-end"];
-        let records = run_ok(&consume, "")?;
+        let records = self.broker.consume("t")?;
         let count = |text| records.lines().filter(|line| *line == text).count();
         ensure!((count("before"), count("during")) == (PARTITIONS, PARTITIONS), "{records}");
         self.broker.stop()?;
@@ -169,7 +165,7 @@ impl TestCluster {
 }
 
 fn check_one_of_two_disks(calls: &'static [DiskCall]) -> Result<()> {
-    let mut cluster = TestCluster::start(&["bad", "good"], "9000")?;
+    let mut cluster = HungDiskScenario::start(&["bad", "good"], "9000")?;
     cluster.move_follower_to_bad_disk()?;
     let healthy = Vec::from_iter((0..PARTITIONS).filter(|it| !cluster.is_on_bad_disk(*it)));
     ensure!(healthy.len() == PARTITIONS / 2 - 1, "{healthy:?}");
@@ -205,7 +201,7 @@ fn healthy_disk_keeps_working_while_syncs_on_another_hang() -> Result<()> {
 
 #[test]
 fn broker_stays_registered_while_all_request_threads_are_blocked() -> Result<()> {
-    let mut cluster = TestCluster::start(&["bad"], "3000")?;
+    let mut cluster = HungDiskScenario::start(&["bad"], "3000")?;
     let hang = cluster.hang(&DiskCall::ALL)?;
     // This takes the hang timeout, which is longer than the session timeout.
     wait_for("the broker to leave every ISR", TIMEOUT, || cluster.in_sync().filter(Vec::is_empty))
@@ -217,7 +213,7 @@ fn broker_stays_registered_while_all_request_threads_are_blocked() -> Result<()>
 
 #[test]
 fn broker_is_fenced_while_its_metadata_disk_hangs() -> Result<()> {
-    let mut cluster = TestCluster::start(&["data"], "3000")?;
+    let mut cluster = HungDiskScenario::start(&["data"], "3000")?;
     let metadata_dir = cluster.bad_dir.with_file_name("metadata");
     let mut idle_client = TcpStream::connect(cluster.broker.bootstrap())?;
     idle_client.set_read_timeout(Some(TIMEOUT))?;
@@ -235,7 +231,7 @@ fn broker_is_fenced_while_its_metadata_disk_hangs() -> Result<()> {
 
 #[test]
 fn producer_whose_write_is_blocked_does_not_wait_for_its_request_timeout() -> Result<()> {
-    let cluster = TestCluster::start(&["bad", "good"], "9000")?;
+    let cluster = HungDiskScenario::start(&["bad", "good"], "9000")?;
     let mut options = ClientOptions::new(HostPort::parse_list(cluster.peer.bootstrap())?);
     options.connection.request_timeout = 10 * TIMEOUT;
     let _hang = HungDisk::start(cluster.broker.pid()?, &cluster.bad_dir, &DiskCall::ALL)?;
@@ -260,7 +256,7 @@ async fn send_to_all_partitions(producer: &mut Producer, value: &'static str) ->
 
 #[test]
 fn transactions_complete_while_their_markers_and_one_coordinator_hang() -> Result<()> {
-    let mut cluster = TestCluster::start(&["bad", "good"], "9000")?;
+    let mut cluster = HungDiskScenario::start(&["bad", "good"], "9000")?;
     // As with the groups, the two ids have their coordinators on different disks of broker 11.
     cluster.create_topic("__transaction_state", "11:12,11:12")?;
     let runtime = tokio::runtime::Runtime::new()?;
@@ -299,7 +295,7 @@ fn transactions_complete_while_their_markers_and_one_coordinator_hang() -> Resul
 
 #[test]
 fn resigned_coordinator_serves_no_offsets_while_it_cannot_apply_metadata() -> Result<()> {
-    let mut cluster = TestCluster::start(&["bad", "good"], "600000")?;
+    let mut cluster = HungDiskScenario::start(&["bad", "good"], "600000")?;
     cluster.create_topic("deleted", "11:12,11:12")?;
     let runtime = tokio::runtime::Runtime::new()?;
     let address = cluster.broker.bootstrap().parse()?;

@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{NodeKind, NodeOptions, Process, TempDir, wait_until};
+use ottla_testkit::{NodeKind, NodeOptions, Process, Signal, TempDir, wait_until};
 
 use crate::support::{
-    check_failure, command, formatted_node, http_get, properties_path, run_json, run_ok, run_ottla,
-    running_node,
+    check_failure, command, formatted_node, http_get, launch, properties_path, run_json, run_ok,
+    run_ottla, running_node,
 };
 
 /// Longest time that an idle node may take to stop.
@@ -52,12 +52,9 @@ fn sigterm_writes_a_clean_shutdown_marker_in_every_directory() {
 #[test]
 fn sigint_shuts_down_cleanly() {
     let node = formatted_node(NodeOptions::default()).unwrap();
-    let log = node.dir().join("own.log");
-    let mut process =
-        Process::start(&mut command(&["server", &properties_path(&node)]), &log).unwrap();
-    wait_until("the node to be ready", TIMEOUT, || process.output().contains(" ready")).unwrap();
-    let pid = process.pid().to_string();
-    assert!(std::process::Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
+    let mut process = launch(&node, "own.log").unwrap();
+    process.wait_for_output(" ready", TIMEOUT).unwrap();
+    process.signal(Signal::INT).unwrap();
     assert_eq!(process.wait(STOP_TIMEOUT).unwrap().code(), Some(0));
 }
 
@@ -131,9 +128,7 @@ fn sigterm_during_startup_shuts_down_cleanly() {
     run_ok(&["-b", &bootstrap, "topic", "create", "many", "--partitions", "50"], "").unwrap();
     // Kill the node, so that the next startup has to recover its logs.
     node.kill9().unwrap();
-    let log = node.dir().join("second.log");
-    let mut process =
-        Process::start(&mut command(&["server", &properties_path(&node)]), &log).unwrap();
+    let mut process = launch(&node, "second.log").unwrap();
     wait_until("the signal handler to be installed", TIMEOUT, || {
         handles_signal(process.pid(), SIGTERM)
     })
@@ -143,7 +138,7 @@ fn sigterm_during_startup_shuts_down_cleanly() {
     assert!(process.output().contains("stopped"), "{}", process.output_tail());
     // The directory may or may not have a clean-shutdown marker; the next startup must find all data in either case.
     node.restart().unwrap();
-    run_ok(&["-b", node.bootstrap(), "produce", "many"], "record").unwrap();
+    node.ottla("produce many", "record").unwrap();
 }
 
 /// A client sends requests and never reads the responses. The shutdown waits for it until the second signal.
@@ -154,7 +149,7 @@ fn second_signal_exits_immediately() {
     fill_socket_buffers(&mut client).unwrap();
     let process = node.process().unwrap();
     process.terminate().unwrap();
-    wait_until("the shutdown to begin", TIMEOUT, || process.output().contains("stopping")).unwrap();
+    process.wait_for_output("stopping", TIMEOUT).unwrap();
     // A signal that follows immediately, as from `timeout`, is not treated as a second signal.
     process.terminate().unwrap();
     assert!(process.exit_status().is_none(), "{}", process.output_tail());
@@ -200,8 +195,7 @@ fn restart_after_sigkill_is_fast_and_keeps_acknowledged_records() {
         fastest = fastest.min(started.elapsed());
         expected.push_str(&extra_line);
     }
-    let consume = ["-b", &bootstrap, "consume", "kept", "--from-beginning", "--exit-at-end"];
-    assert_eq!(run_ok(&consume, "").unwrap(), expected);
+    assert_eq!(node.consume("kept").unwrap(), expected);
     // Use the fastest of three rounds, because the machine may be busy with other work.
     assert!(fastest < Duration::from_secs(1), "{fastest:?}");
 }
@@ -239,7 +233,7 @@ fn log_format_json_writes_one_object_per_line() {
         let node = formatted_node(NodeOptions::default())?;
         let arguments = ["server", &properties_path(&node), "--log-format", "json"];
         let mut process = Process::start(&mut command(&arguments), &node.dir().join("json"))?;
-        wait_until("the node to be ready", TIMEOUT, || process.output().contains("\"ready\""))?;
+        process.wait_for_output("\"ready\"", TIMEOUT)?;
         process.terminate()?;
         process.wait(STOP_TIMEOUT)?;
         for line in process.output().lines() {

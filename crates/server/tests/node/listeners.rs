@@ -48,8 +48,7 @@ fn response_contains_the_endpoint_of_the_receiving_listener() {
     let mut command = crate::support::command(&arguments);
     let log = node.dir().join("own.log");
     let process = ottla_testkit::Process::start(&mut command, &log).unwrap();
-    let timeout = Duration::from_secs(30);
-    wait_until("the node to be ready", timeout, || process.output().contains(" ready")).unwrap();
+    process.wait_for_output(" ready", Duration::from_secs(30)).unwrap();
     let cases = [
         (inner, format!("127.0.0.1:{inner}")),
         (outer, format!("localhost:{outer}")),

@@ -2,12 +2,12 @@
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Node, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeOptions, matching_files, paths_below, wait_until};
 use serde_json::json;
 
 use crate::support::{check_failure, http_get, run_json, run_ok, run_ottla, running_node};
@@ -28,9 +28,7 @@ fn node_with_records(options: NodeOptions) -> Result<Node> {
 }
 
 fn consume_all(node: &Node) -> Result<Vec<String>> {
-    let text =
-        run_ok(&["-b", node.bootstrap(), "consume", "t", "--from-beginning", "--exit-at-end"], "")?;
-    Ok(text.lines().map(String::from).collect())
+    Ok(node.consume("t")?.lines().map(String::from).collect())
 }
 
 fn partition_dir(node: &Node) -> (PathBuf, String) {
@@ -40,12 +38,7 @@ fn partition_dir(node: &Node) -> (PathBuf, String) {
 }
 
 fn last_file(node: &Node, suffix: &str) -> Result<PathBuf> {
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(node.data_dir().join("t-0"))? {
-        files.push(entry?.path());
-    }
-    files.retain(|path| path.extension().is_some_and(|s| s == suffix));
-    files.sort();
+    let mut files = matching_files(&node.data_dir().join("t-0"), &format!(".{suffix}"))?;
     Ok(files.pop().unwrap())
 }
 
@@ -82,23 +75,28 @@ fn files_can_be_verified_but_not_modified_while_the_node_runs() -> Result<()> {
 #[test]
 fn verify_changes_no_file_of_a_crashed_node() -> Result<()> {
     let mut node = running_node(NodeOptions::default())?;
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "t", "-p", "16"], "")?;
+    node.ottla("topic create t -p 16", "")?;
 
     // Concurrent writes to several partitions are synced through the journal.
     let records: String = (0..200).map(|key| format!("{key}:value\n")).collect();
 
     wait_until("a write through the journal", TIMEOUT, || {
-        run_ok(&["-b", node.bootstrap(), "produce", "t", "-K", ":"], &records).is_ok()
+        node.ottla("produce t -K :", &records).is_ok()
             && node.data_dir().join("ottla-journal").exists()
     })?;
     node.kill9()?;
 
-    let list_files = || Command::new("ls").arg("-liRA").arg(node.data_dir()).output();
+    let describe = |path: PathBuf| {
+        let file = path.metadata()?;
+        Ok((path, file.ino(), file.mode(), file.len(), file.modified()?))
+    };
+    let list_files =
+        || paths_below(&node.data_dir()).into_iter().map(describe).collect::<Result<Vec<_>>>();
     let before = list_files()?;
     let result = run_ottla(&["log", "verify", &node.data_dir().display().to_string()])?;
 
     ensure!(result.code == Some(0) && result.stderr.is_empty(), "{result:?}");
-    ensure!(before.status.success() && before == list_files()?);
+    ensure!(!before.is_empty() && before == list_files()?);
     Ok(())
 }
 

@@ -4,17 +4,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Node, NodeOptions, run_ottla_at, wait_until};
+use ottla_testkit::{NodeOptions, NodeSet, run_ottla_at, wait_until};
 
-use crate::brokers::{formatted_broker, start_all, start_controllers};
+use crate::brokers::{start_brokers, start_controllers};
 use crate::support::{run_json, run_ok, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Two stopped brokers, each with a replica of a compacted topic that has not been cleaned yet.
 struct StoppedCluster {
-    brokers: Vec<Node>,
-    _controllers: Vec<Node>,
+    brokers: NodeSet,
+    _controllers: NodeSet,
 }
 
 impl StoppedCluster {
@@ -23,26 +23,17 @@ impl StoppedCluster {
         let options = NodeOptions::default().with_property("ottla.crash.detection.enable", "false");
         let controllers = start_controllers(1, &options)?;
         let options = NodeOptions::default().with_property("log.cleaner.enable", "false");
-        let brokers = [11, 12].map(|id| formatted_broker(id, &controllers, options.clone()));
-        let mut brokers = brokers.into_iter().collect::<Result<Vec<_>>>()?;
-        start_all(&mut brokers)?;
+        let mut brokers = start_brokers(2, &controllers[0], &options)?;
         let create = "topic create t -r 2 -c cleanup.policy=compact -c segment.bytes=1048576 -c min.insync.replicas=2";
-        let create = Vec::from_iter(create.split(' '));
-        wait_until("both brokers", TIMEOUT, || {
-            run_ottla_at(brokers[0].bootstrap(), &create, "").is_ok()
-        })?;
+        wait_until("both brokers", TIMEOUT, || brokers[0].ottla(create, "").is_ok())?;
         // Each segment gets a unique key and then a repeated key, so compaction leaves gaps between segments.
         for segment in 0..4 {
             for key in [segment.to_string(), "overwritten".to_owned()] {
                 let record = format!("{key}:{}\n", "x".repeat(500_000));
-                run_ottla_at(
-                    brokers[0].bootstrap(),
-                    &["produce", "t", "--key-separator", ":"],
-                    &record,
-                )?;
+                brokers[0].ottla("produce t --key-separator :", &record)?;
             }
         }
-        brokers.iter_mut().try_for_each(|broker| broker.stop().map(drop))?;
+        brokers.stop_all()?;
         Ok(Self { brokers, _controllers: controllers })
     }
 
@@ -51,7 +42,7 @@ impl StoppedCluster {
     }
 
     fn start_and_read_offsets(&mut self) -> Result<String> {
-        start_all(&mut self.brokers)?;
+        self.brokers.start_all()?;
         let consume = ["consume", "t", "--from-beginning", "--exit-at-end", "--format", "%o "];
         run_ottla_at(self.brokers[0].bootstrap(), &consume, "")
             .with_context(|| self.brokers[0].output_tail())
@@ -77,10 +68,7 @@ fn log_restored_from_an_incomplete_backup_is_re_replicated() -> Result<()> {
     let (directory, backup) = (broker.data_dir().join("t-0"), broker.dir().join("backup"));
     std::fs::rename(&directory, &backup)?;
     broker.restart()?;
-    let process = broker.process()?;
-    wait_until("the data loss to be logged", TIMEOUT, || {
-        process.output().contains("has lost records")
-    })?;
+    broker.wait_for_log("has lost records", 1)?;
     broker.stop()?;
     std::fs::remove_file(backup.join("00000000000000000002.log"))?;
     std::fs::rename(&backup, &directory)?;
@@ -96,13 +84,11 @@ fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accep
         std::fs::remove_file(PathBuf::from(directory).join("00000000000000000002.log"))?;
     }
     for boot in ["first", "second"] {
-        start_all(&mut stopped.brokers)?;
-        for broker in &mut stopped.brokers {
-            let process = broker.process()?;
-            let errors = || process.output().matches("the partition is offline").count();
-            wait_until(boot, TIMEOUT, || usize::from(boot == "second") < errors())?;
+        stopped.brokers.start_all()?;
+        for broker in stopped.brokers.iter() {
+            broker.wait_for_log("the partition is offline", 1 + usize::from(boot == "second"))?;
         }
-        for broker in &mut stopped.brokers {
+        for broker in stopped.brokers.iter_mut() {
             broker.stop()?;
             // Neither replica may be elected, even briefly, or the other would truncate its log to follow it.
             let log = std::fs::read_to_string(broker.dir().join("log"))?;

@@ -5,19 +5,15 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use ottla_testkit::{Cluster, Node, NodeOptions, count_system_calls, wait_until};
 
-use crate::support::{metric, run_ok, running_node};
+use crate::support::{metric, running_node};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PARTITIONS: usize = 150;
 
-fn run(node: &Node, line: &str, stdin: &str) -> Result<String> {
-    run_ok(&Vec::from_iter(["-b", node.bootstrap()].into_iter().chain(line.split(' '))), stdin)
-}
-
 fn produce_to_each_partition(node: &Node) -> Result<()> {
     let line = |index| format!("{{\"partition\":{index},\"value\":\"x\"}}\n");
     let lines: String = (0..PARTITIONS).map(line).collect();
-    run(node, "produce t --input json --keep-partition", &lines).map(drop)
+    node.ottla("produce t --input json --keep-partition", &lines).map(drop)
 }
 
 #[test]
@@ -25,7 +21,7 @@ fn records_survive_a_crash_and_a_clean_shutdown() -> Result<()> {
     for durability in ["fsync", "os"] {
         let options = NodeOptions::default().with_property("ottla.durability", durability);
         let mut node = running_node(options)?;
-        run(&node, &format!("topic create t --partitions {PARTITIONS}"), "")?;
+        node.ottla(&format!("topic create t --partitions {PARTITIONS}"), "")?;
         // With `fsync`, the second round goes through the journal.
         produce_to_each_partition(&node)?;
         produce_to_each_partition(&node)?;
@@ -35,7 +31,7 @@ fn records_survive_a_crash_and_a_clean_shutdown() -> Result<()> {
         node.stop()?;
         ensure!(node.data_dir().join(".kafka_cleanshutdown").exists(), "{}", node.output_tail());
         node.restart()?;
-        let records = run(&node, "consume t --from-beginning --exit-at-end", "")?;
+        let records = node.ottla("consume t --from-beginning --exit-at-end", "")?;
         ensure!(records.lines().count() == 3 * PARTITIONS, "{durability}");
     }
     Ok(())
@@ -44,16 +40,17 @@ fn records_survive_a_crash_and_a_clean_shutdown() -> Result<()> {
 #[test]
 fn deleting_a_topic_does_not_sync_for_each_partition() -> Result<()> {
     let mut node = running_node(NodeOptions::default())?;
-    run(&node, &format!("topic create t --partitions {PARTITIONS}"), "")?;
+    node.ottla(&format!("topic create t --partitions {PARTITIONS}"), "")?;
     let last = node.data_dir().join(format!("t-{}", PARTITIONS - 1));
     wait_until("the creation", TIMEOUT, || last.exists())?;
     let (pid, mut results) = (node.process()?.pid(), Vec::new());
     // Only the second call is counted.
     let calls = count_system_calls(pid, 1, || {
         results.push(match results.len() {
-            1 => run(&node, "topic delete t --yes", "")
+            1 => node
+                .ottla("topic delete t --yes", "")
                 .and_then(|_| wait_until("the deletion", TIMEOUT, || !last.exists())),
-            _ => run(&node, "topic list", "").map(drop),
+            _ => node.ottla("topic list", "").map(drop),
         });
     })?;
     results.into_iter().collect::<Result<()>>()?;

@@ -22,12 +22,9 @@ fn text(path: &Path) -> Result<&str> {
 fn rehearsal_stops_at_corruption_and_at_a_second_node() -> Result<()> {
     let mut node =
         running_node(NodeOptions::default().with_property("offsets.topic.num.partitions", "1"))?;
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "t"], "")?;
-    run_ok(&["-b", node.bootstrap(), "produce", "t"], "a\n")?;
-    run_ok(
-        &["-b", node.bootstrap(), "consume", "t", "--group", "g", "--from-beginning", "-n", "1"],
-        "",
-    )?;
+    node.ottla("topic create t", "")?;
+    node.ottla("produce t", "a\n")?;
+    node.ottla("consume t --group g --from-beginning -n 1", "")?;
     node.stop()?;
     let data = node.data_dir();
     let rehearse = ["migrate", "rehearse", text(&data)?];
@@ -60,9 +57,9 @@ fn principal_that_cannot_see_every_topic_gets_no_plan() -> Result<()> {
         .with_property("allow.everyone.if.no.acl.found", "true");
     let node = running_node(options)?;
     let plan = ["-b", node.bootstrap(), "migrate", "plan"];
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "secret"], "")?;
+    node.ottla("topic create secret", "")?;
     run_ok(&plan, "")?;
-    run_ok(&["-b", node.bootstrap(), "acl", "grant", "ada", "all", "--topic", "secret"], "")?;
+    node.ottla("acl grant ada all --topic secret", "")?;
     let is_denied =
         || run_ottla(&plan).is_ok_and(|it| it.stderr.contains("may not describe 1 topic"));
     wait_until("the plan to be denied", TIMEOUT, is_denied)

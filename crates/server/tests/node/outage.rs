@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A node with the single-partition topic `t`.
 fn node_with_topic() -> Result<Node> {
     let node = running_node(NodeOptions::default())?;
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "t", "-p", "1"], "")?;
+    node.ottla("topic create t -p 1", "")?;
     Ok(node)
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Node, NodeOptions, run_ottla_at};
+use ottla_testkit::{Node, NodeOptions, copy_tree, run_ottla_at};
 
 use crate::support::{run_ottla, running_node};
 
@@ -16,10 +16,6 @@ fn stopped_node() -> Result<(Node, PathBuf)> {
     node.stop()?;
     let directory = node.data_dir().join("t-0");
     Ok((node, directory))
-}
-
-fn consume(node: &Node) -> Result<String> {
-    run_ottla_at(node.bootstrap(), &["consume", "t", "--from-beginning", "--exit-at-end"], "")
 }
 
 #[test]
@@ -37,7 +33,7 @@ fn symlinked_partition_is_offline_until_its_target_exists() -> Result<()> {
     std::fs::rename(&unmounted, &target)?;
     node.restart()?;
     run_ottla_at(node.bootstrap(), &["produce", "t"], "three\n")?;
-    ensure!(consume(&node)? == format!("{RECORDS}three\n") && directory.is_symlink());
+    ensure!(node.consume("t")? == format!("{RECORDS}three\n") && directory.is_symlink());
     node.stop().map(drop)
 }
 
@@ -62,7 +58,7 @@ fn crashed_log_behind_a_dangling_link_is_neither_skipped_nor_marked_clean() -> R
 
     std::fs::rename(&unmounted, &target)?;
     node.restart()?;
-    ensure!(consume(&node)? == format!("{RECORDS}three\n"));
+    ensure!(node.consume("t")? == format!("{RECORDS}three\n"));
     node.stop()?;
     ensure!(node.data_dir().join(".kafka_cleanshutdown").exists());
     Ok(())
@@ -73,13 +69,7 @@ fn a_new_topic_does_not_adopt_the_directory_of_a_deleted_one() -> Result<()> {
     for has_topic_id in [true, false] {
         let (mut node, directory) = stopped_node()?;
         let backup = node.dir().join("backup");
-        ensure!(
-            std::process::Command::new("cp")
-                .arg("-a")
-                .args([&directory, &backup])
-                .status()?
-                .success()
-        );
+        copy_tree(&directory, &backup)?;
         node.restart()?;
         run_ottla_at(node.bootstrap(), &["topic", "delete", "t", "--yes"], "")?;
         ottla_testkit::wait_until("the deletion", std::time::Duration::from_secs(60), || {
@@ -90,7 +80,7 @@ fn a_new_topic_does_not_adopt_the_directory_of_a_deleted_one() -> Result<()> {
         }
         std::fs::rename(&backup, &directory)?;
         run_ottla_at(node.bootstrap(), &["produce", "t"], "new\n")?;
-        ensure!(consume(&node)? == "new\n");
+        ensure!(node.consume("t")? == "new\n");
         let mut names =
             std::fs::read_dir(node.data_dir())?.flatten().map(|entry| entry.file_name());
         ensure!(

@@ -1,14 +1,13 @@
 //! Forming and growing a metadata quorum: initial voters, waiting for a majority, and brokers that become controllers.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Node, NodeKind, NodeOptions, Process, wait_until};
+use ottla_testkit::{CLUSTER_ID, Node, NodeKind, NodeOptions, Role, wait_until};
 
 use crate::brokers::{create_topic, describe_quorum};
-use crate::controllers::{CLUSTER_ID, wait_for_voters};
-use crate::support::{binary, check_failure, command, properties_path, run_ok, run_ottla};
+use crate::controllers::wait_for_voters;
+use crate::support::{binary, check_failure, launch, node_set, properties_path, run_ok, run_ottla};
 
 mod addresses;
 mod recovery;
@@ -46,11 +45,9 @@ fn format_rejects_reserved_directory_ids() -> Result<()> {
 
 #[test]
 fn controller_without_majority_logs_the_unreachable_voters() -> Result<()> {
-    binary();
-    let nodes = Node::prepare_quorum(3, &NodeOptions::default())?;
+    let nodes = node_set(3, Role::Combined, &NodeOptions::default()).prepare()?;
     nodes[0].format(NodeKind::Ottla)?;
-    let mut server = command(&["server", &properties_path(&nodes[0])]);
-    let process = Process::start(&mut server, &nodes[0].dir().join("log"))?;
+    let process = launch(&nodes[0], "log")?;
     let expected = [
         "a majority of the voters (2 of 3)".to_owned(),
         format!("2@{}", nodes[1].controller_address()),
@@ -99,13 +96,13 @@ fn broker_given_the_controller_role_becomes_a_voter() -> Result<()> {
     let options = NodeOptions::default().with_property("node.id", "2");
     let mut second = Node::start_broker(NodeKind::Ottla, &first, options)?;
     create_topic(&first, "orders", "2")?;
-    run_ok(&["-b", first.bootstrap(), "produce", "orders"], "a\nb\nc\n")?;
+    first.ottla("produce orders", "a\nb\nc\n")?;
     second.stop()?;
     let listeners =
         format!("PLAINTEXT://{},CONTROLLER://{}", second.bootstrap(), second.controller_address());
-    let mut file = std::fs::OpenOptions::new().append(true).open(second.properties_file())?;
-    writeln!(file, "process.roles=broker,controller")?;
-    writeln!(file, "listeners={listeners}\nadvertised.listeners={listeners}")?;
+    second.set_property("process.roles", "broker,controller")?;
+    second.set_property("listeners", &listeners)?;
+    second.set_property("advertised.listeners", &listeners)?;
     run_ok(&["config", "check", &properties_path(&second)], "")?;
     second.restart()?;
     ensure!(second.data_dir().join("__cluster_metadata-0.observer-stray").is_dir());
@@ -114,9 +111,8 @@ fn broker_given_the_controller_role_becomes_a_voter() -> Result<()> {
     wait_for_voters(&first, &[1, 2])?;
     let described = describe_quorum(&first)?;
     ensure!(described["replicas"].as_array().map(Vec::len) == Some(2), "{described}");
-    let read = ["-b", first.bootstrap(), "consume", "orders", "--from-beginning", "--exit-at-end"];
     wait_until("the records", TIMEOUT, || {
-        run_ok(&read, "").is_ok_and(|text| text.lines().count() == 3)
+        first.consume("orders").is_ok_and(|text| text.lines().count() == 3)
     })?;
 
     // A voter that has lost its quorum files is not mistaken for a broker.

@@ -1,15 +1,12 @@
 //! Controllers that lose their disks, repaired by following the steps in `docs/quorum.md`.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{NodeKind, NodeOptions, wait_until};
+use ottla_testkit::{NodeKind, NodeOptions, NodeSet, wait_until};
 
-use crate::brokers::{create_topic, formatted_broker, quorum_leader, start_controllers};
-use crate::controllers::{
-    CLUSTER_ID, DynamicQuorum, corrupt_file, start_initial_voters, wait_for_voters,
-};
+use crate::brokers::{create_topic, quorum_leader, start_broker, start_controllers};
+use crate::controllers::{corrupt_file, dynamic_quorum, wait_for_voters};
 use crate::support::{properties_path, run_ok};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,17 +21,17 @@ const METADATA_FILES: [&str; 5] = [
 ];
 
 /// Follows the documented repair of one corrupt disk in a dynamic quorum.
-fn reformat_and_rejoin(cluster: &mut DynamicQuorum, index: usize, servers: &str) -> Result<()> {
-    let data = cluster.nodes[index].data_dir();
-    let backup_dir = cluster.nodes[index].dir().join("away");
+fn reformat_and_rejoin(cluster: &mut NodeSet, index: usize, servers: &str) -> Result<()> {
+    let data = cluster[index].data_dir();
+    let backup_dir = cluster[index].dir().join("away");
     std::fs::create_dir(&backup_dir)?;
     for name in METADATA_FILES.iter().filter(|name| data.join(name).exists()) {
         std::fs::rename(data.join(name), backup_dir.join(name))?;
     }
-    cluster.format(index, &["--no-initial-controllers"])?;
-    cluster.nodes[index].start_as(NodeKind::Ottla)?;
+    cluster[index].format_with(&["--no-initial-controllers"])?;
+    cluster[index].start_as(NodeKind::Ottla)?;
     run_ok(&["-b", servers, "quorum", "remove", &(index + 1).to_string()], "")?;
-    run_ok(&["-b", servers, "quorum", "add", &cluster.properties_path(index)], "")?;
+    run_ok(&["-b", servers, "quorum", "add", &properties_path(&cluster[index])], "")?;
     Ok(())
 }
 
@@ -42,8 +39,8 @@ fn reformat_and_rejoin(cluster: &mut DynamicQuorum, index: usize, servers: &str)
 /// an empty disk.
 #[test]
 fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
-    let mut cluster = start_initial_voters(5, &[])?;
-    let observer = cluster.start_broker(11)?;
+    let mut cluster = dynamic_quorum(5, &[]).start()?;
+    let observer = start_broker(11, &cluster[0], NodeOptions::default())?;
     for number in 0..5 {
         create_topic(&observer, &format!("before-{number}"), "20")?;
     }
@@ -51,11 +48,11 @@ fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
     let corrupt =
         [(leader_index, "ottla-quorum.wal"), ((leader_index + 1) % 5, "ottla-quorum.state")];
     for (index, _) in corrupt {
-        cluster.nodes[index].kill9()?;
+        cluster[index].kill9()?;
     }
     for (index, file) in corrupt {
-        corrupt_file(&cluster.nodes[index].data_dir().join(file))?;
-        let rejected = cluster.nodes[index].start_as(NodeKind::Ottla).err();
+        corrupt_file(&cluster[index].data_dir().join(file))?;
+        let rejected = cluster[index].start_as(NodeKind::Ottla).err();
         let message = format!(
             "{:#}",
             rejected.with_context(|| format!("the node started with a corrupt {file}"))?
@@ -69,10 +66,10 @@ fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
     }
     // Check that the repaired controllers vote: with two others stopped, they are needed for a majority.
     for index in [(leader_index + 2) % 5, (leader_index + 3) % 5] {
-        cluster.nodes[index].kill9()?;
+        cluster[index].kill9()?;
     }
     create_topic(&observer, "after", "1")?;
-    let topics = run_ok(&["-b", observer.bootstrap(), "topic", "list"], "")?;
+    let topics = observer.ottla("topic list", "")?;
     ensure!(topics.matches("before-").count() == 5 && topics.contains("meanwhile"), "{topics}");
     Ok(())
 }
@@ -82,27 +79,22 @@ fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
 #[test]
 fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
     let mut all = start_controllers(3, &NodeOptions::default())?;
-    let mut broker_node = formatted_broker(11, &all, NodeOptions::default())?;
-    broker_node.start_as(NodeKind::Ottla)?;
+    let mut broker_node = start_broker(11, &all[0], NodeOptions::default())?;
     create_topic(&broker_node, "kept", "3")?;
     let lines: String = (0..100).map(|index| format!("{index}\n")).collect();
-    run_ok(&["-b", broker_node.bootstrap(), "produce", "kept"], &lines)?;
+    broker_node.ottla("produce kept", &lines)?;
     for lost in &mut all[1..] {
         lost.kill9()?;
         std::fs::remove_dir_all(lost.data_dir())?;
     }
     broker_node.stop()?;
     all[0].stop()?;
-    let append_config = |text: &str| -> Result<()> {
-        let mut file = std::fs::OpenOptions::new().append(true).open(all[0].properties_file())?;
-        Ok(writeln!(file, "{text}")?)
-    };
-    append_config(&format!("controller.quorum.voters=1@{}", all[0].controller_address()))?;
+    let voter = format!("1@{}", all[0].controller_address());
+    all[0].set_property("controller.quorum.voters", &voter)?;
     all[0].start_as(NodeKind::Ottla)?;
     broker_node.start_as(NodeKind::Ottla)?;
     let servers = broker_node.bootstrap().to_owned();
-    let read = ["-b", &servers, "consume", "kept", "--from-beginning", "--exit-at-end"];
-    ensure!(run_ok(&read, "")? == lines, "records were lost");
+    ensure!(broker_node.consume("kept")? == lines, "records were lost");
     create_topic(&broker_node, "alone", "1")?;
 
     // Upgrade to a dynamic quorum, so that controllers can be added.
@@ -110,19 +102,11 @@ fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
     wait_until("the voter to report its endpoints", TIMEOUT, || run_ok(&upgrade, "").is_ok())?;
     let first = all[0].controller_address().to_owned();
     for joiner in &mut all[1..] {
-        let file = joiner.properties_file();
-        let text = std::fs::read_to_string(&file)?;
-        let other_lines = text.lines().filter(|line| !line.starts_with("controller.quorum.voters"));
-        let other_lines: String = other_lines.map(|line| format!("{line}\n")).collect();
-        std::fs::write(
-            &file,
-            format!("{other_lines}controller.quorum.bootstrap.servers={first}\n"),
-        )?;
-        let file = properties_path(joiner);
-        let format = ["storage", "format", "--cluster-id", CLUSTER_ID, "--config", &file];
-        run_ok(&[&format[..], &["--no-initial-controllers"]].concat(), "")?;
+        joiner.set_property("controller.quorum.voters", "")?;
+        joiner.set_property("controller.quorum.bootstrap.servers", &first)?;
+        joiner.format_with(&["--no-initial-controllers"])?;
         joiner.start_as(NodeKind::Ottla)?;
-        run_ok(&["-b", &servers, "quorum", "add", &file], "")?;
+        run_ok(&["-b", &servers, "quorum", "add", &properties_path(joiner)], "")?;
     }
     wait_for_voters(&broker_node, &[1, 2, 3])?;
     all[0].kill9()?;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, ProgramOutput, free_port, run_with_timeout, wait_until,
+    Node, NodeKind, NodeOptions, Process, ProgramOutput, Role, free_port, run_with_timeout,
 };
 
 use crate::support::{
-    binary, check_failure, command, formatted_node, properties_path, run_ok, run_ok_with_config,
+    check_failure, command, formatted_node, launch, node_set, run_ok_with_config,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -43,10 +43,8 @@ impl SecuredNode {
             .with_property("inter.broker.listener.name", "CLIENTS")
             .with_property("controller.quorum.voters", &format!("1@127.0.0.1:{controller}"));
         let node = formatted_node(options)?;
-        let arguments = ["server", &properties_path(&node)];
-        let process = Process::start(&mut command(&arguments), &node.dir().join("own.log"))?;
-        wait_until("the node to be ready", TIMEOUT, || process.output().contains(" ready"))
-            .with_context(|| tail(&process.output()))?;
+        let process = launch(&node, "own.log")?;
+        process.wait_for_output(" ready", TIMEOUT)?;
         Ok(Self { node, process, address: format!("127.0.0.1:{port}") })
     }
 
@@ -70,11 +68,6 @@ impl SecuredNode {
             TIMEOUT,
         )
     }
-}
-
-fn tail(log: &str) -> String {
-    let last: Vec<_> = log.lines().rev().take(20).collect();
-    last.into_iter().rev().collect::<Vec<_>>().join("\n")
 }
 
 /// Client properties for authenticating with SASL/PLAIN.
@@ -198,7 +191,7 @@ fn mutual_tls_listener_requires_trusted_certificates() -> Result<()> {
     let result = change(&store_path("../stores/server.jks"))?;
     ensure!(result.code == Some(0), "{}{}", result.stdout, result.stderr);
     let expected = "reloaded TLS certificates";
-    wait_until(expected, TIMEOUT, || node.process.output().contains(expected))?;
+    node.process.wait_for_output(expected, TIMEOUT)?;
 
     let unknown = node.write_client_config(
         "unknown",
@@ -329,17 +322,11 @@ fn nodes_form_a_cluster_over_sasl_ssl_with_reauthentication() -> Result<()> {
         .with_property("super.users", "User:node;User:ada")
         .with_property("broker.session.timeout.ms", "3000")
         .with_property("broker.heartbeat.interval.ms", "500");
-    binary();
-    let nodes = Node::prepare_quorum(3, &options)?;
-    let start = |node: &Node| {
-        node.format(NodeKind::Ottla)?;
-        let log = node.dir().join("own.log");
-        Process::start(&mut command(&["server", &properties_path(node)]), &log)
-    };
+    let nodes = node_set(3, Role::Combined, &options).format()?;
+    let start = |node| launch(node, "own.log");
     let mut processes = nodes.iter().map(start).collect::<Result<Vec<_>>>()?;
     for process in &processes {
-        wait_until("all nodes to be ready", TIMEOUT, || process.output().contains(" ready"))
-            .with_context(|| tail(&process.output()))?;
+        process.wait_for_output(" ready", TIMEOUT)?;
     }
     let client = nodes[0].dir().join("ada");
     let [_, mechanism, jaas_config] = plain_client_config("ada", "hush");
@@ -352,7 +339,7 @@ fn nodes_form_a_cluster_over_sasl_ssl_with_reauthentication() -> Result<()> {
         "ssl.truststore.password=secret",
     ];
     fs::write(&client, settings.join("\n"))?;
-    let bootstrap = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+    let bootstrap = nodes.bootstrap_servers();
     let succeeds =
         |arguments: &[&str], stdin: &str| run_ok_with_config(&client, &bootstrap, arguments, stdin);
     succeeds(&["topic", "create", "t", "-r", "3", "--config", "min.insync.replicas=2"], "")?;
@@ -390,5 +377,5 @@ fn static_voter_is_reached_by_the_name_in_its_certificate() -> Result<()> {
     node.set_property("controller.quorum.voters", &voter)?;
     node.start_as(NodeKind::Ottla)?;
 
-    run_ok(&["-b", node.bootstrap(), "topic", "create", "t"], "").map(drop)
+    node.ottla("topic create t", "").map(drop)
 }

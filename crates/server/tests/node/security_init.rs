@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
-    Java, Process, ProgramOutput, TempDir, free_port, report_skip, run_with_timeout, wait_until,
+    Java, Process, ProgramOutput, TempDir, files_below, free_port, report_skip, run_with_timeout,
 };
 
 use crate::support::{check_failure, command, http_get, run_json, run_ok, run_ottla};
@@ -52,8 +52,7 @@ impl InitializedNode {
         run_ok(&[&format[..], &overrides].concat(), "")?;
         let server = [&["server", &file][..], &overrides].concat();
         let process = Process::start(&mut command(&server), &dir.path().join("log"))?;
-        wait_until("the node to be ready", TIMEOUT, || process.output().contains(" ready"))
-            .with_context(|| process.output())?;
+        process.wait_for_output(" ready", TIMEOUT)?;
         let (address, http) = (format!("localhost:{port}"), format!("localhost:{http}"));
         Ok(Self { dir, process, address, controller: format!("localhost:{controller}"), http })
     }
@@ -75,20 +74,6 @@ impl InitializedNode {
     }
 }
 
-/// Collects the files below a directory, with their permission bits.
-fn collect_files(dir: &Path, found: &mut Vec<(PathBuf, u32)>) -> Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            collect_files(&path, found)?;
-        } else {
-            let mode = path.metadata()?.permissions().mode();
-            found.push((path, mode & 0o777));
-        }
-    }
-    Ok(())
-}
-
 #[test]
 fn secrets_are_owner_only_and_nothing_is_overwritten() -> Result<()> {
     let dir = TempDir::new("security-files")?;
@@ -96,13 +81,13 @@ fn secrets_are_owner_only_and_nothing_is_overwritten() -> Result<()> {
     let init = ["security", "init", &directory, "--hosts", "a.example,b.example", "--days", "20"];
     let output = run_ok(&init, "")?;
     ensure!(output.contains("  ottla server") && output.contains("b.example:9092"), "{output}");
-    let mut found = Vec::new();
-    collect_files(Path::new(&directory), &mut found)?;
+    let found = Vec::from_iter(files_below(Path::new(&directory)));
     ensure!(found.len() == 2 + 2 * 5 + 7, "{found:?}");
-    for (path, mode) in &found {
+    for path in &found {
+        let mode = path.metadata()?.permissions().mode() & 0o777;
         let text = String::from_utf8_lossy(&fs::read(path)?).into_owned();
         let is_secret = ["PRIVATE KEY", "password"].iter().any(|word| text.contains(word));
-        ensure!(*mode == if is_secret { 0o600 } else { 0o644 }, "{} {mode:o}", path.display());
+        ensure!(mode == if is_secret { 0o600 } else { 0o644 }, "{} {mode:o}", path.display());
     }
     check_failure(
         "a second run",

@@ -4,24 +4,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use ottla_sim_os::{Simulation, Summary};
-use ottla_testkit::{Node, NodeKind, NodeOptions, case_count, wait_until};
+use ottla_testkit::{NodeOptions, NodeSet, Role, case_count, wait_until};
 
-use crate::brokers::start_all;
-use crate::support::{binary, run_ok};
+use crate::support::{binary, node_set};
 
-fn serve_a_producer() -> Result<Vec<Node>> {
+fn serve_a_producer() -> Result<NodeSet> {
     let options = NodeOptions::default().with_property("default.replication.factor", "3");
-    let mut nodes = Node::prepare_quorum(3, &options)?;
-    nodes.iter().try_for_each(|node| node.format(NodeKind::Ottla))?;
-    start_all(&mut nodes)?;
+    let nodes = node_set(3, Role::Combined, &options).start()?;
 
-    let ottla = |line: &str, stdin| {
-        run_ok(&Vec::from_iter(line.split(' ').chain(["-b", nodes[0].bootstrap()])), stdin)
-    };
-    ottla("topic create t", "")?;
-    ottla("produce t", "a\nb\n")?;
+    nodes[0].ottla("topic create t", "")?;
+    nodes[0].ottla("produce t", "a\nb\n")?;
 
-    ensure!(ottla("consume t --from-beginning --exit-at-end", "")? == "a\nb\n");
+    ensure!(nodes[0].consume("t")? == "a\nb\n");
     Ok(nodes)
 }
 

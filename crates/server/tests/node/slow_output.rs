@@ -16,7 +16,7 @@ const RECORDS: usize = 8000;
 fn filled_node(options: NodeOptions) -> Result<Node> {
     let node = running_node(options)?;
     let lines: String = (0..RECORDS).map(|number| format!("{number:0500}\n")).collect();
-    run_ok(&["-b", node.bootstrap(), "produce", "t"], &lines)?;
+    node.ottla("produce t", &lines)?;
     Ok(node)
 }
 
@@ -52,7 +52,7 @@ impl Drop for BlockedConsumer {
 fn range_fails_if_its_records_are_deleted() -> Result<()> {
     let node = filled_node(NodeOptions::default())?;
     let consumer = BlockedConsumer::start(&node, "--offset :end")?;
-    run_ok(&["-b", node.bootstrap(), "topic", "trim", "t", "--before", "7000", "-y"], "")?;
+    node.ottla("topic trim t --before 7000 -y", "")?;
     let (_, code, errors) = consumer.finish()?;
     ensure!(code == Some(1) && errors.contains("to 7000: the offset is out of range"), "{errors}");
     Ok(())
@@ -63,7 +63,7 @@ fn group_member_warns_if_its_committed_offset_is_out_of_range() -> Result<()> {
     let node = filled_node(NodeOptions::default())?;
     let consume = ["-b", node.bootstrap(), "consume", "t", "-g", "g"];
     run_ok(&[&consume[..], &["--from-beginning", "-n", "10"]].concat(), "")?;
-    run_ok(&["-b", node.bootstrap(), "topic", "trim", "t", "--before", "50", "-y"], "")?;
+    node.ottla("topic trim t --before 50 -y", "")?;
     let output = run_with_timeout(Command::new(binary()).args(consume).arg("-e"), "", TIMEOUT)?;
     ensure!(output.stderr.contains("t-0 was reset from 10 to 8000"), "{}", output.stderr);
     Ok(())
@@ -83,7 +83,7 @@ fn blocked_member_outlives_its_session_timeout() -> Result<()> {
     let members = [start(&format!("-g a {classic}"))?, start("-g b -X group.protocol=consumer")?];
     // This member starts last and stops its heartbeats, so its removal shows that the others' sessions were renewed.
     let expiring = start(&format!("-g c {classic} -X max.poll.interval.ms=1000"))?;
-    let describe = || run_ok(&["-b", node.bootstrap(), "group", "describe", "c"], "");
+    let describe = || node.ottla("group describe c", "");
     wait_until("the removal", TIMEOUT, || !describe().is_ok_and(|it| it.contains("Stable")))?;
     for member in members {
         let (count, code, errors) = member.finish()?;
@@ -101,7 +101,7 @@ fn signal_during_a_backlog_commits_the_printed_records() -> Result<()> {
     send_signal(consumer.0.id(), Signal::INT)?;
     let (count, code, errors) = consumer.finish()?;
     ensure!(code == Some(130), "{errors}");
-    let rest = run_ok(&["-b", node.bootstrap(), "consume", "t", "-g", "g", "-e"], "")?;
+    let rest = node.ottla("consume t -g g -e", "")?;
     ensure!(count + rest.lines().count() == RECORDS, "{count} and {}", rest.lines().count());
     Ok(())
 }

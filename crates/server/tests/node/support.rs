@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 pub(crate) use ottla_testkit::http_get;
 use ottla_testkit::{
-    Cluster, Node, NodeKind, NodeOptions, ProgramOutput, run_with_timeout, select_ottla_binary,
+    Cluster, Node, NodeKind, NodeOptions, NodeSet, NodeSetBuilder, Process, ProgramOutput, Role,
+    run_with_timeout, select_ottla_binary,
 };
 use serde_json::Value;
 
@@ -78,6 +79,17 @@ pub(crate) fn running_node(options: NodeOptions) -> Result<Node> {
     let mut node = formatted_node(options)?;
     node.start_as(NodeKind::Ottla)?;
     Ok(node)
+}
+
+/// As [`NodeSet::builder`], with the binary under test.
+pub(crate) fn node_set(count: u32, role: Role, options: &NodeOptions) -> NodeSetBuilder {
+    binary();
+    NodeSet::builder(count, role, options)
+}
+
+/// Starts a node without waiting for it, with its output in a new file `log`.
+pub(crate) fn launch(node: &Node, log: &str) -> Result<Process> {
+    Process::start(&mut command(&["server", &properties_path(node)]), &node.dir().join(log))
 }
 
 /// The path of a node's `server.properties`, as a command-line argument.

@@ -5,14 +5,12 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{
-    IdentityProvider, Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir, wait_until,
-};
+use anyhow::{Result, ensure};
+use ottla_testkit::{IdentityProvider, NodeOptions, ProgramOutput, Role, TempDir};
 use serde_json::json;
 
 use crate::security::SecuredNode;
-use crate::support::{binary, check_failure, command, properties_path, run_ok_with_config};
+use crate::support::{check_failure, launch, node_set, run_ok_with_config};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
@@ -203,21 +201,15 @@ fn nodes_authenticate_to_each_other_with_tokens() -> Result<()> {
             "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
         )
         .with_property("connections.max.reauth.ms", "2000");
-    binary();
-    let nodes = Node::prepare_quorum(3, &options)?;
-    let start = |node: &Node| {
-        node.format(NodeKind::Ottla)?;
-        let log = node.dir().join("own.log");
-        Process::start(&mut command(&["server", &properties_path(node)]), &log)
-    };
+    let nodes = node_set(3, Role::Combined, &options).format()?;
+    let start = |node| launch(node, "own.log");
     let processes = nodes.iter().map(start).collect::<Result<Vec<_>>>()?;
     for process in &processes {
-        wait_until("all nodes to be ready", TIMEOUT, || process.output().contains(" ready"))
-            .with_context(|| process.output_tail())?;
+        process.wait_for_output(" ready", TIMEOUT)?;
     }
     let client = nodes[0].dir().join("ada");
     fs::write(&client, oauth_client_config(&provider, "ada", "hush").join("\n"))?;
-    let bootstrap = nodes.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+    let bootstrap = nodes.bootstrap_servers();
     let succeeds =
         |arguments: &[&str], stdin: &str| run_ok_with_config(&client, &bootstrap, arguments, stdin);
     succeeds(&["topic", "create", "t", "-r", "3", "--config", "min.insync.replicas=3"], "")?;

@@ -45,22 +45,21 @@ fn console_producer_flushes_its_input_on_sigterm() -> Result<()> {
     process.terminate()?;
     let status = process.wait(TIMEOUT)?;
     ensure!(status.code() == Some(143), "{status:?} {}", process.output());
-    let consume = ["-b", node.bootstrap(), "consume", "typed", "--from-beginning", "--exit-at-end"];
-    ensure!(run_ok(&consume, "")? == "one\n");
+    ensure!(node.consume("typed")? == "one\n");
     Ok(())
 }
 
 #[test]
 fn console_consumer_commits_and_leaves_its_group_on_signal() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
-    run_ok(&["-b", node.bootstrap(), "produce", "read"], "one\ntwo\n")?;
+    node.ottla("produce read", "one\ntwo\n")?;
     for (group, signal, code) in [("a", Signal::INT, 130), ("b", Signal::TERM, 143)] {
         let dir = TempDir::new("tools")?;
         let mut command = tool_command(&dir, "kafka-console-consumer.sh")?;
         let topic = ["--bootstrap-server", node.bootstrap(), "--topic", "read"];
         command.args(topic).args(["--group", group, "--from-beginning"]);
         let mut process = Process::start(&mut command, &dir.path().join("log"))?;
-        wait_until("the records", TIMEOUT, || process.output().contains("two"))?;
+        process.wait_for_output("two", TIMEOUT)?;
         process.signal(signal)?;
         let status = process.wait(TIMEOUT)?;
         let output = process.output();
@@ -82,7 +81,7 @@ fn verifiable_clients_account_for_every_record_on_sigterm() -> Result<()> {
         let mut command = tool_command(&dir, tool)?;
         command.args(["--bootstrap-server", node.bootstrap(), "--topic", "t"]).args(args);
         let mut process = Process::start(&mut command, &dir.path().join(format!("{tool}.log")))?;
-        wait_until(event, TIMEOUT, || process.output().contains(event))?;
+        process.wait_for_output(event, TIMEOUT)?;
         process.terminate()?;
         ensure!(process.wait(TIMEOUT)?.code() == Some(143), "{}", process.output());
         Ok(process.output().lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
@@ -103,7 +102,7 @@ fn verifiable_clients_account_for_every_record_on_sigterm() -> Result<()> {
         last == ["shutdown_complete", "partitions_revoked", "shutdown_requested"],
         "{events:?}"
     );
-    let described = run_ok(&["-b", node.bootstrap(), "group", "describe", "g"], "")?;
+    let described = node.ottla("group describe g", "")?;
     ensure!(described.contains("Empty") && described.contains("lag             0"), "{described}");
     Ok(())
 }
@@ -111,10 +110,7 @@ fn verifiable_clients_account_for_every_record_on_sigterm() -> Result<()> {
 #[test]
 fn verifiable_clients_exit_with_1_after_a_failure() -> Result<()> {
     let (node, dir) = (running_node(NodeOptions::default())?, TempDir::new("tools")?);
-    run_ok(
-        &["-b", node.bootstrap(), "topic", "create", "t", "--config", "cleanup.policy=compact"],
-        "",
-    )?;
+    node.ottla("topic create t --config cleanup.policy=compact", "")?;
     for (tool, args, expected) in [
         // A compacted topic rejects records without a key.
         (

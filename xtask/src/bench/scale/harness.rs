@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{JsonClient, Node, NodeKind, NodeOptions, TempDir, free_port, http_get};
+use ottla_testkit::{JsonClient, Node, NodeKind, NodeSet, Role, TempDir, free_port, http_get};
 use serde_json::json;
+
+use crate::bench::contestant::node_options;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -20,7 +22,7 @@ pub(super) type Costs = Vec<(&'static str, f64)>;
 
 /// Nodes, and the costs measured on them so far. Requests go to the first node.
 pub(super) struct Harness {
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: NodeSet,
     pub(super) http: String,
     pub(super) log_dirs: Vec<PathBuf>,
     pub(super) costs: Costs,
@@ -43,20 +45,14 @@ impl Harness {
         let options = node_options(properties).with_property("ottla.http.listener", &http);
         let node =
             Node::start(NodeKind::Ottla, options.with_property("log.dirs", &paths.join(",")))?;
-        Ok(Self { http, log_dirs, ..Self::new(vec![node], data)? })
+        Ok(Self { http, log_dirs, ..Self::new(NodeSet::from_iter([node]), data)? })
     }
 
     /// Starts three combined nodes, without HTTP listeners.
     pub(super) fn start_cluster(properties: &[(&str, &str)]) -> Result<Self> {
-        let mut nodes = Node::prepare_quorum(3, &node_options(properties))?;
-        let start = |node: &mut Node| node.format(NodeKind::Ottla).and_then(|()| node.restart());
-        std::thread::scope(|scope| {
-            let threads: Vec<_> =
-                nodes.iter_mut().map(|node| scope.spawn(move || start(node))).collect();
-            threads.into_iter().try_for_each(|thread| join(thread).map(drop))
-        })?;
+        let nodes = NodeSet::builder(3, Role::Combined, &node_options(properties)).start()?;
         let harness = Self::new(nodes, TempDir::new("scale")?)?;
-        for node in &harness.nodes {
+        for node in harness.nodes.iter() {
             let mut client = JsonClient::connect(node.bootstrap())?;
             poll("three brokers", || {
                 Ok(len(&client.call(("Metadata", 1), &json!({}))?["brokers"]) == 3)
@@ -65,7 +61,7 @@ impl Harness {
         Ok(harness)
     }
 
-    fn new(nodes: Vec<Node>, data: TempDir) -> Result<Self> {
+    fn new(nodes: NodeSet, data: TempDir) -> Result<Self> {
         Ok(Self {
             properties: std::fs::read_to_string(nodes[0].properties_file())?,
             log_dirs: nodes.iter().map(Node::data_dir).collect(),
@@ -207,12 +203,6 @@ impl Harness {
 
 /// The config resource type of a group.
 const GROUP: i8 = 32;
-
-fn node_options(properties: &[(&str, &str)]) -> NodeOptions {
-    let with_property =
-        |options: NodeOptions, (key, value): &(&str, &str)| options.with_property(key, value);
-    properties.iter().fold(NodeOptions::default(), with_property)
-}
 
 /// The names in a directory that end in `suffix`.
 pub(super) fn list(directory: &Path, suffix: &str) -> Result<Vec<String>> {

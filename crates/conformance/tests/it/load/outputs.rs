@@ -144,7 +144,7 @@ fn totals_are_exported_to_prometheus_and_otlp() -> Result<()> {
         command.arg(format!("--web.listen-address={address}")),
         &load.dir.path().join("prometheus.log"),
     )?;
-    wait_until("Prometheus", TIMEOUT, || prometheus.output().contains("ready to receive"))?;
+    prometheus.wait_for_output("ready to receive", TIMEOUT)?;
     let (collector, (sender, pushes)) =
         (TcpListener::bind("127.0.0.1:0")?, std::sync::mpsc::channel());
     let otlp = collector.local_addr()?;

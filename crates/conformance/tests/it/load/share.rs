@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::Proxy;
 use ottla_protocol::ApiKey;
-use ottla_testkit::{Node, NodeKind, NodeOptions, Process, run_ottla_at, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, Process, run_ottla_at};
 
 use super::{LoadFixture, TIMEOUT};
 
@@ -50,7 +50,7 @@ fn stalled_group_and_skipped_record_are_failures() -> Result<()> {
     let load = LoadFixture::new(proxy.bootstrap(), plan)?;
     let mut command = load.command("run plan.yaml --out csv=-")?;
     let mut running = Process::start(&mut command, &load.dir.path().join("log"))?;
-    wait_until("a record", TIMEOUT, || running.output().contains("kafka_records_received,"))?;
+    running.wait_for_output("kafka_records_received,", TIMEOUT)?;
     let _held = proxy.hold_next_request(ApiKey::ShareFetch).recv_timeout(TIMEOUT)?;
 
     // To the stalled member, a record that another member accepts looks like one that the broker has skipped.

@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
 use ottla_protocol::{ApiKey, FetchRequest, FetchResponse};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, TempDir, free_port, responds_to_api_versions, wait_until,
+    Node, NodeKind, NodeOptions, NodeSet, Role, TempDir, free_port, responds_to_api_versions,
+    wait_until,
 };
 use ottla_types::ErrorCode;
 
@@ -183,12 +184,11 @@ fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listen
 #[test]
 fn a_controller_listener_that_does_not_start_early_waits_for_the_acls() -> Result<()> {
     let options = NodeOptions { listeners: vec!["LATE"], ..options() }
-        .with_property("process.roles", "controller")
         .with_property("controller.listener.names", "CONTROLLER,LATE")
         .with_property(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LATE:PLAINTEXT")
         .with_property("early.start.listeners", "CONTROLLER");
-    let mut nodes = Node::prepare_quorum(2, &options)?;
-    nodes.iter().try_for_each(|node| node.format(NodeKind::under_test()))?;
+    let builder = NodeSet::builder(2, Role::Controller, &options);
+    let mut nodes = builder.program(NodeKind::under_test(), None).format()?;
     nodes[0].start_as(NodeKind::under_test())?;
     let late = nodes[0].listener("LATE")?.replace("localhost", "127.0.0.1");
     let responds = || responds_to_api_versions(&late, Duration::from_secs(1));
@@ -200,13 +200,11 @@ fn a_controller_listener_that_does_not_start_early_waits_for_the_acls() -> Resul
 /// Kafka's raft client exits on an authorization error.
 #[test]
 fn ottla_controller_without_acls_gives_a_fetch_a_retriable_error() -> Result<()> {
-    let options =
-        NodeOptions::default().with_property("process.roles", "controller").with_property(
-            "authorizer.class.name",
-            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        );
-    let mut nodes = Node::prepare_quorum(2, &options)?;
-    nodes[0].format(NodeKind::Ottla)?;
+    let options = NodeOptions::default().with_property(
+        "authorizer.class.name",
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    );
+    let mut nodes = NodeSet::builder(2, Role::Controller, &options).format()?;
     nodes[0].start_as(NodeKind::Ottla)?;
     let response: FetchResponse = RawClient::connect(nodes[0].controller_address())?.call(
         ApiKey::Fetch,

@@ -6,7 +6,7 @@ use ottla_protocol::{
     ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
-use ottla_testkit::{Node, NodeKind, NodeOptions, wait_for, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, NodeSet, Role, wait_for, wait_until};
 
 use super::*;
 
@@ -91,7 +91,6 @@ fn a_controller_without_acls_serves_only_super_users() -> Result<()> {
         "{PLAIN} username=node password={PASSWORD} user_node={PASSWORD} user_eve={PASSWORD};"
     );
     let options = NodeOptions { listeners: Vec::new(), ..options() }
-        .with_property("process.roles", "controller")
         .with_property(
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
@@ -100,14 +99,14 @@ fn a_controller_without_acls_serves_only_super_users() -> Result<()> {
         .with_property("sasl.mechanism.controller.protocol", "PLAIN")
         .with_property("super.users", "User:node")
         .with_property("allow.everyone.if.no.acl.found", "true");
-    let mut nodes = Node::prepare_quorum(2, &options)?;
+    let builder = NodeSet::builder(2, Role::Controller, &options);
+    let mut nodes = builder.program(NodeKind::under_test(), None).format()?;
     let is_served = |node: &Node, name| -> Result<bool> {
         let request = r#"DescribeConfigs 4 {"resources": [{"resourceType": 4, "resourceName": "1", "configurationKeys": null}]}"#;
         let response =
             run_script(&mut connect_client(node, node.controller_address(), Some(name))?, request)?;
         Ok(response["results"][0]["errorCode"] == 0)
     };
-    nodes.iter().try_for_each(|node| node.format(NodeKind::under_test()))?;
     nodes[0].start_as(NodeKind::under_test())?;
     ensure!(
         !is_served(&nodes[0], "eve")? && is_served(&nodes[0], "node")?,

@@ -94,7 +94,7 @@ fn lost_cluster_is_restored_and_so_is_its_successor() -> Result<()> {
         with_authorizer(options(&bucket))
             .with_property("share.coordinator.state.topic.replication.factor", "3"),
     )?;
-    let bootstrap = second.iter().map(Node::bootstrap).collect::<Vec<_>>().join(",");
+    let bootstrap = second.bootstrap_servers();
     let report = restore(&second[0], "-r 3")?;
     ensure!(
         report["topics"][0]["action"] == "restore"

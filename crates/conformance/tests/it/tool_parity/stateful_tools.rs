@@ -75,10 +75,7 @@ fn replica_verification_reports_lag() -> Result<()> {
         "50",
     ]);
     let tool = Process::start(&mut command, &links.path().join("log"))?;
-    let wait_for_output = |text| {
-        wait_until(text, TIMEOUT, || tool.output().contains(text))
-            .with_context(|| tool.output_tail())
-    };
+    let wait_for_output = |text| tool.wait_for_output(text, TIMEOUT);
     wait_for_output("max lag is 0 for partition t-0 at offset 3 among 1 partitions")?;
     cluster.stop_node(3)?;
     cluster.run_ottla(&["produce", "t"], "d\ne\n")?;
@@ -102,7 +99,7 @@ fn kafka_scripts_start_monitor_and_stop_a_node() -> Result<()> {
         script("server-start").arg(node.properties_file()),
         &node.dir().join("log"),
     )?;
-    wait_until("the node to start", TIMEOUT, || server.output().contains(" ready"))?;
+    server.wait_for_output(" ready", TIMEOUT)?;
     run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--partitions", "3"], "")?;
     let bean = "kafka.server:type=ReplicaManager,name=LeaderCount";
     let jmx = format!(

@@ -90,8 +90,7 @@ fn consumers_clean_up_after_an_error() -> Result<()> {
         .with_property("offsets.topic.num.partitions", "1")
         .with_property("group.consumer.assignment.interval.ms", "0");
     let (node, links) = (Node::start(NodeKind::under_test(), options)?, create_tool_links()?);
-    let ottla =
-        |line: &str, stdin| run_ottla_at(node.bootstrap(), &Vec::from_iter(line.split(' ')), stdin);
+    let ottla = |line: &str, stdin| node.ottla(line, stdin);
     let run = |tool: &str, line: &str| {
         let mut command = Command::new(links.path().join(tool));
         command.current_dir(links.path()).args(["--bootstrap-server", node.bootstrap()]);

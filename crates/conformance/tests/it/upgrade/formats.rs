@@ -9,7 +9,8 @@ use anyhow::{Context, Result, ensure};
 use ottla_conformance::RawClient;
 use ottla_record::{Batches, crc32c};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, ottla_binary, run_ottla_at, run_with_timeout, wait_until,
+    Node, NodeKind, NodeOptions, files_below, ottla_binary, run_ottla_at, run_with_timeout,
+    wait_until,
 };
 
 use super::golden::{archives, unpack};
@@ -23,13 +24,7 @@ const FORMATS: [(&str, &[u8], usize); 3] = [
 ];
 
 fn read_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths
-        .flat_map(|path| {
-            std::fs::read(&path)
-                .map_or_else(|_| read_all_files(&path), |bytes| [(path.clone(), bytes)].into())
-        })
-        .collect()
+    files_below(dir).filter_map(|path| Some((path.clone(), std::fs::read(path).ok()?))).collect()
 }
 
 fn format_versions(node: &Node) -> BTreeSet<(&'static str, u32)> {

@@ -54,7 +54,7 @@ pub(super) fn unpack(archive: &Path) -> Result<UpgradeCluster> {
             .status()?
             .success()
     );
-    for (id, node) in (1..).zip(&nodes.all) {
+    for (id, node) in (1..).zip(nodes.all.iter()) {
         std::fs::rename(nodes.dir.path().join(format!("node-{id}")), node.data_dir())?;
     }
     Ok(nodes)
@@ -70,10 +70,10 @@ fn check_archive_opens(archive: &Path) -> Result<()> {
         found = client_visible_state(&nodes).unwrap_or_else(|error| format!("{error:#}"));
         found == expected
     });
-    assert_eq!(found, expected, "{}", nodes.log_tails());
+    assert_eq!(found, expected, "{}", nodes.all.log_tails());
     // Check that the coordinator has restored the open transaction: fencing must abort it and unblock consumers.
     nodes.ottla("txn fence mixed --yes")?;
-    run_ottla_at(&nodes.bootstrap_servers(), &["produce", "mixed"], "later\n")?;
+    run_ottla_at(&nodes.all.bootstrap_servers(), &["produce", "mixed"], "later\n")?;
     wait_until("the end of the open transaction", TIMEOUT, || {
         committed_records(&nodes, "mixed", "%v").is_ok_and(|values| values == ["commit", "later"])
     })
@@ -138,16 +138,16 @@ fn record_golden_directories(binary: PathBuf, to: &Path) -> Result<()> {
     workload.finish(&nodes)?;
     drop(workload);
     std::fs::write(to.join("contents.txt"), client_visible_state(&nodes)?)?;
-    nodes.for_each_concurrently(Node::kill9)?;
+    nodes.all.for_each_concurrently(Node::kill9)?;
     pack(&nodes, &to.join("killed.tar.gz"))?;
     nodes.start(&release)?;
-    nodes.for_each_concurrently(|node| node.stop().map(drop))?;
+    nodes.all.for_each_concurrently(Node::stop)?;
     pack(&nodes, &to.join("stopped.tar.gz"))
 }
 
 fn pack(nodes: &UpgradeCluster, archive: &Path) -> Result<()> {
     let links = TempDir::new("golden")?;
-    for (id, node) in (1..).zip(&nodes.all) {
+    for (id, node) in (1..).zip(nodes.all.iter()) {
         std::os::unix::fs::symlink(node.data_dir(), links.path().join(format!("node-{id}")))?;
     }
     pack_dir(links.path(), archive)

@@ -86,18 +86,14 @@ fn prepare(dedicated_controllers: u32, tiering: NodeOptions) -> Result<UpgradeCl
         "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}\n"
     );
     std::fs::write(nodes.dir.path().join("controller.properties"), settings)?;
-    let addresses =
-        Vec::from_iter(nodes.all.iter().map(|node| node.controller_address().to_owned()));
-    let voters = (1..).zip(&addresses).zip("BCD".chars());
-    let voters = Vec::from_iter(
-        voters.map(|((id, at), letter)| format!("{id}@{at}:AAAAAAAAAAEAAAAAAAAA{letter}A")),
-    );
+    let addresses = nodes.all.controller_addresses();
+    let voters = nodes.all.initial_controllers();
     for node in nodes.all.iter_mut().skip(dedicated_controllers as usize) {
         let data = node.data_dir().display().to_string();
         node.set_property("log.dirs", &format!("{data},{data}2"))?;
         if dedicated_controllers == 0 {
             node.set_property("controller.quorum.voters", "")?;
-            node.set_property("controller.quorum.bootstrap.servers", &addresses.join(","))?;
+            node.set_property("controller.quorum.bootstrap.servers", &addresses)?;
             let listeners = format!(
                 "PLAINTEXT://{},CONTROLLER://{},SECURE://{}",
                 node.bootstrap(),
@@ -107,7 +103,7 @@ fn prepare(dedicated_controllers: u32, tiering: NodeOptions) -> Result<UpgradeCl
             if std::env::var_os("OTTLA_UPGRADE_FROM").is_none() {
                 node.set_property("advertised.listeners", &listeners)?;
             }
-            node.add_format_arguments(&["--initial-controllers", &voters.join(",")]);
+            node.add_format_arguments(&["--initial-controllers", &voters]);
         }
     }
     Ok(nodes)
@@ -143,7 +139,7 @@ fn check_migration(nodes: UpgradeCluster, faults: &[Fault], is_tiered: bool) -> 
                 check_health_report(&operator)?;
                 workload
                     .wait_for_progress(&operator.nodes)
-                    .with_context(|| operator.nodes.log_tails())?;
+                    .with_context(|| operator.nodes.all.log_tails())?;
             }
             let (writes, metadata) = take_pauses(&mut workload)?;
             let result = format!(
@@ -269,7 +265,7 @@ fn replace_one_node(
         operator.execute(request).and_then(|()| operator.respond(0))?;
     }
     let status = tool.exit_status().context("the exit status")?;
-    ensure!(status.success(), "{}{}", tool.output_tail(), operator.nodes.log_tails());
+    ensure!(status.success(), "{}{}", tool.output_tail(), operator.nodes.all.log_tails());
     Ok(())
 }
 
@@ -305,5 +301,5 @@ fn check_health_report(operator: &Operator) -> Result<()> {
                 it.contains(&"mixed_brokers") == is_mixed(&kinds[kinds.len() - 3..])
             })
     });
-    waited.with_context(|| format!("{kinds:?}: {health}{}", operator.nodes.log_tails()))
+    waited.with_context(|| format!("{kinds:?}: {health}{}", operator.nodes.all.log_tails()))
 }

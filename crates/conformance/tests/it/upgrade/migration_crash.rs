@@ -5,7 +5,8 @@ use anyhow::{Context, Result, ensure};
 use ottla_conformance::{RawClient, ensure_java};
 use ottla_protocol::{ApiKey, DescribeClusterRequest, DescribeClusterResponse};
 use ottla_testkit::{
-    DiskCall, HungDisk, Node, NodeKind, NodeOptions, run_ottla_at, wait_for, wait_until,
+    DiskCall, HungDisk, Node, NodeKind, NodeOptions, NodeSet, Role, run_ottla_at, wait_for,
+    wait_until,
 };
 use serde_json::Value;
 
@@ -26,14 +27,10 @@ fn wait_for_commit(node: &Node, offset: u64) -> Result<u64> {
 #[test]
 fn kafka_refuses_a_crashed_voter_until_ottla_has_shut_down_cleanly() -> Result<()> {
     ensure_java!();
-    let options = NodeOptions::default().with_property("process.roles", "controller");
-    let mut nodes = Node::prepare_quorum(3, &options)?;
+    let mut nodes = NodeSet::builder(3, Role::Controller, &NodeOptions::default()).format()?;
     let [first, second, third] = nodes.as_mut_slice() else { unreachable!() };
-    for node in [&mut *first, &mut *second] {
-        node.format(NodeKind::Ottla)?;
-        node.start_as(NodeKind::Kafka)?;
-    }
-    third.format(NodeKind::Ottla)?;
+    first.start_as(NodeKind::Kafka)?;
+    second.start_as(NodeKind::Kafka)?;
     third.start_as(NodeKind::Ottla)?;
     let committed = wait_for_commit(first, 0)?;
     check_stalled_standby_names_no_controller(third)?;
@@ -59,12 +56,7 @@ fn kafka_refuses_a_crashed_voter_until_ottla_has_shut_down_cleanly() -> Result<(
 #[test]
 fn controller_exits_once_if_kafka_has_lost_committed_records() -> Result<()> {
     ensure_java!();
-    let options = NodeOptions::default().with_property("process.roles", "controller");
-    let mut nodes = Node::prepare_quorum(3, &options)?;
-    for node in &mut nodes {
-        node.format(NodeKind::Ottla)?;
-        node.start_as(NodeKind::Ottla)?;
-    }
+    let mut nodes = NodeSet::builder(3, Role::Controller, &NodeOptions::default()).start()?;
     let segment =
         |node: &Node| node.data_dir().join("__cluster_metadata-0/00000000000000000000.log");
     let size = |node: &Node| segment(node).metadata().map_or(0, |it| it.len());

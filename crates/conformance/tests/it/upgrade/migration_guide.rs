@@ -40,7 +40,7 @@ fn guide_takes_kafka_to_ottla_and_back() -> Result<()> {
         std::fs::set_permissions(dir.join(name), PermissionsExt::from_mode(0o755))?;
     }
     std::os::unix::fs::symlink(ottla_binary()?, dir.join("ottla"))?;
-    let (broker, brokers) = (&nodes.all[3], nodes.bootstrap_servers());
+    let (broker, brokers) = (&nodes.all[3], nodes.all.bootstrap_servers());
     let page = PAGE
         .replace("kafka1:9092,kafka2:9092,kafka3:9092", &brokers)
         .replace(
@@ -79,7 +79,12 @@ fn guide_takes_kafka_to_ottla_and_back() -> Result<()> {
             started.extend(request.1.map(|kind| (request.0, kind)));
         }
         let status = typed.exit_status().context("the exit status")?;
-        ensure!(status.success(), "{block}{}{}", typed.output_tail(), operator.nodes.log_tails());
+        ensure!(
+            status.success(),
+            "{block}{}{}",
+            typed.output_tail(),
+            operator.nodes.all.log_tails()
+        );
         transcript += &format!("{block}{}\n", typed.output());
     }
     let (there, back) = started.split_at(6);

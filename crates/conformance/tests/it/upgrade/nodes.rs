@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir, ottla_binary, run_with_timeout,
-    wait_until,
+    NodeKind, NodeOptions, NodeSet, Process, ProgramOutput, Role, TempDir, ottla_binary,
+    run_with_timeout, wait_until,
 };
 use serde_json::Value;
 
@@ -21,7 +21,7 @@ pub(super) const CURRENT: NodeProgram = NodeProgram(NodeKind::Ottla, None);
 
 pub(super) struct UpgradeCluster {
     /// The nodes in id order, starting at 1. The last three are the brokers.
-    pub(super) all: Vec<Node>,
+    pub(super) all: NodeSet,
     pub(super) dir: TempDir,
 }
 
@@ -41,60 +41,25 @@ pub(super) fn options() -> NodeOptions {
 impl UpgradeCluster {
     /// Prepares three brokers and this many dedicated controllers. With 0, the brokers are also the controllers.
     pub(super) fn prepare(dedicated_controllers: u32, options: &NodeOptions) -> Result<Self> {
-        let dir = TempDir::new("roll")?;
-        if dedicated_controllers == 0 {
-            return Ok(Self { all: Node::prepare_quorum(3, options)?, dir });
-        }
-        let mut controller = options.clone().with_property("process.roles", "controller");
-        controller.listeners.clear();
-        let mut all = Node::prepare_quorum(dedicated_controllers, &controller)?;
-        let voters: Vec<_> = (1..)
-            .zip(&all)
-            .map(|(id, node)| format!("{id}@{}", node.controller_address()))
-            .collect();
-        let broker = options
-            .clone()
-            .with_property("process.roles", "broker")
-            .with_property("controller.quorum.voters", &voters.join(","));
-        for id in dedicated_controllers + 1..=dedicated_controllers + 3 {
-            all.push(Node::prepare(broker.clone().with_property("node.id", &id.to_string()))?);
-        }
-        Ok(Self { all, dir })
+        let controller = NodeOptions { listeners: Vec::new(), ..options.clone() };
+        let role = if dedicated_controllers == 0 { Role::Combined } else { Role::Broker };
+        let builder = NodeSet::builder(dedicated_controllers, Role::Controller, &controller);
+
+        Ok(Self { all: builder.nodes(3, role, options).prepare()?, dir: TempDir::new("roll")? })
     }
 
     /// Formats new nodes and starts all nodes concurrently, because none responds without the others.
     pub(super) fn start(&mut self, NodeProgram(kind, path): &NodeProgram) -> Result<()> {
-        self.for_each_concurrently(|node| {
+        self.all.for_each_concurrently(|node| {
             node.use_program(path.clone());
             if !node.data_dir().exists() {
                 node.format(*kind)?;
             }
-            node.start_with_timeout(*kind, TIMEOUT).map(drop)
+            node.start_with_timeout(*kind, TIMEOUT)
         })?;
         let is_healthy =
             || self.ottla("cluster health").is_ok_and(|output| output.contains("3 brokers"));
-        wait_until("a healthy cluster", TIMEOUT, is_healthy).with_context(|| self.log_tails())
-    }
-
-    pub(super) fn for_each_concurrently(
-        &mut self,
-        action: impl Fn(&mut Node) -> Result<()> + Sync,
-    ) -> Result<()> {
-        std::thread::scope(|scope| {
-            let threads: Vec<_> =
-                self.all.iter_mut().map(|node| scope.spawn(|| action(node))).collect();
-            threads
-                .into_iter()
-                .try_for_each(|thread| thread.join().ok().context("a thread panicked")?)
-        })
-    }
-
-    pub(super) fn bootstrap_servers(&self) -> String {
-        self.all[self.all.len() - 3..].iter().map(Node::bootstrap).collect::<Vec<_>>().join(",")
-    }
-
-    pub(super) fn log_tails(&self) -> String {
-        self.all.iter().map(Node::output_tail).collect()
+        wait_until("a healthy cluster", TIMEOUT, is_healthy).with_context(|| self.all.log_tails())
     }
 
     /// Returns a command that runs the current `ottla` with these arguments.
@@ -102,7 +67,7 @@ impl UpgradeCluster {
         let mut command = Command::new(ottla_binary()?);
         command
             .current_dir(self.dir.path())
-            .args(["-b", &self.bootstrap_servers()])
+            .args(["-b", &self.all.bootstrap_servers()])
             .args(args.split(' '));
         Ok(command)
     }
@@ -132,13 +97,13 @@ impl UpgradeCluster {
         loop {
             let waited =
                 wait_until("the roll", TIMEOUT, || marker.exists() || roll.exit_status().is_some());
-            waited.with_context(|| roll.output_tail() + &self.log_tails())?;
+            waited.with_context(|| roll.output_tail() + &self.all.log_tails())?;
             if let Some(status) = roll.exit_status() {
                 ensure!(
                     status.success() && !marker.exists(),
                     "{}{}",
                     roll.output_tail(),
-                    self.log_tails()
+                    self.all.log_tails()
                 );
                 return Ok(order);
             }

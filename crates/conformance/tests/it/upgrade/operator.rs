@@ -37,7 +37,7 @@ impl Operator {
         let path = self.nodes.dir.path().join("request");
         let waited =
             wait_until("the hook", TIMEOUT, || path.exists() || tool.exit_status().is_some());
-        waited.with_context(|| tool.output_tail() + &self.nodes.log_tails())?;
+        waited.with_context(|| tool.output_tail() + &self.nodes.all.log_tails())?;
         let Ok(text) = std::fs::read_to_string(&path) else { return Ok(None) };
         std::fs::remove_file(path)?;
         let (id, action) = text.trim().split_once(' ').context("the request")?;
@@ -60,7 +60,7 @@ impl Operator {
                 node.start_with_timeout(kind, TIMEOUT).map(drop)
             }
         };
-        done.with_context(|| self.nodes.log_tails())
+        done.with_context(|| self.nodes.all.log_tails())
     }
 
     /// Lets the hook's call of the script exit with `code`.

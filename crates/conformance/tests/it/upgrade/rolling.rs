@@ -57,7 +57,7 @@ fn check_roll_under_load(mut nodes: UpgradeCluster, previous: &NodeProgram) -> R
         }
         let order = nodes.roll(to, if is_from_kafka { &["--allow-downtime"] } else { &[] })?;
         assert_eq!(order.len(), nodes.all.len() - usize::from(is_from_kafka));
-        workload.wait_for_progress(&nodes).with_context(|| nodes.log_tails())?;
+        workload.wait_for_progress(&nodes).with_context(|| nodes.all.log_tails())?;
         let status = nodes.ottla_json("cluster upgrade status")?;
         let software = &status["nodes"][nodes.all.len() - 1]["software"];
         assert_eq!(software == "Apache Kafka", to.0 == NodeKind::Kafka, "{status}");

@@ -36,7 +36,7 @@ impl Workload {
         for topic in OUTPUTS.into_iter().chain(["numbers"]) {
             nodes.ottla(&format!("topic create {topic} --partitions 3 --config retention.ms=-1 --config segment.ms=4000"))?;
         }
-        let driver = Driver::start(&nodes.bootstrap_servers())?;
+        let driver = Driver::start(&nodes.all.bootstrap_servers())?;
         let mut workload = Self { driver, outputs: OUTPUTS.into(), client };
         let protocol = if groups.contains(&"streams") { "streams" } else { "classic" };
         let streams = json!({"application.id": "count", "group.protocol": protocol, "state.dir": nodes.dir.path().join("state"), "commit.interval.ms": 500});
@@ -94,7 +94,7 @@ impl Workload {
                     .sum::<u64>()
             };
             wait_until(group, TIMEOUT, || self.state().is_err() || sent <= committed())
-                .with_context(|| nodes.log_tails())?;
+                .with_context(|| nodes.all.log_tails())?;
         }
         self.state().map(drop)
     }
@@ -135,7 +135,7 @@ impl Workload {
         ensure!(others["admin_rounds"] != 0, "{others}");
         // A Kafka controller that leads before it has loaded its ACLs throws this exception, which has no error code.
         let mut explained = 0;
-        for node in &nodes.all {
+        for node in nodes.all.iter() {
             let log = std::fs::read_to_string(node.dir().join("log"))?;
             explained += log.matches("errors.AuthorizerNotReadyException").count() as u64;
         }

@@ -4,7 +4,7 @@ use anyhow::{Result, bail, ensure};
 use ottla_client::{Client, ClientOptions, HostPort, OutgoingRecord, Producer, ProducerOptions};
 use ottla_testkit::{DiskCall, DiskFiller, HungDisk, Node, Signal, SmallDisk, TempDir, wait_until};
 
-use super::{TIMEOUT, options, ottla, start_cluster, wait_for_log};
+use super::{TIMEOUT, options, start_cluster};
 use crate::support::{create_assigned_topic, running_node};
 
 pub(super) async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
@@ -35,7 +35,7 @@ fn stalled_marker_does_not_delay_the_commit_on_another_topic() -> Result<()> {
     runtime.block_on(healthy.commit())?;
 
     let consume = "consume t --from-beginning --exit-at-end -X isolation.level=read_committed";
-    wait_until("the commit", TIMEOUT, || ottla(leader, consume, "").is_ok_and(|it| it == "a\n"))
+    wait_until("the commit", TIMEOUT, || leader.ottla(consume, "").is_ok_and(|it| it == "a\n"))
 }
 
 #[test]
@@ -45,26 +45,26 @@ fn retention_and_compaction_continue_beside_a_hung_disk() -> Result<()> {
     let options = options("ottla.log.dir.hang.timeout.ms=2000")
         .with_property("log.dirs", &format!("{},{}", bad.display(), good.display()))
         .with_property("metadata.log.dir", &metadata.display().to_string());
-    let mut node = running_node(options)?;
+    let node = running_node(options)?;
     let configs = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
     create_assigned_topic(node.bootstrap(), "t", "1,1", configs)?;
     let healthy = u8::from(bad.join("t-0").exists());
 
     let _hang = HungDisk::start(node.pid()?, &bad, &DiskCall::ALL)?;
     ensure!(
-        ottla(&node, &format!("--timeout 3 produce t -k k --partition {}", 1 - healthy), "a\n")
+        node.ottla(&format!("--timeout 3 produce t -k k --partition {}", 1 - healthy), "a\n")
             .is_err()
     );
-    wait_for_log(&mut node, "the log directory is hung", 1)?;
+    node.wait_for_log("the log directory is hung", 1)?;
 
     for _ in 0..2 {
-        ottla(&node, &format!("produce t -k k --partition {healthy}"), "a\n")?;
+        node.ottla(&format!("produce t -k k --partition {healthy}"), "a\n")?;
     }
-    wait_for_log(&mut node, "compacted", 1)?;
+    node.wait_for_log("compacted", 1)?;
 
     create_assigned_topic(node.bootstrap(), "expiring", "1", "retention.ms=1")?;
-    ottla(&node, "produce expiring", "a\n")?;
-    wait_for_log(&mut node, "deleted segments due to retention", 1)
+    node.ottla("produce expiring", "a\n")?;
+    node.wait_for_log("deleted segments due to retention", 1)
 }
 
 #[test]
@@ -82,10 +82,10 @@ fn compaction_frees_the_disk_that_its_topic_has_filled() -> Result<()> {
     let configs = "cleanup.policy=compact segment.bytes=1048576 min.compaction.lag.ms=3600000";
     create_assigned_topic(node.bootstrap(), "t", "1", configs)?;
     let record = "x".repeat(100_000) + "\n";
-    ensure!(ottla(&node, "--timeout 3 produce t -k k", &record.repeat(330)).is_err());
+    ensure!(node.ottla("--timeout 3 produce t -k k", &record.repeat(330)).is_err());
 
-    ottla(&node, "config alter topic t -s min.compaction.lag.ms=0", "")?;
-    ottla(&node, "produce t -k k", &record).map(drop)
+    node.ottla("config alter topic t -s min.compaction.lag.ms=0", "")?;
+    node.ottla("produce t -k k", &record).map(drop)
 }
 
 #[test]
@@ -111,8 +111,8 @@ fn logs_that_a_full_disk_cannot_compact_do_not_starve_another_disk() -> Result<(
         .map(|key| format!(r#"{{"key":"{key}","value":"{value}","timestamp_ms":1}}"#) + "\n")
         .collect();
     for partition in 0..6 {
-        ottla(&node, &format!("produce t -i json --partition {partition}"), &records)?;
-        ottla(&node, &format!("produce t -k last --partition {partition}"), "a\n")?;
+        node.ottla(&format!("produce t -i json --partition {partition}"), &records)?;
+        node.ottla(&format!("produce t -k last --partition {partition}"), "a\n")?;
     }
 
     node.stop()?;
@@ -124,8 +124,8 @@ fn logs_that_a_full_disk_cannot_compact_do_not_starve_another_disk() -> Result<(
     node.set_property("log.cleaner.backoff.ms", "40000")?;
     node.restart()?;
 
-    wait_for_log(&mut node, "compaction postponed", 3)?;
-    wait_for_log(&mut node, "compacted", 3)
+    node.wait_for_log("compaction postponed", 3)?;
+    node.wait_for_log("compacted", 3)
 }
 
 #[test]
@@ -135,13 +135,13 @@ fn directory_that_fails_during_a_blocked_write_goes_offline() -> Result<()> {
     let options = options("ottla.log.dir.hang.timeout.ms=600000")
         .with_property("log.dirs", &format!("{},{}", bad.display(), good.display()))
         .with_property("metadata.log.dir", &metadata.display().to_string());
-    let mut node = running_node(options)?;
+    let node = running_node(options)?;
     create_assigned_topic(node.bootstrap(), "t", "1,1,1,1", "segment.ms=1")?;
 
     let on_bad_disk = Vec::from_iter((0..4).filter(|it| bad.join(format!("t-{it}")).exists()));
     let [blocked, failing] = on_bad_disk[..] else { bail!("{on_bad_disk:?}") };
     let produce =
-        |partition| ottla(&node, &format!("--timeout 2 produce t --partition {partition}"), "a\n");
+        |partition| node.ottla(&format!("--timeout 2 produce t --partition {partition}"), "a\n");
     produce(failing)?;
 
     let hang = HungDisk::start(node.pid()?, &bad.join(format!("t-{blocked}")), &DiskCall::ALL)?;
@@ -150,10 +150,10 @@ fn directory_that_fails_during_a_blocked_write_goes_offline() -> Result<()> {
     // The next segment cannot be created.
     std::fs::rename(bad.join(format!("t-{failing}")), disks.path().join("lost"))?;
     ensure!(produce(failing).is_err());
-    wait_for_log(&mut node, "stopped serving the partitions in a failed log directory", 1)?;
+    node.wait_for_log("stopped serving the partitions in a failed log directory", 1)?;
 
     hang.end()?;
-    ensure!(ottla(&node, &format!("--timeout 2 produce t --partition {blocked}"), "a\n").is_err());
+    ensure!(node.ottla(&format!("--timeout 2 produce t --partition {blocked}"), "a\n").is_err());
     Ok(())
 }
 
@@ -172,7 +172,7 @@ fn isolated_coordinator_does_not_name_itself() -> Result<()> {
     runtime.spawn(async move { producer.commit().await });
 
     wait_until("a closed lookup", TIMEOUT, || {
-        drop(ottla(leader, "--timeout 1 txn describe t", ""));
+        drop(leader.ottla("--timeout 1 txn describe t", ""));
         leader.output_tail().contains("coordinator is isolated")
     })
 }

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use ottla_testkit::{Node, PowerCutDisk, PowerCutFileSystem};
 
-use super::{options, ottla, start_cluster, wait_for_log, wait_for_state};
+use super::{options, start_cluster, wait_for_state};
 use crate::support::{create_assigned_topic, running_node};
 
 fn with_node_on_ext4(test: impl FnOnce(&PowerCutDisk, &mut Node) -> Result<()>) -> Result<()> {
@@ -24,11 +24,7 @@ fn with_node_on_ext4(test: impl FnOnce(&PowerCutDisk, &mut Node) -> Result<()>) 
 fn metadata_is_recovered_from_the_disk() -> Result<()> {
     with_node_on_ext4(|disk, node| {
         let group = "only-in-the-page-cache";
-        ottla(
-            node,
-            &format!("config alter group {group} -s share.auto.offset.reset=earliest"),
-            "",
-        )?;
+        node.ottla(&format!("config alter group {group} -s share.auto.offset.reset=earliest"), "")?;
         node.kill9()?;
         disk.lose_beneath_page_cache(group.as_bytes())?;
 
@@ -48,7 +44,7 @@ fn index_that_is_only_in_the_page_cache_is_written_again() -> Result<()> {
     with_node_on_ext4(|disk, node| {
         create_assigned_topic(node.bootstrap(), "t", "1", "segment.ms=1")?;
         for value in ["a\n", "b\n"] {
-            ottla(node, "produce t", value)?;
+            node.ottla("produce t", value)?;
         }
         node.kill9()?;
 
@@ -71,7 +67,7 @@ fn clean_restart_does_not_hide_a_power_loss_without_fsync() -> Result<()> {
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(leader.bootstrap(), "t", "11:12", "")?;
     follower.stop()?;
-    ottla(leader, "produce t", "a\n")?;
+    leader.ottla("produce t", "a\n")?;
 
     leader.kill9()?;
     std::fs::write(leader.data_dir().join("ottla-boot-id"), "an earlier boot")?;
@@ -81,5 +77,5 @@ fn clean_restart_does_not_hide_a_power_loss_without_fsync() -> Result<()> {
     follower.restart()?;
 
     wait_for_state(leader, "Leader: 11")?;
-    wait_for_log(leader, "may have lost committed records", 1)
+    leader.wait_for_log("may have lost committed records", 1)
 }

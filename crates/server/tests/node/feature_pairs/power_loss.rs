@@ -8,8 +8,8 @@ use ottla_testkit::{
 };
 
 use super::quorum::add_second_controller;
-use super::{TIMEOUT, consume, options, ottla, start_brokers, start_cluster, wait_for_log};
-use crate::brokers::{formatted_broker, start_controllers};
+use super::{TIMEOUT, options, start_cluster};
+use crate::brokers::{start_broker, start_controllers};
 use crate::support::{properties_path, run_ottla, running_node};
 
 fn metadata_file(node: &Node, name: &str) -> PathBuf {
@@ -35,9 +35,9 @@ fn gap_in_the_unsynced_metadata_log_is_repaired_unless_kafka_may_have_written_it
         start_cluster(1, &options("broker.session.timeout.ms=4000"))?;
     let broker = &mut brokers[0];
     for topic in ["a", "b", "c", "d"] {
-        ottla(broker, &format!("topic create {topic} --partitions 4"), "")?;
+        broker.ottla(&format!("topic create {topic} --partitions 4"), "")?;
     }
-    ottla(broker, "produce d", "kept\n")?;
+    broker.ottla("produce d", "kept\n")?;
 
     leave_gap_in_metadata_log(broker)?;
     let (segment, content) = leave_gap_in_metadata_log(&mut controller)?;
@@ -52,7 +52,7 @@ fn gap_in_the_unsynced_metadata_log_is_repaired_unless_kafka_may_have_written_it
     controller.restart()?;
     broker.restart()?;
 
-    ensure!(consume(broker, "d")? == "kept\n");
+    ensure!(broker.consume("d")? == "kept\n");
     Ok(())
 }
 
@@ -62,7 +62,7 @@ fn write_metadata(node: &Node, rounds: u32) -> Result<()> {
         let replicas = Vec::from_iter((1000..5000).map(|index| format!("{index}:{}", round % 9)));
         let config = format!("leader.replication.throttled.replicas={}", replicas.join(","));
 
-        ottla(node, &format!("config alter topic t -s {config}"), "")?;
+        node.ottla(&format!("config alter topic t -s {config}"), "")?;
     }
     Ok(())
 }
@@ -78,7 +78,7 @@ fn gap_in_the_metadata_log_is_repaired_on_a_full_disk() -> Result<()> {
 
     node.format(NodeKind::Ottla)?;
     node.start_as(NodeKind::Ottla)?;
-    ottla(&node, "produce t", "kept\n")?;
+    node.ottla("produce t", "kept\n")?;
 
     // The half after the gap is larger than the reserve of 1 MiB.
     write_metadata(&node, 100)?;
@@ -87,7 +87,7 @@ fn gap_in_the_metadata_log_is_repaired_on_a_full_disk() -> Result<()> {
     ballast.fill_until_free(0)?;
 
     node.restart()?;
-    ensure!(consume(&node, "t")? == "kept\n");
+    ensure!(node.consume("t")? == "kept\n");
     node.kill9()
 }
 
@@ -96,14 +96,11 @@ fn broker_keeps_a_metadata_log_that_is_corrupt_before_its_snapshot() -> Result<(
     let (_controller, mut brokers) =
         start_cluster(1, &options("metadata.log.max.record.bytes.between.snapshots=100000"))?;
     let broker = &mut brokers[0];
-    ottla(broker, "topic create t", "")?;
+    broker.ottla("topic create t", "")?;
 
     // The log is recovered from its oldest snapshot on.
     write_metadata(broker, 14)?;
-    wait_until("three snapshots", TIMEOUT, || {
-        let files = std::fs::read_dir(metadata_file(broker, "")).into_iter().flatten().flatten();
-        files.filter(|it| it.path().extension().is_some_and(|it| it == "checkpoint")).count() >= 3
-    })?;
+    wait_until("three snapshots", TIMEOUT, || broker.metadata_snapshots().len() >= 3)?;
 
     let (segment, content) = leave_gap_in_metadata_log(broker)?;
     ensure!(broker.restart().is_err() && std::fs::read(segment)? == content);
@@ -119,14 +116,14 @@ fn removal_of_a_voter_survives_a_power_loss() -> Result<()> {
 
     let log_dir = disk.path().join("data").display().to_string();
     let mut controllers = start_controllers(1, &options("").with_property("log.dirs", &log_dir))?;
-    let broker = start_brokers(1, &controllers, &options(""))?.remove(0);
+    let broker = start_broker(11, &controllers[0], options(""))?;
     wait_until("a dynamic quorum", TIMEOUT, || {
-        ottla(&broker, "cluster features --upgrade kraft.version=1", "").is_ok()
+        broker.ottla("cluster features --upgrade kraft.version=1", "").is_ok()
     })?;
 
     let mut second = add_second_controller(&controllers[0], &broker)?;
     disk.sync()?;
-    ottla(&broker, "quorum remove 2", "")?;
+    broker.ottla("quorum remove 2", "")?;
     second.kill9()?;
 
     controllers[0].kill9()?;
@@ -134,7 +131,7 @@ fn removal_of_a_voter_survives_a_power_loss() -> Result<()> {
     disk.restore_power()?;
     controllers[0].restart()?;
 
-    ottla(&broker, "topic create t", "").map(drop)
+    broker.ottla("topic create t", "").map(drop)
 }
 
 #[test]
@@ -148,39 +145,37 @@ fn broker_with_a_full_disk_catches_up_from_a_snapshot() -> Result<()> {
     let trimming = options(
         "metadata.log.max.record.bytes.between.snapshots=100000 metadata.max.retention.ms=1",
     );
-    let mut controllers = start_controllers(1, &trimming)?;
-    let other = start_brokers(1, &controllers, &options(""))?.remove(0);
+    let controllers = start_controllers(1, &trimming)?;
+    let other = start_broker(11, &controllers[0], options(""))?;
 
     let log_dir = disk.path().join("data").display().to_string();
     let mut broker =
-        formatted_broker(12, &controllers, options("").with_property("log.dirs", &log_dir))?;
-    broker.start_as(NodeKind::Ottla)?;
+        start_broker(12, &controllers[0], options("").with_property("log.dirs", &log_dir))?;
     broker.stop()?;
 
     // The snapshot is larger than the part of the reserve that the start releases.
     for index in 0..10 {
         let replicas =
             Vec::from_iter((1000..5000).map(|partition| format!("{partition}:1"))).join(",");
-        ottla(
-            &other,
+        other.ottla(
             &format!("topic create t{index} -c leader.replication.throttled.replicas={replicas}"),
             "",
         )?;
     }
-    wait_for_log(&mut controllers[0], "deleted old metadata snapshot", 1)?;
+    controllers[0].wait_for_log("deleted old metadata snapshot", 1)?;
 
     let ballast = DiskFiller::create(disk.path())?;
     ballast.fill_until_free(0)?;
 
     broker.restart()?;
-    wait_for_log(&mut broker, "installed a metadata snapshot", 1)
+    broker.wait_for_log("installed a metadata snapshot", 1)
 }
 
 #[test]
 fn standby_repairs_a_gap_in_its_metadata_log() -> Result<()> {
     let mut controllers = start_controllers(3, &options(""))?;
-    let broker = start_brokers(1, &controllers, &options(""))?.remove(0);
-    ottla(&broker, "topic create t", "")?;
+    let broker = start_broker(11, &controllers[0], options(""))?;
+    broker.ottla("topic create t", "")?;
     write_metadata(&broker, 6)?;
 
     let standby = &mut controllers[0];

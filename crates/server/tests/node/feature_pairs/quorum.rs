@@ -5,11 +5,8 @@ use ottla_testkit::{
     DiskCall, HungDisk, Node, NodeKind, SmallDisk, TempDir, free_port, wait_for, wait_until,
 };
 
-use super::{
-    TIMEOUT, copy_directory, options, ottla, recover_quorum, start_brokers, start_cluster,
-    wait_for_log,
-};
-use crate::brokers::{start_all, start_controllers};
+use super::{TIMEOUT, options, recover_quorum, start_cluster, stop_and_back_up};
+use crate::brokers::{start_brokers, start_controllers};
 use crate::support::{
     check_failure, http_get, properties_path, run_json, run_kafka_tool, run_line, run_ok,
     running_node,
@@ -25,23 +22,23 @@ fn find_leader(broker: &Node) -> Option<usize> {
 #[test]
 fn broker_leaves_a_controller_whose_disk_hangs() -> Result<()> {
     let controllers = start_controllers(3, &options(""))?;
-    let brokers = start_brokers(1, &controllers, &options(""))?;
+    let brokers = start_brokers(1, &controllers[0], &options(""))?;
     let old = wait_for("a leader", TIMEOUT, || find_leader(&brokers[0]))?;
 
     let hung = &controllers[old];
     let _hang = HungDisk::start(hung.pid()?, &hung.data_dir(), &DiskCall::ALL)?;
     wait_for("the next leader", TIMEOUT, || find_leader(&brokers[0]).filter(|it| *it != old))?;
 
-    ottla(&brokers[0], "topic create t", "").map(drop)
+    brokers[0].ottla("topic create t", "").map(drop)
 }
 
 #[test]
 fn voter_that_the_majority_needs_is_not_removed() -> Result<()> {
     let mut controllers = start_controllers(3, &options(""))?;
-    let brokers = start_brokers(1, &controllers, &options(""))?;
+    let brokers = start_brokers(1, &controllers[0], &options(""))?;
     let broker = &brokers[0];
     wait_until("a dynamic quorum", TIMEOUT, || {
-        ottla(broker, "cluster features --upgrade kraft.version=1", "").is_ok()
+        broker.ottla("cluster features --upgrade kraft.version=1", "").is_ok()
     })?;
 
     let leader = wait_for("a leader", TIMEOUT, || find_leader(broker))?;
@@ -64,7 +61,7 @@ fn voter_that_the_majority_needs_is_not_removed() -> Result<()> {
     let dry_run = format!("quorum remove {} --dry-run", leader + 1);
     check_failure(&dry_run, &run_line(broker.bootstrap(), &dry_run, "")?, 1, &["no majority"])?;
 
-    ottla(broker, &format!("quorum remove {}", down + 1), "").map(drop)
+    broker.ottla(&format!("quorum remove {}", down + 1), "").map(drop)
 }
 
 #[test]
@@ -72,9 +69,7 @@ fn nodes_reject_a_second_recovery_until_it_is_repeated() -> Result<()> {
     let (mut controller, mut brokers) = start_cluster(1, &options(""))?;
     let broker = &mut brokers[0];
     broker.stop()?;
-    controller.stop()?;
-    let copy = controller.dir().join("copy");
-    copy_directory(&controller.data_dir(), &copy)?;
+    let copy = stop_and_back_up(&mut controller)?;
 
     recover_quorum(&mut controller, None)?;
     broker.restart()?;
@@ -87,7 +82,7 @@ fn nodes_reject_a_second_recovery_until_it_is_repeated() -> Result<()> {
     let error = broker.restart().err().context("the broker follows both recoveries")?;
     ensure!(format!("{error:#}").contains("was recovered twice"), "{error:#}");
     second.restart()?;
-    wait_for_log(&mut second, "was recovered twice", 1)?;
+    second.wait_for_log("was recovered twice", 1)?;
     ensure!(!second.process()?.wait(TIMEOUT)?.success());
 
     second.kill9()?;
@@ -98,8 +93,8 @@ fn nodes_reject_a_second_recovery_until_it_is_repeated() -> Result<()> {
     let config = properties_path(&second);
     run_ok(&["quorum", "rejoin", "--config", &config, "--yes"], "")?;
     second.restart()?;
-    ottla(broker, &format!("quorum add {config}"), "")?;
-    ottla(broker, "topic create t", "").map(drop)
+    broker.ottla(&format!("quorum add {config}"), "")?;
+    broker.ottla("topic create t", "").map(drop)
 }
 
 #[test]
@@ -136,29 +131,21 @@ fn combined_node_is_not_ready_while_its_metadata_disk_hangs() -> Result<()> {
 fn controller_joins_from_a_snapshot_of_the_static_quorum() -> Result<()> {
     let (controller, brokers) =
         start_cluster(1, &options("metadata.log.max.record.bytes.between.snapshots=1048576"))?;
-    ottla(&brokers[0], "topic create t -p 1", "")?;
+    brokers[0].ottla("topic create t -p 1", "")?;
 
-    let has_snapshot = || {
-        let files = std::fs::read_dir(controller.data_dir().join("__cluster_metadata-0"));
-        files
-            .into_iter()
-            .flatten()
-            .flatten()
-            .any(|it| it.path().extension().is_some_and(|it| it == "checkpoint"))
-    };
+    let has_snapshot = || !controller.metadata_snapshots().is_empty();
 
     // The leader sends a snapshot only after 4 MiB, when it has trimmed its write-ahead log.
     for round in 0..200 {
         let replicas =
             Vec::from_iter((1000..5400).map(|index| format!("{index}:{}", round % 9))).join(",");
-        ottla(
-            &brokers[0],
+        brokers[0].ottla(
             &format!("config alter topic t -s leader.replication.throttled.replicas={replicas}"),
             "",
         )?;
     }
     wait_until("a snapshot", TIMEOUT, has_snapshot)?;
-    ottla(&brokers[0], "cluster features --upgrade kraft.version=1", "")?;
+    brokers[0].ottla("cluster features --upgrade kraft.version=1", "")?;
 
     add_second_controller(&controller, &brokers[0]).map(drop)
 }
@@ -168,12 +155,10 @@ pub(super) fn add_second_controller(first: &Node, broker: &Node) -> Result<Node>
         .with_property("controller.quorum.bootstrap.servers", first.controller_address());
     let mut new = Node::prepare(joining)?;
 
-    let config = properties_path(&new);
-    let id = ottla(broker, "cluster id", "")?;
-    run_ok(&["storage", "format", "--no-initial-controllers", "-t", id.trim(), "-c", &config], "")?;
+    new.format_with(&["--no-initial-controllers"])?;
     new.start_as(NodeKind::Ottla)?;
 
-    ottla(broker, &format!("quorum add {config}"), "")?;
+    broker.ottla(&format!("quorum add {}", properties_path(&new)), "")?;
     Ok(new)
 }
 
@@ -181,7 +166,7 @@ pub(super) fn add_second_controller(first: &Node, broker: &Node) -> Result<Node>
 fn follower_that_misses_a_commit_keeps_kafka_from_starting() -> Result<()> {
     let options = options("controller.quorum.fetch.timeout.ms=6000");
     let mut controllers = start_controllers(4, &options)?;
-    let brokers = start_brokers(1, &controllers, &options)?;
+    let brokers = start_brokers(1, &controllers[0], &options)?;
     let leader = wait_for("a leader", TIMEOUT, || find_leader(&brokers[0]))?;
     controllers.swap(0, leader);
     let [_, first, second, last] = controllers.as_mut_slice() else { unreachable!() };
@@ -194,11 +179,11 @@ fn follower_that_misses_a_commit_keeps_kafka_from_starting() -> Result<()> {
 
     // Two of four voters commit nothing, which the follower cannot distinguish from a lost notification.
     second.kill9()?;
-    ensure!(ottla(&brokers[0], "--timeout 2 topic create t", "").is_err());
+    ensure!(brokers[0].ottla("--timeout 2 topic create t", "").is_err());
     last.stop()?;
     ensure!(is_guarded(last));
 
-    start_all(&mut controllers[1..])?;
+    controllers.start_range(1..4)?;
     wait_until("the guard's removal", TIMEOUT, || !controllers.iter().any(is_guarded))
 }
 
@@ -213,9 +198,9 @@ fn migration_checks_the_disk_of_a_dedicated_controller() -> Result<()> {
     let small =
         options("").with_property("log.dirs", &disk.path().join("data").display().to_string());
     let controllers = start_controllers(1, &small)?;
-    let brokers = start_brokers(1, &controllers, &options(""))?;
+    let brokers = start_brokers(1, &controllers[0], &options(""))?;
 
-    let status = ottla(&brokers[0], "migrate status --json", "")?;
+    let status = brokers[0].ottla("migrate status --json", "")?;
     ensure!(status.contains("disk_full"), "{status}");
     Ok(())
 }

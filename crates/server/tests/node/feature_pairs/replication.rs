@@ -8,11 +8,8 @@ use ottla_testkit::{DiskFiller, Node, Signal, SmallDisk, TempDir, wait_for, wait
 use ottla_types::{NodeId, PartitionIndex};
 
 use super::isolation::begin_transaction;
-use super::{
-    TIMEOUT, consume, has_directory_of, options, ottla, start_brokers, start_cluster, wait_for_log,
-    wait_for_state,
-};
-use crate::brokers::{formatted_broker, start_all, start_controllers};
+use super::{TIMEOUT, has_directory_of, options, start_cluster, wait_for_state};
+use crate::brokers::{start_broker, start_brokers, start_controllers};
 use crate::support::{create_assigned_topic, run_kafka_tool, run_line, running_node};
 
 #[test]
@@ -21,13 +18,13 @@ fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
     let configs =
         "cleanup.policy=compact delete.retention.ms=1 segment.ms=1 min.cleanable.dirty.ratio=0";
     create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", configs)?;
-    ottla(&brokers[0], "produce t -k deleted", "old\n")?;
+    brokers[0].ottla("produce t -k deleted", "old\n")?;
 
     brokers[1].stop()?;
-    ottla(&brokers[0], "produce t -k deleted --null", "\n")?;
+    brokers[0].ottla("produce t -k deleted --null", "\n")?;
     for pass in 1..=4 {
-        ottla(&brokers[0], "produce t -k other", "new\n")?;
-        wait_for_log(&mut brokers[0], "compacted", pass)?;
+        brokers[0].ottla("produce t -k other", "new\n")?;
+        brokers[0].wait_for_log("compacted", pass)?;
     }
 
     brokers[1].restart()?;
@@ -35,7 +32,7 @@ fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
     brokers[0].stop()?;
     wait_for_state(&brokers[1], "Leader: 12")?;
 
-    let values = consume(&brokers[1], "t")?;
+    let values = brokers[1].consume("t")?;
     let last = values.lines().rfind(|it| *it != "new");
     ensure!(values.contains("new") && last != Some("old"), "{values:?}");
 
@@ -55,12 +52,12 @@ fn copy_of_a_compacted_log_has_the_leader_epochs_of_the_original() -> Result<()>
         leader.stop()?;
         leader.restart()?;
         for _ in 0..3 {
-            ottla(leader, "produce t -k key -X enable.idempotence=false", "a\n")?;
+            leader.ottla("produce t -k key -X enable.idempotence=false", "a\n")?;
         }
     }
-    wait_until("compaction", TIMEOUT, || consume(leader, "t").is_ok_and(|it| it == "a\na\n"))?;
+    wait_until("compaction", TIMEOUT, || leader.consume("t").is_ok_and(|it| it == "a\na\n"))?;
 
-    ottla(leader, "partition move t --to 11,12", "")?;
+    leader.ottla("partition move t --to 11,12", "")?;
     copy.kill9()?;
     copy.restart()?;
     copy.stop()?;
@@ -86,18 +83,18 @@ fn abort_marker_outlives_its_retention_while_a_follower_is_down() -> Result<()> 
     follower.stop()?;
     runtime.block_on(aborted.abort())?;
     for pass in 1..=5 {
-        ottla(leader, "produce t -k other", "new\n")?;
-        wait_for_log(leader, "compacted partition=t-0", pass)?;
+        leader.ottla("produce t -k other", "new\n")?;
+        leader.wait_for_log("compacted partition=t-0", pass)?;
     }
 
     let mut committed = runtime.block_on(begin_transaction(leader, "t"))?;
     runtime.block_on(committed.commit())?;
     follower.restart()?;
-    ottla(leader, "partition move t --to 12", "")?;
+    leader.ottla("partition move t --to 12", "")?;
 
     let line = "consume t --from-beginning --exit-at-end -X isolation.level=read_committed";
     let values = wait_for("the committed record", TIMEOUT, || {
-        ottla(follower, line, "").ok().filter(|it| it.ends_with("a\n"))
+        follower.ottla(line, "").ok().filter(|it| it.ends_with("a\n"))
     })?;
     ensure!(values.starts_with("new"), "{values:?}");
     Ok(())
@@ -111,13 +108,12 @@ fn move_between_the_disks_of_a_follower_does_not_stall_producers() -> Result<()>
     let [one, two] = ["one", "two"].map(|name| disks.path().join(name));
     let long_polls = options("replica.fetch.wait.max.ms=25000")
         .with_property("log.dirs", &format!("{},{}", one.display(), two.display()));
-    let mut follower = formatted_broker(12, std::slice::from_ref(&controller), long_polls)?;
-    follower.restart()?;
+    let _follower = start_broker(12, &controller, long_polls)?;
 
     // Each disk has a fetcher, which waits for records of its own partition.
     create_assigned_topic(leader.bootstrap(), "t", "11:12,11:12", "")?;
     for partition in 0..2 {
-        ottla(leader, &format!("produce t --partition {partition}"), "a\n")?;
+        leader.ottla(&format!("produce t --partition {partition}"), "a\n")?;
     }
 
     let target = if one.join("t-0").exists() { &two } else { &one };
@@ -130,7 +126,7 @@ fn move_between_the_disks_of_a_follower_does_not_stall_producers() -> Result<()>
     wait_until("the move", TIMEOUT, || target.join("t-0").exists())?;
 
     for _ in 0..2 {
-        ottla(leader, "--timeout 12 produce t --partition 0", "b\n")?;
+        leader.ottla("--timeout 12 produce t --partition 0", "b\n")?;
     }
     Ok(())
 }
@@ -138,27 +134,27 @@ fn move_between_the_disks_of_a_follower_does_not_stall_producers() -> Result<()>
 #[test]
 fn recovery_point_passes_closed_segments_without_fsync() -> Result<()> {
     let node = running_node(options("ottla.durability=os"))?;
-    ottla(&node, "topic create t -p 1 -c segment.ms=1", "")?;
+    node.ottla("topic create t -p 1 -c segment.ms=1", "")?;
 
     let checkpoint = node.data_dir().join("recovery-point-offset-checkpoint");
     wait_until("the recovery point to advance", TIMEOUT, || {
         let text = std::fs::read_to_string(&checkpoint).unwrap_or_default();
-        ottla(&node, "produce t", "a\n").is_ok()
+        node.ottla("produce t", "a\n").is_ok()
             && text.lines().any(|it| it.starts_with("t 0 ") && it != "t 0 0")
     })
 }
 
 #[test]
 fn intact_follower_is_elected_if_the_last_leader_is_corrupt() -> Result<()> {
-    let (mut controller, mut brokers) = start_cluster(2, &options(""))?;
+    let (controller, mut brokers) = start_cluster(2, &options(""))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "min.insync.replicas=2")?;
     for value in ["a\n", "b\n"] {
-        ottla(&brokers[0], "produce t", value)?;
+        brokers[0].ottla("produce t", value)?;
     }
 
     for (fenced, broker) in brokers.iter_mut().rev().enumerate() {
         broker.kill9()?;
-        wait_for_log(&mut controller, "fencing a", fenced + 1)?;
+        controller.wait_for_log("fencing a", fenced + 1)?;
     }
 
     // The journal could restore the byte.
@@ -168,24 +164,24 @@ fn intact_follower_is_elected_if_the_last_leader_is_corrupt() -> Result<()> {
         std::fs::File::options().write(true).open(data.join("t-0/00000000000000000000.log"))?;
     segment.write_all_at(b"?", 65)?;
 
-    start_all(&mut brokers)?;
+    brokers.start_all()?;
     wait_for_state(&brokers[1], "Leader: 12")?;
-    wait_until("the records", TIMEOUT, || consume(&brokers[1], "t").is_ok_and(|it| it == "a\nb\n"))
+    wait_until("the records", TIMEOUT, || brokers[1].consume("t").is_ok_and(|it| it == "a\nb\n"))
 }
 
 #[test]
 fn single_replica_accepts_writes_while_it_moves() -> Result<()> {
-    let (_controller, mut brokers) = start_cluster(2, &options(""))?;
+    let (_controller, brokers) = start_cluster(2, &options(""))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11", "min.insync.replicas=2")?;
 
     // A file in its place keeps the new replica from being created.
     std::fs::write(brokers[1].data_dir().join("t-0"), "")?;
-    ottla(&brokers[0], "partition move t --to 12 --no-wait", "")?;
-    wait_for_log(&mut brokers[1], "the partition is offline", 1)?;
+    brokers[0].ottla("partition move t --to 12 --no-wait", "")?;
+    brokers[1].wait_for_log("the partition is offline", 1)?;
     wait_for_state(&brokers[0], "Replicas: 12,11")?;
 
-    ottla(&brokers[0], "produce t", "a\n")?;
-    ensure!(consume(&brokers[0], "t")? == "a\n");
+    brokers[0].ottla("produce t", "a\n")?;
+    ensure!(brokers[0].consume("t")? == "a\n");
     Ok(())
 }
 
@@ -197,11 +193,11 @@ fn cancelled_move_elects_the_original_replica_with_the_longest_log() -> Result<(
 
     // A file in its place keeps the last replica from being created.
     std::fs::write(blocked.data_dir().join("t-0"), "")?;
-    ottla(short, "partition move t --to 13,14 --no-wait", "")?;
+    short.ottla("partition move t --to 13,14 --no-wait", "")?;
     wait_for_state(blocked, "Isr: 11,12,13")?;
 
     short.stop()?;
-    ottla(blocked, "produce t", "a\n")?;
+    blocked.ottla("produce t", "a\n")?;
     long.stop()?;
     added.stop()?;
     short.restart()?;
@@ -210,14 +206,14 @@ fn cancelled_move_elects_the_original_replica_with_the_longest_log() -> Result<(
     // The cancellation comes before the heartbeat that would start an unclean election.
     tokio::runtime::Runtime::new()?.block_on(async {
         let admin = Admin::new(Client::new(ClientOptions::new(vec![long.bootstrap().parse()?])));
-        ottla(long, "config alter topic t -s unclean.leader.election.enable=true", "")?;
+        long.ottla("config alter topic t -s unclean.leader.election.enable=true", "")?;
         let cancel = (TopicPartition::new("t", PartitionIndex(0)), None);
         admin.alter_reassignments(&[cancel], true).await?;
         anyhow::Ok(())
     })?;
 
     wait_for_state(long, "Replicas: 11,12\t")?;
-    ensure!(consume(long, "t")? == "a\n");
+    ensure!(long.consume("t")? == "a\n");
     Ok(())
 }
 
@@ -229,10 +225,10 @@ fn redirected_move_blocks_the_way_back_to_kafka() -> Result<()> {
     std::fs::write(brokers[2].data_dir().join("t-0"), "")?;
 
     for (target, is_blocked) in [("12,13", false), ("13", true)] {
-        ottla(leader, &format!("partition move t --to {target} --no-wait"), "")?;
+        leader.ottla(&format!("partition move t --to {target} --no-wait"), "")?;
         wait_for_state(leader, "Isr: 11,12")?;
 
-        let status = ottla(leader, "migrate status --json", "")?;
+        let status = leader.ottla("migrate status --json", "")?;
         ensure!(status.contains("redirected_reassignment") == is_blocked, "{status}");
     }
     Ok(())
@@ -243,7 +239,7 @@ fn disconnected_leader_acknowledges_only_replicated_records() -> Result<()> {
     let (mut controller, mut brokers) =
         start_cluster(2, &options("broker.session.timeout.ms=600000"))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "")?;
-    ottla(&brokers[0], "produce t", "a\n")?;
+    brokers[0].ottla("produce t", "a\n")?;
 
     let leader = brokers[0].bootstrap().to_owned();
     let produce = "produce t --acks 1 --timeout 2 -X delivery.timeout.ms=3000";
@@ -264,12 +260,12 @@ fn brokers_that_disconnect_together_are_fenced_only_by_their_sessions() -> Resul
     let (mut controller, mut brokers) = start_cluster(3, &options(""))?;
 
     controller.process()?.signal(Signal::STOP)?;
-    for broker in &mut brokers {
+    for broker in brokers.iter_mut() {
         broker.kill9()?;
     }
     controller.process()?.signal(Signal::CONT)?;
 
-    wait_for_log(&mut controller, "sent no heartbeat", 2)
+    controller.wait_for_log("sent no heartbeat", 2)
 }
 
 #[test]
@@ -277,7 +273,7 @@ fn automatically_created_topic_has_the_defaults_of_the_controller() -> Result<()
     let controllers =
         start_controllers(1, &options("default.replication.factor=2 num.partitions=3"))?;
     let brokers =
-        start_brokers(2, &controllers, &options("default.replication.factor= num.partitions="))?;
+        start_brokers(2, &controllers[0], &options("default.replication.factor= num.partitions="))?;
 
     let produce = "--topic t --max-messages 1";
     run_kafka_tool("kafka-verifiable-producer.sh", brokers[0].bootstrap(), produce)?;
@@ -288,16 +284,15 @@ fn automatically_created_topic_has_the_defaults_of_the_controller() -> Result<()
 fn health_names_a_broker_with_replicas_that_moved_while_it_was_down() -> Result<()> {
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "")?;
-    ottla(&brokers[0], "produce t", "a\n")?;
-    ensure!(!ottla(&brokers[0], "cluster health", "")?.contains("stray"));
+    brokers[0].ottla("produce t", "a\n")?;
+    ensure!(!brokers[0].ottla("cluster health", "")?.contains("stray"));
 
     brokers[1].stop()?;
-    ottla(&brokers[0], "partition move t --to 11", "")?;
+    brokers[0].ottla("partition move t --to 11", "")?;
     brokers[1].restart()?;
 
     wait_until("the warning", TIMEOUT, || {
-        ottla(&brokers[0], "cluster health", "")
-            .is_ok_and(|it| it.contains("stray directories: 12"))
+        brokers[0].ottla("cluster health", "").is_ok_and(|it| it.contains("stray directories: 12"))
     })
 }
 
@@ -314,7 +309,7 @@ fn full_disk_does_not_end_a_raised_retention_delay() -> Result<()> {
     let node = running_node(delayed.with_property("log.dirs", &data.display().to_string()))?;
     for topic in ["t", "first", "second"] {
         create_assigned_topic(node.bootstrap(), topic, "1", "retention.ms=1")?;
-        ottla(&node, &format!("produce {topic}"), "a\n")?;
+        node.ottla(&format!("produce {topic}"), "a\n")?;
     }
 
     let filler = DiskFiller::create(disk.path())?;
@@ -322,11 +317,11 @@ fn full_disk_does_not_end_a_raised_retention_delay() -> Result<()> {
 
     // The pass that removes the first topic has ended when the next one removes the second.
     for topic in ["first", "second"] {
-        ottla(&node, &format!("topic delete {topic} --yes"), "")?;
+        node.ottla(&format!("topic delete {topic} --yes"), "")?;
         wait_until("the space to be reclaimed", TIMEOUT, || !has_directory_of(&data, topic))?;
     }
 
-    ensure!(consume(&node, "t")? == "a\n");
+    ensure!(node.consume("t")? == "a\n");
     Ok(())
 }
 
@@ -334,7 +329,7 @@ fn full_disk_does_not_end_a_raised_retention_delay() -> Result<()> {
 fn crash_between_deleting_and_recreating_a_topic_reports_no_loss() -> Result<()> {
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11", "")?;
-    ottla(&brokers[0], "produce t", "a\n")?;
+    brokers[0].ottla("produce t", "a\n")?;
     brokers[0].stop()?;
 
     // The broker has renamed the log, but not yet rewritten its checkpoints.
@@ -342,7 +337,7 @@ fn crash_between_deleting_and_recreating_a_topic_reports_no_loss() -> Result<()>
     std::fs::rename(data.join("t-0"), data.join(format!("t-0.{:032}-delete", 1)))?;
     std::fs::remove_file(data.join(".kafka_cleanshutdown"))?;
 
-    ottla(&brokers[1], "topic delete t --yes", "")?;
+    brokers[1].ottla("topic delete t --yes", "")?;
     create_assigned_topic(brokers[1].bootstrap(), "t", "12:11", "")?;
     brokers[0].restart()?;
     wait_for_state(&brokers[0], "Isr: 12,11")?;

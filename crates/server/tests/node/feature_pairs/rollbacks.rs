@@ -7,56 +7,54 @@ use ottla_client::{
     Admin, Client, ClientOptions, ConsumerOptions, GroupConsumer, GroupOptions, HostPort,
     OffsetSpec, TopicPartition,
 };
-use ottla_testkit::{Node, Signal, TempDir, wait_for, wait_until};
+use ottla_testkit::{Node, NodeSet, Signal, TempDir, copy_tree, wait_for, wait_until};
 use ottla_types::{NodeId, PartitionIndex};
 use tokio::time::timeout;
 
 use super::isolation::begin_transaction;
 use super::{
-    TIMEOUT, consume, copy_directory, options, ottla, recover_quorum_with, start_cluster,
-    wait_for_log, wait_for_state,
+    TIMEOUT, options, recover_quorum_with, restore_backup, start_cluster, stop_and_back_up,
+    wait_for_state,
 };
-use crate::brokers::formatted_broker;
+use crate::brokers::start_broker;
 use crate::support::{create_assigned_topic, run_kafka_tool};
 
 const COMPACTED: &str = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
 const UNCLEAN: &str = "unclean.leader.election.enable=true";
 
 fn back_up(node: &mut Node) -> Result<()> {
-    node.stop()?;
-    copy_directory(&node.data_dir(), &node.dir().join("backup"))?;
+    stop_and_back_up(node)?;
     node.restart().map(drop)
 }
 
 fn restore(node: &mut Node) -> Result<()> {
     node.stop()?;
-    std::fs::remove_dir_all(node.data_dir())?;
-    copy_directory(&node.dir().join("backup"), &node.data_dir())?;
+    restore_backup(&node.dir().join("backup"), &node.data_dir())?;
     node.restart().map(drop)
 }
 
 fn compact(leader: &mut Node, passes: usize) -> Result<()> {
     for pass in 1..=passes {
-        ottla(leader, "produce t -k other", "new\n")?;
-        wait_for_log(leader, "compacted", pass)?;
+        leader.ottla("produce t -k other", "new\n")?;
+        leader.wait_for_log("compacted", pass)?;
     }
     Ok(())
 }
 
 fn delete_key_and_expire_tombstone(leader: &Node) -> Result<()> {
-    ottla(leader, "produce t -k deleted --null", "\n")?;
+    leader.ottla("produce t -k deleted --null", "\n")?;
 
     wait_until("the tombstone to expire", TIMEOUT, || {
-        let keys = ottla(leader, "consume t --from-beginning --exit-at-end --json", "");
-        ottla(leader, "produce t -k other", "new\n").is_ok()
+        let keys = leader.ottla("consume t --from-beginning --exit-at-end --json", "");
+        leader.ottla("produce t -k other", "new\n").is_ok()
             && keys.is_ok_and(|it| !it.contains("deleted"))
     })
 }
 
 /// Reads topic `t` from `follower`, once it has caught up.
 fn consume_from(follower: &Node, id: u32) -> Result<String> {
-    ottla(follower, &format!("partition move t --to {id}"), "")?;
-    consume(follower, "t")
+    follower.ottla(&format!("partition move t --to {id}"), "")?;
+    follower.consume("t")
 }
 
 #[test]
@@ -69,15 +67,15 @@ fn deleted_key_stays_deleted_on_a_restored_follower() -> Result<()> {
         "11:12",
         &format!("{COMPACTED} delete.retention.ms=1"),
     )?;
-    ottla(leader, "produce t -k deleted", "old\n")?;
+    leader.ottla("produce t -k deleted", "old\n")?;
     back_up(follower)?;
     wait_for_state(leader, "Isr: 11,12")?;
 
-    ottla(leader, "produce t -k deleted --null", "\n")?;
+    leader.ottla("produce t -k deleted --null", "\n")?;
     compact(leader, 4)?;
 
     // The backup is younger than this.
-    ottla(leader, "config alter topic t -s delete.retention.ms=86400000", "")?;
+    leader.ottla("config alter topic t -s delete.retention.ms=86400000", "")?;
     restore(follower)?;
 
     let values = consume_from(follower, 12)?;
@@ -92,12 +90,11 @@ fn deleted_key_stays_deleted_on_a_restored_disk_beside_current_metadata() -> Res
     let metadata = TempDir::new("metadata")?;
     let two_disks =
         options("").with_property("metadata.log.dir", &metadata.path().display().to_string());
-    let follower = &mut formatted_broker(12, std::slice::from_ref(&controller), two_disks)?;
-    follower.restart()?;
+    let follower = &mut start_broker(12, &controller, two_disks)?;
 
     let configs = format!("{COMPACTED} delete.retention.ms=4000");
     create_assigned_topic(leader.bootstrap(), "t", "11:12", &configs)?;
-    ottla(leader, "produce t -k deleted", "old\n")?;
+    leader.ottla("produce t -k deleted", "old\n")?;
     back_up(follower)?;
     wait_for_state(leader, "Isr: 11,12")?;
 
@@ -118,10 +115,10 @@ fn deleted_key_stays_deleted_on_a_replica_that_was_removed_and_added_while_it_wa
     let [leader, follower, other] = brokers.as_mut_slice() else { unreachable!() };
     let configs = format!("{COMPACTED} delete.retention.ms=4000");
     create_assigned_topic(leader.bootstrap(), "t", "11:12", &configs)?;
-    ottla(leader, "produce t -k deleted", "old\n")?;
+    leader.ottla("produce t -k deleted", "old\n")?;
 
     follower.stop()?;
-    ottla(leader, "partition move t --to 11", "")?;
+    leader.ottla("partition move t --to 11", "")?;
     delete_key_and_expire_tombstone(leader)?;
 
     // The tools reject a broker that is down.
@@ -154,11 +151,11 @@ fn compacted_value_returns_if_an_election_discards_its_replacement() -> Result<(
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [first, second] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(first.bootstrap(), "t", "11:12", &format!("{COMPACTED} {UNCLEAN}"))?;
-    ottla(first, "produce t -k key", "replicated\n")?;
-    ottla(first, "produce t -k last", "last\n")?;
+    first.ottla("produce t -k key", "replicated\n")?;
+    first.ottla("produce t -k last", "last\n")?;
 
     second.stop()?;
-    ottla(first, "produce t -k key", "discarded\n")?;
+    first.ottla("produce t -k key", "discarded\n")?;
     compact(first, 3)?;
     first.stop()?;
     second.restart()?;
@@ -175,17 +172,17 @@ fn restored_last_leader_does_not_truncate_a_replica_that_is_down() -> Result<()>
     let [first, restored] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(first.bootstrap(), "t", "11:12", "")?;
     create_assigned_topic(first.bootstrap(), "single", "12", "")?;
-    ottla(first, "produce t", "a\n")?;
+    first.ottla("produce t", "a\n")?;
     back_up(restored)?;
     wait_for_state(first, "Isr: 11,12")?;
-    ottla(first, "produce t", "b\n")?;
+    first.ottla("produce t", "b\n")?;
 
     first.stop()?;
     restore(restored)?;
-    ottla(restored, "produce single", "elected\n")?;
+    restored.ottla("produce single", "elected\n")?;
     first.restart()?;
 
-    ensure!(consume(first, "t")? == "a\nb\n");
+    ensure!(first.consume("t")? == "a\nb\n");
     Ok(())
 }
 
@@ -197,27 +194,25 @@ fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down()
     let [one, two, backup] = ["one", "two", "backup"].map(|name| disks.path().join(name));
     let two_disks =
         options("").with_property("log.dirs", &format!("{},{}", one.display(), two.display()));
-    let mut restored = formatted_broker(12, std::slice::from_ref(&controller), two_disks)?;
-    restored.restart()?;
+    let mut restored = start_broker(12, &controller, two_disks)?;
 
     create_assigned_topic(first.bootstrap(), "t", "11:12", "")?;
     create_assigned_topic(first.bootstrap(), "other-disk", "11:12", "")?;
-    ottla(first, "produce t", "a\n")?;
+    first.ottla("produce t", "a\n")?;
     let disk = if one.join("t-0").exists() { &one } else { &two };
 
     restored.stop()?;
-    copy_directory(disk, &backup)?;
+    copy_tree(disk, &backup)?;
     restored.restart()?;
     wait_until("both replicas to be in sync", TIMEOUT, || {
         run_kafka_tool("kafka-topics.sh", first.bootstrap(), "--describe")
             .is_ok_and(|it| it.matches("Isr: 11,12").count() == 2)
     })?;
-    ottla(first, "produce t", "b\n")?;
+    first.ottla("produce t", "b\n")?;
 
     first.stop()?;
     restored.stop()?;
-    std::fs::remove_dir_all(disk)?;
-    copy_directory(&backup, disk)?;
+    restore_backup(&backup, disk)?;
 
     // The first start fails after it has taken the clean-shutdown markers.
     let checkpoint = disk.join("log-start-offset-checkpoint");
@@ -226,18 +221,18 @@ fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down()
     std::fs::write(&checkpoint, "0\n0\n")?;
 
     restored.restart()?;
-    ottla(&restored, "produce other-disk", "elected\n")?;
+    restored.ottla("produce other-disk", "elected\n")?;
 
     restored.stop()?;
     restored.restart()?;
-    ottla(&restored, "produce other-disk", "after a clean restart\n")?;
+    restored.ottla("produce other-disk", "after a clean restart\n")?;
 
     restored.kill9()?;
     restored.restart()?;
-    ottla(&restored, "produce other-disk", "after a crash\n")?;
+    restored.ottla("produce other-disk", "after a crash\n")?;
     first.restart()?;
 
-    ensure!(consume(first, "t")? == "a\nb\n");
+    ensure!(first.consume("t")? == "a\nb\n");
     wait_until("the marker's removal", TIMEOUT, || !disk.join("ottla-restored").exists())
 }
 
@@ -250,21 +245,20 @@ fn eligible_follower_with_one_restored_disk_waits_for_the_failed_disk_of_its_lea
     let start = |id| {
         let dirs = ["a", "b"].map(|name| disk(&format!("{id}{name}")).display().to_string());
         let options = options("").with_property("log.dirs", &dirs.join(","));
-        let mut broker = formatted_broker(id, std::slice::from_ref(&controller), options)?;
-        broker.restart().map(|_| broker)
+        start_broker(id, &controller, options)
     };
     let mut leader = start(11)?;
     let mut follower = start(12)?;
     for topic in ["first-disk", "t"] {
         create_assigned_topic(leader.bootstrap(), topic, "11:12", "min.insync.replicas=2")?;
-        ottla(&leader, &format!("produce {topic}"), "a\n")?;
+        leader.ottla(&format!("produce {topic}"), "a\n")?;
     }
     ensure!(disk("11b/t-0").exists() && disk("12b/t-0").exists());
 
     follower.stop()?;
-    copy_directory(&disk("12b"), &disk("backup"))?;
+    copy_tree(&disk("12b"), &disk("backup"))?;
     follower.restart()?;
-    ottla(&leader, "produce t", "b\n")?;
+    leader.ottla("produce t", "b\n")?;
     follower.stop()?;
     leader.stop()?;
 
@@ -274,14 +268,14 @@ fn eligible_follower_with_one_restored_disk_waits_for_the_failed_disk_of_its_lea
     std::fs::remove_dir_all(disk("12b"))?;
     std::fs::rename(disk("backup"), disk("12b"))?;
     follower.restart()?;
-    ottla(&leader, "produce first-disk", "elected\n")?;
+    leader.ottla("produce first-disk", "elected\n")?;
 
     leader.stop()?;
     std::fs::remove_file(disk("11b"))?;
     std::fs::rename(disk("failed"), disk("11b"))?;
     leader.restart()?;
 
-    wait_until("both records", TIMEOUT, || consume(&leader, "t").is_ok_and(|it| it == "a\nb\n"))
+    wait_until("both records", TIMEOUT, || leader.consume("t").is_ok_and(|it| it == "a\nb\n"))
 }
 
 #[test]
@@ -296,16 +290,16 @@ fn recover_and_start_the_short_log_first(flags: &[&str]) -> Result<()> {
     create_assigned_topic(behind.bootstrap(), "t", "11:12", UNCLEAN)?;
     create_assigned_topic(behind.bootstrap(), "single", "11", "")?;
     behind.stop()?;
-    ottla(complete, "produce t", "a\n")?;
+    complete.ottla("produce t", "a\n")?;
 
     complete.stop()?;
     controller.stop()?;
     recover_quorum_with(&mut controller, flags)?;
     behind.restart()?;
-    ottla(behind, "produce single", "elected\n")?;
+    behind.ottla("produce single", "elected\n")?;
     complete.restart()?;
 
-    ensure!(consume(complete, "t")? == "a\n");
+    ensure!(complete.consume("t")? == "a\n");
     Ok(())
 }
 
@@ -315,16 +309,16 @@ fn recreated_topic_does_not_inherit_offsets_from_a_coordinator_that_was_down() -
     let [leader, coordinator] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(leader.bootstrap(), "__consumer_offsets", "12", "")?;
     create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
-    ottla(leader, "produce t", "old\n")?;
-    ottla(leader, "group reset-offsets g -t t --to-latest --yes", "")?;
+    leader.ottla("produce t", "old\n")?;
+    leader.ottla("group reset-offsets g -t t --to-latest --yes", "")?;
 
     coordinator.stop()?;
-    ottla(leader, "topic delete t --yes", "")?;
+    leader.ottla("topic delete t --yes", "")?;
     create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
-    ottla(leader, "produce t", "a\nb\n")?;
+    leader.ottla("produce t", "a\nb\n")?;
     coordinator.restart()?;
 
-    ensure!(ottla(leader, "consume t --group g --from-beginning --exit-at-end", "")? == "a\nb\n");
+    ensure!(leader.ottla("consume t --group g --from-beginning --exit-at-end", "")? == "a\nb\n");
     Ok(())
 }
 
@@ -337,26 +331,26 @@ fn share_group_gets_the_records_at_reused_offsets() -> Result<()> {
     {
         create_assigned_topic(leader.bootstrap(), topic, assignment, "")?;
     }
-    ottla(leader, "config alter group g -s share.auto.offset.reset=earliest", "")?;
-    ottla(leader, "produce t", "kept\n")?;
+    leader.ottla("config alter group g -s share.auto.offset.reset=earliest", "")?;
+    leader.ottla("produce t", "kept\n")?;
 
     back_up(leader)?;
-    ottla(leader, "produce t", "lost\n")?;
-    ottla(coordinator, "consume t --share-group g --count 2", "")?;
+    leader.ottla("produce t", "lost\n")?;
+    coordinator.ottla("consume t --share-group g --count 2", "")?;
     restore(leader)?;
 
-    ottla(leader, "produce t", "a\nb\n")?;
-    ensure!(ottla(coordinator, "consume t --share-group g --count 1", "")? == "a\n");
+    leader.ottla("produce t", "a\nb\n")?;
+    ensure!(coordinator.ottla("consume t --share-group g --count 1", "")? == "a\n");
 
     // A reset after the rollback stands.
-    ottla(leader, "config alter group late -s share.auto.offset.reset=earliest", "")?;
+    leader.ottla("config alter group late -s share.auto.offset.reset=earliest", "")?;
     run_kafka_tool(
         "kafka-share-groups.sh",
         leader.bootstrap(),
         "--reset-offsets --group late --topic t --to-latest --execute",
     )?;
-    ottla(leader, "produce t", "c\n")?;
-    ensure!(ottla(coordinator, "consume t --share-group late --count 1", "")? == "c\n");
+    leader.ottla("produce t", "c\n")?;
+    ensure!(coordinator.ottla("consume t --share-group late --count 1", "")? == "c\n");
     Ok(())
 }
 
@@ -368,19 +362,19 @@ fn idle_share_group_goes_back_to_the_first_of_two_rollbacks() -> Result<()> {
     for topic in ["__consumer_offsets", "__share_group_state"] {
         create_assigned_topic(first.bootstrap(), topic, "14", "")?;
     }
-    ottla(first, "config alter group g -s share.auto.offset.reset=earliest", "")?;
-    ottla(first, "produce t", "kept\n")?;
+    first.ottla("config alter group g -s share.auto.offset.reset=earliest", "")?;
+    first.ottla("produce t", "kept\n")?;
 
     second.stop()?;
-    ottla(first, "produce t", "lost\n")?;
-    ottla(coordinator, "consume t --share-group g --count 2", "")?;
+    first.ottla("produce t", "lost\n")?;
+    coordinator.ottla("consume t --share-group g --count 2", "")?;
     first.stop()?;
     second.restart()?;
-    ottla(coordinator, "produce t", "a\nb\n")?;
+    coordinator.ottla("produce t", "a\nb\n")?;
 
     // Broker 12 leaves the ISR without a restart, and wins a second unclean election.
-    ottla(coordinator, "partition move t --to 13,12", "")?;
-    ottla(coordinator, "partition elect", "")?;
+    coordinator.ottla("partition move t --to 13,12", "")?;
+    coordinator.ottla("partition elect", "")?;
     wait_for_state(coordinator, "Leader: 13")?;
     second.process()?.signal(Signal::STOP)?;
     wait_for_state(coordinator, "Isr: 13\t")?;
@@ -388,13 +382,13 @@ fn idle_share_group_goes_back_to_the_first_of_two_rollbacks() -> Result<()> {
     second.process()?.signal(Signal::CONT)?;
     wait_for_state(coordinator, "Leader: 12")?;
 
-    ottla(coordinator, "produce t", "c\n")?;
-    ensure!(ottla(coordinator, "consume t --share-group g --count 1", "")? == "a\n");
+    coordinator.ottla("produce t", "c\n")?;
+    ensure!(coordinator.ottla("consume t --share-group g --count 1", "")? == "a\n");
     Ok(())
 }
 
 /// Transaction version 2 verifies writes all the same.
-fn start_without_verification(transaction_version: u8) -> Result<(Node, Vec<Node>)> {
+fn start_without_verification(transaction_version: u8) -> Result<(Node, NodeSet)> {
     let (controller, brokers) =
         start_cluster(2, &options("transaction.partition.verification.enable=false"))?;
     if transaction_version == 1 {
@@ -421,7 +415,7 @@ fn lose_marker_of_aborted_offset(transaction_version: u8) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     let client = Client::new(ClientOptions::new(HostPort::parse_list(other.bootstrap())?));
     let consume_in_transaction = async |topic: &str| {
-        ottla(other, &format!("produce {topic}"), "a\n")?;
+        other.ottla(&format!("produce {topic}"), "a\n")?;
         let mut consumer = ConsumerOptions::default();
         consumer.reset = Some(OffsetSpec::Earliest);
         let mut group = GroupOptions::default();
@@ -445,7 +439,7 @@ fn lose_marker_of_aborted_offset(transaction_version: u8) -> Result<()> {
     back_up(group_coordinator)?;
     runtime.block_on(aborted.abort())?;
     wait_until("the markers", TIMEOUT, || {
-        ottla(other, "txn describe t", "").is_ok_and(|it| it.contains("CompleteAbort"))
+        other.ottla("txn describe t", "").is_ok_and(|it| it.contains("CompleteAbort"))
     })?;
     restore(group_coordinator)?;
 
@@ -473,7 +467,7 @@ fn lose_marker_of_aborted_record(transaction_version: u8) -> Result<()> {
     let read_committed = || {
         let line = "consume t --from-beginning --exit-at-end -X isolation.level=read_committed";
         wait_for("a record", TIMEOUT, || {
-            ottla(coordinator, line, "").ok().filter(|it| !it.is_empty())
+            coordinator.ottla(line, "").ok().filter(|it| !it.is_empty())
         })
     };
 
@@ -481,7 +475,7 @@ fn lose_marker_of_aborted_record(transaction_version: u8) -> Result<()> {
     let mut aborted = runtime.block_on(begin_transaction(coordinator, "t"))?;
     back_up(leader)?;
     runtime.block_on(aborted.abort())?;
-    ottla(leader, "produce t", "after the marker\n")?;
+    leader.ottla("produce t", "after the marker\n")?;
     read_committed()?;
     restore(leader)?;
 

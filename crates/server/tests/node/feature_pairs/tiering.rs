@@ -1,19 +1,19 @@
 //! Tiered storage with full disks, quorum recovery, restarts and elections.
 
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{Client, ClientOptions};
 use ottla_testkit::{
-    DiskCall, DiskFiller, HungDisk, Node, NodeOptions, SmallDisk, TempDir, is_ci, wait_until,
+    DiskCall, DiskFiller, HungDisk, Node, NodeOptions, SmallDisk, TempDir, copy_tree, files_below,
+    is_ci, wait_until,
 };
 
 use super::{
-    TIMEOUT, consume, copy_directory, has_directory_of, options, ottla, recover_quorum,
-    start_cluster, wait_for_log, wait_for_state,
+    TIMEOUT, has_directory_of, options, recover_quorum, restore_backup, start_cluster,
+    stop_and_back_up, wait_for_state,
 };
-use crate::brokers::start_all;
 use crate::support::{
     create_assigned_topic, properties_path, run_json, run_kafka_tool, run_line, running_node,
 };
@@ -51,13 +51,27 @@ fn wait_until_remote(node: &Node, topic: &str) -> Result<()> {
 
 /// Writes one record, and waits until only the store has it.
 fn write_remote(node: &Node, topic: &str) -> Result<()> {
-    ottla(node, &format!("produce {topic}"), "a\n")?;
+    node.ottla(&format!("produce {topic}"), "a\n")?;
     wait_until_remote(node, topic)
 }
 
+/// The objects whose names match `pattern`, which has one `*`. Fails if there are none.
+fn find_objects(store: &TempDir, pattern: &str) -> Result<Vec<PathBuf>> {
+    let (prefix, suffix) = pattern.split_once('*').context("no wildcard")?;
+    let objects = Vec::from_iter(files_below(store.path()).filter(|path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        name.starts_with(prefix) && name.ends_with(suffix)
+    }));
+
+    ensure!(!objects.is_empty(), "no object matches {pattern}");
+    Ok(objects)
+}
+
 fn delete_objects(store: &TempDir, pattern: &str) -> Result<()> {
-    let remove = ["-type", "f", "-name", pattern, "-print", "-delete"];
-    ensure!(!Command::new("find").arg(store.path()).args(remove).output()?.stdout.is_empty());
+    for object in find_objects(store, pattern)? {
+        // The running broker may have renamed or deleted it.
+        ottla_log::storage::if_exists(std::fs::remove_file(object))?;
+    }
     Ok(())
 }
 
@@ -74,13 +88,11 @@ fn quorum_recovery_deletes_no_remote_segment() -> Result<()> {
     create_assigned_topic(broker.bootstrap(), "deleted", "11", TIERED)?;
     write_remote(broker, "deleted")?;
 
-    controller.stop()?;
-    let copy = controller.dir().join("copy");
-    copy_directory(&controller.data_dir(), &copy)?;
+    let copy = stop_and_back_up(&mut controller)?;
     controller.restart()?;
 
     create_assigned_topic(broker.bootstrap(), "lost", "11", TIERED)?;
-    ottla(broker, ENABLE, "")?;
+    broker.ottla(ENABLE, "")?;
     write_remote(broker, "lost")?;
     write_remote(broker, "t")?;
 
@@ -91,12 +103,12 @@ fn quorum_recovery_deletes_no_remote_segment() -> Result<()> {
 
     // This takes longer than a deletion of the other two would.
     write_remote(broker, "deleted")?;
-    ottla(broker, "topic delete deleted --yes", "")?;
+    broker.ottla("topic delete deleted --yes", "")?;
     wait_until("the requested deletion", TIMEOUT, || !has_objects(&store, "deleted"))?;
     ensure!(has_objects(&store, "lost") && has_objects(&store, "t"));
 
-    ottla(broker, ENABLE, "")?;
-    wait_until("the remote record", TIMEOUT, || consume(broker, "t").is_ok_and(|it| it == "a\n"))
+    broker.ottla(ENABLE, "")?;
+    wait_until("the remote record", TIMEOUT, || broker.consume("t").is_ok_and(|it| it == "a\n"))
 }
 
 #[test]
@@ -112,14 +124,14 @@ fn remote_records_outlive_the_default_and_a_delayed_retention() -> Result<()> {
     node.stop()?;
     node.set_property("log.initial.task.delay.ms", "3600000")?;
     node.restart()?;
-    ottla(&node, "config alter topic t -s retention.ms=1", "")?;
+    node.ottla("config alter topic t -s retention.ms=1", "")?;
 
     // The plan that copies a segment has also applied retention.
     for value in ["b\n", "c\n"] {
-        ottla(&node, "produce t", value)?;
+        node.ottla("produce t", value)?;
     }
-    wait_for_log(&mut node, "copied a segment", 1)?;
-    ensure!(consume(&node, "t")? == "a\na\nb\nc\n");
+    node.wait_for_log("copied a segment", 1)?;
+    ensure!(node.consume("t")? == "a\na\nb\nc\n");
     Ok(())
 }
 
@@ -136,14 +148,14 @@ fn broker_copies_and_deletes_nothing_in_a_store_without_the_segments_of_its_clus
     node.set_property("ottla.tier.url", &format!("file://{}", empty.path().display()))?;
     node.restart()?;
 
-    wait_for_log(&mut node, "failed to save all topics", 1)?;
-    ottla(&node, "produce t", "b\n")?;
-    wait_for_log(&mut node, "failed to copy a segment", 1)?;
+    node.wait_for_log("failed to save all topics", 1)?;
+    node.ottla("produce t", "b\n")?;
+    node.wait_for_log("failed to copy a segment", 1)?;
     ensure!(node.output_tail().contains("the store lacks this cluster's segments"));
     ensure!(!has_objects(&empty, "t"));
 
-    ottla(&node, "topic delete t --yes", "")?;
-    wait_for_log(&mut node, "failed to delete remote segments", 1)?;
+    node.ottla("topic delete t --yes", "")?;
+    node.wait_for_log("failed to delete remote segments", 1)?;
     node.stop()?;
     node.set_property("ottla.tier.url", &format!("file://{}", store.path().display()))?;
     node.restart()?;
@@ -161,9 +173,9 @@ fn tiering_resumes_in_an_empty_store_once_the_lost_records_are_trimmed() -> Resu
     delete_objects(&store, "*")?;
     node.restart()?;
 
-    ottla(&node, "topic trim t --before 1 --yes", "")?;
+    node.ottla("topic trim t --before 1 --yes", "")?;
     write_remote(&node, "t")?;
-    wait_for_log(&mut node, "deleted remote segments", 1)
+    node.wait_for_log("deleted remote segments", 1)
 }
 
 #[test]
@@ -176,16 +188,16 @@ fn segments_are_copied_from_a_full_disk() -> Result<()> {
 
     let store = TempDir::new("store")?;
     let data = disk.path().join("data").display().to_string();
-    let mut node = running_node(tiering_options(&store, "").with_property("log.dirs", &data))?;
+    let node = running_node(tiering_options(&store, "").with_property("log.dirs", &data))?;
     create_assigned_topic(node.bootstrap(), "t", "1", "segment.ms=1")?;
     for value in ["a\n", "b\n"] {
-        ottla(&node, "produce t", value)?;
+        node.ottla("produce t", value)?;
     }
 
     let filler = DiskFiller::create(disk.path())?;
     filler.fill_until_free(0)?;
-    ottla(&node, ENABLE, "")?;
-    wait_for_log(&mut node, "copied a segment", 1)
+    node.ottla(ENABLE, "")?;
+    node.wait_for_log("copied a segment", 1)
 }
 
 #[test]
@@ -197,22 +209,22 @@ fn election_keeps_the_log_start_after_tiering_was_disabled_and_enabled() -> Resu
     create_assigned_topic(leader.bootstrap(), "t", "11", &format!("{TIERED} segment.ms=1"))?;
     write_remote(leader, "t")?;
 
-    ottla(leader, "config alter topic t -s local.retention.ms=-2", "")?;
+    leader.ottla("config alter topic t -s local.retention.ms=-2", "")?;
     for value in ["b\n", "c\n"] {
-        ottla(leader, "produce t", value)?;
+        leader.ottla("produce t", value)?;
     }
-    wait_for_log(leader, "copied a segment", 2)?;
-    ottla(leader, "partition move t --to 11,12", "")?;
+    leader.wait_for_log("copied a segment", 2)?;
+    leader.ottla("partition move t --to 11,12", "")?;
 
     let disable = "-s remote.storage.enable=false -s remote.log.delete.on.disable=true";
-    ottla(leader, &format!("config alter topic t {disable}"), "")?;
+    leader.ottla(&format!("config alter topic t {disable}"), "")?;
     wait_until("the deletion", TIMEOUT, || !has_objects(&store, "t"))?;
-    ottla(leader, "config alter topic t -s remote.storage.enable=true", "")?;
-    wait_for_log(leader, "copied a segment", 3)?;
+    leader.ottla("config alter topic t -s remote.storage.enable=true", "")?;
+    leader.wait_for_log("copied a segment", 3)?;
 
-    ottla(leader, "partition move t --to 12", "")?;
+    leader.ottla("partition move t --to 12", "")?;
     wait_for_state(&brokers[1], "Leader: 12")?;
-    ensure!(consume(&brokers[1], "t")? == "b\nc\n");
+    ensure!(brokers[1].consume("t")? == "b\nc\n");
     Ok(())
 }
 
@@ -224,24 +236,21 @@ fn restore_skips_the_records_that_a_rollback_has_discarded() -> Result<()> {
     create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
     write_remote(&node, "t")?;
 
-    node.stop()?;
-    let backup = node.dir().join("backup");
-    copy_directory(&node.data_dir(), &backup)?;
+    let backup = stop_and_back_up(&mut node)?;
     node.restart()?;
-    ottla(&node, "produce t", "discarded\ndiscarded\ndiscarded\ndiscarded\n")?;
+    node.ottla("produce t", "discarded\ndiscarded\ndiscarded\ndiscarded\n")?;
     wait_until_remote(&node, "t")?;
 
     node.stop()?;
-    std::fs::remove_dir_all(node.data_dir())?;
-    copy_directory(&backup, &node.data_dir())?;
+    restore_backup(&backup, &node.data_dir())?;
     node.restart()?;
     write_remote(&node, "t")?;
     write_remote(&node, "t")?;
     node.stop()?;
 
     let new = running_node(options)?;
-    ottla(&new, &format!("tier restore {} --yes", properties_path(&new)), "")?;
-    ensure!(consume(&new, "t")? == "a\na\na\n");
+    new.ottla(&format!("tier restore {} --yes", properties_path(&new)), "")?;
+    ensure!(new.consume("t")? == "a\na\na\n");
     Ok(())
 }
 
@@ -253,11 +262,7 @@ fn future_timestamp_does_not_keep_a_copied_segment_on_the_disk() -> Result<()> {
     create_assigned_topic(node.bootstrap(), "t", "1", &configs)?;
 
     for timestamp in [9_000_000_000_000_u64, 9_000_000_001_000] {
-        ottla(
-            &node,
-            "produce t -i json",
-            &format!(r#"{{"value":"a","timestamp_ms":{timestamp}}}"#),
-        )?;
+        node.ottla("produce t -i json", &format!(r#"{{"value":"a","timestamp_ms":{timestamp}}}"#))?;
     }
 
     wait_until("local retention", TIMEOUT, || Some(0) < list_offset(&node, "t", "earliest-local"))
@@ -273,13 +278,13 @@ fn new_replica_skips_a_remote_segment_without_indexes() -> Result<()> {
 
     delete_objects(&store, "*.indexes")?;
 
-    ottla(leader, "config alter topic t -s local.retention.ms=-2", "")?;
+    leader.ottla("config alter topic t -s local.retention.ms=-2", "")?;
     for value in ["b\n", "c\n"] {
-        ottla(leader, "produce t", value)?;
+        leader.ottla("produce t", value)?;
     }
-    wait_for_log(leader, "copied a segment", 2)?;
+    leader.wait_for_log("copied a segment", 2)?;
 
-    ottla(leader, "partition move t --to 11,12 --no-wait", "")?;
+    leader.ottla("partition move t --to 11,12 --no-wait", "")?;
     wait_for_state(leader, "Isr: 11,12")
 }
 
@@ -301,13 +306,13 @@ fn restored_topic_keeps_the_retention_that_it_inherited() -> Result<()> {
     old.stop()?;
 
     let new = running_node(tiering_options(&store, "log.retention.ms=1 log.retention.bytes=1"))?;
-    ottla(&new, &format!("tier restore {} --yes", properties_path(&new)), "")?;
-    ensure!(ottla(&new, "migrate status --json", "")?.contains(r#""restored_topic""#));
+    new.ottla(&format!("tier restore {} --yes", properties_path(&new)), "")?;
+    ensure!(new.ottla("migrate status --json", "")?.contains(r#""restored_topic""#));
     wait_for_state(&new, "retention.ms=3600000")?;
     wait_for_state(&new, "retention.bytes=-1")?;
 
     write_remote(&new, "t")?;
-    ensure!(consume(&new, "t")? == "a\na\na\n");
+    ensure!(new.consume("t")? == "a\na\na\n");
     Ok(())
 }
 
@@ -326,11 +331,9 @@ fn former_follower_takes_back_remote_records_after_a_lost_config() -> Result<()>
     brokers[1].restart()?;
     wait_for_state(&brokers[0], "Isr: 11,12")?;
 
-    controller.stop()?;
-    let copy = controller.dir().join("copy");
-    copy_directory(&controller.data_dir(), &copy)?;
+    let copy = stop_and_back_up(&mut controller)?;
     controller.restart()?;
-    ottla(&brokers[0], ENABLE, "")?;
+    brokers[0].ottla(ENABLE, "")?;
     write_remote(&brokers[0], "t")?;
 
     for node in brokers.iter_mut().chain([&mut controller]) {
@@ -338,19 +341,19 @@ fn former_follower_takes_back_remote_records_after_a_lost_config() -> Result<()>
     }
     recover_quorum(&mut controller, Some(&copy))?;
     brokers[1].set_property("log.initial.task.delay.ms", "0")?;
-    start_all(&mut brokers)?;
+    brokers.start_all()?;
 
     wait_until("the first broker to lead", TIMEOUT, || {
-        drop(ottla(&brokers[0], "partition elect", ""));
+        drop(brokers[0].ottla("partition elect", ""));
         list_offset(&brokers[0], "t", "earliest") == Some(1)
     })?;
-    ottla(&brokers[0], "produce t", "b\n")?;
-    ottla(&brokers[0], "partition move t --to 12", "")?;
+    brokers[0].ottla("produce t", "b\n")?;
+    brokers[0].ottla("partition move t --to 12", "")?;
     write_remote(&brokers[1], "other")?;
 
-    ottla(&brokers[1], ENABLE, "")?;
+    brokers[1].ottla(ENABLE, "")?;
     wait_until("the remote record", TIMEOUT, || {
-        consume(&brokers[1], "t").is_ok_and(|it| it == "a\nb\n")
+        brokers[1].consume("t").is_ok_and(|it| it == "a\nb\n")
     })
 }
 
@@ -367,12 +370,12 @@ fn follower_keeps_segments_that_its_leader_has_copied_to_another_store() -> Resu
 
     create_assigned_topic(leader.bootstrap(), "t", "11:12", TIERED)?;
     write_remote(leader, "t")?;
-    wait_for_log(follower, "copy is not in this broker's store", 1)?;
+    follower.wait_for_log("copy is not in this broker's store", 1)?;
     write_remote(leader, "t")?;
-    ottla(leader, "partition move t --to 12", "")?;
-    ensure!(consume(follower, "t")? == "a\na\n");
+    leader.ottla("partition move t --to 12", "")?;
+    ensure!(follower.consume("t")? == "a\na\n");
 
-    copy_directory(&wrong.path().join("."), store.path())?;
+    copy_tree(wrong.path(), store.path())?;
     wait_until_remote(follower, "t")
 }
 
@@ -382,28 +385,28 @@ fn local_segment_whose_copy_is_lost_is_kept_despite_later_copies() -> Result<()>
     let mut node = running_node(tiering_options(&store, ""))?;
     create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;
     for value in ["a\n", "b\n", "c\n"] {
-        ottla(&node, "produce t", value)?;
+        node.ottla("produce t", value)?;
     }
-    wait_for_log(&mut node, "copied a segment", 2)?;
+    node.wait_for_log("copied a segment", 2)?;
 
     node.stop()?;
     delete_objects(&store, &format!("{:020}-*.log", 0))?;
     node.restart()?;
-    ottla(&node, ENABLE, "")?;
-    wait_for_log(&mut node, "copy is not in this broker's store", 1)?;
+    node.ottla(ENABLE, "")?;
+    node.wait_for_log("copy is not in this broker's store", 1)?;
 
     create_assigned_topic(node.bootstrap(), "other", "1", TIERED)?;
     write_remote(&node, "other")?;
-    ensure!(consume(&node, "t")? == "a\nb\nc\n");
+    ensure!(node.consume("t")? == "a\nb\nc\n");
 
-    ottla(&node, "topic trim t --before 1 --yes", "")?;
+    node.ottla("topic trim t --before 1 --yes", "")?;
     wait_until_remote(&node, "t")
 }
 
 #[test]
 fn topic_that_the_store_rejects_does_not_stall_another() -> Result<()> {
     let store = TempDir::new("store")?;
-    let mut node = running_node(tiering_options(
+    let node = running_node(tiering_options(
         &store,
         "remote.log.manager.task.retry.backoff.max.ms=30000",
     ))?;
@@ -412,9 +415,9 @@ fn topic_that_the_store_rejects_does_not_stall_another() -> Result<()> {
     let rejected = "r".repeat(240);
     create_assigned_topic(node.bootstrap(), &rejected, &["1"; 24].join(","), TIERED)?;
     for partition in 0..24 {
-        ottla(&node, &format!("produce {rejected} --partition {partition}"), "a\n")?;
+        node.ottla(&format!("produce {rejected} --partition {partition}"), "a\n")?;
     }
-    wait_for_log(&mut node, "File name too long", 1)?;
+    node.wait_for_log("File name too long", 1)?;
 
     create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
     write_remote(&node, "t")?;
@@ -446,11 +449,9 @@ fn lost_config_deletes_no_segment_of_a_topic_that_deletes_on_disable() -> Result
     create_assigned_topic(broker.bootstrap(), "other", "11", TIERED)?;
     write_remote(broker, "other")?;
 
-    controller.stop()?;
-    let copy = controller.dir().join("copy");
-    copy_directory(&controller.data_dir(), &copy)?;
+    let copy = stop_and_back_up(&mut controller)?;
     controller.restart()?;
-    ottla(broker, ENABLE, "")?;
+    broker.ottla(ENABLE, "")?;
     write_remote(broker, "t")?;
 
     broker.stop()?;
@@ -461,8 +462,8 @@ fn lost_config_deletes_no_segment_of_a_topic_that_deletes_on_disable() -> Result
     // This takes longer than a deletion would.
     write_remote(broker, "other")?;
     write_remote(broker, "other")?;
-    ottla(broker, ENABLE, "")?;
-    wait_until("the remote record", TIMEOUT, || consume(broker, "t").is_ok_and(|it| it == "a\n"))
+    broker.ottla(ENABLE, "")?;
+    wait_until("the remote record", TIMEOUT, || broker.consume("t").is_ok_and(|it| it == "a\n"))
 }
 
 /// Deletes all records of the metadata topic, which the running brokers do not notice.
@@ -481,18 +482,18 @@ fn rebuild_adds_the_copies_of_segments_that_are_still_local() -> Result<()> {
     let mut node = running_node(tiering_options(&store, ""))?;
     create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;
     for value in ["a\n", "b\n"] {
-        ottla(&node, "produce t", value)?;
+        node.ottla("produce t", value)?;
     }
     wait_until("the copy", TIMEOUT, || list_offset(&node, "t", "latest-tiered") == Some(0))?;
 
     trim_metadata(&node)?;
-    ottla(&node, &format!("tier rebuild {}", properties_path(&node)), "")?;
-    ottla(&node, ENABLE, "")?;
+    node.ottla(&format!("tier rebuild {}", properties_path(&node)), "")?;
+    node.ottla(ENABLE, "")?;
     wait_until_remote(&node, "t")?;
 
     node.stop()?;
     node.restart()?;
-    ensure!(consume(&node, "t")? == "a\nb\n");
+    ensure!(node.consume("t")? == "a\nb\n");
     Ok(())
 }
 
@@ -508,7 +509,7 @@ fn rebuild_finds_the_source_after_a_restart_and_skips_a_corrupt_manifest() -> Re
 
     let mut node = running_node(options)?;
     let file = properties_path(&node);
-    ottla(&node, &format!("tier restore {file} --yes"), "")?;
+    node.ottla(&format!("tier restore {file} --yes"), "")?;
     write_remote(&node, "t")?;
     write_remote(&node, "t")?;
 
@@ -525,9 +526,9 @@ fn rebuild_finds_the_source_after_a_restart_and_skips_a_corrupt_manifest() -> Re
     let status = run_json(&["-b", node.bootstrap(), "tier", "status"])?;
     ensure!(status[1]["topic"] == "t" && status[1]["missing_offsets"] == 4, "{status}");
 
-    let last_manifest = format!("{:020}-*.rsm-manifest", 3);
-    let corrupt = ["-name", &last_manifest, "-exec", "truncate", "-s", "1", "{}", "+"];
-    ensure!(Command::new("find").arg(store.path()).args(corrupt).status()?.success());
+    for manifest in find_objects(&store, &format!("{:020}-*.rsm-manifest", 3))? {
+        std::fs::File::options().write(true).open(manifest)?.set_len(1)?;
+    }
 
     let rebuilt = run_line(node.bootstrap(), &format!("tier rebuild {file}"), "")?;
     ensure!(
@@ -536,7 +537,7 @@ fn rebuild_finds_the_source_after_a_restart_and_skips_a_corrupt_manifest() -> Re
         rebuilt.stdout,
         rebuilt.stderr
     );
-    ensure!(ottla(&node, "consume t --from-beginning --count 3", "")? == "a\na\na\n");
+    ensure!(node.ottla("consume t --from-beginning --count 3", "")? == "a\na\na\n");
     Ok(())
 }
 
@@ -550,22 +551,22 @@ fn deleted_metadata_of_own_and_restored_segments_is_rebuilt() -> Result<()> {
     write_remote(&old, "t")?;
     old.stop()?;
 
-    let mut node = running_node(options)?;
+    let node = running_node(options)?;
     let file = properties_path(&node);
-    ottla(&node, &format!("tier restore {file} --yes"), "")?;
+    node.ottla(&format!("tier restore {file} --yes"), "")?;
     write_remote(&node, "t")?;
 
     run_kafka_tool("kafka-topics.sh", node.bootstrap(), "--delete --topic __remote_log_metadata")?;
-    wait_for_log(&mut node, "until you run `ottla tier rebuild`", 1)?;
+    node.wait_for_log("until you run `ottla tier rebuild`", 1)?;
     write_remote(&node, "t")?;
 
     for (flags, expected) in [(" --dry-run", "Would add 3 "), ("", "Added 3 "), ("", "Added 0 ")] {
-        let output = ottla(&node, &format!("tier rebuild {file}{flags}"), "")?;
+        let output = node.ottla(&format!("tier rebuild {file}{flags}"), "")?;
         ensure!(output.contains(expected), "{output}");
     }
 
-    ensure!(consume(&node, "t")? == "a\na\na\na\n");
-    ottla(&node, &format!("tier check {file} --checksums"), "").map(drop)
+    ensure!(node.consume("t")? == "a\na\na\na\n");
+    node.ottla(&format!("tier check {file} --checksums"), "").map(drop)
 }
 
 #[test]
@@ -582,24 +583,22 @@ fn topic_that_a_recovery_makes_read_only_again_keeps_its_own_records() -> Result
     let (mut controller, mut brokers) = start_cluster(1, &options)?;
     let broker = &mut brokers[0];
     let restore = format!("tier restore {} --yes", properties_path(broker));
-    ottla(broker, &format!("{restore} --read-only"), "")?;
+    broker.ottla(&format!("{restore} --read-only"), "")?;
 
-    controller.stop()?;
-    let copy = controller.dir().join("copy");
-    copy_directory(&controller.data_dir(), &copy)?;
+    let copy = stop_and_back_up(&mut controller)?;
     controller.restart()?;
-    ottla(broker, &restore, "")?;
+    broker.ottla(&restore, "")?;
     write_remote(broker, "t")?;
 
     broker.stop()?;
     controller.stop()?;
     recover_quorum(&mut controller, Some(&copy))?;
     broker.restart()?;
-    wait_for_log(broker, "has records of its own", 1)?;
-    ensure!(ottla(broker, &restore, "").is_err());
+    broker.wait_for_log("has records of its own", 1)?;
+    ensure!(broker.ottla(&restore, "").is_err());
 
-    ottla(broker, "config alter topic t --delete ottla.tier.source", "")?;
-    ensure!(consume(broker, "t")? == "a\n");
+    broker.ottla("config alter topic t --delete ottla.tier.source", "")?;
+    ensure!(broker.consume("t")? == "a\n");
     Ok(())
 }
 
@@ -632,7 +631,7 @@ fn copy_beside_a_blocked_copy(calls: &'static [DiskCall], settings: &str) -> Res
     let store = TempDir::new("store")?;
     let disks = TempDir::new("disks")?;
     let [good, bad] = ["good", "bad"].map(|name| disks.path().join(name));
-    let mut node = running_node(
+    let node = running_node(
         tiering_options(&store, settings)
             .with_property("log.dirs", &format!("{},{}", good.display(), bad.display())),
     )?;
@@ -651,20 +650,20 @@ fn copy_beside_a_blocked_copy(calls: &'static [DiskCall], settings: &str) -> Res
         "segment.ms=1 remote.storage.enable=true",
     )?;
     for topic in ["t", "t", "other"] {
-        ottla(&node, &format!("produce {topic}"), "a\n")?;
+        node.ottla(&format!("produce {topic}"), "a\n")?;
     }
     ensure!(has_directory_of(&bad, "t") && has_directory_of(&good, "other"));
 
     let hang = HungDisk::start(node.pid()?, &bad.join("t-0"), calls)?;
-    ottla(&node, "config alter topic t -s remote.log.copy.disable=false", "")?;
+    node.ottla("config alter topic t -s remote.log.copy.disable=false", "")?;
     wait_until("a blocked copy", TIMEOUT, || hang.blocked_threads() > 0)?;
     if calls.contains(&DiskCall::Write) {
-        ensure!(ottla(&node, "--timeout 2 produce t", "a\n").is_err());
-        wait_for_log(&mut node, "the log directory is hung", 1)?;
+        ensure!(node.ottla("--timeout 2 produce t", "a\n").is_err());
+        node.wait_for_log("the log directory is hung", 1)?;
     }
 
-    ottla(&node, "produce other", "b\n")?;
-    wait_for_log(&mut node, "copied a segment", 1)?;
+    node.ottla("produce other", "b\n")?;
+    node.wait_for_log("copied a segment", 1)?;
     check_tiering_threads_have_normal_priority(node.pid()?)
 }
 
@@ -693,18 +692,16 @@ fn read_only_topic_has_the_records_that_a_recovery_has_lost_with_their_metadata(
     let broker = &mut brokers[0];
     create_assigned_topic(broker.bootstrap(), "t", "11", "")?;
 
-    controller.stop()?;
-    let copy = controller.dir().join("copy");
-    copy_directory(&controller.data_dir(), &copy)?;
+    let copy = stop_and_back_up(&mut controller)?;
     controller.restart()?;
-    ottla(broker, ENABLE, "")?;
+    broker.ottla(ENABLE, "")?;
     write_remote(broker, "t")?;
 
     broker.stop()?;
     controller.stop()?;
     recover_quorum(&mut controller, Some(&copy))?;
     broker.restart()?;
-    ottla(broker, ENABLE, "")?;
+    broker.ottla(ENABLE, "")?;
     write_remote(broker, "t")?;
 
     let mut names =
@@ -714,7 +711,7 @@ fn read_only_topic_has_the_records_that_a_recovery_has_lost_with_their_metadata(
     create_assigned_topic(broker.bootstrap(), "recovered", "11", &configs)?;
 
     wait_until("both records", TIMEOUT, || {
-        consume(broker, "recovered").is_ok_and(|it| it == "a\na\n")
+        broker.consume("recovered").is_ok_and(|it| it == "a\na\n")
     })
 }
 
@@ -730,7 +727,7 @@ fn follower_that_restarts_after_a_remote_segment_learns_the_high_watermark() -> 
     create_assigned_topic(leader.bootstrap(), "t", &["11:12"; 9].join(","), TIERED)?;
     follower.stop()?;
     for partition in 0..8 {
-        ottla(leader, &format!("produce t --partition {partition}"), "a\n")?;
+        leader.ottla(&format!("produce t --partition {partition}"), "a\n")?;
     }
     wait_until("local retention", TIMEOUT, || {
         run_kafka_tool(
@@ -756,14 +753,14 @@ fn segment_that_compaction_has_emptied_is_copied_and_deleted() -> Result<()> {
 
     // The cleaner cannot merge segments of this size.
     for _ in 0..3 {
-        ottla(&node, "produce t -k key -X enable.idempotence=false", &"a".repeat(600_000))?;
+        node.ottla("produce t -k key -X enable.idempotence=false", &"a".repeat(600_000))?;
     }
-    ottla(&node, "config alter topic t -s cleanup.policy=compact", "")?;
+    node.ottla("config alter topic t -s cleanup.policy=compact", "")?;
     let first = node.data_dir().join("t-0/00000000000000000000.log");
     wait_until("an empty segment", TIMEOUT, || first.metadata().is_ok_and(|it| it.len() == 0))?;
 
-    ottla(&node, "config alter topic t -s cleanup.policy=delete", "")?;
-    ottla(&node, ENABLE, "")?;
+    node.ottla("config alter topic t -s cleanup.policy=delete", "")?;
+    node.ottla(ENABLE, "")?;
     wait_until_remote(&node, "t")
 }
 
@@ -773,14 +770,14 @@ fn segments_whose_metadata_is_lost_are_not_marked_as_superseded() -> Result<()> 
     let mut node = running_node(tiering_options(&store, ""))?;
     create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;
     for value in ["a\n", "b\n", "c\n"] {
-        ottla(&node, "produce t", value)?;
+        node.ottla("produce t", value)?;
     }
-    wait_for_log(&mut node, "copied a segment", 2)?;
+    node.wait_for_log("copied a segment", 2)?;
 
     trim_metadata(&node)?;
     node.stop()?;
     node.restart()?;
-    wait_for_log(&mut node, "copied a segment", 4)?;
+    node.wait_for_log("copied a segment", 4)?;
 
     let log = node.process()?.output();
     ensure!(!log.contains("rollback"), "{log}");

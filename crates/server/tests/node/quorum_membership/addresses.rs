@@ -5,20 +5,17 @@ use std::net::TcpListener;
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{Connection, ConnectionOptions};
 use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use ottla_testkit::{Node, free_port, wait_until};
+use ottla_testkit::{Node, Role, free_port, wait_until};
 use ottla_types::Uuid;
 
 use super::TIMEOUT;
-use super::support::{BOOTSTRAP_SERVERS, format_quorum, launch, prepare, set, wait_for_output};
-use crate::brokers::{create_topic, describe_quorum, quorum_leader, start_all};
-use crate::support::run_ok;
-
-const ROLES: [&str; 4] = ["controller", "controller", "controller", "broker"];
+use super::support::{BOOTSTRAP_SERVERS, cluster, set};
+use crate::brokers::{create_topic, describe_quorum, quorum_leader};
+use crate::support::{launch, run_ok};
 
 #[test]
 fn quorum_returns_after_controllers_swap_addresses_or_some_move() -> Result<()> {
-    let nodes = prepare(&ROLES, 3)?;
-    format_quorum(&nodes, 3)?;
+    let nodes = cluster(3, Role::Controller, 1).format()?;
     let [a, b, c] = [0, 1, 2].map(|index| nodes[index].controller_address());
     run_at(&nodes, "formatted", [a, b, c])?;
     run_at(&nodes, "swapped", [b, c, a])?;
@@ -27,13 +24,13 @@ fn quorum_returns_after_controllers_swap_addresses_or_some_move() -> Result<()> 
 
 #[test]
 fn secured_quorum_returns_after_all_controllers_move() -> Result<()> {
-    let nodes = prepare(&ROLES, 3)?;
+    let nodes = cluster(3, Role::Controller, 1).prepare()?;
     let secrets = nodes[0].dir().join("secure");
     run_ok(&["security", "init", &secrets.display().to_string()], "")?;
     let generated = std::fs::read_to_string(secrets.join("node-1/server.properties"))?;
     let prefixes =
         ["ssl.", "listener.name.controller.", "sasl.mechanism.controller", "authorizer."];
-    for node in &nodes {
+    for node in nodes.iter() {
         for (key, value) in generated.lines().filter_map(|line| line.split_once('=')) {
             if prefixes.iter().any(|prefix| key.starts_with(prefix)) {
                 set(node, key, value)?;
@@ -43,15 +40,14 @@ fn secured_quorum_returns_after_all_controllers_move() -> Result<()> {
         }
         set(node, "listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_SSL")?;
     }
-    format_quorum(&nodes, 3)?;
+    nodes.format_all()?;
     run_at(&nodes, "formatted", [0, 1, 2].map(|index| nodes[index].controller_address()))?;
     run_at(&nodes, "moved", [&new_address()?, &new_address()?, &new_address()?])
 }
 
 #[test]
 fn moved_leader_is_named_only_with_its_new_address() -> Result<()> {
-    let nodes = prepare(&ROLES[..3], 3)?;
-    format_quorum(&nodes, 3)?;
+    let nodes = cluster(3, Role::Controller, 0).format()?;
     let addresses = [new_address()?, new_address()?, new_address()?];
     for (node, address) in nodes.iter().zip(&addresses) {
         set(node, "listeners", &format!("CONTROLLER://{address}"))?;
@@ -73,9 +69,7 @@ fn moved_leader_is_named_only_with_its_new_address() -> Result<()> {
 
 #[test]
 fn unreachable_advertised_address_is_not_committed() -> Result<()> {
-    let mut nodes = prepare(&ROLES, 3)?;
-    format_quorum(&nodes, 3)?;
-    start_all(&mut nodes)?;
+    let mut nodes = cluster(3, Role::Controller, 1).start()?;
     let leader = quorum_leader(&nodes[3]).context("no leader")? - 1;
     let (mistyped, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let silent = TcpListener::bind("127.0.0.1:0")?;
@@ -86,7 +80,7 @@ fn unreachable_advertised_address_is_not_committed() -> Result<()> {
         &format!("CONTROLLER://{}", silent.local_addr()?),
     )?;
     nodes[mistyped].restart()?;
-    wait_for_output(nodes[leader].process()?, "rejected a voter's unreachable address")?;
+    nodes[leader].process()?.wait_for_output("rejected a voter's unreachable address", TIMEOUT)?;
     // The leader needs the voter with the mistyped address for a majority.
     nodes[other].kill9()?;
     create_topic(&nodes[3], "orders", "1")?;
@@ -128,7 +122,8 @@ fn run_at(nodes: &[Node], step: &str, addresses: [&str; 3]) -> Result<()> {
         let quorum = describe_quorum(&nodes[3]).unwrap_or_default();
         (0..3).all(|index| quorum["endpoints"][index]["address"] == addresses[index])
     };
-    wait_for_output(&processes[3], " ready")
+    processes[3]
+        .wait_for_output(" ready", TIMEOUT)
         .and_then(|()| wait_until("the new endpoints", TIMEOUT, is_recorded))
         .with_context(|| {
             processes.iter().fold(step.to_owned(), |all, it| all + &it.output_tail())

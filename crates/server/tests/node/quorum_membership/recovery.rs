@@ -6,22 +6,18 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Node, ProgramOutput, wait_until};
+use ottla_testkit::{Node, ProgramOutput, Role, copy_tree, wait_until};
 use serde_json::{Value, json};
 
 use super::TIMEOUT;
-use super::support::{
-    BOOTSTRAP_SERVERS, format, format_quorum, launch, prepare, run_on, set, wait_for_output,
-};
-use crate::brokers::{create_topic, quorum_leader, quorum_voters_config, start_all};
+use super::support::{BOOTSTRAP_SERVERS, cluster, run_on, set};
+use crate::brokers::{create_topic, quorum_leader};
 use crate::controllers::{corrupt_file, wait_for_voters};
-use crate::support::{check_failure, properties_path, run_ottla};
+use crate::support::{check_failure, launch, properties_path, run_ottla};
 
 #[test]
 fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> Result<()> {
-    let mut nodes = prepare(&["controller", "controller", "controller", "broker", "broker"], 3)?;
-    format_quorum(&nodes, 3)?;
-    start_all(&mut nodes)?;
+    let mut nodes = cluster(3, Role::Controller, 2).start()?;
     run_on(&nodes[4], "topic create orders -p 1 -r 2", "")?;
     run_on(&nodes[4], "produce orders", "a\n")?;
     let wal = nodes[0].data_dir().join("ottla-quorum.wal");
@@ -69,7 +65,7 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
     nodes[0].restart()?;
 
     // A broker that was left running exits instead of deleting the topic that the quorum has lost.
-    wait_for_output(nodes[4].process()?, "was recovered while this broker was running")?;
+    nodes[4].process()?.wait_for_output("was recovered while this broker was running", TIMEOUT)?;
     ensure!(nodes[4].process()?.wait(TIMEOUT)?.code() == Some(1));
     nodes[4].kill9()?;
     // The outdated replica is back first, and must not lead.
@@ -77,13 +73,13 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
     nodes[4].restart()?;
     run_on(&nodes[4], "produce orders", "c\n")?;
     wait_for_records(&nodes[3], "orders", "a\nb\nc\n")?;
-    wait_for_output(nodes[4].process()?, "lacks a topic")?;
+    nodes[4].process()?.wait_for_output("lacks a topic", TIMEOUT)?;
     let stray = find_entry(&nodes[4].data_dir(), "late-0.")?;
     ensure!(contains(&stray.join("00000000000000000000.log"), "late-record"));
     find_entry(&nodes[4].data_dir(), "__cluster_metadata-0.offset")?;
 
     for mut old in [launch(&nodes[1], "old")?, launch(&nodes[2], "old")?] {
-        wait_for_output(&old, "ottla quorum rejoin")?;
+        old.wait_for_output("ottla quorum rejoin", TIMEOUT)?;
         ensure!(old.wait(TIMEOUT)?.code() == Some(1));
     }
     let restarted = run_ottla(&["server", &properties_path(&nodes[1])])?;
@@ -95,13 +91,13 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
 
 #[test]
 fn static_quorum_of_combined_nodes_is_recovered_and_grows_back() -> Result<()> {
-    let mut nodes = prepare(&["broker,controller"; 3], 3)?;
-    let voters = quorum_voters_config(&nodes);
-    for node in &nodes {
+    let mut nodes = cluster(3, Role::Combined, 0).prepare()?;
+    let voters = nodes.voters();
+    for node in nodes.iter() {
         set(node, "controller.quorum.voters", &voters)?;
-        format(node, &[])?;
+        node.format_with(&[])?;
     }
-    start_all(&mut nodes)?;
+    nodes.start_all()?;
     run_on(&nodes[0], "topic create orders -p 1 -r 3", "")?;
     run_on(&nodes[0], "produce orders", "a\n")?;
     nodes.iter_mut().try_for_each(Node::kill9)?;
@@ -120,9 +116,7 @@ fn static_quorum_of_combined_nodes_is_recovered_and_grows_back() -> Result<()> {
 
 #[test]
 fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
-    let mut nodes = prepare(&["controller", "broker"], 1)?;
-    format_quorum(&nodes, 1)?;
-    start_all(&mut nodes)?;
+    let mut nodes = cluster(1, Role::Controller, 1).start()?;
     create_topic(&nodes[1], "orders", "1")?;
     let copy = nodes[1].data_dir().display().to_string();
     let recover = ["recover", "--yes", "--keep-isr", "--from", &copy];
@@ -133,7 +127,7 @@ fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
         nodes.iter_mut().try_for_each(Node::kill9)?;
         if round == 0 {
             fs::remove_dir_all(nodes[0].data_dir())?;
-            format(&nodes[0], &["--no-initial-controllers"])?;
+            nodes[0].format_with(&["--no-initial-controllers"])?;
             check_failure("empty", &repair(&nodes[0], &recover[..2])?, 1, &["--from"])?;
             check_failure("broker", &repair(&nodes[1], &recover[..2])?, 2, &["controller role"])?;
             let foreign = nodes[0].dir().display().to_string();
@@ -154,7 +148,7 @@ fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
         ensure!(repair_json(&nodes[0], &recover)?["outcome"] == "unchanged");
         let mode = find_entry(&log, ".checkpoint")?.metadata()?.permissions().mode();
         ensure!(mode & 0o007 == 0, "other users can read the credentials in the snapshot");
-        start_all(&mut nodes)?;
+        nodes.start_all()?;
         wait_for_records(&nodes[1], "orders", expected)?;
     }
     Ok(())
@@ -162,14 +156,12 @@ fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
 
 #[test]
 fn copy_of_a_wiped_controller_does_not_win_by_its_epoch() -> Result<()> {
-    let mut nodes = prepare(&["controller", "broker"], 1)?;
-    format_quorum(&nodes, 1)?;
-    start_all(&mut nodes)?;
+    let mut nodes = cluster(1, Role::Controller, 1).start()?;
     create_topic(&nodes[1], "orders", "1")?;
     run_on(&nodes[1], "produce orders", "a\n")?;
     nodes.iter_mut().try_for_each(Node::kill9)?;
     fs::remove_dir_all(nodes[0].data_dir())?;
-    format(&nodes[0], &["--standalone"])?;
+    nodes[0].format_with(&["--standalone"])?;
     let copy = nodes[0].dir().join("copy");
     fs::create_dir(&copy)?;
     fs::copy(nodes[1].data_dir().join("meta.properties"), copy.join("meta.properties"))?;
@@ -184,17 +176,14 @@ fn copy_of_a_wiped_controller_does_not_win_by_its_epoch() -> Result<()> {
     check_failure("empty", &repair(&nodes[0], &recover[..4])?, 1, &["it has no metadata"])?;
 
     let log = "__cluster_metadata-0";
-    fs::create_dir(copy.join(log))?;
-    for entry in fs::read_dir(nodes[1].data_dir().join(log))?.flatten() {
-        fs::copy(entry.path(), copy.join(log).join(entry.file_name()))?;
-    }
+    copy_tree(&nodes[1].data_dir().join(log), &copy.join(log))?;
     // The controller is first in the same epoch as the broker, then in a higher one.
     for _ in 0..2 {
         check_failure("diverged", &repair(&nodes[0], &recover[..4])?, 7, &["histories differ"])?;
         run_controller(&mut nodes[0])?;
     }
     repair_json(&nodes[0], &recover)?;
-    start_all(&mut nodes)?;
+    nodes.start_all()?;
     wait_for_records(&nodes[1], "orders", "a\n")?;
     nodes.iter_mut().try_for_each(Node::kill9)?;
     check_failure("used", &repair(&nodes[0], &recover)?, 1, &["predates the recovered quorum"])
@@ -202,9 +191,7 @@ fn copy_of_a_wiped_controller_does_not_win_by_its_epoch() -> Result<()> {
 
 #[test]
 fn old_replica_of_a_lost_partition_truncates_when_it_is_added_again() -> Result<()> {
-    let mut nodes = prepare(&["controller", "broker", "broker"], 1)?;
-    format_quorum(&nodes, 1)?;
-    start_all(&mut nodes)?;
+    let mut nodes = cluster(1, Role::Controller, 2).start()?;
     run_on(&nodes[1], "topic create orders -p 1 -r 2", "")?;
     let (log, copy) = ("__cluster_metadata-0", nodes[0].dir().join("copy"));
     fs::create_dir_all(copy.join(log))?;
@@ -223,7 +210,7 @@ fn old_replica_of_a_lost_partition_truncates_when_it_is_added_again() -> Result<
 
     let copy = copy.display().to_string();
     repair_json(&nodes[0], &["recover", "--yes", "--ignore-local", "--from", &copy])?;
-    start_all(&mut nodes[..2])?;
+    nodes.start_range(0..2)?;
     // The same offset is written again while the second replica is down.
     add_partition(&nodes[1], "new-record\n")?;
     nodes[2].restart()?;
@@ -235,11 +222,11 @@ fn old_replica_of_a_lost_partition_truncates_when_it_is_added_again() -> Result<
 
 #[test]
 fn bootstrap_records_in_the_zero_checkpoint_are_not_metadata_until_they_are_logged() -> Result<()> {
-    let mut nodes = prepare(&["controller", "broker"], 1)?;
-    let voters = quorum_voters_config(&nodes[..1]);
+    let mut nodes = cluster(1, Role::Controller, 1).prepare()?;
+    let voters = nodes.voters();
     nodes.iter().try_for_each(|node| set(node, "controller.quorum.voters", &voters))?;
-    format(&nodes[0], &["--add-scram", "SCRAM-SHA-256=[name=alice,password=secret]"])?;
-    format(&nodes[1], &[])?;
+    nodes[0].format_with(&["--add-scram", "SCRAM-SHA-256=[name=alice,password=secret]"])?;
+    nodes[1].format_with(&[])?;
     // The layout of Kafka 4.4.
     let log = nodes[0].data_dir().join("__cluster_metadata-0");
     fs::create_dir(&log)?;
@@ -249,7 +236,7 @@ fn bootstrap_records_in_the_zero_checkpoint_are_not_metadata_until_they_are_logg
     set(&nodes[0], "controller.quorum.voters", "")?;
     check_failure("unused", &repair(&nodes[0], &["recover", "--yes"])?, 1, &["no metadata"])?;
     set(&nodes[0], "controller.quorum.voters", &voters)?;
-    start_all(&mut nodes)?;
+    nodes.start_all()?;
     let replicated = nodes[1].data_dir().join("__cluster_metadata-0/00000000000000000000.log");
     ensure!(contains(&replicated, "metadata.version") && contains(&replicated, "alice"));
     Ok(())

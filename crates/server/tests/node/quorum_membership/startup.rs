@@ -3,17 +3,16 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{NodeOptions, wait_until};
+use ottla_testkit::{CLUSTER_ID, NodeOptions, Role, wait_until};
 
 use super::TIMEOUT;
-use super::support::{format, format_quorum, launch, prepare, run_on, set, wait_for_output};
-use crate::brokers::{quorum_leader, quorum_voters_config, start_all};
-use crate::controllers::CLUSTER_ID;
-use crate::support::{check_failure, properties_path, run_ok, run_ottla, running_node};
+use super::support::{cluster, run_on, set};
+use crate::brokers::quorum_leader;
+use crate::support::{check_failure, launch, properties_path, run_ok, run_ottla, running_node};
 
 #[test]
 fn several_standalone_controllers_are_rejected_or_reported() -> Result<()> {
-    let mut nodes = prepare(&["broker,controller"; 3], 3)?;
+    let mut nodes = cluster(3, Role::Combined, 0).prepare()?;
     let standalone = |file: String| {
         run_ottla(&["storage", "format", "-t", CLUSTER_ID, "--standalone", "-c", &file])
     };
@@ -25,7 +24,7 @@ fn several_standalone_controllers_are_rejected_or_reported() -> Result<()> {
             &["only one controller"],
         )?;
     }
-    start_all(&mut nodes[..2])?;
+    nodes.start_range(0..2)?;
     check_failure(
         "running",
         &standalone(properties_path(&nodes[2]))?,
@@ -35,7 +34,7 @@ fn several_standalone_controllers_are_rejected_or_reported() -> Result<()> {
     ensure!(!nodes[2].data_dir().exists());
     for (node, other) in [(0, 1), (1, 0)] {
         let conflict = format!("same cluster id, at {}", nodes[other].controller_address());
-        wait_for_output(nodes[node].process()?, &conflict)?;
+        nodes[node].process()?.wait_for_output(&conflict, TIMEOUT)?;
         for command in [&["doctor"][..], &["cluster", "health"]] {
             let result = run_ottla(&[&["-b", nodes[node].bootstrap()], command].concat())?;
             ensure!(
@@ -51,41 +50,41 @@ fn several_standalone_controllers_are_rejected_or_reported() -> Result<()> {
 
 #[test]
 fn initial_controller_listed_twice_is_rejected() -> Result<()> {
-    let nodes = prepare(&["controller"], 1)?;
+    let nodes = cluster(1, Role::Controller, 0).prepare()?;
     let voter = format!("1@{}:BBBBBBBBBBBBBBBBBBBBBA", nodes[0].controller_address());
-    let result = format(&nodes[0], &["--initial-controllers", &format!("{voter},{voter}")]);
+    let result = nodes[0].format_with(&["--initial-controllers", &format!("{voter},{voter}")]);
     ensure!(result.is_err_and(|error| error.to_string().contains("more than once")));
     Ok(())
 }
 
 #[test]
 fn controller_with_a_reserved_directory_id_from_an_earlier_release_starts() -> Result<()> {
-    let mut nodes = prepare(&["controller"], 1)?;
-    set(&nodes[0], "controller.quorum.voters", &quorum_voters_config(&nodes))?;
-    format(&nodes[0], &[])?;
+    let mut nodes = cluster(1, Role::Controller, 0).prepare()?;
+    set(&nodes[0], "controller.quorum.voters", &nodes.voters())?;
+    nodes[0].format_with(&[])?;
     let meta = format!(
         "version=1\ncluster.id={CLUSTER_ID}\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"
     );
     fs::write(nodes[0].data_dir().join("meta.properties"), meta)?;
-    start_all(&mut nodes)?;
+    nodes.start_all()?;
     wait_until("a leader", TIMEOUT, || quorum_leader(&nodes[0]).is_some())
 }
 
 #[test]
 fn config_check_and_doctor_reject_the_directories_that_startup_rejects() -> Result<()> {
-    let mut nodes = prepare(&["controller"; 2], 2)?;
+    let mut nodes = cluster(2, Role::Controller, 0).prepare()?;
     let (file, data) = (properties_path(&nodes[0]), nodes[0].data_dir());
-    for node in &nodes {
-        set(node, "controller.quorum.voters", &quorum_voters_config(&nodes))?;
+    for node in nodes.iter() {
+        set(node, "controller.quorum.voters", &nodes.voters())?;
         check_failure(
             "empty",
             &run_ottla(&["server", &properties_path(node)])?,
             1,
             &["the same ID", "can outvote"],
         )?;
-        format(node, &[])?;
+        node.format_with(&[])?;
     }
-    start_all(&mut nodes)?;
+    nodes.start_all()?;
     wait_until("a leader", TIMEOUT, || {
         quorum_leader(&nodes[0]).is_some()
             && data.join("__cluster_metadata-0/quorum-state").exists()
@@ -119,21 +118,20 @@ fn config_check_and_doctor_reject_the_directories_that_startup_rejects() -> Resu
 
 #[test]
 fn start_waits_for_a_slow_shutdown_and_can_be_interrupted() -> Result<()> {
-    let mut nodes = prepare(&["controller", "broker"], 1)?;
-    format_quorum(&nodes, 1)?;
+    let mut nodes = cluster(1, Role::Controller, 1).format()?;
     set(&nodes[1], "controller.quorum.election.timeout.ms", "10000")?;
-    start_all(&mut nodes)?;
+    nodes.start_all()?;
     // Without its controller, the broker's controlled shutdown cannot complete.
     nodes[0].kill9()?;
     nodes[1].process()?.terminate()?;
     let (mut interrupted, next) = (launch(&nodes[1], "interrupted")?, launch(&nodes[1], "next")?);
     for process in [&interrupted, &next] {
-        wait_for_output(process, "waiting up to 120 s")?;
+        process.wait_for_output("waiting up to 120 s", TIMEOUT)?;
     }
     interrupted.terminate()?;
     ensure!(interrupted.wait(TIMEOUT)?.code() == Some(130));
     nodes[0].restart()?;
-    wait_for_output(&next, " ready")?;
+    next.wait_for_output(" ready", TIMEOUT)?;
     ensure!(!nodes[1].data_dir().join("ottla-stopping").exists());
     Ok(())
 }
@@ -146,12 +144,12 @@ fn shutdown_with_a_failed_write_exits_with_1() -> Result<()> {
     let process = node.process()?;
     process.terminate()?;
     ensure!(process.wait(TIMEOUT)?.code() == Some(1), "{}", process.output_tail());
-    wait_for_output(process, "shutdown did not complete cleanly")
+    process.wait_for_output("shutdown did not complete cleanly", TIMEOUT)
 }
 
 #[test]
 fn raft_log_lines_are_written() -> Result<()> {
     let environment = vec![("OTTLA_LOG".to_owned(), "raft=debug".to_owned())];
     let mut node = running_node(NodeOptions { environment, ..NodeOptions::default() })?;
-    wait_for_output(node.process()?, "became leader at term 1")
+    node.process()?.wait_for_output("became leader at term 1", TIMEOUT)
 }

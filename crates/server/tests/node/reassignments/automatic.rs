@@ -63,9 +63,7 @@ fn replicas_leave_a_disk_that_passes_the_threshold() -> Result<()> {
     (0..4).try_for_each(|partition| operator.produce(partition, 500))?;
     operator.run(&format!("{ENABLE} --set ottla.balancer.disk.threshold.percent=50"))?;
     let log = controller.process()?;
-    let expect_line = |line: &str| {
-        wait_until(line, TIMEOUT, || log.output().contains(line)).with_context(|| log.output_tail())
-    };
+    let expect_line = |line: &str| log.wait_for_output(line, TIMEOUT);
     expect_line("finished a plan: new broker 2")?;
     operator.expect("cluster log-dirs", "replicas", json!([2, 2]))?;
     std::fs::write(disks.0.path().join("other"), vec![1; 33 << 20])?;
