@@ -42,6 +42,10 @@ pub enum DiskState {
     FailingSyncs,
     /// All calls fail with EIO.
     Failed,
+    /// Random calls other than syncs fail with EIO.
+    Flaky,
+    /// Random attempts to open a file fail with ENFILE.
+    ShortOfDescriptors,
 }
 
 /// A command for the supervisor.
@@ -60,6 +64,9 @@ pub enum Control {
     CutPower(HostId),
     /// Makes the next clock read fail in the first thread of this host whose name has this prefix. Rust then panics.
     Panic(HostId, String),
+    /// Waits, at most this long, until a thread of this host has created, renamed or removed a file in a way that is rare
+    /// in this run. That thread then stalls for 12 to 400 ms, so that the caller's next fault interrupts its operation.
+    AwaitRareChange(HostId, Duration),
     /// Steps the wall clock of all hosts. Monotonic clocks are not affected.
     StepWallClock(Duration),
 }

@@ -13,5 +13,6 @@ mod supervisor;
 
 pub use control::{Control, DiskState, HostId, LinkState, is_simulated};
 pub use simulation::{
-    Report, Simulation, Summary, check_support, enter, simulate, skip_if_unsupported,
+    Report, Simulation, Summary, check_support, enter, rerun_simulated, simulate,
+    skip_if_unsupported,
 };

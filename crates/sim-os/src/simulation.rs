@@ -1,7 +1,7 @@
 //! Starts the current test again under a supervisor, and reports the result.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::is_simulated;
 const SUPERVISOR_VARIABLE: &str = "OTTLA_SIM_SUPERVISOR";
 pub(crate) const SEED_VARIABLE: &str = "OTTLA_SEED";
 pub(crate) const BINARY_VARIABLE: &str = "OTTLA_BIN";
+const MUTANT_VARIABLE: &str = "OTTLA_MUTANT_SWITCHES";
 
 /// Precedes the [`Summary`] in the supervisor's stdout, to which the test harness writes too.
 pub(crate) const SUMMARY_PREFIX: &str = "simulation summary: ";
@@ -24,12 +25,12 @@ pub(crate) const SUMMARY_PREFIX: &str = "simulation summary: ";
 pub struct Simulation {
     /// Determines every scheduling decision, delay and random byte.
     pub seed: u64,
-    /// The guest's environment. It inherits no variable.
+    /// The guest's environment. It inherits only the switches of `cargo xtask mutants`.
     pub environment: BTreeMap<String, String>,
     /// The guest finds this program through `OTTLA_BIN`, under a path that is the same in every run. The length of a
     /// path affects addresses, and those affect the fairness of locks.
     pub binary: Option<PathBuf>,
-    /// A file for one line per system call. Tracing does not change the run.
+    /// A file for one line per system call, by default `OTTLA_TRACE`. Tracing does not change the run.
     pub trace: Option<PathBuf>,
     /// The index of the CPU to run on, among the allowed ones. By default, the CPU on which the supervisor starts.
     pub cpu: Option<usize>,
@@ -66,13 +67,22 @@ impl Simulation {
     pub fn of_current_test(seed: u64) -> Result<Self> {
         let thread = std::thread::current();
         let test = thread.name().context("a simulation must be created on the test's thread")?;
+
+        Self::of_test(test, seed)
+    }
+
+    /// Runs another test of the current program.
+    pub fn of_test(test: &str, seed: u64) -> Result<Self> {
         let arguments = [test, "--exact", "--include-ignored", "--nocapture", "--quiet"];
 
         Ok(Self {
             seed,
-            environment: BTreeMap::new(),
+            environment: BTreeMap::from([(
+                MUTANT_VARIABLE.to_owned(),
+                std::env::var(MUTANT_VARIABLE).unwrap_or_default(),
+            )]),
             binary: std::env::var_os(BINARY_VARIABLE).map(std::path::absolute).transpose()?,
-            trace: None,
+            trace: std::env::var_os("OTTLA_TRACE").map(std::path::absolute).transpose()?,
             cpu: None,
             program: std::env::current_exe()?,
             arguments: arguments.map(str::to_owned).into(),
@@ -179,7 +189,7 @@ pub fn enter() -> Result<Option<u64>> {
     Ok(Some(std::env::var(SEED_VARIABLE)?.parse()?))
 }
 
-/// Runs the body of the current test in `seeds` simulations, and replays the first. It must be the test's only statement.
+/// Runs the body of the current test in `seeds` simulations, and replays the last. It must be the test's only statement.
 ///
 /// `OTTLA_SEED` sets the first seed, and `OTTLA_CASES` their number.
 pub fn simulate(seeds: u64, body: impl FnOnce() -> Result<()>) -> Result<()> {
@@ -190,18 +200,46 @@ pub fn simulate(seeds: u64, body: impl FnOnce() -> Result<()>) -> Result<()> {
         return Ok(());
     }
 
+    let (simulation, summary) = run_seeds(seeds, None)?;
+    simulation.check_replay(&summary)
+}
+
+/// Runs the current test in a simulation, with `binary` as `OTTLA_BIN`. Returns false if the caller must run the test's
+/// body itself: in that simulation, on a machine that supports none, and if `OTTLA_REAL_KERNEL` is set.
+#[allow(clippy::print_stderr, reason = "a failure on the real kernel cannot be replayed")]
+pub fn rerun_simulated(binary: &Path) -> Result<bool> {
+    if enter()?.is_some() || std::env::var_os("OTTLA_REAL_KERNEL").is_some() {
+        return Ok(false);
+    }
+    if let Err(reason) = check_support() {
+        eprintln!(
+            "running on the real kernel, because the simulation is not supported: {reason:#}"
+        );
+        return Ok(false);
+    }
+
+    run_seeds(1, Some(std::path::absolute(binary)?))?;
+    Ok(true)
+}
+
+/// Returns the last run.
+fn run_seeds(seeds: u64, binary: Option<PathBuf>) -> Result<(Simulation, Summary)> {
     let number = |name, default| std::env::var(name).map_or(Ok(default), |text| text.parse());
     let first_seed = number(SEED_VARIABLE, 1)?;
 
+    let mut simulation = Simulation::of_current_test(first_seed)?;
+    simulation.binary = binary.or(simulation.binary);
+
+    let mut last = None;
     for seed in first_seed..first_seed + number("OTTLA_CASES", seeds)? {
-        let simulation = Simulation::of_current_test(seed)?;
+        simulation.seed = seed;
+
         let Report { summary, output } = simulation.run()?;
         if let Some(failure) = &summary.failure {
             anyhow::bail!("{output}\n{failure}; replay with {SEED_VARIABLE}={seed}");
         }
-        if seed == first_seed {
-            simulation.check_replay(&summary)?;
-        }
+        ensure!(!output.contains("SKIPPED"), "the test cannot run in a simulation: {output}");
+        last = Some(summary);
     }
-    Ok(())
+    Ok((simulation, last.context("OTTLA_CASES must be at least 1")?))
 }

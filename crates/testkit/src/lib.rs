@@ -67,4 +67,4 @@ pub use small_disk::SmallDisk;
 pub use system_calls::{SystemCalls, count_system_calls};
 pub use temp_dir::TempDir;
 pub use usage::{ResourceUsage, thread_cpu_times};
-pub use wait::{wait_for, wait_until};
+pub use wait::{poll_rarely, wait_for, wait_until};

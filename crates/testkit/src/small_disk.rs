@@ -2,7 +2,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 /// An in-memory file system (tmpfs) that is unmounted on drop.
 #[derive(Debug)]
@@ -11,10 +12,8 @@ pub struct SmallDisk(PathBuf);
 impl SmallDisk {
     /// Mounts a disk on an existing directory; `None` where that is not allowed, as in some containers.
     pub fn mount(dir: &Path, mebibytes: u32) -> Option<Self> {
-        let size = format!("size={mebibytes}m");
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(dir);
-        mount.output().ok()?.status.success().then(|| Self(dir.to_owned()))
+        mount_tmpfs(dir, mebibytes, MsFlags::empty()).ok()?;
+        Some(Self(dir.to_owned()))
     }
 
     /// The mount point.
@@ -24,15 +23,18 @@ impl SmallDisk {
 
     /// Resizes the disk while it is in use.
     pub fn resize(&self, mebibytes: u32) -> io::Result<()> {
-        let mut mount = Command::new("mount");
-        mount.arg("-o").arg(format!("remount,size={mebibytes}m")).arg(&self.0);
-        if mount.status()?.success() { Ok(()) } else { Err(io::Error::other("remount failed")) }
+        mount_tmpfs(&self.0, mebibytes, MsFlags::MS_REMOUNT)
     }
+}
+
+fn mount_tmpfs(dir: &Path, mebibytes: u32, flags: MsFlags) -> io::Result<()> {
+    let options = format!("size={}", u64::from(mebibytes) << 20);
+    Ok(mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options.as_str()))?)
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         // Unmount lazily, because a node that is being killed may still have files open.
-        Command::new("umount").arg("-l").arg(&self.0).status().ok();
+        umount2(&self.0, MntFlags::MNT_DETACH).ok();
     }
 }

@@ -1,5 +1,6 @@
 //! Polls a condition until it holds or a timeout expires. Tests use this instead of sleeping for a fixed time.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -8,6 +9,13 @@ use anyhow::{Result, bail};
 const PAUSE_MIN: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
+static POLLS_RARELY: AtomicBool = AtomicBool::new(false);
+
+/// Makes all waits of this process poll less often. In a simulation, a pause is almost free, but a poll is not.
+pub fn poll_rarely() {
+    POLLS_RARELY.store(true, Ordering::Relaxed);
+}
+
 /// Calls `poll` until it returns a value or `timeout` expires; `what` describes the awaited event in the error.
 pub fn wait_for<T>(
     what: &str,
@@ -15,6 +23,8 @@ pub fn wait_for<T>(
     mut poll: impl FnMut() -> Option<T>,
 ) -> Result<T> {
     let deadline = Instant::now() + timeout;
+    let factor = if POLLS_RARELY.load(Ordering::Relaxed) { 16 } else { 1 };
+
     let mut pause = PAUSE_MIN;
     loop {
         if let Some(value) = poll() {
@@ -23,7 +33,7 @@ pub fn wait_for<T>(
         if Instant::now() >= deadline {
             bail!("timed out after {timeout:?} waiting for {what}");
         }
-        std::thread::park_timeout(pause);
+        std::thread::park_timeout(pause * factor);
         pause = (pause * 2).min(PAUSE_MAX);
     }
 }

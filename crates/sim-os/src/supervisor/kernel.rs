@@ -14,6 +14,7 @@ use super::disk::Disk;
 use super::network::Network;
 use super::objects::Objects;
 use super::process::{self, PendingCall, Process, Thread};
+use super::rare_changes::RareChanges;
 use super::sandbox::{self, SCRATCH_DIRECTORY};
 use super::scheduler::{Scheduler, Step, WaitKey};
 use super::trace::Trace;
@@ -45,6 +46,7 @@ pub(super) struct Kernel {
     pub(super) network: Network,
     pub(super) disks: Vec<Disk>,
     pub(super) power_cuts: BTreeMap<HostId, u32>,
+    pub(super) rare_changes: RareChanges,
     /// The wall clock at simulated time zero.
     pub(super) wall_clock_offset: Duration,
     /// The thread whose next clock read fails.
@@ -76,6 +78,7 @@ impl Kernel {
             objects: Objects::default(),
             disks: vec![scratch],
             power_cuts: BTreeMap::new(),
+            rare_changes: RareChanges::default(),
             wall_clock_offset: START_TIME,
             failing_clock: None,
             guest,

@@ -15,6 +15,7 @@ mod kernel;
 mod network;
 mod objects;
 mod process;
+mod rare_changes;
 mod sandbox;
 mod scheduler;
 mod trace;

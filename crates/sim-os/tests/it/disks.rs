@@ -174,3 +174,41 @@ fn deleted_file_fills_the_disk_until_it_is_closed() -> Result<()> {
         Ok(fs::create_dir("disk/directory")?)
     })
 }
+
+#[test]
+fn kill_after_a_rare_change_interrupts_each_step_of_an_operation() -> Result<()> {
+    check_outcomes(40, &["created", "renamed", ""], || {
+        let mut child = spawn_on(1, || {
+            for _ in 0..100 {
+                advance(1);
+                fs::write("disk/created", "")?;
+                fs::rename("disk/created", "disk/renamed")?;
+                fs::remove_file("disk/renamed")?;
+            }
+            Ok(())
+        })?;
+        mount(1)?;
+
+        Control::AwaitRareChange(1, std::time::Duration::from_secs(50)).apply()?;
+        child.kill()?;
+        child.wait()?;
+
+        fs::read_dir("disk")?.map(|entry| Ok(entry?.file_name().display().to_string())).collect()
+    })
+}
+
+#[test]
+fn transient_faults_fail_only_some_calls() -> Result<()> {
+    simulate(1, || {
+        mount(0)?;
+
+        for (state, errno) in [(DiskState::Flaky, 5), (DiskState::ShortOfDescriptors, 23)] {
+            set_state(state)?;
+
+            let errors = Vec::from_iter((0..400).filter_map(|_| File::open("disk").err()));
+            ensure!((1..200).contains(&errors.len()), "{errors:?}");
+            ensure!(errors.iter().all(|error| error.raw_os_error() == Some(errno)), "{errors:?}");
+        }
+        Ok(())
+    })
+}

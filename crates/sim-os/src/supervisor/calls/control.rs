@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 
+use super::{CallResult, SUCCESS, unsupported};
 use crate::supervisor::disk::Disk;
 use crate::supervisor::kernel::Kernel;
 use crate::supervisor::scheduler::WaitKey;
@@ -9,10 +10,35 @@ use crate::supervisor::tracee::Call;
 use crate::{Control, HostId};
 
 impl Kernel {
-    pub(super) fn control(&mut self, call: &Call, command: &[u8]) -> Result<()> {
+    pub(super) fn control(&mut self, call: &Call, command: &[u8]) -> CallResult<()> {
         self.trace.record_data(command);
+        let command = serde_json::from_slice(command).context("invalid command")?;
 
-        match serde_json::from_slice(command)? {
+        if let Control::AwaitRareChange(host, timeout) = command {
+            self.rare_changes.waiter = Some((*call, host));
+            self.wait(call, Vec::new(), Some(timeout))?;
+        }
+        Ok(self.apply(call, command)?)
+    }
+
+    /// A tmpfs with a size in bytes becomes a disk of the caller's host.
+    pub(super) fn mount(&mut self, call: &Call) -> CallResult {
+        let options = call.tid.read_path(call.args[4])?;
+        let size = options.to_str().and_then(|text| text.strip_prefix("size=")?.parse().ok());
+        let (Some(bytes), 0) = (size, call.args[3]) else {
+            return unsupported("this kind of mount");
+        };
+
+        self.apply(
+            call,
+            Control::Mount(self.host_of(call), call.tid.read_path(call.args[1])?, bytes),
+        )?;
+        SUCCESS
+    }
+
+    fn apply(&mut self, call: &Call, command: Control) -> Result<()> {
+        match command {
+            Control::AwaitRareChange(..) => self.rare_changes.waiter = None,
             Control::SpawnOn(host) => {
                 self.thread_mut(call.tid).host_of_children = host;
                 self.power_on(host);

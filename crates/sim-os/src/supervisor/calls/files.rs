@@ -18,6 +18,10 @@ use crate::supervisor::tracee::{Buffer, Call, total_len};
 /// One in this many checks finds that a page is not cached.
 const CACHE_MISS_INTERVAL: u32 = 20;
 
+/// On average, one in this many calls fails.
+const FLAKY_CALL_INTERVAL: u32 = 40;
+const FAILING_OPEN_INTERVAL: u32 = 4;
+
 /// The most bytes that one `sendfile` copies to another file.
 const FILE_COPY_BYTES: usize = 1 << 20;
 
@@ -35,10 +39,17 @@ impl Kernel {
         if disk.host == self.host_of(call) { disk.state } else { DiskState::Healthy }
     }
 
-    pub(super) fn check_disk(&self, call: &Call, disk: DiskIndex) -> CallResult<()> {
+    pub(super) fn check_disk(&mut self, call: &Call, disk: DiskIndex) -> CallResult<()> {
         match self.disk_state(call, disk) {
             DiskState::Hung => Err(CallError::Blocked(vec![WaitKey::Disk], None)),
             DiskState::Failed => errno(libc::EIO),
+            DiskState::Flaky if self.random.u32(..FLAKY_CALL_INTERVAL) == 0 => errno(libc::EIO),
+            DiskState::ShortOfDescriptors
+                if matches!(call.kind, Sysno::open | Sysno::openat)
+                    && self.random.u32(..FAILING_OPEN_INTERVAL) == 0 =>
+            {
+                errno(libc::ENFILE)
+            }
             _ => Ok(()),
         }
     }
@@ -128,10 +139,13 @@ impl Kernel {
         let latency = self.disks[file.disk].draw_sync_latency();
         self.wait(call, Vec::new(), Some(latency))?;
 
-        let state = self.disk_state(call, file.disk);
-        if matches!(state, DiskState::Hung | DiskState::HungSyncs) {
-            return Err(CallError::Blocked(vec![WaitKey::Disk], None));
-        }
+        let state = match self.disk_state(call, file.disk) {
+            DiskState::Hung | DiskState::HungSyncs => {
+                return Err(CallError::Blocked(vec![WaitKey::Disk], None));
+            }
+            DiskState::Flaky | DiskState::ShortOfDescriptors => DiskState::Healthy,
+            state => state,
+        };
 
         let disk = &mut self.disks[file.disk];
         let is_own_disk = disk.host == self.processes[&call.pid].host;

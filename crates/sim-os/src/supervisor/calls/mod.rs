@@ -139,6 +139,9 @@ impl Kernel {
                 self.stat(call)
             }
             Sysno::statfs | Sysno::fstatfs => self.statfs(call),
+            Sysno::mount => self.mount(call),
+            // All mounts end with the run.
+            Sysno::umount2 => SUCCESS,
             Sysno::utimensat => self.set_times(call),
             Sysno::fsync | Sysno::fdatasync | Sysno::syncfs => self.sync(call),
             Sysno::sync_file_range => self.sync_file_range(call),

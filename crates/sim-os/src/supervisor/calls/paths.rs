@@ -112,7 +112,7 @@ impl Kernel {
         let file = self.processes[&call.pid].duplicate(descriptor as i32)?;
         if let Some((disk, inode)) = self.identify(&file.metadata()?) {
             if is_new {
-                self.record_entries(&[&path])?;
+                self.record_entries(call, &[&path])?;
             }
 
             let file = self.disks[disk].open(disk, inode, file, flags);
@@ -161,16 +161,17 @@ impl Kernel {
     fn change_entries(&mut self, call: &Call, paths: &[&Path]) -> CallResult {
         checked(call.execute()?)?;
 
-        self.record_entries(paths)?;
+        self.record_entries(call, paths)?;
         SUCCESS
     }
 
     /// Records the new state of these directory entries, which are on one disk, as one atomic change.
-    fn record_entries(&mut self, paths: &[&Path]) -> Result<()> {
+    fn record_entries(&mut self, call: &Call, paths: &[&Path]) -> Result<()> {
         let parent = paths[0].parent().context("the path has no parent")?;
         let Some((disk, _)) = self.locate(parent) else { return Ok(()) };
 
         let now = self.wall_clock();
-        self.disks[disk].record_entries(paths, now)
+        self.disks[disk].record_entries(paths, now)?;
+        self.count_change(call, paths[paths.len() - 1])
     }
 }
