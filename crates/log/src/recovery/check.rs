@@ -2,10 +2,12 @@
 //! independent, so the caller may check several in parallel.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_record::BatchError;
+use ottla_record::format::PREFIX_LEN;
+use ottla_record::{BatchError, batch_len};
 use ottla_types::Offset;
 
 use super::disk_error;
@@ -14,7 +16,10 @@ use crate::batch_scanner::{VerifyingScanner, end_without_trailing_zeros};
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, file_name};
 use crate::segment::{LogLocation, Segment};
-use crate::storage::{Storage, StorageFile};
+use crate::storage::{Storage, StorageFile, read_full};
+
+/// The smallest unit in which writeback fails.
+const PAGE_BYTES: u64 = 4096;
 
 /// A segment that recovery must check.
 ///
@@ -44,6 +49,8 @@ pub(crate) struct CheckResult {
     pub(super) next: Offset,
     /// The error in the batch after the last complete one, if any.
     pub(crate) corruption: Option<BatchError>,
+    /// Whether that batch has only zeros in one of its pages.
+    has_empty_page: bool,
     pub(super) len: u64,
     /// Length of the file without its trailing zeros, which are preallocated space.
     pub(super) written: u64,
@@ -78,6 +85,13 @@ impl<S: Storage> SegmentCheck<S> {
     /// segment may then have gaps after the recovery point, as after a power loss.
     pub fn has_failed_writes(&self) -> bool {
         self.has_failed_writes
+    }
+
+    /// The offsets of the segment's valid batches, if the next batch has only zeros in one of its pages. A page reads like
+    /// that if its write has failed, and it has left the cache before [`Self::has_failed_writes`] could compare it.
+    pub fn offsets_before_empty_page(&self) -> Option<Range<Offset>> {
+        let checked = self.outcome.as_ref()?.as_ref().ok()?;
+        checked.has_empty_page.then(|| self.segment.base()..checked.next)
     }
 
     /// Checks the segment, unless it was already checked. Errors are reported by the recovery.
@@ -163,10 +177,32 @@ impl<S: Storage> SegmentCheck<S> {
             was_empty,
             position,
             next,
+            has_empty_page: corruption.is_some() && has_empty_page(file, position, len)?,
             corruption,
             len,
             written,
             first_unsynced,
         })
     }
+}
+
+/// Whether the batch at `position` has only zeros in one page of a file of `len` bytes.
+fn has_empty_page(file: &impl StorageFile, position: u64, len: u64) -> io::Result<bool> {
+    let mut prefix = [0; PREFIX_LEN];
+    read_full(file, &mut prefix, position)?;
+    let batch_end = len.min(position + batch_len(&prefix).unwrap_or(PREFIX_LEN) as u64);
+
+    let mut start = position;
+    while start < batch_end {
+        let end = len.min((start + 1).next_multiple_of(PAGE_BYTES));
+
+        // An intact batch starts and ends with a few zeros.
+        if end - start >= PREFIX_LEN as u64
+            && end_without_trailing_zeros(file, start, end)? == start
+        {
+            return Ok(true);
+        }
+        start = end;
+    }
+    Ok(false)
 }

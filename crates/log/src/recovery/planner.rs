@@ -214,6 +214,11 @@ impl<S: Storage> RecoveryPlanner<S> {
             // The rest of the file is preallocated zeros that were never trimmed.
             Some(_) if written == position && next >= synced_to => {
                 self.plan_truncation(index, position);
+
+                // Compaction leaves no zeros, so a gap after them is a failed write.
+                if next_base.is_some_and(|base| next < base) {
+                    self.may_have_gaps = false;
+                }
                 self.check_gap(index, next, unsynced)
             }
             Some(error) => self.handle_corruption(index, position, next, error, (len, written)),
@@ -399,13 +404,17 @@ impl<S: Storage> RecoveryPlanner<S> {
             self.epochs = read_epochs(&self.location, &mut self.segments)?;
         }
 
-        // A copy needs the epochs of all local records, even of those that are back because the log start offset was not
-        // checkpointed.
+        // Followers and copies need the epochs of all local records, even of those that are back because the log start
+        // offset was not checkpointed.
         let known_from = self.epochs.entries().first().map_or(local.end, |(_, start)| *start);
-        if is_tiered && local.start < known_from {
+        if (is_tiered || !self.info.clean) && local.start < known_from {
             let count = self.segments.partition_point(|segment| segment.base() < known_from);
-            let earlier = read_epochs(&self.location, &mut self.segments[..count])?;
-            self.epochs.prepend(earlier.entries());
+            match read_epochs(&self.location, &mut self.segments[..count]) {
+                Ok(earlier) => self.epochs.prepend(earlier.entries()),
+                // Legacy batches have no epochs, and the scrubber reports corrupt ones.
+                Err(ReadError::Corrupt { .. }) if !is_tiered => {}
+                Err(error) => return Err(error),
+            }
         }
 
         self.epochs.truncate_from_end(local.end);

@@ -2,7 +2,8 @@
 //!
 //! This module is independent of the partitions being served.
 
-use std::cell::Cell;
+mod recovery;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,11 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_log::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SWAP_SUFFIX};
 use ottla_log::storage::if_exists;
 use ottla_log::{
-    Checkpoint, CleanShutdown, CorruptDetail, DirectoryError, FsStorage, LogDirectory, LogError,
-    LogSizes, OpenError, OpenInfo, PartitionDirKind, PartitionLog, Priority, RecoveryReport,
-    SegmentCheck, Shortage, Storage, UnrecoveredLog,
+    Checkpoint, CleanShutdown, DirectoryError, FsStorage, LogDirectory, LogError, LogSizes,
+    OpenError, OpenInfo, PartitionDirKind, PartitionLog, Priority, Shortage, Storage,
 };
-use ottla_sys::threads::{self, Mutex};
+use ottla_sys::threads::Mutex;
 use ottla_types::{BrokerEpoch, DirectoryId, Offset, TopicId, TopicPartition, Uuid, WallTime};
 use tokio::sync::Notify;
 
@@ -323,79 +323,6 @@ impl<S: Storage> DataDir<S> {
             && (had_records || !has_file(PARTITION_METADATA_FILE))
     }
 
-    /// Opens a partition's log, checking its segments on up to `threads` threads. Returns `None` if the directory has
-    /// records but no topic id: as in Kafka, they are not served, because they may belong to a deleted topic.
-    pub(super) fn recover(
-        &self,
-        found: &FoundLog,
-        threads: u32,
-    ) -> Result<Option<PartitionLog<S>>, OpenError> {
-        let storage =
-            self.if_online().ok_or_else(|| to_open_error(self.offline_error()))?.storage();
-        let may_have_lost_writes = self.lost_power
-            || found.has_shrunk
-            || self.truncated_at_gap.lock().contains(&found.info.partition);
-        let has_failed_writes = Cell::new(false);
-        let check = |checks: &mut [SegmentCheck<S>]| {
-            check_segments(checks, threads);
-            if checks.iter().any(SegmentCheck::has_failed_writes) {
-                has_failed_writes.set(true);
-            }
-        };
-        let recover = |quarantines_torn_tail: bool| {
-            let log =
-                UnrecoveredLog::open(storage.clone(), found.path.clone(), found.info.clone())?;
-            if log.topic_id().is_none() && !log.is_blank()? {
-                return Ok(None);
-            }
-            // A `FoundLog` has never been served by this process.
-            let log = log.after_journal_replay().tiered(found.is_tiered);
-            let log = if may_have_lost_writes { log.after_power_loss() } else { log };
-            let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
-            log.recover_with(check).map(Some)
-        };
-        let recovered = match self.handle.with_reserve(Priority::Housekeeping, || recover(true)) {
-            // The disk is full, so retry without quarantining the torn tail. Waiting for space may not help: retention
-            // cannot delete this partition's segments until the partition is open.
-            Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
-                recover(false).inspect(|_| {
-                    tracing::warn!(partition = %found.info.partition, "recovered on a full disk: an incomplete last write, if any, was discarded rather than \
-                         quarantined");
-                })
-            }
-            recovered => recovered,
-        };
-        if has_failed_writes.get() {
-            tracing::warn!(partition = %found.info.partition, "writes of the previous run did not reach the disk; recovering as after a power loss");
-            self.truncated_at_gap.lock().insert(found.info.partition.clone());
-        }
-        match recovered {
-            Ok(recovered) => Ok(recovered.map(|(log, report)| {
-                log_recovery_report(&log, &report, &found.info);
-                log
-            })),
-            // A power loss can leave a gap, because unsynced pages reach the disk in any order. Quarantine the batches
-            // after it. A log that has shrunk since a clean shutdown is excluded: it was synced, so its gap may be due
-            // to compaction, and it is truncated only once another replica is leader.
-            Err(error)
-                if (self.lost_power || has_failed_writes.get())
-                    && !found.has_shrunk
-                    && !found.info.accept_damage
-                    && is_after_recovery_point(&error) =>
-            {
-                let mut found = found.clone();
-                found.info.accept_damage = true;
-                tracing::warn!(partition = %found.info.partition, %error, "the log has a gap after its recovery point following a power loss or a failed write; truncating at the gap");
-                self.truncated_at_gap.lock().insert(found.info.partition.clone());
-                self.recover(&found, threads)
-            }
-            Err(error) => {
-                self.report_io_error(&error);
-                Err(error)
-            }
-        }
-    }
-
     /// Opens a log without its corrupt part, which is moved to a quarantine file. Returns `None` if the log is still
     /// unusable.
     pub(super) fn recover_without_corruption(
@@ -489,10 +416,6 @@ pub(super) fn to_open_error(error: DirectoryError) -> OpenError {
     }
 }
 
-fn is_after_recovery_point(error: &OpenError) -> bool {
-    matches!(error, OpenError::Corrupt { detail, .. } if *detail != CorruptDetail::BeforeRecoveryPoint)
-}
-
 fn scan_logs<S: Storage>(
     log: &LogDirectory<S>,
     checkpoints: &mut Checkpoints,
@@ -541,38 +464,4 @@ fn scan_logs<S: Storage>(
     }
 
     Ok(unclaimed)
-}
-
-/// Checks segments on several threads; usually there is only one segment.
-fn check_segments<S: Storage>(checks: &mut [SegmentCheck<S>], threads: u32) {
-    let helpers = (1..threads).take(checks.len().saturating_sub(1));
-    let queue = Mutex::new(checks.iter_mut());
-    let work = || {
-        loop {
-            let next = queue.lock().next();
-            let Some(next) = next else { return };
-            SegmentCheck::run(next);
-        }
-    };
-    threads::with_helper_threads("recovery", helpers, |_| work(), work);
-}
-
-fn log_recovery_report<S: Storage>(
-    log: &PartitionLog<S>,
-    report: &RecoveryReport,
-    info: &OpenInfo,
-) {
-    let (partition, end) = (log.topic_partition(), log.end_offset());
-    let (bytes, kept) = (report.truncated_bytes, &report.quarantined);
-    if 0 < bytes && end == info.log_start && Offset::ZERO < end {
-        tracing::warn!(%partition, %end, bytes, ?kept, "quarantined all records, because they are below the checkpointed log start offset");
-    } else if 0 < bytes && info.accept_damage {
-        tracing::warn!(%partition, %end, bytes, ?kept, "truncated the log at a gap or corrupt batch, and quarantined the rest");
-    } else if 0 < bytes {
-        // These records were never acknowledged.
-        tracing::info!(%partition, bytes, ?kept, "truncated an incomplete write from the previous run");
-    }
-    if let Some(expected) = report.ends_before {
-        tracing::error!(%partition, %end, %expected, "the log has lost synced records");
-    }
 }
