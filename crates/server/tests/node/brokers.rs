@@ -63,6 +63,8 @@ pub(crate) fn quorum_leader(node: &Node) -> Option<usize> {
 
 #[test]
 fn cluster_with_dedicated_controllers_survives_any_node_kill() -> Result<()> {
+    simulated!();
+
     let mut controllers = start_controllers(3, &NodeOptions::default())?;
     let mut brokers = start_brokers(3, &controllers[0], &NodeOptions::default())?;
     create_topic(&brokers[0], "first", "6")?;
@@ -119,6 +121,8 @@ fn ensure_same_metadata(nodes: &[&Node]) -> Result<()> {
 
 #[test]
 fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
+    simulated!();
+
     // Segments are short, old metadata is deleted immediately, and a fetch returns only part of a snapshot.
     let short_retention = NodeOptions::default()
         .with_property("metadata.log.segment.ms", "200")
@@ -154,6 +158,8 @@ fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
 
 #[test]
 fn broker_with_different_cluster_id_is_rejected() -> Result<()> {
+    simulated!();
+
     let controllers = start_controllers(1, &NodeOptions::default())?;
     let options = NodeOptions::default().with_property("node.id", "11");
     let mut node = Node::prepare(options.for_broker_of(&controllers[0]))?;

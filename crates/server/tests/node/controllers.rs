@@ -16,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn five_controllers_fail_over_quickly_after_losing_two() -> Result<()> {
+    simulated!();
+
     // The fetch timeout is longer than the test waits, so the followers must notice the leader's loss in another way.
     let long_fetch_timeout =
         NodeOptions::default().with_property("controller.quorum.fetch.timeout.ms", "40000");
@@ -46,6 +48,8 @@ pub(crate) fn corrupt_file(path: &Path) -> Result<()> {
 
 #[test]
 fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
+    simulated!();
+
     let frequent_snapshots = NodeOptions::default()
         .with_property("metadata.log.max.record.bytes.between.snapshots", "2000");
     let mut controllers = start_controllers(3, &frequent_snapshots)?;
@@ -119,6 +123,8 @@ pub(crate) fn wait_for_voters(node: &Node, expected: &[u64]) -> Result<()> {
 
 #[test]
 fn hung_admin_request_does_not_delay_heartbeats() -> Result<()> {
+    simulated!();
+
     let mut cluster = dynamic_quorum(2, &[("broker.session.timeout.ms", "6000")]).prepare()?;
     cluster[0].format_with(&["--standalone"])?;
     cluster[1].format_with(&["--no-initial-controllers"])?;
@@ -143,6 +149,8 @@ fn hung_admin_request_does_not_delay_heartbeats() -> Result<()> {
 
 #[test]
 fn voters_join_and_leave_a_running_quorum() -> Result<()> {
+    simulated!();
+
     let mut cluster = dynamic_quorum(3, &[]).prepare()?;
     cluster[0].format_with(&["--standalone"])?;
     cluster[1].format_with(&["--no-initial-controllers"])?;
@@ -195,6 +203,8 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
 
 #[test]
 fn controller_reports_its_changed_endpoint() -> Result<()> {
+    simulated!();
+
     let mut cluster = dynamic_quorum(3, &[]).start()?;
     let observer = start_broker(11, &cluster[0], NodeOptions::default())?;
     create_topic(&observer, "first", "1")?;
@@ -224,6 +234,8 @@ fn controller_reports_its_changed_endpoint() -> Result<()> {
 
 #[test]
 fn voter_with_replaced_disk_rejoins_with_auto_join() -> Result<()> {
+    simulated!();
+
     let mut cluster =
         dynamic_quorum(3, &[("controller.quorum.auto.join.enable", "true")]).start()?;
     let observer = start_broker(11, &cluster[0], NodeOptions::default())?;
@@ -248,6 +260,8 @@ fn voter_with_replaced_disk_rejoins_with_auto_join() -> Result<()> {
 
 #[test]
 fn static_quorum_upgrades_to_dynamic_online() -> Result<()> {
+    simulated!();
+
     let mut controllers = start_controllers(3, &NodeOptions::default())?;
     ensure!(!controllers.voters().is_empty());
     let observer = start_broker(11, &controllers[0], NodeOptions::default())?;

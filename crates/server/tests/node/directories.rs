@@ -108,6 +108,8 @@ fn duplicate_partition_is_served_from_the_assigned_directory() {
 
 #[test]
 fn empty_partition_directory_is_not_served_while_the_assigned_log_dir_is_offline() -> Result<()> {
+    simulated!();
+
     let temp_dir = TempDir::new("dirs")?;
     let [first, second, moved_dir] = ["a", "b", "away"].map(|dir| temp_dir.path().join(dir));
     let list = format!("{},{}", first.display(), second.display());
@@ -220,6 +222,8 @@ fn future_log_from_a_failed_directory_is_not_trusted() -> Result<()> {
 
 #[test]
 fn resumed_move_does_not_resurrect_a_deleted_key() -> Result<()> {
+    simulated!();
+
     let temp_dir = TempDir::new("dirs")?;
     let [first, second, moved_dir] = ["a", "b", "away"].map(|dir| temp_dir.path().join(dir));
     let options = NodeOptions::default()
@@ -263,6 +267,8 @@ fn resumed_move_does_not_resurrect_a_deleted_key() -> Result<()> {
 /// the power cut (by keeping the old boot id) across restarts, until it has checked the log.
 #[test]
 fn a_power_cut_is_remembered_while_a_partition_cannot_be_opened() -> Result<()> {
+    simulated!();
+
     let mut node = running_node(
         NodeOptions::default()
             .with_property("replica.high.watermark.checkpoint.interval.ms", "100"),

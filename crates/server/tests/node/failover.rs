@@ -82,6 +82,8 @@ fn broken_connections_and_a_pause_fence_no_broker() -> Result<()> {
 
 #[test]
 fn restarted_broker_registers_at_once_but_a_copy_of_a_running_one_does_not() -> Result<()> {
+    simulated!();
+
     let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
     let controllers = start_controllers(1, &options)?;
     let mut broker = start_broker(11, &controllers[0], options.clone())?;
@@ -101,6 +103,8 @@ fn restarted_broker_registers_at_once_but_a_copy_of_a_running_one_does_not() -> 
 
 #[test]
 fn forwarded_request_times_out_with_an_error_response() -> Result<()> {
+    simulated!();
+
     let mut controllers = start_controllers(1, &NodeOptions::default())?;
     let broker = start_broker(11, &controllers[0], NodeOptions::default())?;
     controllers[0].kill9()?;
@@ -111,6 +115,8 @@ fn forwarded_request_times_out_with_an_error_response() -> Result<()> {
 #[test]
 fn stable_offsets_and_fatal_transaction_errors_need_the_controller_or_the_followers() -> Result<()>
 {
+    simulated!();
+
     let options = NodeOptions::default().with_property(LONG_SESSION.0, LONG_SESSION.1);
 
     let mut controllers = start_controllers(1, &options)?;
@@ -219,6 +225,8 @@ impl HeartbeatProxy {
 
 #[test]
 fn silently_dropped_heartbeat_connection_fences_no_broker() -> Result<()> {
+    simulated!();
+
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     let advertised = format!("CONTROLLER://{address}");

@@ -9,6 +9,19 @@
     reason = "test helpers panic on unexpected results"
 )]
 
+/// As a test's first statement, runs it on the simulated kernel, where waiting takes no real time, and a seed replays a
+/// failure. Where that is not supported, the test runs on the real kernel.
+macro_rules! simulated {
+    () => {
+        if ottla_sim_os::rerun_simulated(&crate::support::binary())? {
+            return Ok(());
+        }
+        if ottla_sim_os::is_simulated() {
+            ottla_testkit::poll_rarely();
+        }
+    };
+}
+
 mod bad_input;
 mod brokers;
 mod client_configs;

@@ -20,6 +20,8 @@ fn stopped_node() -> Result<(Node, PathBuf)> {
 
 #[test]
 fn symlinked_partition_is_offline_until_its_target_exists() -> Result<()> {
+    simulated!();
+
     let (mut node, directory) = stopped_node()?;
     let [target, unmounted] = ["elsewhere", "unmounted"].map(|name| node.dir().join(name));
     std::fs::rename(&directory, &unmounted)?;
@@ -39,6 +41,8 @@ fn symlinked_partition_is_offline_until_its_target_exists() -> Result<()> {
 
 #[test]
 fn crashed_log_behind_a_dangling_link_is_neither_skipped_nor_marked_clean() -> Result<()> {
+    simulated!();
+
     let (mut node, directory) = stopped_node()?;
     let [target, unmounted] = ["elsewhere", "unmounted"].map(|name| node.dir().join(name));
     std::fs::rename(&directory, &target)?;
@@ -66,6 +70,8 @@ fn crashed_log_behind_a_dangling_link_is_neither_skipped_nor_marked_clean() -> R
 
 #[test]
 fn a_new_topic_does_not_adopt_the_directory_of_a_deleted_one() -> Result<()> {
+    simulated!();
+
     for has_topic_id in [true, false] {
         let (mut node, directory) = stopped_node()?;
         let backup = node.dir().join("backup");

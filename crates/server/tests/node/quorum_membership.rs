@@ -23,6 +23,8 @@ fn dynamic_quorum_options() -> NodeOptions {
 
 #[test]
 fn format_rejects_reserved_directory_ids() -> Result<()> {
+    simulated!();
+
     let node = Node::prepare(dynamic_quorum_options())?;
     let file = properties_path(&node);
     for id in ["AAAAAAAAAAAAAAAAAAAAAA", "AAAAAAAAAAAAAAAAAAAAAQ"] {
@@ -45,6 +47,8 @@ fn format_rejects_reserved_directory_ids() -> Result<()> {
 
 #[test]
 fn controller_without_majority_logs_the_unreachable_voters() -> Result<()> {
+    simulated!();
+
     let nodes = node_set(3, Role::Combined, &NodeOptions::default()).prepare()?;
     nodes[0].format(NodeKind::Ottla)?;
     let process = launch(&nodes[0], "log")?;
@@ -61,6 +65,8 @@ fn controller_without_majority_logs_the_unreachable_voters() -> Result<()> {
 
 #[test]
 fn commands_without_an_active_controller_name_the_majority() -> Result<()> {
+    simulated!();
+
     let mut controller = Node::start(NodeKind::Ottla, dynamic_quorum_options())?;
     let options = NodeOptions::default().with_property("node.id", "2");
     let broker = Node::start_broker(NodeKind::Ottla, &controller, options)?;
@@ -92,6 +98,8 @@ fn commands_without_an_active_controller_name_the_majority() -> Result<()> {
 
 #[test]
 fn broker_given_the_controller_role_becomes_a_voter() -> Result<()> {
+    simulated!();
+
     let first = Node::start(NodeKind::Ottla, dynamic_quorum_options())?;
     let options = NodeOptions::default().with_property("node.id", "2");
     let mut second = Node::start_broker(NodeKind::Ottla, &first, options)?;

@@ -39,6 +39,8 @@ fn reformat_and_rejoin(cluster: &mut NodeSet, index: usize, servers: &str) -> Re
 /// an empty disk.
 #[test]
 fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
+    simulated!();
+
     let mut cluster = dynamic_quorum(5, &[]).start()?;
     let observer = start_broker(11, &cluster[0], NodeOptions::default())?;
     for number in 0..5 {
@@ -78,6 +80,8 @@ fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
 /// continues alone, and new controllers are added later.
 #[test]
 fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
+    simulated!();
+
     let mut all = start_controllers(3, &NodeOptions::default())?;
     let mut broker_node = start_broker(11, &all[0], NodeOptions::default())?;
     create_topic(&broker_node, "kept", "3")?;

@@ -21,6 +21,8 @@ pub(super) async fn begin_transaction(node: &Node, topic: &str) -> Result<Produc
 
 #[test]
 fn stalled_marker_does_not_delay_the_commit_on_another_topic() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options("request.timeout.ms=600000"))?;
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(leader.bootstrap(), "__transaction_state", "11", "")?;
@@ -69,6 +71,8 @@ fn retention_and_compaction_continue_beside_a_hung_disk() -> Result<()> {
 
 #[test]
 fn compaction_frees_the_disk_that_its_topic_has_filled() -> Result<()> {
+    simulated!();
+
     let dir = TempDir::new("disk")?;
     let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
         eprintln!("SKIPPED full disk: a tmpfs cannot be mounted here");
@@ -90,6 +94,8 @@ fn compaction_frees_the_disk_that_its_topic_has_filled() -> Result<()> {
 
 #[test]
 fn logs_that_a_full_disk_cannot_compact_do_not_starve_another_disk() -> Result<()> {
+    simulated!();
+
     let dir = TempDir::new("disk")?;
     let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
         eprintln!("SKIPPED full disk: a tmpfs cannot be mounted here");
@@ -159,6 +165,8 @@ fn directory_that_fails_during_a_blocked_write_goes_offline() -> Result<()> {
 
 #[test]
 fn isolated_coordinator_does_not_name_itself() -> Result<()> {
+    simulated!();
+
     let options = options("broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500");
     let (mut controller, mut brokers) = start_cluster(2, &options)?;
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };

@@ -1,7 +1,7 @@
 //! Restarts after which the page cache and the disk differ.
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Node, PowerCutDisk, PowerCutFileSystem};
+use ottla_testkit::{Node, PowerCutDisk, PowerCutFileSystem, matching_files};
 
 use super::{options, start_cluster, wait_for_state};
 use crate::support::{create_assigned_topic, running_node};
@@ -63,6 +63,8 @@ fn index_that_is_only_in_the_page_cache_is_written_again() -> Result<()> {
 
 #[test]
 fn clean_restart_does_not_hide_a_power_loss_without_fsync() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options("ottla.durability=os"))?;
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(leader.bootstrap(), "t", "11:12", "")?;
@@ -78,4 +80,56 @@ fn clean_restart_does_not_hide_a_power_loss_without_fsync() -> Result<()> {
 
     wait_for_state(leader, "Leader: 11")?;
     leader.wait_for_log("may have lost committed records", 1)
+}
+
+/// Kills a node with records `a` and `b` in one segment and `c` in the next, and changes the batch of `b` as a failed
+/// write or a bit flip does.
+fn restart_with_changed_batch(
+    policy: &str,
+    high_watermark: u64,
+    change: fn(&mut [u8]),
+) -> Result<Node> {
+    let mut node =
+        running_node(options("ottla.durability=os log.cleaner.min.compaction.lag.ms=3600000"))?;
+    node.ottla(&format!("topic create t -p 1 -c cleanup.policy={policy}"), "")?;
+
+    node.ottla("produce t --key a", "a\n")?;
+    node.ottla("produce t --key b", "b\n")?;
+    node.ottla("config alter topic t -s segment.ms=1", "")?;
+    node.ottla("produce t --key c", "c\n")?;
+    node.kill9()?;
+
+    let segments = matching_files(&node.data_dir().join("t-0"), ".log")?;
+    ensure!(segments.len() == 2, "{segments:?}");
+
+    let mut bytes = std::fs::read(&segments[0])?;
+    let second_batch = bytes.len() / 2;
+    change(&mut bytes[second_batch..]);
+    std::fs::write(&segments[0], bytes)?;
+
+    for (name, offset) in [("recovery-point", 0), ("replication", high_watermark)] {
+        let checkpoint = node.data_dir().join(format!("{name}-offset-checkpoint"));
+        std::fs::write(checkpoint, format!("0\n1\nt 0 {offset}\n"))?;
+    }
+
+    node.restart()?;
+    Ok(node)
+}
+
+#[test]
+fn log_is_truncated_at_an_unwritten_page_that_has_left_the_cache() -> Result<()> {
+    simulated!();
+
+    for policy in ["compact", "delete"] {
+        let node = restart_with_changed_batch(policy, 1, |batch| batch.fill(0))?;
+
+        ensure!(node.consume("t")? == "a\n", "{policy}: {}", node.output_tail());
+        node.wait_for_log("did not reach the disk", 1)?;
+
+        let committed = restart_with_changed_batch(policy, 2, |batch| batch.fill(0))?;
+        committed.wait_for_log("the partition is offline", 1)?;
+    }
+
+    restart_with_changed_batch("delete", 1, |batch| batch[65] ^= 1)?
+        .wait_for_log("the partition is offline", 1)
 }

@@ -31,6 +31,8 @@ fn leave_gap_in_metadata_log(node: &mut Node) -> Result<(PathBuf, Vec<u8>)> {
 
 #[test]
 fn gap_in_the_unsynced_metadata_log_is_repaired_unless_kafka_may_have_written_it() -> Result<()> {
+    simulated!();
+
     let (mut controller, mut brokers) =
         start_cluster(1, &options("broker.session.timeout.ms=4000"))?;
     let broker = &mut brokers[0];
@@ -69,6 +71,8 @@ fn write_metadata(node: &Node, rounds: u32) -> Result<()> {
 
 #[test]
 fn gap_in_the_metadata_log_is_repaired_on_a_full_disk() -> Result<()> {
+    simulated!();
+
     let mut node = Node::prepare(options(""))?;
     std::fs::create_dir_all(node.data_dir())?;
     let Some(disk) = SmallDisk::mount(&node.data_dir(), 32) else {
@@ -93,6 +97,8 @@ fn gap_in_the_metadata_log_is_repaired_on_a_full_disk() -> Result<()> {
 
 #[test]
 fn broker_keeps_a_metadata_log_that_is_corrupt_before_its_snapshot() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) =
         start_cluster(1, &options("metadata.log.max.record.bytes.between.snapshots=100000"))?;
     let broker = &mut brokers[0];
@@ -136,6 +142,8 @@ fn removal_of_a_voter_survives_a_power_loss() -> Result<()> {
 
 #[test]
 fn broker_with_a_full_disk_catches_up_from_a_snapshot() -> Result<()> {
+    simulated!();
+
     let dir = TempDir::new("disk")?;
     let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
         eprintln!("SKIPPED small disk: a tmpfs cannot be mounted here");
@@ -173,6 +181,8 @@ fn broker_with_a_full_disk_catches_up_from_a_snapshot() -> Result<()> {
 
 #[test]
 fn standby_repairs_a_gap_in_its_metadata_log() -> Result<()> {
+    simulated!();
+
     let mut controllers = start_controllers(3, &options(""))?;
     let broker = start_broker(11, &controllers[0], options(""))?;
     broker.ottla("topic create t", "")?;
@@ -196,6 +206,8 @@ fn standby_repairs_a_gap_in_its_metadata_log() -> Result<()> {
 
 #[test]
 fn failure_to_open_the_metadata_log_names_its_cause() -> Result<()> {
+    simulated!();
+
     let mut node = running_node(options(""))?;
     node.kill9()?;
 
@@ -205,5 +217,27 @@ fn failure_to_open_the_metadata_log_names_its_cause() -> Result<()> {
 
     let error = format!("{:?}", node.restart().err());
     ensure!(error.contains("Is a directory"), "{error}");
+    Ok(())
+}
+
+#[test]
+fn deleted_records_that_a_crash_brings_back_have_their_leader_epochs() -> Result<()> {
+    simulated!();
+
+    let mut node = running_node(options(""))?;
+    node.ottla("topic create t -p 1 -c segment.ms=1", "")?;
+    for value in ["a\n", "b\n", "c\n"] {
+        node.ottla("produce t", value)?;
+    }
+    node.stop()?;
+
+    // DeleteRecords has trimmed the epochs, and the crash has preceded the checkpoint of the log start offset.
+    let epochs = node.data_dir().join("t-0/leader-epoch-checkpoint");
+    std::fs::write(&epochs, "0\n1\n0 2\n")?;
+    std::fs::remove_file(node.data_dir().join(".kafka_cleanshutdown"))?;
+
+    node.restart()?;
+    node.stop()?;
+    ensure!(std::fs::read_to_string(epochs)?.lines().nth(2) == Some("0 0"));
     Ok(())
 }

@@ -34,6 +34,8 @@ fn broker_leaves_a_controller_whose_disk_hangs() -> Result<()> {
 
 #[test]
 fn voter_that_the_majority_needs_is_not_removed() -> Result<()> {
+    simulated!();
+
     let mut controllers = start_controllers(3, &options(""))?;
     let brokers = start_brokers(1, &controllers[0], &options(""))?;
     let broker = &brokers[0];
@@ -66,6 +68,8 @@ fn voter_that_the_majority_needs_is_not_removed() -> Result<()> {
 
 #[test]
 fn nodes_reject_a_second_recovery_until_it_is_repeated() -> Result<()> {
+    simulated!();
+
     let (mut controller, mut brokers) = start_cluster(1, &options(""))?;
     let broker = &mut brokers[0];
     broker.stop()?;
@@ -129,6 +133,8 @@ fn combined_node_is_not_ready_while_its_metadata_disk_hangs() -> Result<()> {
 
 #[test]
 fn controller_joins_from_a_snapshot_of_the_static_quorum() -> Result<()> {
+    simulated!();
+
     let (controller, brokers) =
         start_cluster(1, &options("metadata.log.max.record.bytes.between.snapshots=1048576"))?;
     brokers[0].ottla("topic create t -p 1", "")?;
@@ -164,6 +170,8 @@ pub(super) fn add_second_controller(first: &Node, broker: &Node) -> Result<Node>
 
 #[test]
 fn follower_that_misses_a_commit_keeps_kafka_from_starting() -> Result<()> {
+    simulated!();
+
     let options = options("controller.quorum.fetch.timeout.ms=6000");
     let mut controllers = start_controllers(4, &options)?;
     let brokers = start_brokers(1, &controllers[0], &options)?;
@@ -189,6 +197,8 @@ fn follower_that_misses_a_commit_keeps_kafka_from_starting() -> Result<()> {
 
 #[test]
 fn migration_checks_the_disk_of_a_dedicated_controller() -> Result<()> {
+    simulated!();
+
     let dir = TempDir::new("disk")?;
     let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
         eprintln!("SKIPPED small disk: a tmpfs cannot be mounted here");
@@ -207,6 +217,8 @@ fn migration_checks_the_disk_of_a_dedicated_controller() -> Result<()> {
 
 #[test]
 fn migration_names_the_remedy_for_a_retired_broker() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     brokers[1].stop()?;
 

@@ -4,7 +4,10 @@ use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Result, ensure};
 use ottla_client::{Admin, Client, ClientOptions, TopicPartition};
-use ottla_testkit::{DiskFiller, Node, Signal, SmallDisk, TempDir, wait_for, wait_until};
+use ottla_record::Batches;
+use ottla_testkit::{
+    DiskFiller, Node, Signal, SmallDisk, TempDir, matching_files, wait_for, wait_until,
+};
 use ottla_types::{NodeId, PartitionIndex};
 
 use super::isolation::begin_transaction;
@@ -14,6 +17,8 @@ use crate::support::{create_assigned_topic, run_kafka_tool, run_line, running_no
 
 #[test]
 fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let configs =
         "cleanup.policy=compact delete.retention.ms=1 segment.ms=1 min.cleanable.dirty.ratio=0";
@@ -43,6 +48,8 @@ fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
 
 #[test]
 fn copy_of_a_compacted_log_has_the_leader_epochs_of_the_original() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options("ottla.durability=os"))?;
     let [leader, copy] = brokers.as_mut_slice() else { unreachable!() };
     let configs = "cleanup.policy=compact segment.ms=1 min.cleanable.dirty.ratio=0";
@@ -71,6 +78,8 @@ fn copy_of_a_compacted_log_has_the_leader_epochs_of_the_original() -> Result<()>
 
 #[test]
 fn abort_marker_outlives_its_retention_while_a_follower_is_down() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
     let configs =
@@ -102,6 +111,8 @@ fn abort_marker_outlives_its_retention_while_a_follower_is_down() -> Result<()> 
 
 #[test]
 fn move_between_the_disks_of_a_follower_does_not_stall_producers() -> Result<()> {
+    simulated!();
+
     let (controller, brokers) = start_cluster(1, &options(""))?;
     let leader = &brokers[0];
     let disks = TempDir::new("disks")?;
@@ -133,6 +144,8 @@ fn move_between_the_disks_of_a_follower_does_not_stall_producers() -> Result<()>
 
 #[test]
 fn recovery_point_passes_closed_segments_without_fsync() -> Result<()> {
+    simulated!();
+
     let node = running_node(options("ottla.durability=os"))?;
     node.ottla("topic create t -p 1 -c segment.ms=1", "")?;
 
@@ -146,6 +159,8 @@ fn recovery_point_passes_closed_segments_without_fsync() -> Result<()> {
 
 #[test]
 fn intact_follower_is_elected_if_the_last_leader_is_corrupt() -> Result<()> {
+    simulated!();
+
     let (controller, mut brokers) = start_cluster(2, &options(""))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "min.insync.replicas=2")?;
     for value in ["a\n", "b\n"] {
@@ -171,6 +186,8 @@ fn intact_follower_is_elected_if_the_last_leader_is_corrupt() -> Result<()> {
 
 #[test]
 fn single_replica_accepts_writes_while_it_moves() -> Result<()> {
+    simulated!();
+
     let (_controller, brokers) = start_cluster(2, &options(""))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11", "min.insync.replicas=2")?;
 
@@ -187,6 +204,8 @@ fn single_replica_accepts_writes_while_it_moves() -> Result<()> {
 
 #[test]
 fn cancelled_move_elects_the_original_replica_with_the_longest_log() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(4, &options(""))?;
     let [short, long, added, blocked] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(short.bootstrap(), "t", "11:12", "")?;
@@ -219,6 +238,8 @@ fn cancelled_move_elects_the_original_replica_with_the_longest_log() -> Result<(
 
 #[test]
 fn redirected_move_blocks_the_way_back_to_kafka() -> Result<()> {
+    simulated!();
+
     let (_controller, brokers) = start_cluster(3, &options(""))?;
     let leader = &brokers[0];
     create_assigned_topic(leader.bootstrap(), "t", "11", "")?;
@@ -236,6 +257,8 @@ fn redirected_move_blocks_the_way_back_to_kafka() -> Result<()> {
 
 #[test]
 fn disconnected_leader_acknowledges_only_replicated_records() -> Result<()> {
+    simulated!();
+
     let (mut controller, mut brokers) =
         start_cluster(2, &options("broker.session.timeout.ms=600000"))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "")?;
@@ -257,6 +280,8 @@ fn disconnected_leader_acknowledges_only_replicated_records() -> Result<()> {
 
 #[test]
 fn brokers_that_disconnect_together_are_fenced_only_by_their_sessions() -> Result<()> {
+    simulated!();
+
     let (mut controller, mut brokers) = start_cluster(3, &options(""))?;
 
     controller.process()?.signal(Signal::STOP)?;
@@ -270,6 +295,8 @@ fn brokers_that_disconnect_together_are_fenced_only_by_their_sessions() -> Resul
 
 #[test]
 fn automatically_created_topic_has_the_defaults_of_the_controller() -> Result<()> {
+    simulated!();
+
     let controllers =
         start_controllers(1, &options("default.replication.factor=2 num.partitions=3"))?;
     let brokers =
@@ -282,6 +309,8 @@ fn automatically_created_topic_has_the_defaults_of_the_controller() -> Result<()
 
 #[test]
 fn health_names_a_broker_with_replicas_that_moved_while_it_was_down() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11:12", "")?;
     brokers[0].ottla("produce t", "a\n")?;
@@ -298,6 +327,8 @@ fn health_names_a_broker_with_replicas_that_moved_while_it_was_down() -> Result<
 
 #[test]
 fn full_disk_does_not_end_a_raised_retention_delay() -> Result<()> {
+    simulated!();
+
     let dir = TempDir::new("disk")?;
     let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
         eprintln!("SKIPPED full disk: a tmpfs cannot be mounted here");
@@ -327,6 +358,8 @@ fn full_disk_does_not_end_a_raised_retention_delay() -> Result<()> {
 
 #[test]
 fn crash_between_deleting_and_recreating_a_topic_reports_no_loss() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     create_assigned_topic(brokers[0].bootstrap(), "t", "11", "")?;
     brokers[0].ottla("produce t", "a\n")?;
@@ -344,5 +377,108 @@ fn crash_between_deleting_and_recreating_a_topic_reports_no_loss() -> Result<()>
 
     let log = brokers[0].process()?.output();
     ensure!(!log.contains("log is missing"), "{log}");
+    Ok(())
+}
+
+fn has_in_log(node: &Node, value: &str) -> bool {
+    let segments = matching_files(&node.data_dir().join("t-0"), ".log").unwrap_or_default();
+    segments
+        .iter()
+        .flat_map(std::fs::read)
+        .any(|bytes| String::from_utf8_lossy(&bytes).contains(value))
+}
+
+#[test]
+fn intact_replica_wins_against_a_stale_one_with_a_newer_epoch() -> Result<()> {
+    simulated!();
+
+    let patient = options("broker.session.timeout.ms=60000 replica.lag.time.max.ms=60000");
+    let (controller, mut brokers) = start_cluster(3, &patient)?;
+    let [intact, stale, wiped] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(intact.bootstrap(), "t", "11:12:13", "min.insync.replicas=2")?;
+    intact.ottla("produce t", "a\n")?;
+
+    // The pending fetch of the paused broker gets only the first of these records.
+    stale.process()?.signal(Signal::STOP)?;
+    for value in ["b\n", "committed\n"] {
+        intact.ottla("produce t --acks 1", value)?;
+    }
+    wait_until("the replication", TIMEOUT, || has_in_log(wiped, "committed"))?;
+
+    wiped.process()?.signal(Signal::STOP)?;
+    intact.kill9()?;
+    stale.process()?.signal(Signal::CONT)?;
+    stale.ottla("produce t --acks 1", "never replicated\n")?;
+    ensure!(!has_in_log(stale, "committed"));
+    stale.kill9()?;
+
+    // The record is committed in an epoch in which nothing is written.
+    wiped.process()?.signal(Signal::CONT)?;
+    intact.restart()?;
+    let has_record = |node: &Node| node.consume("t").is_ok_and(|it| it == "a\nb\ncommitted\n");
+    wait_until("the commit", TIMEOUT, || has_record(wiped))?;
+
+    intact.kill9()?;
+    controller.wait_for_log("fencing a", 3)?;
+    wiped.kill9()?;
+    controller.wait_for_log("fencing a", 4)?;
+    std::fs::remove_dir_all(wiped.data_dir().join("t-0"))?;
+
+    brokers.start_all()?;
+    wait_until("the committed record", TIMEOUT, || has_record(&brokers[0]))
+}
+
+#[test]
+fn crash_does_not_reopen_a_transaction_whose_marker_was_compacted() -> Result<()> {
+    simulated!();
+
+    let mut node = running_node(options(
+        "producer.id.expiration.ms=1000 log.flush.offset.checkpoint.interval.ms=3600000",
+    ))?;
+    let configs = "cleanup.policy=compact segment.bytes=1048576 delete.retention.ms=1 min.cleanable.dirty.ratio=0";
+    create_assigned_topic(node.bootstrap(), "t", "1", configs)?;
+
+    // The transaction is open in the snapshot between two segments that are too large to be merged.
+    let large = "x".repeat(700_000) + "\n";
+    let runtime = tokio::runtime::Runtime::new()?;
+    node.ottla("produce t -k first", &large)?;
+    let mut producer = runtime.block_on(begin_transaction(&node, "t"))?;
+    node.ottla("produce t -k second", &large)?;
+    runtime.block_on(producer.abort())?;
+
+    node.ottla("config alter topic t -s segment.ms=1", "")?;
+    let segment = node.data_dir().join("t-0/00000000000000000002.log");
+    wait_until("the removal of the marker", TIMEOUT, || {
+        node.ottla("produce t -k other", "traffic\n").is_ok()
+            && std::fs::read(&segment).is_ok_and(|bytes| {
+                Batches::new(bytes.into())
+                    .flatten()
+                    .all(|batch| !batch.header().attributes.is_control())
+            })
+    })?;
+
+    // Only the first periodic checkpoint after a start is written. Recovery checks the segment that ends there.
+    node.stop()?;
+    let checkpoint = node.data_dir().join("recovery-point-offset-checkpoint");
+    let at_shutdown = std::fs::read(&checkpoint)?;
+
+    node.restart()?;
+    node.ottla("produce t -k other", "checkpointed\n")?;
+    wait_until("the checkpoint", TIMEOUT, || {
+        std::fs::read(&checkpoint).is_ok_and(|it| it != at_shutdown)
+    })?;
+
+    node.ottla("produce t -k other", "last\n")?;
+    wait_until("the compaction", TIMEOUT, || !has_in_log(&node, "traffic"))?;
+
+    node.kill9()?;
+    node.restart()?;
+    let values = node
+        .ottla("consume t --from-beginning --exit-at-end -X isolation.level=read_committed", "")?;
+    ensure!(
+        values.ends_with("last\n"),
+        "the consumer stops after {} records",
+        values.lines().count()
+    );
     Ok(())
 }

@@ -59,6 +59,8 @@ fn consume_from(follower: &Node, id: u32) -> Result<String> {
 
 #[test]
 fn deleted_key_stays_deleted_on_a_restored_follower() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(
@@ -85,6 +87,8 @@ fn deleted_key_stays_deleted_on_a_restored_follower() -> Result<()> {
 
 #[test]
 fn deleted_key_stays_deleted_on_a_restored_disk_beside_current_metadata() -> Result<()> {
+    simulated!();
+
     let (controller, mut brokers) = start_cluster(1, &options(""))?;
     let leader = &mut brokers[0];
     let metadata = TempDir::new("metadata")?;
@@ -111,6 +115,8 @@ fn deleted_key_stays_deleted_on_a_restored_disk_beside_current_metadata() -> Res
 #[test]
 fn deleted_key_stays_deleted_on_a_replica_that_was_removed_and_added_while_it_was_down()
 -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(3, &options(""))?;
     let [leader, follower, other] = brokers.as_mut_slice() else { unreachable!() };
     let configs = format!("{COMPACTED} delete.retention.ms=4000");
@@ -148,6 +154,8 @@ fn deleted_key_stays_deleted_on_a_replica_that_was_removed_and_added_while_it_wa
 
 #[test]
 fn compacted_value_returns_if_an_election_discards_its_replacement() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [first, second] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(first.bootstrap(), "t", "11:12", &format!("{COMPACTED} {UNCLEAN}"))?;
@@ -168,6 +176,8 @@ fn compacted_value_returns_if_an_election_discards_its_replacement() -> Result<(
 
 #[test]
 fn restored_last_leader_does_not_truncate_a_replica_that_is_down() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [first, restored] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(first.bootstrap(), "t", "11:12", "")?;
@@ -188,6 +198,8 @@ fn restored_last_leader_does_not_truncate_a_replica_that_is_down() -> Result<()>
 
 #[test]
 fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down() -> Result<()> {
+    simulated!();
+
     let (controller, mut brokers) = start_cluster(1, &options(""))?;
     let first = &mut brokers[0];
     let disks = TempDir::new("disks")?;
@@ -239,6 +251,8 @@ fn last_leader_with_one_restored_disk_does_not_truncate_a_replica_that_is_down()
 #[test]
 fn eligible_follower_with_one_restored_disk_waits_for_the_failed_disk_of_its_leader() -> Result<()>
 {
+    simulated!();
+
     let (controller, _) = start_cluster(0, &options(""))?;
     let disks = TempDir::new("disks")?;
     let disk = |name: &str| disks.path().join(name);
@@ -280,6 +294,8 @@ fn eligible_follower_with_one_restored_disk_waits_for_the_failed_disk_of_its_lea
 
 #[test]
 fn first_broker_after_a_quorum_recovery_wins_no_unclean_election() -> Result<()> {
+    simulated!();
+
     recover_and_start_the_short_log_first(&[])?;
     recover_and_start_the_short_log_first(&["--keep-isr"])
 }
@@ -305,6 +321,8 @@ fn recover_and_start_the_short_log_first(flags: &[&str]) -> Result<()> {
 
 #[test]
 fn recreated_topic_does_not_inherit_offsets_from_a_coordinator_that_was_down() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [leader, coordinator] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(leader.bootstrap(), "__consumer_offsets", "12", "")?;
@@ -324,6 +342,8 @@ fn recreated_topic_does_not_inherit_offsets_from_a_coordinator_that_was_down() -
 
 #[test]
 fn share_group_gets_the_records_at_reused_offsets() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [leader, coordinator] = brokers.as_mut_slice() else { unreachable!() };
     for (topic, assignment) in
@@ -356,6 +376,8 @@ fn share_group_gets_the_records_at_reused_offsets() -> Result<()> {
 
 #[test]
 fn idle_share_group_goes_back_to_the_first_of_two_rollbacks() -> Result<()> {
+    simulated!();
+
     let (_controller, mut brokers) = start_cluster(4, &options(""))?;
     let [first, second, third, coordinator] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(first.bootstrap(), "t", "11:12", UNCLEAN)?;
@@ -401,6 +423,8 @@ fn start_without_verification(transaction_version: u8) -> Result<(Node, NodeSet)
 
 #[test]
 fn aborted_offset_whose_marker_is_lost_is_not_committed_with_the_next_transaction() -> Result<()> {
+    simulated!();
+
     [1, 2].into_iter().try_for_each(lose_marker_of_aborted_offset)
 }
 
@@ -456,6 +480,8 @@ fn lose_marker_of_aborted_offset(transaction_version: u8) -> Result<()> {
 
 #[test]
 fn aborted_record_whose_marker_is_lost_is_not_committed_with_the_next_transaction() -> Result<()> {
+    simulated!();
+
     [1, 2].into_iter().try_for_each(lose_marker_of_aborted_record)
 }
 

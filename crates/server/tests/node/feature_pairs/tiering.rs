@@ -81,6 +81,8 @@ fn has_objects(store: &TempDir, topic: &str) -> bool {
 
 #[test]
 fn quorum_recovery_deletes_no_remote_segment() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let (mut controller, mut brokers) = start_cluster(1, &tiering_options(&store, ""))?;
     let broker = &mut brokers[0];
@@ -113,6 +115,8 @@ fn quorum_recovery_deletes_no_remote_segment() -> Result<()> {
 
 #[test]
 fn remote_records_outlive_the_default_and_a_delayed_retention() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let mut node = running_node(tiering_options(&store, "log.retention.ms=1"))?;
     create_assigned_topic(node.bootstrap(), "__remote_log_metadata", "1", "")?;
@@ -138,6 +142,8 @@ fn remote_records_outlive_the_default_and_a_delayed_retention() -> Result<()> {
 #[test]
 fn broker_copies_and_deletes_nothing_in_a_store_without_the_segments_of_its_cluster() -> Result<()>
 {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let mut node = running_node(tiering_options(&store, "ottla.tier.backup.interval.ms=1000"))?;
     create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
@@ -164,6 +170,8 @@ fn broker_copies_and_deletes_nothing_in_a_store_without_the_segments_of_its_clus
 
 #[test]
 fn tiering_resumes_in_an_empty_store_once_the_lost_records_are_trimmed() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let mut node = running_node(tiering_options(&store, ""))?;
     create_assigned_topic(node.bootstrap(), "t", "1", TIERED)?;
@@ -180,6 +188,8 @@ fn tiering_resumes_in_an_empty_store_once_the_lost_records_are_trimmed() -> Resu
 
 #[test]
 fn segments_are_copied_from_a_full_disk() -> Result<()> {
+    simulated!();
+
     let dir = TempDir::new("disk")?;
     let Some(disk) = SmallDisk::mount(dir.path(), 32) else {
         eprintln!("SKIPPED full disk: a tmpfs cannot be mounted here (CI: {})", is_ci());
@@ -202,6 +212,8 @@ fn segments_are_copied_from_a_full_disk() -> Result<()> {
 
 #[test]
 fn election_keeps_the_log_start_after_tiering_was_disabled_and_enabled() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let options = tiering_options(&store, "follower.fetch.last.tiered.offset.enable=true");
     let (_controller, mut brokers) = start_cluster(2, &options)?;
@@ -230,6 +242,8 @@ fn election_keeps_the_log_start_after_tiering_was_disabled_and_enabled() -> Resu
 
 #[test]
 fn restore_skips_the_records_that_a_rollback_has_discarded() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
     let mut node = running_node(options.clone())?;
@@ -256,6 +270,8 @@ fn restore_skips_the_records_that_a_rollback_has_discarded() -> Result<()> {
 
 #[test]
 fn future_timestamp_does_not_keep_a_copied_segment_on_the_disk() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let node = running_node(tiering_options(&store, ""))?;
     let configs = format!("{TIERED} segment.ms=1 message.timestamp.after.max.ms={}", i64::MAX);
@@ -270,6 +286,8 @@ fn future_timestamp_does_not_keep_a_copied_segment_on_the_disk() -> Result<()> {
 
 #[test]
 fn new_replica_skips_a_remote_segment_without_indexes() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let (_controller, mut brokers) = start_cluster(2, &tiering_options(&store, ""))?;
     let leader = &mut brokers[0];
@@ -290,6 +308,8 @@ fn new_replica_skips_a_remote_segment_without_indexes() -> Result<()> {
 
 #[test]
 fn restored_topic_keeps_the_retention_that_it_inherited() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let mut old = running_node(tiering_options(
         &store,
@@ -318,6 +338,8 @@ fn restored_topic_keeps_the_retention_that_it_inherited() -> Result<()> {
 
 #[test]
 fn former_follower_takes_back_remote_records_after_a_lost_config() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let (mut controller, mut brokers) =
         start_cluster(2, &tiering_options(&store, "auto.leader.rebalance.enable=false"))?;
@@ -359,6 +381,8 @@ fn former_follower_takes_back_remote_records_after_a_lost_config() -> Result<()>
 
 #[test]
 fn follower_keeps_segments_that_its_leader_has_copied_to_another_store() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let (_controller, mut brokers) = start_cluster(2, &tiering_options(&store, ""))?;
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
@@ -381,6 +405,8 @@ fn follower_keeps_segments_that_its_leader_has_copied_to_another_store() -> Resu
 
 #[test]
 fn local_segment_whose_copy_is_lost_is_kept_despite_later_copies() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let mut node = running_node(tiering_options(&store, ""))?;
     create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;
@@ -405,6 +431,8 @@ fn local_segment_whose_copy_is_lost_is_kept_despite_later_copies() -> Result<()>
 
 #[test]
 fn topic_that_the_store_rejects_does_not_stall_another() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let node = running_node(tiering_options(
         &store,
@@ -426,6 +454,8 @@ fn topic_that_the_store_rejects_does_not_stall_another() -> Result<()> {
 
 #[test]
 fn client_does_not_create_the_metadata_topic_automatically() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let node = running_node(tiering_options(&store, ""))?;
 
@@ -442,6 +472,8 @@ fn client_does_not_create_the_metadata_topic_automatically() -> Result<()> {
 
 #[test]
 fn lost_config_deletes_no_segment_of_a_topic_that_deletes_on_disable() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let (mut controller, mut brokers) = start_cluster(1, &tiering_options(&store, ""))?;
     let broker = &mut brokers[0];
@@ -478,6 +510,8 @@ fn trim_metadata(node: &Node) -> Result<()> {
 
 #[test]
 fn rebuild_adds_the_copies_of_segments_that_are_still_local() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let mut node = running_node(tiering_options(&store, ""))?;
     create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;
@@ -499,6 +533,8 @@ fn rebuild_adds_the_copies_of_segments_that_are_still_local() -> Result<()> {
 
 #[test]
 fn rebuild_finds_the_source_after_a_restart_and_skips_a_corrupt_manifest() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
     let mut old = running_node(options.clone())?;
@@ -543,6 +579,8 @@ fn rebuild_finds_the_source_after_a_restart_and_skips_a_corrupt_manifest() -> Re
 
 #[test]
 fn deleted_metadata_of_own_and_restored_segments_is_rebuilt() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
     let mut old = running_node(options.clone())?;
@@ -571,6 +609,8 @@ fn deleted_metadata_of_own_and_restored_segments_is_rebuilt() -> Result<()> {
 
 #[test]
 fn topic_that_a_recovery_makes_read_only_again_keeps_its_own_records() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let options = tiering_options(&store, "ottla.tier.backup.interval.ms=200");
     let mut old = running_node(options.clone())?;
@@ -669,6 +709,8 @@ fn copy_beside_a_blocked_copy(calls: &'static [DiskCall], settings: &str) -> Res
 
 #[test]
 fn segments_are_copied_and_deleted_locally_without_a_controller() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let (mut controller, brokers) = start_cluster(2, &tiering_options(&store, ""))?;
     let leader = &brokers[0];
@@ -687,6 +729,8 @@ fn segments_are_copied_and_deleted_locally_without_a_controller() -> Result<()> 
 
 #[test]
 fn read_only_topic_has_the_records_that_a_recovery_has_lost_with_their_metadata() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let (mut controller, mut brokers) = start_cluster(1, &tiering_options(&store, ""))?;
     let broker = &mut brokers[0];
@@ -717,6 +761,8 @@ fn read_only_topic_has_the_records_that_a_recovery_has_lost_with_their_metadata(
 
 #[test]
 fn follower_that_restarts_after_a_remote_segment_learns_the_high_watermark() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let options = tiering_options(&store, "replica.high.watermark.checkpoint.interval.ms=200");
     let (_controller, mut brokers) = start_cluster(2, &options)?;
@@ -747,6 +793,8 @@ fn follower_that_restarts_after_a_remote_segment_learns_the_high_watermark() -> 
 
 #[test]
 fn segment_that_compaction_has_emptied_is_copied_and_deleted() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let node = running_node(tiering_options(&store, ""))?;
     create_assigned_topic(node.bootstrap(), "t", "1", "segment.bytes=1048576")?;
@@ -766,6 +814,8 @@ fn segment_that_compaction_has_emptied_is_copied_and_deleted() -> Result<()> {
 
 #[test]
 fn segments_whose_metadata_is_lost_are_not_marked_as_superseded() -> Result<()> {
+    simulated!();
+
     let store = TempDir::new("store")?;
     let mut node = running_node(tiering_options(&store, ""))?;
     create_assigned_topic(node.bootstrap(), "t", "1", "remote.storage.enable=true segment.ms=1")?;

@@ -15,6 +15,8 @@ use crate::support::{launch, run_ok};
 
 #[test]
 fn quorum_returns_after_controllers_swap_addresses_or_some_move() -> Result<()> {
+    simulated!();
+
     let nodes = cluster(3, Role::Controller, 1).format()?;
     let [a, b, c] = [0, 1, 2].map(|index| nodes[index].controller_address());
     run_at(&nodes, "formatted", [a, b, c])?;
@@ -24,6 +26,8 @@ fn quorum_returns_after_controllers_swap_addresses_or_some_move() -> Result<()> 
 
 #[test]
 fn secured_quorum_returns_after_all_controllers_move() -> Result<()> {
+    simulated!();
+
     let nodes = cluster(3, Role::Controller, 1).prepare()?;
     let secrets = nodes[0].dir().join("secure");
     run_ok(&["security", "init", &secrets.display().to_string()], "")?;
@@ -69,6 +73,8 @@ fn moved_leader_is_named_only_with_its_new_address() -> Result<()> {
 
 #[test]
 fn unreachable_advertised_address_is_not_committed() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(3, Role::Controller, 1).start()?;
     let leader = quorum_leader(&nodes[3]).context("no leader")? - 1;
     let (mistyped, other) = ((leader + 1) % 3, (leader + 2) % 3);

@@ -17,6 +17,8 @@ use crate::support::{check_failure, launch, properties_path, run_ottla};
 
 #[test]
 fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(3, Role::Controller, 2).start()?;
     run_on(&nodes[4], "topic create orders -p 1 -r 2", "")?;
     run_on(&nodes[4], "produce orders", "a\n")?;
@@ -91,6 +93,8 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
 
 #[test]
 fn static_quorum_of_combined_nodes_is_recovered_and_grows_back() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(3, Role::Combined, 0).prepare()?;
     let voters = nodes.voters();
     for node in nodes.iter() {
@@ -116,6 +120,8 @@ fn static_quorum_of_combined_nodes_is_recovered_and_grows_back() -> Result<()> {
 
 #[test]
 fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(1, Role::Controller, 1).start()?;
     create_topic(&nodes[1], "orders", "1")?;
     let copy = nodes[1].data_dir().display().to_string();
@@ -156,6 +162,8 @@ fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
 
 #[test]
 fn copy_of_a_wiped_controller_does_not_win_by_its_epoch() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(1, Role::Controller, 1).start()?;
     create_topic(&nodes[1], "orders", "1")?;
     run_on(&nodes[1], "produce orders", "a\n")?;
@@ -191,6 +199,8 @@ fn copy_of_a_wiped_controller_does_not_win_by_its_epoch() -> Result<()> {
 
 #[test]
 fn old_replica_of_a_lost_partition_truncates_when_it_is_added_again() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(1, Role::Controller, 2).start()?;
     run_on(&nodes[1], "topic create orders -p 1 -r 2", "")?;
     let (log, copy) = ("__cluster_metadata-0", nodes[0].dir().join("copy"));
@@ -222,6 +232,8 @@ fn old_replica_of_a_lost_partition_truncates_when_it_is_added_again() -> Result<
 
 #[test]
 fn bootstrap_records_in_the_zero_checkpoint_are_not_metadata_until_they_are_logged() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(1, Role::Controller, 1).prepare()?;
     let voters = nodes.voters();
     nodes.iter().try_for_each(|node| set(node, "controller.quorum.voters", &voters))?;

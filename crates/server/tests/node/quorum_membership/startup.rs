@@ -50,6 +50,8 @@ fn several_standalone_controllers_are_rejected_or_reported() -> Result<()> {
 
 #[test]
 fn initial_controller_listed_twice_is_rejected() -> Result<()> {
+    simulated!();
+
     let nodes = cluster(1, Role::Controller, 0).prepare()?;
     let voter = format!("1@{}:BBBBBBBBBBBBBBBBBBBBBA", nodes[0].controller_address());
     let result = nodes[0].format_with(&["--initial-controllers", &format!("{voter},{voter}")]);
@@ -59,6 +61,8 @@ fn initial_controller_listed_twice_is_rejected() -> Result<()> {
 
 #[test]
 fn controller_with_a_reserved_directory_id_from_an_earlier_release_starts() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(1, Role::Controller, 0).prepare()?;
     set(&nodes[0], "controller.quorum.voters", &nodes.voters())?;
     nodes[0].format_with(&[])?;
@@ -72,6 +76,8 @@ fn controller_with_a_reserved_directory_id_from_an_earlier_release_starts() -> R
 
 #[test]
 fn config_check_and_doctor_reject_the_directories_that_startup_rejects() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(2, Role::Controller, 0).prepare()?;
     let (file, data) = (properties_path(&nodes[0]), nodes[0].data_dir());
     for node in nodes.iter() {
@@ -118,6 +124,8 @@ fn config_check_and_doctor_reject_the_directories_that_startup_rejects() -> Resu
 
 #[test]
 fn start_waits_for_a_slow_shutdown_and_can_be_interrupted() -> Result<()> {
+    simulated!();
+
     let mut nodes = cluster(1, Role::Controller, 1).format()?;
     set(&nodes[1], "controller.quorum.election.timeout.ms", "10000")?;
     nodes.start_all()?;
@@ -138,6 +146,8 @@ fn start_waits_for_a_slow_shutdown_and_can_be_interrupted() -> Result<()> {
 
 #[test]
 fn shutdown_with_a_failed_write_exits_with_1() -> Result<()> {
+    simulated!();
+
     let mut node = running_node(NodeOptions::default())?;
     crate::brokers::create_topic(&node, "orders", "1")?;
     fs::create_dir(node.data_dir().join(".kafka_cleanshutdown"))?;
@@ -149,6 +159,8 @@ fn shutdown_with_a_failed_write_exits_with_1() -> Result<()> {
 
 #[test]
 fn raft_log_lines_are_written() -> Result<()> {
+    simulated!();
+
     let environment = vec![("OTTLA_LOG".to_owned(), "raft=debug".to_owned())];
     let mut node = running_node(NodeOptions { environment, ..NodeOptions::default() })?;
     node.process()?.wait_for_output("became leader at term 1", TIMEOUT)
