@@ -39,6 +39,8 @@ fn run_within_budget(session: &mut Session<'_>, arguments: &Arguments) -> Result
     let changed = changed_files(arguments.base.as_deref())?;
     let rotation = usize::from_str_radix(&git::output(&["rev-parse", "HEAD"])?[..7], 16)?;
 
+    session.check_benchmarks()?;
+
     let required = SUITES.iter().filter(|suite| REQUIRED_SUITES.contains(&suite.name));
     session.run_suites(false, &Vec::from_iter(required))?;
 

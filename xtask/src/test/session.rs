@@ -16,6 +16,9 @@ use crate::summary::Summary;
 use crate::workspace::{self, Package, Workspace};
 use crate::{conformance, console, peers};
 
+/// Its dependencies would add a tenth to the time of the default run.
+const BENCHMARKS: &str = "benches";
+
 /// The settings and results of one command.
 pub(crate) struct Session<'a> {
     pub(crate) workspace: &'a Workspace,
@@ -79,11 +82,16 @@ impl<'a> Session<'a> {
                     .any(|suite| !suite.has_own_build() && suite.has_tests_in(&package.short_name))
             });
         }
+
+        // A filter or a selection of crates selects tests, which the checks below are not.
+        let has_all_packages = self.packages.len() == self.workspace.packages.len();
+        let has_checks = self.filter.is_empty() && has_all_packages;
+
+        if has_all_packages && !selected.iter().any(|suite| suite.has_tests_in(BENCHMARKS)) {
+            packages.retain(|package| package.short_name != BENCHMARKS);
+        }
         self.run_tests(&packages, |case| plan(case, has_default_tests, selected))?;
 
-        // A filter or a selection of crates selects tests, which these checks are not.
-        let has_checks =
-            self.filter.is_empty() && self.packages.len() == self.workspace.packages.len();
         for suite in selected {
             match suite.kind {
                 SuiteKind::FrontEnd
@@ -98,6 +106,11 @@ impl<'a> Session<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Compiles and lints the package that the default run omits, and runs its unit tests.
+    pub(crate) fn check_benchmarks(&mut self) -> Result<()> {
+        self.run_tests(&[self.workspace.package(BENCHMARKS)?], |case| plan(case, true, &[]))
     }
 
     pub(crate) fn fetch_peers(&mut self, names: BTreeSet<&'static str>) -> Result<()> {
