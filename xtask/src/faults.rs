@@ -71,7 +71,7 @@ struct CombinedArguments {
     /// Continue after a failure, and report the time to the first failure of each kind.
     #[arg(long)]
     keep_going: bool,
-    /// Use exactly these operations and faults, separated by commas; docs/testing.md lists them.
+    /// Use exactly these operations and faults, separated by commas; docs/testing/simulation.md lists them.
     #[arg(long, value_name = "NAMES")]
     only: Option<String>,
     /// Exclude these operations and faults.

@@ -2,7 +2,7 @@
 //! in the segment log must be detected by the log's own tests, and most bugs in replication, transactions and groups by
 //! the simulation.
 //!
-//! Each mutant is built in a copy of the sources with a separate target directory. docs/testing.md lists them.
+//! Each mutant is built in a copy of the sources with a separate target directory. docs/testing/mutants.md lists them.
 
 mod cluster;
 mod groups;
@@ -254,7 +254,7 @@ fn tests_pass(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Resu
 mod tests {
     use super::*;
 
-    const PAGE: &str = "docs/testing.md";
+    const PAGE: &str = "docs/testing/mutants.md";
     const BEGIN: &str =
         "<!-- mutations: begin, written by `UPDATE_EXPECT=1 cargo test -p xtask` -->\n";
     const END: &str = "<!-- mutations: end -->";
@@ -271,7 +271,7 @@ mod tests {
         for suite in &SUITES {
             let Suite { title, mutants, sources, package, .. } = suite;
             text.push_str(&format!(
-                "\n### {title}: tests of {package}\n\nFiles are relative to `{sources}`. Tests are in the package named above.\n\n"
+                "\n## {title}: tests of {package}\n\nFiles are relative to `{sources}`. Tests are in the package named above.\n\n"
             ));
             text.push_str("| bug | file | detected by |\n|---|---|---|\n");
             for Mutant { name, file, test, .. } in *mutants {

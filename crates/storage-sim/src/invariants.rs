@@ -1,4 +1,4 @@
-//! Invariants that must hold at all times. They are listed in `docs/testing.md`.
+//! Invariants that must hold at all times. They are listed in `docs/testing/component-simulators.md`.
 
 use std::sync::Arc;
 

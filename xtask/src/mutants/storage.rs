@@ -173,11 +173,11 @@ mod tests {
         for switch in switches() {
             apply_switch(&read(&format!("crates/{}", switch.file)), switch, 0).unwrap();
         }
-        let page = read("docs/testing.md");
+        let page = read("docs/testing/mutants.md");
         for StorageMutant { name, .. } in table::MUTANTS {
             assert!(
                 page.contains(&format!("| {name} |")),
-                "docs/testing.md does not list `{name}`"
+                "docs/testing/mutants.md does not list `{name}`"
             );
         }
     }

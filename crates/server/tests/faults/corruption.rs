@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-pub(crate) use ottla_testkit::matching_files;
+use ottla_testkit::matching_files;
 use ottla_testkit::{Cluster, wait_until};
 use serde_json::Value;
 

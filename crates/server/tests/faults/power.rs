@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Cluster, Random, seed, wait_until};
+use ottla_testkit::{Cluster, Random, matching_files, seed, wait_until};
 
-use crate::corruption::{data_dir, matching_files};
+use crate::corruption::data_dir;
 use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, create_topic, ensure_no_anomalies, first_partition_leader};
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, run_ottla_at, wait_until};
+use ottla_testkit::{Cluster, matching_files, run_ottla_at, wait_until};
 
-use crate::corruption::{data_dir, matching_files};
+use crate::corruption::data_dir;
 use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, create_topic, ensure_no_anomalies};
 

@@ -27,8 +27,8 @@ const REPLAY_WITHOUT_VERIFYING: SwitchableMutation = SwitchableMutation {
 
 const CREATE_WITHOUT_CHECKING: SwitchableMutation = SwitchableMutation {
     file: "log/src/partition/create.rs",
-    find: "check_no_existing_log(&location, topic_id, start)?;",
-    replace: "if !$on { $found }",
+    find: "check_no_existing_log(&location, topic_id, start)?",
+    replace: "(!$on && $found)",
 };
 
 pub(crate) const MUTANTS: [StorageMutant; 17] = [
@@ -194,7 +194,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
         switches: &[SwitchableMutation {
             file: "partitions/src/directories/delete.rs",
             find: "        let rename = || log.rename_for_deletion_without_sync(name, path, *unique_id);",
-            replace: "if $on && dir.handle.is_low_on_space() { return Ok(()); } $found",
+            replace: "if $on && dir.handle.is_low_on_space() { return Ok(None); } $found",
         }],
         is_simulated: true,
     },

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_codec::RecordData;
 use ottla_protocol::fetch_response::PartitionData;
 use ottla_record::{Batch, BatchError, Batches, ControlType, DecompressLimits, check_crc};
-use ottla_types::{Offset, ProducerId};
+use ottla_types::{LeaderEpoch, Offset, ProducerId};
 
 use super::checker::{Isolation, PartitionId, PartitionRead, RecordContent};
 use super::context::now;
@@ -19,8 +19,16 @@ pub(super) fn empty_read(
     isolation: Isolation,
     start: Offset,
 ) -> PartitionRead {
-    let (range, records) = (start..start, Vec::new());
-    PartitionRead { partition, source, isolation, log_start: start, range, records, time: now() }
+    PartitionRead {
+        partition,
+        source,
+        isolation,
+        log_start: start,
+        range: start..start,
+        records: Vec::new(),
+        epochs: Vec::new(),
+        time: now(),
+    }
 }
 
 /// Appends the records of a successful Fetch response to `read`, skipping aborted transactions as a consumer does. The
@@ -59,6 +67,7 @@ pub(super) fn append_response(
         } else if !is_aborted {
             read.records.extend(decoded.records.into_iter().filter(|(offset, _)| from <= *offset));
         }
+        read.epochs.extend(last_offset_and_epoch(&batch));
         read.range.end = read.range.end.max(header.next_offset());
     }
     Ok(())
@@ -76,6 +85,7 @@ pub(super) fn append_segment(
         let decoded = decode(&batch).map_err(|error| corruption_violation(read, &error))?;
         read.records.extend(decoded.records);
         read.range.end = batch.header().next_offset();
+        read.epochs.extend(last_offset_and_epoch(&batch));
         all.push(batch);
     }
     match batches.rest().len() {
@@ -85,6 +95,10 @@ pub(super) fn append_segment(
             &format!("a segment ends with {rest} bytes of a partial batch"),
         )),
     }
+}
+
+fn last_offset_and_epoch(batch: &Batch) -> Option<(Offset, LeaderEpoch)> {
+    Some((batch.header().last_offset(), batch.header().leader_epoch?))
 }
 
 #[derive(Default)]

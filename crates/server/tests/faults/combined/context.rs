@@ -54,6 +54,7 @@ impl Context {
         for topic in &plan.topics {
             let policy = checker.policy_mut(topic.name);
             policy.is_compacted = topic.is_compacted;
+            policy.may_lose_records = topic.may_lose_records;
             policy.delete_retention_ms = topic.delete_retention_ms;
         }
 

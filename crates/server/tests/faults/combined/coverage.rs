@@ -25,6 +25,7 @@ const RARE_STATES: &[(&str, &str)] = &[
     ("full disk", "the disk or its quota is full"),
     ("restart after a remote segment", "restarting the log after a remote segment"),
     ("deletion of remote segments", "deleted remote segments"),
+    ("unclean election", "committed records may be missing"),
     ("crash detection", "fencing a crashed broker"),
     ("injected panic", "essential thread or task has panicked"),
     ("snapshot sent to an observer", "installed a metadata snapshot from the controllers"),
@@ -32,7 +33,8 @@ const RARE_STATES: &[(&str, &str)] = &[
 ];
 
 /// The counters of features that would check nothing if all their attempts failed.
-const REQUIRED_COUNTERS: [&str; 6] = [
+const REQUIRED_COUNTERS: [&str; 7] = [
+    "offsets_committed_in_transactions",
     "batches_during_proxy_restart",
     "corrupted_segments",
     "offsets_committed",

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use super::run::Run;
-use super::tampering::copy_tree;
+use super::tampering::copy_log_dir;
 
 const DISKS: &str = "disks";
 
@@ -47,7 +47,8 @@ pub(super) fn save(run: &mut Run, report: &str) -> Result<PathBuf> {
             sources.push((format!("disk-{index}"), log_dir));
         }
         for (name, source) in sources.iter().filter(|(_, source)| source.is_dir()) {
-            if let Err(error) = copy_tree(source, &root.join(format!("{DISKS}/node-{node}-{name}")))
+            if let Err(error) =
+                copy_log_dir(source, &root.join(format!("{DISKS}/node-{node}-{name}")))
             {
                 writeln!(report, "the copy of {} is incomplete: {error}", source.display())?;
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
 
-/// An operation or a fault; docs/testing.md describes each.
+/// An operation or a fault; docs/testing/simulation.md describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Feature {
     DirectoryMoves,
@@ -22,6 +22,11 @@ pub(super) enum Feature {
     TieredStorage,
     ConsumerGroups,
     StreamsGroups,
+    FollowerFetching,
+    UncleanElections,
+    TieringChanges,
+    LargeMetadata,
+    ShortDefaultRetention,
     Tls,
     Sasl,
     S3,
@@ -55,6 +60,8 @@ pub(super) enum Feature {
     HungDisk,
     FailedFsync,
     FailedDisk,
+    FlakyDisk,
+    FullFileTable,
     LongOutage,
     Panic,
     CorruptSegment,
@@ -65,7 +72,7 @@ pub(super) enum Feature {
 
 pub(super) type Features = BTreeSet<Feature>;
 
-const NAMES: [(Feature, &str); 54] = [
+const NAMES: [(Feature, &str); 61] = [
     (Feature::DirectoryMoves, "directory-moves"),
     (Feature::Reassignments, "reassignments"),
     (Feature::Compaction, "compaction"),
@@ -81,6 +88,11 @@ const NAMES: [(Feature, &str); 54] = [
     (Feature::TieredStorage, "tiered-storage"),
     (Feature::ConsumerGroups, "consumer-groups"),
     (Feature::StreamsGroups, "streams-groups"),
+    (Feature::FollowerFetching, "follower-fetching"),
+    (Feature::UncleanElections, "unclean-elections"),
+    (Feature::TieringChanges, "tiering-changes"),
+    (Feature::LargeMetadata, "large-metadata"),
+    (Feature::ShortDefaultRetention, "short-default-retention"),
     (Feature::Tls, "tls"),
     (Feature::Sasl, "sasl"),
     (Feature::S3, "s3"),
@@ -114,6 +126,8 @@ const NAMES: [(Feature, &str); 54] = [
     (Feature::HungDisk, "hung-disk"),
     (Feature::FailedFsync, "failed-fsync"),
     (Feature::FailedDisk, "failed-disk"),
+    (Feature::FlakyDisk, "flaky-disk"),
+    (Feature::FullFileTable, "full-file-table"),
     (Feature::LongOutage, "long-outage"),
     (Feature::Panic, "panic"),
     (Feature::CorruptSegment, "corrupt-segment"),
@@ -152,7 +166,11 @@ impl Feature {
         self.needs_s3()
             || matches!(
                 self,
-                Self::TieredStorage | Self::StoreOutage | Self::TierRestore | Self::FreeByTiering
+                Self::TieredStorage
+                    | Self::TieringChanges
+                    | Self::StoreOutage
+                    | Self::TierRestore
+                    | Self::FreeByTiering
             )
     }
 
@@ -167,13 +185,15 @@ impl Feature {
                 | Self::HungDisk
                 | Self::FailedFsync
                 | Self::FailedDisk
+                | Self::FlakyDisk
+                | Self::FullFileTable
                 | Self::LongOutage
                 | Self::Panic
         )
     }
 
     pub(super) fn loses_unsynced_data(self) -> bool {
-        matches!(self, Self::PowerCut | Self::FailedFsync | Self::FailedDisk)
+        matches!(self, Self::PowerCut | Self::FailedFsync | Self::FailedDisk | Self::FlakyDisk)
     }
 
     /// Whether this feature fills a disk with a topic, and then frees space through Kafka's APIs.
@@ -215,7 +235,10 @@ impl Feature {
 
         match self {
             Self::NetworkPartition => brokers + controllers > 1,
-            Self::Reassignments | Self::PlacementCommands => brokers > 1,
+            Self::Reassignments
+            | Self::PlacementCommands
+            | Self::FollowerFetching
+            | Self::UncleanElections => brokers > 1,
             Self::VoterChanges => voters > 1,
             Self::ReplaceMetadata => controllers > 0 || voters >= 3,
             Self::BrokerRestore => brokers > 1 && (controllers > 0 || voters >= 3),
@@ -247,9 +270,12 @@ fn every_name_is_parsed_and_documented() {
     let all: Features = Feature::all().collect();
     assert_eq!(parse(&join(&all)).unwrap(), all);
     assert!(parse("kill,earthquake").is_err());
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testing.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testing/simulation.md");
     let manual = std::fs::read_to_string(manual).unwrap();
     for name in Feature::all().map(Feature::name) {
-        assert!(manual.contains(&format!("`{name}`")), "docs/testing.md does not mention {name}");
+        assert!(
+            manual.contains(&format!("`{name}`")),
+            "docs/testing/simulation.md does not mention {name}"
+        );
     }
 }

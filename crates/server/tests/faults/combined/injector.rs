@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use ottla_devcluster::LinkState;
 use ottla_sim_os::{Control, DiskState};
 use ottla_sys::ProcessSignal;
@@ -12,6 +12,7 @@ use ottla_testkit::{DescriptorLimit, Random, wait_until};
 use ottla_types::NodeId;
 
 use super::context::Context;
+use super::feature::Feature;
 use super::nodes::Nodes;
 use super::schedule::{Fault, FaultEffect, LONG_OUTAGE, Shutdown};
 use super::store::StoreState;
@@ -22,6 +23,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a file descriptor fault waits for a node to finish starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+const RARE_CHANGE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How many file descriptors a connection flood leaves free before it opens `FLOOD_CONNECTIONS` connections.
 const FLOOD_HEADROOM: i64 = 32;
@@ -37,6 +40,7 @@ pub(super) struct Injector {
     /// Outbound and inbound link state of each partitioned node.
     partitioned: BTreeMap<NodeId, (LinkState, LinkState)>,
     limited: BTreeMap<NodeId, (DescriptorLimit, Vec<TcpStream>)>,
+    short_of_descriptors: BTreeSet<(NodeId, usize)>,
     /// Disks that are refilled whenever a node frees space.
     refilled: Vec<(NodeId, usize)>,
 }
@@ -48,6 +52,7 @@ impl Injector {
             down: BTreeSet::new(),
             partitioned: BTreeMap::new(),
             limited: BTreeMap::new(),
+            short_of_descriptors: BTreeSet::new(),
             refilled: Vec::new(),
         }
     }
@@ -58,6 +63,13 @@ impl Injector {
         nodes: &mut Nodes,
         context: &Context,
     ) -> Result<()> {
+        if let Some(node) = fault.node()
+            && context.plan.is_simulated()
+            && self.random.once_in(2)
+        {
+            Control::AwaitRareChange(node.0, RARE_CHANGE_TIMEOUT).apply()?;
+        }
+
         match *fault {
             Fault::Outage { nodes: ref victims, shutdown, tampering } => {
                 self.shut_down(victims, shutdown, nodes)?;
@@ -72,6 +84,12 @@ impl Injector {
             Fault::NetworkPartition { node, outbound, inbound } => {
                 self.partitioned.insert(node, (outbound, inbound));
                 self.update_links(nodes)?;
+            }
+            Fault::FaultyDisk { node, disk, state: state @ DiskState::ShortOfDescriptors } => {
+                if has_started(node, nodes, context) {
+                    nodes.set_disk_state(node, disk, state)?;
+                    self.short_of_descriptors.insert((node, disk));
+                }
             }
             Fault::FaultyDisk { node, disk, state } => {
                 nodes.set_disk_state(node, disk, state)?;
@@ -102,6 +120,8 @@ impl Injector {
                 nodes.start(node)?;
             }
             FaultEffect::FaultyDisk(node, disk) => {
+                self.short_of_descriptors.remove(&(node, disk));
+
                 if nodes.set_disk_state(node, disk, DiskState::Healthy)?
                     && !self.down.contains(&node)
                 {
@@ -133,6 +153,29 @@ impl Injector {
         Ok(())
     }
 
+    /// Sometimes crashes a node that has just been started, and starts it again.
+    pub(super) fn interrupt_startup(
+        &mut self,
+        node: NodeId,
+        nodes: &mut Nodes,
+        context: &Context,
+    ) -> Result<()> {
+        let (feature, shutdown) = *self
+            .random
+            .choose(&[(Feature::Kill, Shutdown::Kill), (Feature::PowerCut, Shutdown::PowerCut)]);
+        if !context.plan.is_simulated() || !context.plan.has(feature) || self.random.once_in(2) {
+            return Ok(());
+        }
+
+        for _ in 0..=self.random.below(4) {
+            Control::AwaitRareChange(node.0, RARE_CHANGE_TIMEOUT / 4).apply()?;
+        }
+        context.log(format!("{shutdown:?} of node {node} shortly after its start"));
+
+        self.shut_down(&[node], shutdown, nodes)?;
+        self.heal(FaultEffect::Down(node), nodes)
+    }
+
     /// Consumes the space that nodes have freed on disks that must stay full.
     pub(super) fn refill_disks(&self, nodes: &mut Nodes) -> Result<()> {
         for (node, index) in &self.refilled {
@@ -154,6 +197,11 @@ impl Injector {
         match shutdown {
             // The exit status is not checked: under other faults a shutdown may fail to write its checkpoints.
             Shutdown::Clean => drop(nodes.stop(victims, STOP_TIMEOUT)?),
+            Shutdown::Interrupted => {
+                nodes.signal_running(victims, ProcessSignal::Terminate)?;
+                Control::AwaitRareChange(victims[0].0, RARE_CHANGE_TIMEOUT).apply()?;
+                nodes.kill(victims)?;
+            }
             Shutdown::Kill => nodes.kill(victims)?,
             Shutdown::Panic(thread) => nodes.inject_panic(victims[0], thread)?,
             Shutdown::PowerCut => nodes.cut_power(victims)?,
@@ -162,6 +210,11 @@ impl Injector {
 
         // The restarted processes will not have the lowered descriptor limit, so there is nothing to restore.
         self.limited.retain(|node, _| !victims.contains(node));
+        for (node, disk) in
+            self.short_of_descriptors.iter().filter(|(node, _)| victims.contains(node))
+        {
+            nodes.set_disk_state(*node, *disk, DiskState::Healthy)?;
+        }
         Ok(())
     }
 
@@ -173,14 +226,12 @@ impl Injector {
         nodes: &Nodes,
         context: &Context,
     ) -> Result<()> {
-        // A process that cannot even open its listeners may exit, so the limit applies only after startup.
-        let processes = &nodes.processes;
-        let is_ready =
-            || wait_until("startup", STARTUP_TIMEOUT, || processes.is_ready(node)).is_ok();
-        let Some(pid) = processes.pid(node).filter(|_| is_ready()) else {
-            context.log(format!("skipped: node {node} is not ready"));
+        if !has_started(node, nodes, context) {
             return Ok(());
-        };
+        }
+
+        let processes = &nodes.processes;
+        let pid = processes.pid(node).context("the node has no process")?;
         let limit = DescriptorLimit::lower(pid, headroom)?;
         let connect = |_| {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, processes.client_port(node)?));
@@ -201,6 +252,18 @@ impl Injector {
         }
         Ok(())
     }
+}
+
+/// A process that cannot even open its listeners may exit, so descriptors become scarce only after startup.
+fn has_started(node: NodeId, nodes: &Nodes, context: &Context) -> bool {
+    let processes = &nodes.processes;
+    let is_ready = processes.pid(node).is_some()
+        && wait_until("startup", STARTUP_TIMEOUT, || processes.is_ready(node)).is_ok();
+
+    if !is_ready {
+        context.log(format!("skipped: node {node} is not ready"));
+    }
+    is_ready
 }
 
 fn set_sync_delay(nodes: &mut Nodes, node: NodeId, delay: Duration) {

@@ -2,7 +2,7 @@
 //!
 //! A seed determines a [`plan`]; a [`run`] executes it while the [`workload`] reports to the [`checker`]. No scenario
 //! targets a particular bug. A seed reproduces the plan, and in a [`simulation`] also the timing.
-//! docs/testing.md describes the operations, faults and checks.
+//! docs/testing/simulation.md describes the operations, faults and checks.
 
 mod batches;
 mod broker_client;
@@ -23,6 +23,7 @@ mod plan;
 mod reclaim;
 mod recovery;
 mod replicas;
+mod resources;
 mod run;
 mod scaling;
 mod schedule;
@@ -98,16 +99,6 @@ fn cluster_grows_and_shrinks_under_faults() -> Result<()> {
 /// Runs the campaign requested by `cargo xtask sim`, or else a seed with one broker.
 #[test]
 fn simulated_faults_break_no_guarantee() -> Result<()> {
-    simulate(164)
-}
-
-/// Its seed has two brokers, TLS and SASL.
-#[test]
-fn simulated_faults_of_replicas_break_no_guarantee() -> Result<()> {
-    simulate(139)
-}
-
-fn simulate(default_seed: u64) -> Result<()> {
     if let Some(seed) = ottla_sim_os::enter()? {
         return simulation::run_guest(seed);
     }
@@ -121,13 +112,34 @@ fn simulate(default_seed: u64) -> Result<()> {
         return simulation::run_campaign(&Options { is_simulated: true, ..options }, workers);
     }
 
+    simulate(
+        (1, 0),
+        "compaction,transactions,consumer-groups,tiered-storage,power-cut,failed-fsync",
+    )
+}
+
+#[test]
+fn simulated_faults_of_replicas_break_no_guarantee() -> Result<()> {
+    simulate((3, 0), "reassignments,retention-time,unclean-elections,s3,power-cut,hung-disk")
+}
+
+#[test]
+fn simulated_procedures_on_a_secured_node_break_no_guarantee() -> Result<()> {
+    simulate((1, 0), "tls,sasl,share-consumers,streams-groups,quorum-recovery,tier-restore,kill")
+}
+
+/// Runs one phase with these numbers of brokers and dedicated controllers.
+fn simulate(shape: (u32, u32), features: &str) -> Result<()> {
     if ottla_sim_os::skip_if_unsupported() {
         return Ok(());
     }
 
     let options = Options {
-        first_seed: ottla_testkit::seed(default_seed),
+        first_seed: ottla_testkit::seed(1),
         seeds: ottla_testkit::case_count(1),
+        shape: Some(shape),
+        only: Some(feature::parse(features)?),
+        phases: Some(1),
         is_simulated: true,
         ..Options::default()
     };

@@ -155,7 +155,7 @@ impl Nodes {
         disk.set_state(state)?;
 
         let was_failing = self.failing_disks.remove(&(node, index));
-        if matches!(state, DiskState::FailingSyncs | DiskState::Failed) {
+        if matches!(state, DiskState::FailingSyncs | DiskState::Failed | DiskState::Flaky) {
             self.failing_disks.insert((node, index));
         }
         Ok(was_failing)

@@ -8,18 +8,6 @@ use anyhow::{Result, ensure};
 use super::feature::{self, Features};
 use crate::random::env_number;
 
-/// The variables that affect the run of a seed.
-pub(super) const PLAN_VARIABLES: [&str; 8] = [
-    "OTTLA_MUTANT_SWITCHES",
-    "OTTLA_BROKERS",
-    "OTTLA_CONTROLLERS",
-    "OTTLA_ONLY",
-    "OTTLA_PHASES",
-    "OTTLA_SCALE",
-    "OTTLA_STEPS",
-    "OTTLA_WITHOUT",
-];
-
 /// Constraints on the random plans, and how many seeds to run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Options {
@@ -83,21 +71,38 @@ impl Options {
         }))
     }
 
+    /// The names and values of the command-line options that affect the plan of a seed.
+    fn plan_options(&self) -> Vec<(&'static str, String)> {
+        let options = [
+            ("brokers", self.shape.map(|(brokers, _)| brokers.to_string())),
+            ("controllers", self.shape.map(|(_, controllers)| controllers.to_string())),
+            ("only", self.only.as_ref().map(feature::join)),
+            ("without", (!self.without.is_empty()).then(|| feature::join(&self.without))),
+            ("scale", self.scales.then(String::new)),
+            ("phases", self.phases.map(|phases| phases.to_string())),
+            ("steps", self.steps.map(|steps| steps.to_string())),
+        ];
+
+        options.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    }
+
+    /// The environment from which a simulation's guest draws the same plan.
+    pub(super) fn guest_environment(&self) -> impl Iterator<Item = (String, String)> {
+        let options = self.plan_options().into_iter().chain([("minutes", "0".to_owned())]);
+        options.map(|(name, value)| (format!("OTTLA_{}", name.to_uppercase()), value))
+    }
+
     /// The command that reruns the plan of one seed.
     pub(super) fn repeat_command(&self, seed: u64) -> String {
-        let without = Some(&self.without).filter(|it| !it.is_empty());
-        let arguments = [
-            self.shape.map(|it| format!("--brokers {} --controllers {}", it.0, it.1)),
-            self.only.as_ref().map(|it| format!("--only {}", feature::join(it))),
-            without.map(|it| format!("--without {}", feature::join(it))),
-            std::env::var_os("OTTLA_OPTIMIZED").map(|_| "--optimized".to_owned()),
-            self.scales.then(|| "--scale".to_owned()),
-            self.phases.map(|phases| format!("--phases {phases}")),
-            self.steps.map(|steps| format!("--steps {steps}")),
-            self.binary.as_ref().map(|path| format!("--binary {}", path.display())),
-        ];
+        let mut options = self.plan_options();
+        options.extend(std::env::var_os("OTTLA_OPTIMIZED").map(|_| ("optimized", String::new())));
+        options.extend(self.binary.as_ref().map(|path| ("binary", path.display().to_string())));
+
         let task = if self.is_simulated { "sim" } else { "faults" };
-        let command = format!("cargo xtask {task} --seed {seed}");
-        arguments.into_iter().flatten().fold(command, |all, next| format!("{all} {next}"))
+        let mut command = format!("cargo xtask {task} --seed {seed}");
+        for (name, value) in options {
+            command += format!(" --{name} {value}").trim_end();
+        }
+        command
     }
 }

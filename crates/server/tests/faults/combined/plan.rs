@@ -18,9 +18,10 @@ use super::schedule::{self, Phase};
 const SHAPES: [(u32, u32); 10] =
     [(1, 0), (1, 0), (1, 0), (1, 0), (1, 1), (2, 1), (3, 0), (3, 0), (3, 1), (4, 0)];
 
-/// A simulation also has the sizes that are too slow for real nodes on few cores.
-const SIMULATED_SHAPES: [(u32, u32); 8] =
-    [(1, 0), (1, 0), (1, 1), (2, 1), (3, 0), (3, 0), (3, 3), (4, 1)];
+/// A simulation also has the sizes that are too slow for real nodes on few cores, but rarely: they cost five times more
+/// than one broker.
+const SIMULATED_SHAPES: [((u32, u32), usize); 7] =
+    [((1, 0), 6), ((1, 1), 2), ((1, 3), 3), ((2, 1), 5), ((3, 0), 5), ((3, 3), 1), ((4, 1), 1)];
 
 /// The sizes to which a run with `--scale` grows. The controllers are dedicated, so that any broker can be removed.
 const SCALING_SHAPES: [(u32, u32); 2] = [(6, 1), (6, 3)];
@@ -38,11 +39,12 @@ const TUNABLE_CONFIGS: [(&str, &[&str]); 8] = [
     ("file.delete.delay.ms", &["0", "100", "2000"]),
     ("compression.type", &["producer", "producer", "producer", "lz4"]),
     ("flush.messages", &["9223372036854775807", "9223372036854775807", "50"]),
-    ("ottla.durability", &["fsync", "fsync", "fsync", "fsync", "os"]),
+    ("ottla.durability", &["fsync", "fsync", "os"]),
 ];
 
 /// The broker configs that only a simulation draws. The small values age a cluster within seconds.
-const SIMULATED_CONFIGS: [(&str, &[&str]); 5] = [
+const SIMULATED_CONFIGS: [(&str, &[&str]); 6] = [
+    ("follower.fetch.last.tiered.offset.enable", &["false", "true"]),
     ("log.roll.ms", &["2000", "604800000"]),
     ("metadata.log.max.snapshot.interval.ms", &["3000", "3600000"]),
     ("metadata.max.retention.ms", &["1000", "604800000"]),
@@ -86,8 +88,17 @@ pub(super) struct TopicPlan {
     pub(super) is_trimmed: bool,
     pub(super) is_recreated: bool,
     pub(super) is_tiered: bool,
+    /// Whether unclean elections are enabled, with `min.insync.replicas=1`. Only the final replicas must agree.
+    pub(super) may_lose_records: bool,
     pub(super) delete_retention_ms: Option<i64>,
     pub(super) configs: Vec<(&'static str, &'static str)>,
+}
+
+impl TopicPlan {
+    /// Whether an offset always means the same record, as clients that use the topic's name expect.
+    pub(super) fn has_stable_offsets(&self) -> bool {
+        !self.is_recreated && !self.may_lose_records
+    }
 }
 
 impl Plan {
@@ -99,7 +110,9 @@ impl Plan {
         let shapes = if options.scales {
             SCALING_SHAPES.to_vec()
         } else if options.is_simulated {
-            Vec::from_iter(SIMULATED_SHAPES.into_iter().filter(fits))
+            let weighted =
+                SIMULATED_SHAPES.into_iter().flat_map(|(shape, weight)| vec![shape; weight]);
+            weighted.filter(fits).collect()
         } else {
             Vec::from_iter(SHAPES.into_iter().filter(fits))
         };
@@ -223,7 +236,7 @@ impl Plan {
         }
     }
 
-    fn destroys_replicas(&self) -> bool {
+    pub(super) fn destroys_replicas(&self) -> bool {
         self.features.iter().any(|feature| feature.destroys_replicas())
     }
 
@@ -231,10 +244,12 @@ impl Plan {
     /// trimmed, and topic 3 recreated. Other topics get these traits at random.
     fn draw_topic(&self, random: &mut Random, index: usize) -> TopicPlan {
         let max_replicas = u16::try_from(self.brokers.min(3)).unwrap();
+        let may_lose_records = index == 3 && self.has(Feature::UncleanElections);
+
         // The check of availability during a fault needs one topic with three replicas.
         let min_replicas = if index == 0 && self.is_simulated() {
             max_replicas
-        } else if self.destroys_replicas() {
+        } else if self.destroys_replicas() || may_lose_records {
             2
         } else {
             1
@@ -242,10 +257,11 @@ impl Plan {
         let replication_factor = (*random.choose(&[1, 2, 3, 3])).clamp(min_replicas, max_replicas);
         let mut draw_property =
             |forced_index: usize, one_in| random.once_in(one_in) || index == forced_index;
-        let is_compacted = draw_property(1, 2) && 0 < index && self.has(Feature::Compaction);
+        let is_compacted =
+            draw_property(1, 2) && index > 0 && !may_lose_records && self.has(Feature::Compaction);
         let is_trimmed = draw_property(2, 3);
         let is_recreated = draw_property(3, 3) && 0 < index && self.has(Feature::RecreateTopics);
-        let drops_tombstones = random.once_in(2) && is_compacted;
+        let drops_tombstones = !random.once_in(4) && is_compacted;
         let sizes: &[u32] = match self.brokers {
             _ if self.is_simulated() => &[1, 1, 2, 3],
             1 => &[2, 8, 16, 32],
@@ -257,6 +273,14 @@ impl Plan {
         if random.once_in(4) && partitions <= 8 {
             configs.push(("preallocate", "true"));
         }
+        if self.has(Feature::ShortDefaultRetention) {
+            configs.push(("retention.ms", "-1"));
+        }
+        if may_lose_records {
+            configs
+                .extend([("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")]);
+        }
+
         TopicPlan {
             name: TOPICS[index],
             partitions,
@@ -266,14 +290,15 @@ impl Plan {
             is_trimmed,
             is_recreated,
             is_tiered: self.has_store() && !is_compacted,
-            delete_retention_ms: drops_tombstones.then_some(1000),
+            may_lose_records,
+            delete_retention_ms: drops_tombstones.then(|| *random.choose(&[100, 1000])),
             configs,
         }
     }
 }
 
-/// Draws half of the operations and a quarter of the faults on average: a fault that is always present would mask
-/// others.
+/// Draws up to half of the operations and a quarter of the faults on average: a feature that is always present would
+/// mask others.
 fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> Features {
     let is_allowed = |it: &Feature| {
         !options.without.contains(it)
@@ -284,19 +309,40 @@ fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> F
     if let Some(only) = &options.only {
         return only.iter().copied().filter(is_allowed).collect();
     }
+
+    let operation_rarity = *random.choose(&[2, 3, 6]);
     let one_in = |feature: Feature| match feature {
         Feature::Kill => 2,
-        Feature::FreeByTiering => 16,
-        _ if feature.needs_store() => 9,
-        _ if feature.reclaims_disk_space() => 12,
-        Feature::LargeRecords | Feature::StreamsGroups | Feature::PlacementCommands => 4,
-        Feature::Tls | Feature::Sasl | Feature::CorruptSegment => 6,
-        _ if feature.is_procedure() => 5,
+        Feature::UncleanElections | Feature::ProxyRestart | Feature::HungDisk => 3,
+        _ if feature.needs_store() => 3,
+        _ if feature.reclaims_disk_space() => 16,
+        Feature::Compaction
+        | Feature::Transactions
+        | Feature::ConsumerGroups
+        | Feature::DynamicQuorum
+        | Feature::VoterChanges => 2,
+        Feature::LargeRecords
+        | Feature::LargeMetadata
+        | Feature::StreamsGroups
+        | Feature::PlacementCommands => 5,
+        Feature::Tls | Feature::Sasl => 8,
+        _ if feature.destroys_replicas() || feature.loses_unsynced_data() => 2,
+        _ if feature.is_procedure() => 6,
         _ if feature.is_fault() => 4,
-        _ => 2,
+        _ => operation_rarity,
     };
     let drawn = Feature::all().filter(|feature| random.once_in(one_in(*feature)));
     let mut features: Features = drawn.filter(is_allowed).collect();
+
+    // One feature of such a class rules out untiered topics, single replicas or `os` durability.
+    for is_in_class in
+        [Feature::needs_store, Feature::destroys_replicas, Feature::loses_unsynced_data]
+    {
+        if random.below(5) < 3 {
+            features.retain(|feature| !is_in_class(*feature));
+        }
+    }
+
     let faults = Vec::from_iter(Feature::all().filter(|it| it.is_fault() && is_allowed(it)));
     if !faults.is_empty() && !features.iter().any(|feature| feature.is_fault()) {
         features.insert(*random.choose(&faults));
@@ -305,7 +351,9 @@ fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> F
 }
 
 fn draw_broker_configs(random: &mut Random) -> Vec<(&'static str, &'static str)> {
-    let choices: [(&str, &[&str]); 6] = [
+    let choices: [(&str, &[&str]); 8] = [
+        ("remote.log.manager.copier.thread.pool.size", &["1", "10"]),
+        ("remote.log.manager.task.retry.backoff.max.ms", &["1000", "12000"]),
         ("log.cleaner.backoff.ms", &["100", "1000", "3000"]),
         ("log.cleaner.threads", &["1", "2"]),
         ("log.retention.check.interval.ms", &["200", "1000"]),

@@ -48,7 +48,10 @@ impl BulkTopic {
         let topic = NewTopic {
             name: TOPIC.to_owned(),
             assignment: vec![replicas; usize::try_from(reclaim.partitions)?],
-            configs: vec![("min.insync.replicas".to_owned(), "1".to_owned())],
+            configs: vec![
+                ("min.insync.replicas".to_owned(), "1".to_owned()),
+                ("retention.ms".to_owned(), "-1".to_owned()),
+            ],
             ..NewTopic::default()
         };
         create_unless_exists(context, topic).await?;

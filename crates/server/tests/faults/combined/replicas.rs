@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use ottla_types::Offset;
+use ottla_log::storage::if_exists;
+use ottla_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 
 use super::batches::{append_segment, empty_read};
 use super::broker_client::Assignment;
 use super::checker::{Isolation, PartitionId, PartitionRead};
 use super::context::Context;
+use super::nodes::Nodes;
 use super::violation::{Violation, ViolationKind};
 
 /// The content of a partition directory.
@@ -26,10 +28,9 @@ pub(super) fn check_all(context: &Context, assignments: &[Assignment]) -> Result
     for Assignment { partition, replicas, .. } in assignments {
         let mut loaded = Vec::new();
         for broker in replicas {
-            let mut replica = load(
-                *partition,
-                &find_partition_directory(*partition, &context.log_dirs[broker])?,
-            )?;
+            let directory = find_partition_directory(*partition, &context.log_dirs[broker])?;
+            let mut replica = load(*partition, &directory)?;
+
             // The earlier records of a tiered topic are in the store, and were read through the leader.
             if context.plan.topic(partition.topic).is_some_and(|topic| topic.is_tiered) {
                 context.add_to_counter(
@@ -41,6 +42,17 @@ pub(super) fn check_all(context: &Context, assignments: &[Assignment]) -> Result
             } else {
                 context.checker().check_replica(&replica.read)?;
             }
+
+            // Retention may have advanced it since the last read.
+            let log_start = checkpointed_offset(&directory, "log-start-offset-checkpoint")?;
+            replica.read.log_start = log_start.unwrap_or_default().max(replica.read.range.start);
+
+            let epochs = read_epoch_checkpoint(&directory)?;
+            context.checker().check_epoch_checkpoint(
+                &replica.read,
+                &epochs,
+                context.plan.brokers == 1,
+            )?;
             loaded.push(replica);
         }
         // Replicas of a compacted topic may differ, because each broker compacts at different times.
@@ -50,6 +62,45 @@ pub(super) fn check_all(context: &Context, assignments: &[Assignment]) -> Result
         context.add_to_counter("replicas_checked", loaded.len());
     }
     Ok(())
+}
+
+/// Checks that all nodes have equal metadata batches at equal offsets.
+pub(super) fn check_metadata_logs(nodes: &Nodes) -> Result<()> {
+    let partition = PartitionId {
+        topic: "__cluster_metadata",
+        topic_id: TopicId(Uuid::ONE),
+        index: PartitionIndex(0),
+    };
+
+    let mut logs = Vec::new();
+    for node in nodes.ids() {
+        let directory = nodes.metadata_disk(node).log_dir().join("__cluster_metadata-0");
+        let log = load(partition, &directory)?;
+
+        logs.iter().try_for_each(|other| compare(other, &log))?;
+        logs.push(log);
+    }
+    Ok(())
+}
+
+/// The entry for a partition's directory in a checkpoint file of its log directory.
+pub(super) fn checkpointed_offset(directory: &Path, file: &str) -> Result<Option<Offset>> {
+    let text =
+        if_exists(std::fs::read_to_string(directory.with_file_name(file)))?.unwrap_or_default();
+    let prefix =
+        directory.file_name().unwrap_or_default().to_string_lossy().replace('-', " ") + " ";
+
+    Ok(text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok().map(Offset)))
+}
+
+fn read_epoch_checkpoint(directory: &Path) -> Result<BTreeMap<Offset, LeaderEpoch>> {
+    let text = if_exists(std::fs::read_to_string(directory.join("leader-epoch-checkpoint")))?
+        .unwrap_or_default();
+    let entries = text.lines().filter_map(|line| line.split_once(' '));
+
+    entries
+        .map(|(epoch, start)| Ok((Offset(start.parse()?), LeaderEpoch(epoch.parse()?))))
+        .collect()
 }
 
 pub(super) fn find_partition_directory(
@@ -76,7 +127,7 @@ pub(super) fn first_base_offset(segments: &[PathBuf]) -> Result<Offset> {
 }
 
 fn load(partition: PartitionId, directory: &Path) -> Result<Replica> {
-    let segments = crate::corruption::matching_files(directory, ".log")?;
+    let segments = ottla_testkit::matching_files(directory, ".log")?;
     let start = first_base_offset(&segments)?;
     let source = directory.display().to_string();
     let mut read = empty_read(partition, source, Isolation::ReadUncommitted, start);
@@ -107,7 +158,7 @@ fn compare(one: &Replica, other: &Replica) -> Result<(), Violation> {
 mod tests {
     use ottla_record::{BatchBuilder, Compression};
     use ottla_testkit::TempDir;
-    use ottla_types::{LeaderEpoch, PartitionIndex, Timestamp, TopicId, Uuid};
+    use ottla_types::Timestamp;
 
     use super::*;
 

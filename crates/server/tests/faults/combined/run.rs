@@ -25,12 +25,12 @@ use super::injector::Injector;
 use super::nodes::Nodes;
 use super::operator::{self, OperatorCommand};
 use super::plan::{Plan, TOPICS};
-use super::schedule::{Action, Fault, LoadPattern, Phase, Step};
+use super::schedule::{Action, Fault, FaultEffect, LoadPattern, Phase, Step};
 use super::store::StoreState;
 use super::tiering::{self, LocalStarts};
 use super::violation::{Violation, ViolationKind};
-use super::workload::{self, share, streams, writer};
-use super::{interrupt, liveness, recovery, replicas, scaling, security};
+use super::workload::{self, admin, share, streams, writer};
+use super::{interrupt, liveness, recovery, replicas, resources, scaling, security};
 use procedures::ClusterBackup;
 
 /// Time limit for each stage of a recovery, and for the final shutdown.
@@ -84,14 +84,8 @@ impl Run {
 
     pub(super) fn execute(&mut self) -> Result<()> {
         let context = self.context.clone();
-        if context.plan.has(Feature::Sasl) {
-            security::GRANTS.into_iter().try_for_each(|line| self.run_command(line))?;
-        }
-        if context.plan.has(Feature::ShareConsumers) {
-            self.retry("configuring the share group", async || {
-                share::configure_group(&context).await
-            })?;
-        }
+        self.set_up()?;
+
         let mut assignments = self.recover()?;
         for (number, phase) in (1..).zip(&context.plan.phases) {
             context.log(format!("phase {number}"));
@@ -122,6 +116,10 @@ impl Run {
             assignments = self.recover()?;
         }
 
+        for topic in TOPICS {
+            context.checker().policy_mut(topic).may_lose_records = false;
+        }
+
         if context.plan.is_simulated() && 1 < context.plan.brokers {
             for position in 0..context.members().len().min(3) {
                 self.retry("electing other replicas", async || {
@@ -134,13 +132,42 @@ impl Run {
         }
 
         let local_starts = self.check_store()?;
+        self.check_resources(&assignments)?;
 
         context.log("final shutdown");
         self.shut_down(&self.nodes.ids())?;
         replicas::check_all(&context, &assignments)?;
+        replicas::check_metadata_logs(&self.nodes)?;
 
         if context.plan.has(Feature::TierRestore) {
             self.restore_from_store(&local_starts)?;
+        }
+        Ok(())
+    }
+
+    fn set_up(&mut self) -> Result<()> {
+        let context = self.context.clone();
+
+        if context.plan.has(Feature::Sasl) {
+            security::GRANTS.into_iter().try_for_each(|line| self.run_command(line))?;
+        }
+        if context.plan.has(Feature::ShareConsumers) {
+            self.retry("configuring the share group", async || {
+                share::configure_group(&context).await
+            })?;
+        }
+
+        if context.plan.has_store() && self.random.once_in(2) {
+            self.retry("creating the remote log metadata topic", async || {
+                admin::create_tier_metadata_topic(&context).await
+            })?;
+        }
+        if context.plan.has(Feature::LargeMetadata) {
+            for _ in 0..admin::WRITES_PER_TRIM {
+                self.retry("ageing the metadata log", async || {
+                    admin::write_large_metadata(&context).await
+                })?;
+            }
         }
         Ok(())
     }
@@ -167,6 +194,20 @@ impl Run {
             self.watch_until(BACKUP_DELAY, |_| false)?;
         }
         Ok(starts)
+    }
+
+    fn check_resources(&mut self, assignments: &[Assignment]) -> Result<()> {
+        let context = self.context.clone();
+
+        for broker in context.members() {
+            resources::check_data_loss_alarms(&context.plan, &self.nodes.read_node_log(broker))?;
+
+            let pid = self.nodes.processes.pid(broker).context("the broker is not running")?;
+            self.retry("releasing resources", async || {
+                resources::ensure_released(&context, assignments, broker, pid)
+            })?;
+        }
+        Ok(())
     }
 
     fn start(&mut self, nodes: &[NodeId]) -> Result<()> {
@@ -227,6 +268,7 @@ impl Run {
         let context = self.context.clone();
         let mut random = Random::new(self.random.next_u64());
 
+        let fault = &self.aim_at_active_controller(fault)?;
         context.log(format!("Inject({fault:?}) as the only fault"));
         self.injector.inject(fault, &mut self.nodes, &context)?;
         self.watch_until(liveness::FAILOVER_TIME, |_| false)?;
@@ -239,9 +281,7 @@ impl Run {
                 })?;
             }
             // The command must fail if the quorum needs the voter.
-            Fault::Outage { .. }
-                if context.plan.has(Feature::VoterChanges) && self.nodes.has_dynamic_quorum =>
-            {
+            _ if context.plan.has(Feature::VoterChanges) && self.nodes.has_dynamic_quorum => {
                 let voter = *random.choose(&context.plan.controller_ids());
                 self.try_command(format!("--timeout 5 quorum remove {voter}"))?;
             }
@@ -260,6 +300,20 @@ impl Run {
         fault.conditions().into_iter().try_for_each(|it| self.injector.heal(it, &mut self.nodes))
     }
 
+    /// Usually moves the fault of a controller to the active one, which the plan cannot know.
+    fn aim_at_active_controller(&mut self, fault: &Fault) -> Result<Fault> {
+        let controllers = self.context.plan.controller_ids();
+        if !fault.node().is_some_and(|node| controllers.contains(&node)) || self.random.once_in(3) {
+            return Ok(fault.clone());
+        }
+
+        let admin = self.context.admin();
+        let leader = self.retry("finding the active controller", async || {
+            admin.describe_quorum().await?.leader.context("the quorum has no leader")
+        })?;
+        Ok(fault.clone().moved_to(leader))
+    }
+
     fn run_step(&mut self, step: &Step) -> Result<()> {
         self.check_violations_and_refill_disks()?;
         self.context.log(step.to_string());
@@ -270,7 +324,13 @@ impl Run {
                 self.injector.inject(fault, &mut self.nodes, &self.context)?;
                 self.context.add_to_counter("faults", 1);
             }
-            Action::Heal(condition) => self.injector.heal(*condition, &mut self.nodes)?,
+            Action::Heal(condition) => {
+                self.injector.heal(*condition, &mut self.nodes)?;
+
+                if let FaultEffect::Down(node) = *condition {
+                    self.injector.interrupt_startup(node, &mut self.nodes, &self.context)?;
+                }
+            }
             Action::Wait => {}
         }
         if step.awaits_progress && step.load != LoadPattern::Idle {

@@ -152,6 +152,8 @@ pub(super) enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shutdown {
     Clean,
+    /// A kill during a clean shutdown.
+    Interrupted,
     Kill,
     PowerCut,
     /// The thread with this name panics, if there is one. Otherwise the node is killed.
@@ -205,6 +207,23 @@ impl Fault {
             | FaultEffect::FaultyDisk(node, _) => Some(node),
             FaultEffect::StoreDown => None,
         }
+    }
+
+    /// The same fault on another node with the same roles.
+    pub(super) fn moved_to(mut self, target: NodeId) -> Self {
+        match &mut self {
+            Self::Outage { nodes, .. } => *nodes = vec![target],
+            Self::Pause(node)
+            | Self::ConnectionFlood(node)
+            | Self::LongOutage(node)
+            | Self::NetworkPartition { node, .. }
+            | Self::SlowDisk { node, .. }
+            | Self::FullDisk { node, .. }
+            | Self::DescriptorLimit { node, .. }
+            | Self::FaultyDisk { node, .. } => *node = target,
+            Self::Store(_) => {}
+        }
+        self
     }
 
     pub(super) fn conditions(&self) -> Vec<FaultEffect> {
@@ -356,6 +375,10 @@ impl PhaseGenerator<'_> {
         } else if self.random.index(MAX_ACTIVE) < self.active.len() {
             self.heal(|_| true);
         } else {
+            if self.random.once_in(2) {
+                self.focus = *self.random.choose(&self.plan.node_ids());
+            }
+
             let feature = *self.random.choose(faults);
             let fault = self.draw_fault(feature);
             let mut new = fault.conditions();
@@ -406,23 +429,24 @@ impl PhaseGenerator<'_> {
             PowerCut,
         ];
         survivable.retain(|feature| faults.contains(feature));
-        if survivable.is_empty() {
+
+        let plan = self.plan;
+        let mut targets = plan.node_ids();
+        targets.retain(|node| {
+            if node.0 <= plan.brokers {
+                plan.brokers >= 3
+            } else {
+                plan.controllers >= 3
+                    || (plan.controllers == 1 && plan.has(Feature::ConsumerGroups))
+            }
+        });
+        if survivable.is_empty() || targets.is_empty() {
             return None;
         }
 
+        self.focus = *self.random.choose(&targets);
         let feature = *self.random.choose(&survivable);
-        let mut fault = self.draw_fault(feature);
-        if let Fault::Outage { nodes, .. } = &mut fault {
-            nodes.truncate(1);
-        }
-
-        let can_check = if self.focus.0 <= self.plan.brokers {
-            3 <= self.plan.brokers
-        } else {
-            3 <= self.plan.controllers
-                || (self.plan.controllers == 1 && self.plan.has(Feature::ConsumerGroups))
-        };
-        can_check.then_some(fault)
+        Some(self.draw_fault(feature).moved_to(self.focus))
     }
 
     fn push(&mut self, action: Action) {
@@ -444,9 +468,6 @@ impl PhaseGenerator<'_> {
     }
 
     fn draw_fault(&mut self, feature: Feature) -> Fault {
-        if self.random.once_in(2) {
-            self.focus = *self.random.choose(&self.plan.node_ids());
-        }
         let (node, random) = (self.focus, &mut *self.random);
         let is_broker = node.0 <= self.plan.brokers;
         let disk = if is_broker { random.index(self.plan.log_dirs) } else { 0 };
@@ -483,10 +504,16 @@ impl PhaseGenerator<'_> {
             Feature::ConnectionFlood => {
                 Fault::ConnectionFlood(if is_broker { node } else { self.victim })
             }
-            Feature::HungDisk | Feature::FailedFsync | Feature::FailedDisk => {
+            Feature::HungDisk
+            | Feature::FailedFsync
+            | Feature::FailedDisk
+            | Feature::FlakyDisk
+            | Feature::FullFileTable => {
                 let state = match feature {
                     Feature::HungDisk => *random.choose(&[DiskState::Hung, DiskState::HungSyncs]),
                     Feature::FailedFsync => DiskState::FailingSyncs,
+                    Feature::FlakyDisk => DiskState::Flaky,
+                    Feature::FullFileTable => DiskState::ShortOfDescriptors,
                     _ => DiskState::Failed,
                 };
                 let is_metadata_disk = is_broker && self.plan.has_metadata_dir && random.once_in(3);
@@ -505,6 +532,9 @@ impl PhaseGenerator<'_> {
     fn draw_outage(&mut self, feature: Feature) -> Fault {
         let clean_or_kill = *self.random.choose(&[Shutdown::Clean, Shutdown::Kill]);
         let (shutdown, tampering) = match feature {
+            Feature::Restart if self.plan.is_simulated() && self.random.once_in(3) => {
+                (Shutdown::Interrupted, None)
+            }
             Feature::Restart => (Shutdown::Clean, None),
             Feature::PowerCut => (Shutdown::PowerCut, None),
             Feature::Panic => (

@@ -10,14 +10,17 @@ use serde_json::{Value, json};
 use super::campaign::{self, Campaign, HARNESS_ERROR};
 use super::coverage;
 use super::disk::MountSupport;
-use super::options::{Options, PLAN_VARIABLES};
+use super::options::Options;
 use super::plan::Plan;
+
+/// The same for all campaigns, so that `cargo xtask sim` replays the run of any test.
+const GUEST_TEST: &str = "combined::simulated_faults_break_no_guarantee";
 
 /// Precedes the result in the guest's output.
 const RESULT_PREFIX: &str = "result as JSON: ";
 
 /// The seeds that are a multiple of this run twice, to check that they replay.
-const REPLAY_INTERVAL: u64 = 10;
+const REPLAY_INTERVAL: u64 = 50;
 
 /// Runs one seed, inside its simulation.
 pub(super) fn run_guest(seed: u64) -> Result<()> {
@@ -33,13 +36,9 @@ pub(super) fn run_campaign(options: &Options, workers: usize) -> Result<()> {
     // Reports invalid options once.
     Plan::draw(options.first_seed, options, MountSupport::ALL)?;
 
-    let mut template = Simulation::of_current_test(options.first_seed)?;
+    let mut template = Simulation::of_test(GUEST_TEST, options.first_seed)?;
     template.binary = Some(crate::binary_under_test());
-    template.trace = std::env::var_os("OTTLA_TRACE").map(Into::into);
-    template.environment.insert("OTTLA_MINUTES".to_owned(), "0".to_owned());
-    for name in PLAN_VARIABLES {
-        template.environment.extend(std::env::var(name).map(|value| (name.to_owned(), value)));
-    }
+    template.environment.extend(options.guest_environment());
 
     let campaign = Mutex::new(Campaign::new(options));
     let next_seed = || campaign.lock().unwrap().next_seed();

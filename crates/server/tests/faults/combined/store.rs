@@ -16,7 +16,6 @@ const PREFIX: &str = "cluster";
 const COMMON_PROPERTIES: &str = "\
 rlmm.config.remote.log.metadata.topic.num.partitions=2
 remote.log.manager.task.interval.ms=500
-remote.log.manager.task.retry.backoff.max.ms=1000
 ottla.tier.backup.interval.ms=1000
 ";
 

@@ -4,8 +4,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use ottla_log::storage::if_exists;
 use ottla_record::Batches;
-use ottla_testkit::Random;
+use ottla_testkit::{Random, copy_tree};
 use ottla_types::{NodeId, PartitionIndex};
 
 use super::checker::PartitionId;
@@ -102,14 +103,18 @@ fn corrupt_closed_segment(
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
     let (topic, index) = name.rsplit_once('-').context("not a partition directory")?;
     let Some(topic) =
-        context.plan.topic(topic).filter(|it| !it.is_recreated && it.name != TOPICS[0])
+        context.plan.topic(topic).filter(|it| it.has_stable_offsets() && it.name != TOPICS[0])
     else {
         return Ok(None);
     };
 
-    let mut segments = crate::corruption::matching_files(directory, ".log")?;
+    let mut segments = ottla_testkit::matching_files(directory, ".log")?;
     segments.pop();
-    random.shuffle(&mut segments);
+
+    // Crash recovery is more likely to read the last one.
+    if random.once_in(2) {
+        random.shuffle(&mut segments);
+    }
     let Some(segment) = segments.pop() else { return Ok(None) };
     let Some(Ok(batch)) = Batches::new(std::fs::read(&segment)?.into()).next() else {
         return Ok(None);
@@ -144,19 +149,9 @@ fn replace_with_symlink(partition: &Path, parent: &Path) -> Result<()> {
     Ok(std::os::unix::fs::symlink(target, partition)?)
 }
 
-/// Follows symbolic links, and keeps the modification times of files. Omits the disk reserve, as a backup does.
-pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
-    if !from.is_dir() {
-        std::fs::copy(from, to)?;
-        return Ok(std::fs::File::open(to)?.set_modified(from.metadata()?.modified()?)?);
-    }
-
-    std::fs::create_dir(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let name = entry?.file_name();
-        if name != "ottla-reserve" {
-            copy_tree(&from.join(&name), &to.join(&name))?;
-        }
-    }
+/// Omits the disk reserve, as a backup does.
+pub(super) fn copy_log_dir(from: &Path, to: &Path) -> Result<()> {
+    copy_tree(from, to)?;
+    if_exists(std::fs::remove_file(to.join("ottla-reserve")))?;
     Ok(())
 }

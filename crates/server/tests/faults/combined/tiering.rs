@@ -11,9 +11,10 @@ use serde_json::Value;
 use super::broker_client::{Assignment, BrokerClient};
 use super::checker::{Isolation, PartitionId};
 use super::context::Context;
+use super::feature::Feature;
 use super::operator::COMMAND_TIMEOUT;
 use super::violation::ViolationKind;
-use super::workload::consumer;
+use super::workload::{admin, consumer};
 use super::{recovery, replicas};
 
 /// With `local.retention.bytes=1`, a closed segment stays only while the active one is empty.
@@ -27,6 +28,12 @@ pub(super) async fn ensure_caught_up(
     context: &Context,
     except: Option<&str>,
 ) -> Result<LocalStarts> {
+    if context.plan.has(Feature::TieringChanges) {
+        for topic in context.plan.topics.iter().filter(|topic| topic.is_tiered) {
+            admin::set_tiering_mode(context, topic.name, admin::TIERING_MODES[0]).await?;
+        }
+    }
+
     let mut starts = LocalStarts::new();
 
     for Assignment { partition, leader, .. } in
@@ -39,7 +46,7 @@ pub(super) async fn ensure_caught_up(
 
         let leader = leader.with_context(|| format!("{partition} has no leader"))?;
         let directory = replicas::find_partition_directory(partition, &context.log_dirs[&leader])?;
-        let segments = crate::corruption::matching_files(&directory, ".log")?;
+        let segments = ottla_testkit::matching_files(&directory, ".log")?;
         ensure!(
             segments.len() <= MAX_LOCAL_SEGMENTS,
             "{directory:?} still has {} segments",
@@ -85,7 +92,15 @@ pub(super) async fn verify_restored(context: &Context, lost: &LocalStarts) -> Re
         let mut read =
             consumer::read_to_end(context, client, found.partition, Isolation::ReadUncommitted)
                 .await?;
+        // The topic ids and the leader epochs are new.
         read.partition = *partition;
+        read.epochs.clear();
+
+        // Until a partition's first copy after a rollback, the store continues with the discarded records.
+        if context.plan.has(Feature::ClusterRestore) {
+            read.records.retain(|(offset, _)| offset < local_start);
+            read.range.end = read.range.end.min(*local_start).max(read.range.start);
+        }
         context.ok_or_record_violation(context.checker().check_read(&read));
 
         let detail = format!(

@@ -11,6 +11,8 @@ pub(super) enum ViolationKind {
     PrematureDeletion,
     /// The key, value, headers or timestamp of a record differ from what was produced.
     ChangedRecord,
+    /// The leader epoch of an offset differs between two reads, or from the leader epoch checkpoint.
+    ChangedEpoch,
     /// A record was read that was never produced to that partition.
     PhantomRecord,
     /// A deleted topic, or one of its records, is visible again.
@@ -48,6 +50,10 @@ pub(super) enum ViolationKind {
     Unavailable,
     /// Retention, DeleteRecords, topic deletion or tiering did not free space on a full disk.
     SpaceNotFreed,
+    /// An idle broker keeps files or descriptors that it no longer needs, or does not sync closed segments.
+    ResourceLeak,
+    /// A broker reported a possible data loss that no fault explains.
+    FalseAlarm,
 }
 
 #[derive(Clone, Debug)]

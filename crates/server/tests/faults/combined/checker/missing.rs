@@ -18,6 +18,8 @@ use crate::combined::violation::ViolationKind;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CleanupPolicy {
     pub(crate) is_compacted: bool,
+    /// While this is set, no record counts as committed.
+    pub(crate) may_lose_records: bool,
     pub(crate) delete_retention_ms: Option<i64>,
     pub(crate) retention_ms: Option<i64>,
     pub(crate) retention_bytes: Option<u64>,
@@ -113,7 +115,7 @@ impl Checker {
         committed.into_iter().flatten().map(|(offset, id)| (*offset, &self.records[id.0]))
     }
 
-    fn policy(&self, partition: PartitionId) -> CleanupPolicy {
+    pub(super) fn policy(&self, partition: PartitionId) -> CleanupPolicy {
         self.policies.get(partition.topic).copied().unwrap_or_default()
     }
 

@@ -4,6 +4,7 @@
 //! Clients register a record, a commit or a deletion *before* they send the request, so anything that can explain a
 //! read is known by the time of the read. The checker does no IO and reads no clock.
 
+mod epochs;
 mod missing;
 mod offsets;
 mod record;
@@ -13,7 +14,8 @@ mod tests;
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use ottla_types::{Offset, TopicId};
+use ottla_testkit::Random;
+use ottla_types::{LeaderEpoch, Offset, TopicId};
 
 use super::violation::{Violation, ViolationKind};
 pub(super) use missing::CleanupPolicy;
@@ -69,8 +71,10 @@ enum TopicDeletion {
 #[derive(Clone, Debug, Default)]
 struct PartitionModel {
     committed: BTreeMap<Offset, RecordId>,
+    /// The leader epoch of each batch that was read, by its last offset.
+    epochs: BTreeMap<Offset, LeaderEpoch>,
     /// All sent records for each key, in send order.
-    by_key: HashMap<Bytes, Vec<RecordId>>,
+    by_key: BTreeMap<Bytes, Vec<RecordId>>,
     /// Sum of [`RecordContent::max_log_bytes`] over all sent records.
     sent_bytes: u64,
     /// Highest offset in a finished DeleteRecords request.
@@ -117,6 +121,10 @@ impl Checker {
         offset: Offset,
         source: &str,
     ) -> CheckResult {
+        if self.policy(self.records[id.0].partition).may_lose_records {
+            return Ok(());
+        }
+
         let record = &mut self.records[id.0];
         let partition = record.partition;
         let location = || format!("record {} at offset {offset} of {partition} ({source})", id.0);
@@ -175,6 +183,14 @@ impl Checker {
     pub(super) fn committed_end(&self, partition: PartitionId) -> Offset {
         let last = self.partitions.get(&partition).and_then(|it| it.committed.last_key_value());
         last.map_or(Offset::ZERO, |(offset, _)| offset.next())
+    }
+
+    /// One of the keys that were sent to a partition, unless its last record is a tombstone.
+    pub(super) fn random_key(&self, partition: PartitionId, random: &mut Random) -> Option<Bytes> {
+        let by_key = &self.partitions.get(&partition)?.by_key;
+        let (key, ids) = by_key.iter().nth(random.index(by_key.len().max(1)))?;
+
+        self.records[ids.last()?.0].content.value.is_some().then(|| key.clone())
     }
 
     pub(super) fn sent_count(&self) -> usize {
@@ -244,7 +260,9 @@ impl Checker {
         read.records.iter().try_for_each(|(offset, content)| {
             self.check_read_record(read.partition, *offset, content, read.isolation, &read.source)
                 .map(drop)
-        })
+        })?;
+
+        self.check_batch_epochs(read)
     }
 
     /// Identifies a record that was read, and compares it with what was sent.

@@ -1,11 +1,12 @@
-//! The lowest committed offsets that a consumer group can have.
+//! The committed offsets that a consumer group can have.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{Offset, PartitionIndex};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CommittedOffsets {
+    requested: BTreeSet<(PartitionIndex, Offset)>,
     confirmed: BTreeMap<PartitionIndex, Offset>,
     /// The commits that may still arrive, and replace a later one.
     in_doubt: Vec<(PartitionIndex, Offset)>,
@@ -14,6 +15,11 @@ pub(crate) struct CommittedOffsets {
 impl CommittedOffsets {
     pub(crate) fn request(&mut self, partition: PartitionIndex, offset: Offset) {
         self.in_doubt.push((partition, offset));
+        self.requested.insert((partition, offset));
+    }
+
+    pub(crate) fn was_requested(&self, partition: PartitionIndex, offset: Offset) -> bool {
+        self.requested.contains(&(partition, offset))
     }
 
     /// Only for a commit of which no other attempt can be in flight.

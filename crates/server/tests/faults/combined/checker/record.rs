@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_types::{Offset, PartitionIndex, Timestamp, TopicId};
+use ottla_types::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
 /// Key of the header that makes every record unique, tombstones included.
 const ID_HEADER: &[u8] = b"id";
@@ -82,6 +82,8 @@ pub(crate) struct PartitionRead {
     pub(crate) log_start: Offset,
     pub(crate) range: Range<Offset>,
     pub(crate) records: Vec<(Offset, RecordContent)>,
+    /// The last offset and the leader epoch of each batch.
+    pub(crate) epochs: Vec<(Offset, LeaderEpoch)>,
     /// Wall-clock time after the read.
     pub(crate) time: Timestamp,
 }

@@ -1,6 +1,6 @@
 //! Tests that the checker detects each kind of violation, and accepts similar legitimate histories.
 
-use ottla_types::{PartitionIndex, Timestamp, Uuid};
+use ottla_types::{LeaderEpoch, PartitionIndex, Timestamp, Uuid};
 
 use super::ViolationKind::*;
 use super::*;
@@ -70,6 +70,7 @@ impl Fixture {
             log_start: Offset::ZERO,
             range: Offset::ZERO..Offset(self.log.len() as u64),
             records: offsets.iter().map(|offset| self.log[*offset].clone()).collect(),
+            epochs: Vec::new(),
             time: Timestamp(READ_TIME_MS),
         }
     }
@@ -340,4 +341,22 @@ fn share_group_must_receive_exactly_the_committed_records() {
     );
     assert_eq!(violation_kind(fixture.checker.check_delivered(FIRST, Offset(1))), None);
     assert_eq!(violation_kind(fixture.deliver(epoch, 2)), Some(UncommittedRead));
+}
+
+#[test]
+fn detects_a_changed_leader_epoch_in_a_batch_and_in_the_checkpoint() {
+    let mut fixture = Fixture::with_records("a b");
+    let read = fixture.read(&[0, 1]);
+    let in_epoch =
+        |epoch| PartitionRead { epochs: vec![(Offset(1), LeaderEpoch(epoch))], ..read.clone() };
+
+    assert_eq!(fixture.check(&in_epoch(3)), None);
+    assert_eq!(fixture.check(&in_epoch(4)), Some(ChangedEpoch));
+
+    let accepts_boundary = |start, was_always_leader| {
+        let checkpoint = [(Offset(0), LeaderEpoch(2)), (Offset(start), LeaderEpoch(3))].into();
+        fixture.checker.check_epoch_checkpoint(&read, &checkpoint, was_always_leader).is_ok()
+    };
+    assert!(accepts_boundary(1, true) && accepts_boundary(2, false));
+    assert!(!accepts_boundary(2, true));
 }

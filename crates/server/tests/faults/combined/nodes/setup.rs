@@ -53,6 +53,13 @@ const CONFIGS: &[(&str, &str)] = &[
     ("transaction.state.log.num.partitions", "2"),
 ];
 
+/// Longer than a client retries, or a fault delays its request.
+const PRODUCER_EXPIRATION: &str = "\
+producer.id.expiration.ms=25000
+transactional.id.expiration.ms=25000
+transaction.remove.expired.transaction.cleanup.interval.ms=2000
+";
+
 impl Nodes {
     pub(super) fn configure(&self, plan: &Plan, node: NodeId) -> Result<()> {
         let mut text = self.security.node_properties();
@@ -69,6 +76,14 @@ impl Nodes {
 
         if plan.has_store() {
             text += &self.store.properties();
+        }
+        // After a step of the wall clock, a producer could expire during its retries.
+        if !plan.has(Feature::LongOutage) {
+            text += PRODUCER_EXPIRATION;
+        }
+        // It must apply to no topic, not even an internal or a restored one.
+        if plan.has(Feature::ShortDefaultRetention) {
+            text += "log.retention.ms=2000\n";
         }
         if plan.has(Feature::CorruptSegment) {
             text += "ottla.scrub.interval.ms=4000\n";

@@ -18,7 +18,7 @@ use crate::combined::disk::Disk;
 use crate::combined::operator::run_offline;
 use crate::combined::schedule::{LoadPattern, Procedure};
 use crate::combined::store::{Objects, Store};
-use crate::combined::tampering::copy_tree;
+use crate::combined::tampering::copy_log_dir;
 use crate::combined::tiering::{self, LocalStarts};
 use crate::combined::workload::writer::{self, Acks};
 
@@ -52,7 +52,7 @@ impl Run {
 
         for (disk, copy) in nodes.iter().flat_map(|node| self.backup_paths(*node)) {
             if_exists(std::fs::remove_dir_all(&copy))?;
-            copy_tree(&disk.log_dir(), &copy)?;
+            copy_log_dir(&disk.log_dir(), &copy)?;
         }
 
         self.backup.checker = self.context.checker().clone();
@@ -102,7 +102,7 @@ impl Run {
     fn unpack_backup(&self, node: NodeId) -> Result<()> {
         for (disk, copy) in self.backup_paths(node) {
             std::fs::remove_dir_all(disk.log_dir())?;
-            copy_tree(&copy, &disk.log_dir())?;
+            copy_log_dir(&copy, &disk.log_dir())?;
             disk.sync()?;
         }
         Ok(())

@@ -20,7 +20,9 @@ use crate::combined::context::Context;
 use crate::combined::feature::Feature;
 use crate::combined::plan::TopicPlan;
 
-pub(super) const OPERATIONS: [Feature; 8] = [
+pub(super) const OPERATIONS: [Feature; 10] = [
+    Feature::LargeMetadata,
+    Feature::TieringChanges,
     Feature::DirectoryMoves,
     Feature::Reassignments,
     Feature::RetentionTime,
@@ -30,6 +32,13 @@ pub(super) const OPERATIONS: [Feature; 8] = [
     Feature::AddPartitions,
     Feature::ConfigChanges,
 ];
+
+/// The values of `remote.log.copy.disable` and `local.retention.bytes`. A topic starts and ends with the first.
+pub(crate) const TIERING_MODES: [(&str, &str); 4] =
+    [("false", "1"), ("false", "5000"), ("false", "-2"), ("true", "-2")];
+
+/// This many calls of [`write_large_metadata`] make the quorum trim its write-ahead log.
+pub(crate) const WRITES_PER_TRIM: u64 = 10;
 
 const MAX_ADDED_PARTITIONS: u32 = 6;
 
@@ -98,6 +107,52 @@ pub(crate) async fn set_configs(
     Ok(context.admin().alter_configs(&ConfigResource::new(kind, name), &changes, false).await?)
 }
 
+pub(crate) async fn set_tiering_mode(
+    context: &Context,
+    topic: &str,
+    (is_disabled, local_bytes): (&str, &str),
+) -> Result<()> {
+    let configs =
+        [("remote.log.copy.disable", is_disabled), ("local.retention.bytes", local_bytes)];
+
+    context.log_operation(format!("setting {configs:?} on {topic}"));
+    set_configs(context, ResourceType::Topic, topic, &configs).await
+}
+
+/// Adds 480 kB to the metadata log, and nothing to later snapshots.
+pub(crate) async fn write_large_metadata(context: &Context) -> Result<()> {
+    ensure!(
+        context.counter("large_metadata_writes") < 2 * WRITES_PER_TRIM,
+        "more would fill a disk"
+    );
+
+    let resource = ConfigResource::new(ResourceType::Broker, "");
+    let admin = context.admin();
+
+    for (op, value) in [(AlterOp::Set, Some("x".repeat(30_000))), (AlterOp::Delete, None)] {
+        let change = |number| ConfigAlteration {
+            name: format!("padding.{number}"),
+            op,
+            value: value.clone(),
+        };
+        admin.alter_configs(&resource, &Vec::from_iter((0..16).map(change)), false).await?;
+    }
+
+    context.add_to_counter("large_metadata_writes", 1);
+    Ok(())
+}
+
+/// Creates the remote log metadata topic without the configs that a broker would give it, as a copy of all topics does.
+pub(crate) async fn create_tier_metadata_topic(context: &Context) -> Result<()> {
+    let topic = NewTopic {
+        name: "__remote_log_metadata".to_owned(),
+        partitions: Some(2),
+        replication_factor: Some(context.plan.brokers.min(3).try_into()?),
+        ..NewTopic::default()
+    };
+    create_unless_exists(context, topic).await
+}
+
 struct Operator {
     context: Arc<Context>,
     random: Random,
@@ -114,6 +169,11 @@ impl Operator {
             Feature::DeleteRecords => self.delete_records(client).await,
             Feature::RecreateTopics => self.recreate_topic(client).await,
             Feature::AddPartitions => self.add_partition(client).await,
+            Feature::LargeMetadata => write_large_metadata(&self.context).await,
+            Feature::TieringChanges => {
+                let topic = self.choose_topic(|topic| topic.is_tiered).name;
+                set_tiering_mode(&self.context, topic, *self.random.choose(&TIERING_MODES)).await
+            }
             _ => {
                 let topic = self.choose_topic(|_| true).name;
                 let (key, value) = self.context.plan.draw_config(&mut self.random);

@@ -1,10 +1,10 @@
-//! Consumers that read the partitions led by one broker. They often rewind to the start, so that they read a corrupt
+//! Consumers that read the partitions of one broker. They often rewind to the start, so that they read a corrupt
 //! segment before retention or compaction removes it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ottla_protocol::fetch_response::PartitionData;
 use ottla_testkit::Random;
 use ottla_types::{ErrorCode, NodeId, Offset};
@@ -14,6 +14,7 @@ use crate::combined::batches::{append_response, empty_read};
 use crate::combined::broker_client::{BrokerClient, error_code};
 use crate::combined::checker::{Isolation, PartitionId, PartitionRead};
 use crate::combined::context::Context;
+use crate::combined::feature::Feature;
 use crate::combined::violation::ViolationKind;
 
 const PARTITION_MAX_BYTES: i32 = 64 << 10;
@@ -48,9 +49,16 @@ async fn fetch_once(
     isolation: Isolation,
     positions: &mut HashMap<PartitionId, Offset>,
 ) -> Result<()> {
-    let led = client.led_partitions().await?.into_iter();
-    let fetch_offsets =
-        Vec::from_iter(led.map(|it| (it, positions.get(&it).copied().unwrap_or_default())));
+    let partitions = if context.plan.has(Feature::FollowerFetching) {
+        let all = client.assignments().await?.into_iter();
+        all.filter(|it| it.replicas.contains(&client.node)).map(|it| it.partition).collect()
+    } else {
+        client.led_partitions().await?
+    };
+
+    let fetch_offsets = Vec::from_iter(
+        partitions.into_iter().map(|it| (it, positions.get(&it).copied().unwrap_or_default())),
+    );
     let responses = client.fetch(&fetch_offsets, isolation, PARTITION_MAX_BYTES).await?;
     for ((partition, from), response) in fetch_offsets.into_iter().zip(responses) {
         if response.error_code == 0 {
@@ -60,10 +68,26 @@ async fn fetch_once(
             context.ok_or_record_violation(context.checker().check_read(&read));
             positions.insert(partition, read.range.end);
         } else if error_code(response.error_code) == ErrorCode::OffsetOutOfRange {
-            positions.insert(partition, client.log_start(partition).await.unwrap_or_default());
+            positions
+                .insert(partition, log_start(context, client, partition).await.unwrap_or_default());
         }
     }
     Ok(())
+}
+
+/// A follower rejects ListOffsets, so this may have to ask the leader.
+async fn log_start(
+    context: &Context,
+    client: &mut BrokerClient,
+    partition: PartitionId,
+) -> Result<Offset> {
+    if let Ok(start) = client.log_start(partition).await {
+        return Ok(start);
+    }
+
+    let assignment = client.assignments().await?.into_iter().find(|it| it.partition == partition);
+    let leader = assignment.and_then(|it| it.leader).context("no leader")?;
+    BrokerClient::new(context, leader).log_start(partition).await
 }
 
 /// Reads a partition from its log start offset to its high watermark. Fails if a transaction is still open.

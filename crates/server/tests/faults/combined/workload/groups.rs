@@ -4,12 +4,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use ottla_client::{ConsumerOptions, GroupConsumer, GroupOptions, GroupProtocol, OffsetSpec};
+use ottla_client::{
+    ConsumerOptions, GroupConsumer, GroupOptions, GroupProtocol, OffsetSpec, Producer,
+};
 use ottla_testkit::Random;
+use ottla_types::{Offset, PartitionIndex};
 use tokio::task::JoinSet;
 
 use super::pacing_interval;
+use super::transactions::{PRODUCERS, transactional_producer};
 use crate::combined::context::{Context, REQUEST_TIMEOUT};
+use crate::combined::feature::Feature;
 use crate::combined::plan::TOPICS;
 use crate::combined::violation::ViolationKind;
 
@@ -24,9 +29,9 @@ pub(super) fn spawn(context: &Arc<Context>, tasks: &mut JoinSet<()>, random: &mu
     context.checker().group_offsets.settle();
     let classic = *random.choose(&[GroupProtocol::Eager, GroupProtocol::Cooperative]);
 
-    for _ in 0..MEMBERS {
+    for number in 0..MEMBERS {
         let protocol = *random.choose(&[classic, GroupProtocol::Consumer]);
-        tasks.spawn(run(context.clone(), protocol, Random::new(random.next_u64())));
+        tasks.spawn(run(context.clone(), number, protocol, Random::new(random.next_u64())));
     }
 }
 
@@ -44,12 +49,16 @@ fn new_member(context: &Context, group: &str, protocol: GroupProtocol) -> GroupC
     GroupConsumer::new(context.client(), group, vec![TOPIC.to_owned()], consumer, options)
 }
 
-async fn run(context: Arc<Context>, protocol: GroupProtocol, mut random: Random) {
+async fn run(context: Arc<Context>, number: usize, protocol: GroupProtocol, mut random: Random) {
     let mut pace = pacing_interval(400);
 
     loop {
         let lower_bounds = context.checker().group_offsets.lower_bounds();
         let mut member = new_member(&context, GROUP, protocol);
+
+        let uses_transactions = context.plan.has(Feature::Transactions) && random.once_in(2);
+        let mut producer =
+            uses_transactions.then(|| transactional_producer(&context, PRODUCERS + number));
 
         for _ in 0..5 + random.below(15) {
             pace.tick().await;
@@ -66,7 +75,15 @@ async fn run(context: Arc<Context>, protocol: GroupProtocol, mut random: Random)
                     ViolationKind::LostOffsetCommit.with_detail(detail)
                 ));
             }
-            commit(&context, &mut member).await;
+            check_fetched_offsets(&context, &member);
+
+            let Some(producer) = &mut producer else {
+                commit(&context, &mut member).await;
+                continue;
+            };
+            if run_transaction(&context, &mut member, producer, &mut random).await.is_err() {
+                break;
+            }
         }
 
         if !random.once_in(4) {
@@ -75,14 +92,59 @@ async fn run(context: Arc<Context>, protocol: GroupProtocol, mut random: Random)
     }
 }
 
-async fn commit(context: &Context, member: &mut GroupConsumer) {
+fn check_fetched_offsets(context: &Context, member: &GroupConsumer) {
+    for (_, partition, _) in member.positions() {
+        if let Some(offset) = member.committed_offset(TOPIC, partition)
+            && !context.checker().group_offsets.was_requested(partition, offset)
+        {
+            let detail = format!(
+                "the group has offset {offset} of {TOPIC}-{partition}, which no member committed"
+            );
+            context.ok_or_record_violation::<()>(Err(
+                ViolationKind::UncommittedRead.with_detail(detail)
+            ));
+        }
+    }
+}
+
+/// Registers the offsets that the member is about to commit, and returns them.
+fn request_commit(context: &Context, member: &GroupConsumer) -> Vec<(PartitionIndex, Offset)> {
     let mut offsets =
         Vec::from_iter(member.positions().map(|(_, partition, offset)| (partition, offset)));
     offsets
         .retain(|(partition, offset)| member.committed_offset(TOPIC, *partition) != Some(*offset));
+
     for (partition, offset) in &offsets {
         context.checker().group_offsets.request(*partition, *offset);
     }
+    offsets
+}
+
+async fn run_transaction(
+    context: &Context,
+    member: &mut GroupConsumer,
+    producer: &mut Producer,
+    random: &mut Random,
+) -> Result<()> {
+    producer.send_offsets(&member.position()).await?;
+
+    if random.once_in(3) {
+        member.rewind_to_committed();
+        return Ok(producer.abort().await?);
+    }
+
+    let offsets = request_commit(context, member);
+    producer.commit().await?;
+
+    for (partition, offset) in offsets {
+        context.checker().group_offsets.confirm(partition, offset);
+        context.add_to_counter("offsets_committed_in_transactions", 1);
+    }
+    Ok(())
+}
+
+async fn commit(context: &Context, member: &mut GroupConsumer) {
+    let offsets = request_commit(context, member);
 
     // After a request timeout, the client has retried while the first request may still arrive.
     let started = Instant::now();

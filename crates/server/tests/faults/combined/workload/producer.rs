@@ -69,7 +69,8 @@ pub(super) async fn send_random_records(
     transaction: Option<TransactionId>,
     random: &mut Random,
 ) -> Result<()> {
-    let topics = Vec::from_iter(context.plan.topics.iter().filter(|topic| !topic.is_recreated));
+    let topics =
+        Vec::from_iter(context.plan.topics.iter().filter(|topic| topic.has_stable_offsets()));
     let topic = *random.choose(&topics);
     let topic_id = context.stable_topic_id(topic.name);
     for _ in 0..=random.below(8) {

@@ -53,7 +53,7 @@ pub(crate) async fn commit_with_each_id(context: &Arc<Context>, random: &mut Ran
     Ok(())
 }
 
-fn transactional_producer(context: &Arc<Context>, number: usize) -> Producer {
+pub(super) fn transactional_producer(context: &Arc<Context>, number: usize) -> Producer {
     let mut options = ProducerOptions::default();
     options.transactional_id = Some(format!("producer-{number}"));
     options.transaction_timeout = TRANSACTION_TIMEOUT;

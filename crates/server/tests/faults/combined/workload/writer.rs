@@ -163,6 +163,9 @@ pub(super) fn new_record(
             let len = 4096 + random.index(8192);
             context.add_to_counter(LARGE_BYTES, len);
             len
+        } else if context.plan.is_simulated() && random.once_in(20) {
+            // Spans pages, which a disk loses separately.
+            random.index(10_000)
         } else {
             random.index(200)
         };
@@ -176,6 +179,16 @@ pub(super) fn new_record(
         value,
         headers: Vec::from_iter(header),
     };
+
+    // A unique key is never written again, so a replica that misses its tombstone differs until the end.
+    if topic.is_compacted
+        && random.once_in(5)
+        && let Some(key) = context.checker().random_key(partition, random)
+    {
+        content.key = Some(key);
+        content.value = None;
+    }
+
     (context.checker().register_record(partition, &mut content, transaction), content)
 }
 
