@@ -311,8 +311,10 @@ impl Client {
     /// known.
     pub(crate) fn switch_broker(&self) {
         let mut state = self.state();
-        if 1 < self.inner.options.bootstrap.len().max(state.addresses.len()) {
-            state.bootstrap = None;
+        let has_others = self.inner.options.bootstrap.len().max(state.addresses.len()) > 1;
+
+        // Several failures count once, or they could rotate back to the same broker.
+        if has_others && state.bootstrap.take().is_some() {
             state.broker_switches = state.broker_switches.wrapping_add(1);
         }
     }

@@ -25,10 +25,13 @@ impl Coordinator {
     }
 
     pub(crate) async fn get_or_connect(&self) -> Result<Connection, ClientError> {
-        let cached = self.cached_connection().clone().filter(|cached| !cached.is_closed());
-        if let Some(cached) = cached {
-            return Ok(cached);
+        let cached = self.cached_connection().clone();
+        match cached {
+            Some(open) if !open.is_closed() => return Ok(open),
+            Some(_) => self.disconnect(),
+            None => {}
         }
+
         let lookup = self.client.find_and_connect_to_coordinator(
             self.coordinator_type,
             &self.key,
@@ -54,9 +57,11 @@ impl Coordinator {
         })
     }
 
-    /// Drops the connection, so that the next request rediscovers the coordinator.
+    /// Drops the connection, so that the next request rediscovers the coordinator. It asks another broker, because an
+    /// isolated one would keep naming itself.
     pub(crate) fn disconnect(&self) {
         *self.cached_connection() = None;
+        self.client.switch_broker();
     }
 
     pub(crate) async fn send<Q: Request>(

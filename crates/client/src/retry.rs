@@ -83,6 +83,11 @@ impl Retrier {
         if !is_transient {
             return Err(error);
         }
+
+        if error.code() == Some(ErrorCode::NotCoordinator) {
+            self.client.switch_broker();
+        }
+
         // Messages put the error after the operation, so it must not name the same item again.
         match &mut error {
             ClientError::Refused(rejection) if self.what.ends_with(&rejection.what) => {

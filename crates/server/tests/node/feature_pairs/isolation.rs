@@ -2,9 +2,10 @@
 
 use anyhow::{Result, bail, ensure};
 use ottla_client::{Client, ClientOptions, HostPort, OutgoingRecord, Producer, ProducerOptions};
+use ottla_sim_os::{Control, LinkState};
 use ottla_testkit::{DiskCall, DiskFiller, HungDisk, Node, Signal, SmallDisk, TempDir, wait_until};
 
-use super::{TIMEOUT, options, start_cluster};
+use super::{TIMEOUT, options, start_cluster, wait_for_state};
 use crate::support::{create_assigned_topic, running_node};
 
 pub(super) async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
@@ -183,4 +184,34 @@ fn isolated_coordinator_does_not_name_itself() -> Result<()> {
         drop(leader.ottla("--timeout 1 txn describe t", ""));
         leader.output_tail().contains("coordinator is isolated")
     })
+}
+
+#[test]
+fn group_member_leaves_an_isolated_broker_that_names_itself_as_coordinator() -> Result<()> {
+    simulated!();
+    if !ottla_sim_os::is_simulated() {
+        eprintln!("SKIPPED isolated coordinator: it needs the simulated network");
+        return Ok(());
+    }
+
+    let options = options("broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500");
+    let (_controller, mut brokers) = start_cluster(2, &options)?;
+    let [isolated, other] = brokers.as_mut_slice() else { unreachable!() };
+
+    // The broker gets host 1, and the commands host 2.
+    isolated.stop()?;
+    Control::SpawnOn(1).apply()?;
+    isolated.restart()?;
+    Control::SpawnOn(2).apply()?;
+
+    create_assigned_topic(isolated.bootstrap(), "__consumer_offsets", "11:12", "")?;
+    create_assigned_topic(isolated.bootstrap(), "t", "12:11", "")?;
+    isolated.ottla("produce t", "a\n")?;
+
+    Control::SetLink(0, 1, LinkState::Dropping).apply()?;
+    Control::SetLink(1, 0, LinkState::Dropping).apply()?;
+    wait_for_state(other, "Isr: 12\t")?;
+
+    ensure!(isolated.ottla("consume t --group g --from-beginning -n 1", "")? == "a\n");
+    Ok(())
 }
