@@ -99,8 +99,11 @@ pub(super) async fn verify_restored(context: &Context, lost: &LocalStarts) -> Re
         // Until a partition's first copy after a rollback, the store continues with the discarded records.
         if context.plan.has(Feature::ClusterRestore) {
             read.records.retain(|(offset, _)| offset < local_start);
-            read.range.end = read.range.end.min(*local_start).max(read.range.start);
         }
+
+        // The markers with which the restore aborts transactions have the offsets of records that were not copied.
+        let records_end = read.records.last().map_or(read.range.start, |(offset, _)| offset.next());
+        read.range.end = read.range.end.min(records_end.max(*local_start));
         context.ok_or_record_violation(context.checker().check_read(&read));
 
         let detail = format!(
