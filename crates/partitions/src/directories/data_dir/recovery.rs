@@ -25,6 +25,7 @@ impl<S: Storage> DataDir<S> {
         let may_have_lost_writes = self.lost_power
             || found.has_shrunk
             || self.truncated_at_gap.lock().contains(&found.info.partition);
+
         let has_failed_writes = Cell::new(false);
         let before_empty_pages = RefCell::new(Vec::new());
         let check = |checks: &mut [SegmentCheck<S>]| {
@@ -36,6 +37,7 @@ impl<S: Storage> DataDir<S> {
                 has_failed_writes.set(true);
             }
         };
+
         let recover = |quarantines_torn_tail: bool| {
             let log =
                 UnrecoveredLog::open(storage.clone(), found.path.clone(), found.info.clone())?;
@@ -48,6 +50,7 @@ impl<S: Storage> DataDir<S> {
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
             log.recover_with(check).map(Some)
         };
+
         let recovered = match self.handle.with_reserve(Priority::Housekeeping, || recover(true)) {
             // The disk is full, so retry without quarantining the torn tail. Waiting for space may not help: retention
             // cannot delete this partition's segments until the partition is open.
@@ -59,6 +62,7 @@ impl<S: Storage> DataDir<S> {
             }
             recovered => recovered,
         };
+
         if let Err(error) = &recovered
             && self.is_unwritten_page(found, error, &before_empty_pages.borrow())
         {
@@ -68,6 +72,7 @@ impl<S: Storage> DataDir<S> {
             tracing::warn!(partition = %found.info.partition, "writes of the previous run did not reach the disk; recovering as after a power loss");
             self.truncated_at_gap.lock().insert(found.info.partition.clone());
         }
+
         match recovered {
             Ok(recovered) => Ok(recovered.map(|(log, report)| {
                 log_recovery_report(&log, &report, &found.info);
@@ -138,16 +143,20 @@ fn log_recovery_report<S: Storage>(
     report: &RecoveryReport,
     info: &OpenInfo,
 ) {
-    let (partition, end) = (log.topic_partition(), log.end_offset());
-    let (bytes, kept) = (report.truncated_bytes, &report.quarantined);
-    if 0 < bytes && end == info.log_start && Offset::ZERO < end {
+    let partition = log.topic_partition();
+    let end = log.end_offset();
+    let bytes = report.truncated_bytes;
+    let kept = &report.quarantined;
+
+    if bytes > 0 && end == info.log_start && end > Offset::ZERO {
         tracing::warn!(%partition, %end, bytes, ?kept, "quarantined all records, because they are below the checkpointed log start offset");
-    } else if 0 < bytes && info.accept_damage {
+    } else if bytes > 0 && info.accept_damage {
         tracing::warn!(%partition, %end, bytes, ?kept, "truncated the log at a gap or corrupt batch, and quarantined the rest");
-    } else if 0 < bytes {
+    } else if bytes > 0 {
         // These records were never acknowledged.
         tracing::info!(%partition, bytes, ?kept, "truncated an incomplete write from the previous run");
     }
+
     if let Some(expected) = report.ends_before {
         tracing::error!(%partition, %end, %expected, "the log has lost synced records");
     }
