@@ -40,6 +40,8 @@ pub enum DiskState {
     HungSyncs,
     /// Syncs of modified files fail with EIO. Some of their pages become clean without being written.
     FailingSyncs,
+    /// Reads at an offset fail with EIO.
+    FailingReads,
     /// All calls fail with EIO.
     Failed,
     /// Random calls other than syncs fail with EIO.
@@ -69,6 +71,8 @@ pub enum Control {
     AwaitRareChange(HostId, Duration),
     /// Steps the wall clock of all hosts. Monotonic clocks are not affected.
     StepWallClock(Duration),
+    /// Advances all clocks, as if no thread had run for this long.
+    SkipTime(Duration),
 }
 
 impl Control {

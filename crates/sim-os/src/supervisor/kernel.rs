@@ -7,8 +7,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use fastrand::Rng;
 use nix::sys::ptrace;
+use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
 
+use super::allocations::Allocator;
 use super::calls::{CallError, Outcome};
 use super::disk::Disk;
 use super::network::Network;
@@ -104,7 +106,7 @@ impl Kernel {
     }
 
     pub(super) fn step(&mut self) -> Result<()> {
-        if TIME_LIMIT < self.scheduler.now() {
+        if self.scheduler.now() > TIME_LIMIT + self.scheduler.skipped_time() {
             bail!("the test has not ended after {TIME_LIMIT:?}:{}", self.describe_threads());
         }
 
@@ -180,9 +182,13 @@ impl Kernel {
             let clocks = self.processes[&pid].clocks.expect("the program has started");
             clocks.update(tid, self.wall_clock(), self.monotonic_clock(), budget)?;
 
-            ptrace::cont(tid.raw(), signal.take())?;
+            let Some(status) = self.resume(tid, signal.take())? else {
+                self.thread_mut(tid).pending = None;
+                self.scheduler.stall(tid);
+                return Ok(());
+            };
 
-            match tid.wait()? {
+            match status {
                 WaitStatus::PtraceEvent(_, _, libc::PTRACE_EVENT_SECCOMP) => break,
                 WaitStatus::PtraceEvent(_, _, libc::PTRACE_EVENT_EXEC) => {
                     self.start_program(pid)?
@@ -199,6 +205,29 @@ impl Kernel {
         self.thread_mut(tid).pending = Some(PendingCall::new(Call::read(tid, pid)?));
         self.scheduler.maybe_stall(tid);
         Ok(())
+    }
+
+    /// Runs a thread until it stops. `None` if it was preempted in the allocator.
+    fn resume(&mut self, tid: Tid, signal: Option<Signal>) -> Result<Option<WaitStatus>> {
+        let pid = self.threads[&tid].pid;
+
+        // The first thread may load or replace the program.
+        if tid != pid
+            && signal.is_none()
+            && let Some(calls) = self.scheduler.draw_allocator_calls()
+        {
+            let process = self.process_mut(pid);
+            if process.allocator.is_none() {
+                process.allocator = Allocator::locate(pid)?;
+            }
+
+            if let Some(allocator) = process.allocator {
+                return allocator.run_for_calls(tid, calls);
+            }
+        }
+
+        ptrace::cont(tid.raw(), signal)?;
+        tid.wait().map(Some)
     }
 
     fn describe_threads(&self) -> String {

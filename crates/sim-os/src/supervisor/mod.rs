@@ -9,6 +9,7 @@
 )]
 #![allow(clippy::indexing_slicing, reason = "a missing thread or object is a bug of the simulator")]
 
+mod allocations;
 mod calls;
 mod disk;
 mod kernel;

@@ -10,6 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::WaitStatus;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
+use super::allocations::Allocator;
 use super::disk::ChangeNumber;
 use super::kernel::Kernel;
 use super::objects::ObjectId;
@@ -25,6 +26,8 @@ pub(super) struct Process {
     pub(super) descriptors: BTreeMap<i32, ObjectId>,
     /// `None` only until the first program has started.
     pub(super) clocks: Option<ClockData>,
+    /// Located when it is first needed.
+    pub(super) allocator: Option<Allocator>,
     pidfd: OwnedFd,
 }
 
@@ -54,7 +57,14 @@ impl PendingCall {
 impl Process {
     pub(super) fn new(pid: Tid, host: HostId) -> Result<Self> {
         let pidfd = pidfd_open(Pid::from_raw(pid.0).context("invalid pid")?, PidfdFlags::empty())?;
-        Ok(Self { host, is_paused: false, descriptors: BTreeMap::new(), clocks: None, pidfd })
+        Ok(Self {
+            host,
+            is_paused: false,
+            descriptors: BTreeMap::new(),
+            clocks: None,
+            allocator: None,
+            pidfd,
+        })
     }
 
     /// The duplicate shares its position and flags with the guest's descriptor.
@@ -91,6 +101,7 @@ impl Kernel {
     /// Called after a successful `execve`.
     pub(super) fn start_program(&mut self, pid: Tid) -> Result<()> {
         self.process_mut(pid).clocks = Some(vdso::install(pid, &self.random_bytes(16))?);
+        self.process_mut(pid).allocator = None;
 
         for descriptor in Vec::from_iter(self.processes[&pid].descriptors.keys().copied()) {
             if !pid.proc_path(format!("fd/{descriptor}")).is_symlink() {

@@ -2,6 +2,7 @@
 
 #![allow(unsafe_code, reason = "runs code between fork and exec; the call has a SAFETY comment")]
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,10 @@ use nix::mount::{MsFlags, mount};
 use nix::sys::personality::{self, Persona};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
-use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
+use seccompiler::{
+    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
+    SeccompRule, TargetArch,
+};
 use syscalls::Sysno;
 
 use crate::simulation::{BINARY_VARIABLE, SEED_VARIABLE, Simulation};
@@ -92,16 +96,27 @@ fn link_program(program: &Path, name: &str) -> Result<PathBuf> {
     Ok(link)
 }
 
-/// Returns the pid of the guest, which stops before its first instruction.
-pub(super) fn spawn_guest(simulation: &Simulation) -> Result<i32> {
-    let rules = UNTRACED_CALLS.iter().map(|call| (call.id().into(), Vec::new())).collect();
+fn seccomp_filter() -> Result<BpfProgram> {
+    let mut rules =
+        BTreeMap::from_iter(UNTRACED_CALLS.iter().map(|call| (call.id().into(), Vec::new())));
+
+    // With debug assertions, Rust makes this call before each `close`.
+    let gets_flags =
+        SeccompCondition::new(1, SeccompCmpArgLen::Dword, SeccompCmpOp::Eq, libc::F_GETFD as u64)?;
+    rules.insert(Sysno::fcntl.id().into(), vec![SeccompRule::new(vec![gets_flags])?]);
+
     let filter = SeccompFilter::new(
         rules,
         SeccompAction::Trace(0),
         SeccompAction::Allow,
         TargetArch::x86_64,
     )?;
-    let filter = BpfProgram::try_from(filter)?;
+    Ok(BpfProgram::try_from(filter)?)
+}
+
+/// Returns the pid of the guest, which stops before its first instruction.
+pub(super) fn spawn_guest(simulation: &Simulation) -> Result<i32> {
+    let filter = seccomp_filter()?;
 
     let mut command = Command::new(link_program(&simulation.program, "test")?);
     command.args(&simulation.arguments).current_dir(SCRATCH_DIRECTORY).stdout(io::stderr());

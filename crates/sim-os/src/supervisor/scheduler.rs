@@ -46,6 +46,7 @@ struct Wait {
 #[derive(Debug)]
 pub(super) struct Scheduler {
     now: Duration,
+    skipped_time: Duration,
     random: Rng,
     runnable: Vec<Tid>,
     running: Option<Tid>,
@@ -62,6 +63,7 @@ impl Scheduler {
     pub(super) fn new(mut random: Rng) -> Self {
         Self {
             now: Duration::ZERO,
+            skipped_time: Duration::ZERO,
             runnable: Vec::new(),
             running: None,
             blocked: BTreeMap::new(),
@@ -76,6 +78,15 @@ impl Scheduler {
 
     pub(super) fn now(&self) -> Duration {
         self.now
+    }
+
+    pub(super) fn skip_time(&mut self, time: Duration) {
+        self.now += time;
+        self.skipped_time += time;
+    }
+
+    pub(super) fn skipped_time(&self) -> Duration {
+        self.skipped_time
     }
 
     /// `None` in a deadlock.
@@ -104,9 +115,23 @@ impl Scheduler {
     /// Sometimes keeps a runnable thread off the CPU, as a busy machine does.
     pub(super) fn maybe_stall(&mut self, tid: Tid) {
         if self.random.u32(..self.stall_interval) == 0 {
-            let stall = LONGEST_STALL / (1 << self.random.u32(..10));
-            self.block(tid, Vec::new(), Some(self.now + stall));
+            self.stall(tid);
         }
+    }
+
+    pub(super) fn stall(&mut self, tid: Tid) {
+        let stall = LONGEST_STALL / (1 << self.random.u32(..10));
+        self.block(tid, Vec::new(), Some(self.now + stall));
+    }
+
+    /// Sometimes returns a number of allocator calls after which a thread stalls. Most threads make a system call first.
+    pub(super) fn draw_allocator_calls(&mut self) -> Option<usize> {
+        if self.random.u32(..self.stall_interval / 8) != 0 {
+            return None;
+        }
+
+        let limit = 2 << self.random.u32(..6);
+        Some(self.random.usize(1..=limit))
     }
 
     pub(super) fn add(&mut self, tid: Tid) {

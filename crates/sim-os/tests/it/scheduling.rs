@@ -47,15 +47,16 @@ fn replay_check_names_the_first_call_that_differs() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn seeds_find_a_lost_update() -> Result<()> {
+/// Checks that some seeds switch threads at `between`, and some do not.
+fn check_lost_update(between: fn(), after: fn()) -> Result<()> {
     check_outcomes(30, &["false", "true"], || {
         let counter = AtomicU32::new(0);
         let increment = || {
             for _ in 0..200 {
                 let value = counter.load(Ordering::SeqCst);
-                let _preemption_point = Instant::now();
+                between();
                 counter.store(value + 1, Ordering::SeqCst);
+                after();
             }
         };
 
@@ -65,6 +66,16 @@ fn seeds_find_a_lost_update() -> Result<()> {
         });
         Ok((counter.into_inner() == 400).to_string())
     })
+}
+
+#[test]
+fn seeds_find_a_lost_update_at_a_clock_read() -> Result<()> {
+    check_lost_update(|| _ = Instant::now(), || ())
+}
+
+#[test]
+fn seeds_find_a_lost_update_at_an_allocation() -> Result<()> {
+    check_lost_update(|| drop(std::hint::black_box(Box::new(0))), std::thread::yield_now)
 }
 
 #[test]

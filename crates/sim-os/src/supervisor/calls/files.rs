@@ -43,6 +43,11 @@ impl Kernel {
         match self.disk_state(call, disk) {
             DiskState::Hung => Err(CallError::Blocked(vec![WaitKey::Disk], None)),
             DiskState::Failed => errno(libc::EIO),
+            DiskState::FailingReads
+                if matches!(call.kind, Sysno::pread64 | Sysno::preadv2 | Sysno::sendfile) =>
+            {
+                errno(libc::EIO)
+            }
             DiskState::Flaky if self.random.u32(..FLAKY_CALL_INTERVAL) == 0 => errno(libc::EIO),
             DiskState::ShortOfDescriptors
                 if matches!(call.kind, Sysno::open | Sysno::openat)
@@ -143,7 +148,9 @@ impl Kernel {
             DiskState::Hung | DiskState::HungSyncs => {
                 return Err(CallError::Blocked(vec![WaitKey::Disk], None));
             }
-            DiskState::Flaky | DiskState::ShortOfDescriptors => DiskState::Healthy,
+            DiskState::FailingReads | DiskState::Flaky | DiskState::ShortOfDescriptors => {
+                DiskState::Healthy
+            }
             state => state,
         };
 
