@@ -12,7 +12,7 @@ use ottla_types::Offset;
 
 use super::disk_error;
 use super::epochs::EpochBoundary;
-use crate::batch_scanner::{VerifyingScanner, end_without_trailing_zeros};
+use crate::batch_scanner::{VerifyingScanner, end_without_trailing_zeros, find_batch_within};
 use crate::error::OpenError;
 use crate::format::{LOG_SUFFIX, file_name};
 use crate::segment::{LogLocation, Segment};
@@ -177,7 +177,7 @@ impl<S: Storage> SegmentCheck<S> {
             was_empty,
             position,
             next,
-            has_empty_page: corruption.is_some() && has_empty_page(file, position, len)?,
+            has_empty_page: corruption.is_some() && has_empty_page(file, position, next, len)?,
             corruption,
             len,
             written,
@@ -186,8 +186,13 @@ impl<S: Storage> SegmentCheck<S> {
     }
 }
 
-/// Whether the batch at `position` has only zeros in one page of a file of `len` bytes.
-fn has_empty_page(file: &impl StorageFile, position: u64, len: u64) -> io::Result<bool> {
+/// Whether the batch at `position` and `offset` has only zeros in one page of a file of `len` bytes.
+fn has_empty_page(
+    file: &impl StorageFile,
+    position: u64,
+    offset: Offset,
+    len: u64,
+) -> io::Result<bool> {
     let mut prefix = [0; PREFIX_LEN];
     read_full(file, &mut prefix, position)?;
     let batch_end = len.min(position + batch_len(&prefix).unwrap_or(PREFIX_LEN) as u64);
@@ -200,7 +205,8 @@ fn has_empty_page(file: &impl StorageFile, position: u64, len: u64) -> io::Resul
         if end - start >= PREFIX_LEN as u64
             && end_without_trailing_zeros(file, start, end)? == start
         {
-            return Ok(true);
+            // With a corrupt length, the page may belong to a later batch, or be preallocated.
+            return Ok(find_batch_within(file, position + 1..start, len, offset)?.is_none());
         }
         start = end;
     }

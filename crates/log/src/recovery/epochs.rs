@@ -14,14 +14,26 @@ pub(crate) fn read_epochs<S: Storage>(
     location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
 ) -> Result<LeaderEpochs, ReadError> {
+    read_epochs_before(location, segments, Offset(u64::MAX))
+}
+
+/// As [`read_epochs`], but stops at `end`, so that a later corrupt header does not matter.
+pub(super) fn read_epochs_before<S: Storage>(
+    location: &LogLocation<S>,
+    segments: &mut [Segment<S::File>],
+    end: Offset,
+) -> Result<LeaderEpochs, ReadError> {
     let mut epochs = LeaderEpochs::default();
-    for segment in segments.iter_mut().filter(|segment| segment.size() > 0) {
+    for segment in segments.iter_mut().filter(|it| it.size() > 0 && it.base() < end) {
         let file = segment.file(location)?;
         let mut window = ReadWindow::default();
         let mut walk = HeaderScanner::new(file, segment.base(), 0, segment.size(), &mut window);
         while let Some(located) = walk.next()? {
             if let Some(epoch) = located.header.leader_epoch {
                 epochs.assign(epoch, located.header.base_offset);
+            }
+            if located.header.next_offset() >= end {
+                break;
             }
         }
     }

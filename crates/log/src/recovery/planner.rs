@@ -14,10 +14,11 @@ use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
 
 use super::check::CheckResult;
+use super::epochs::read_epochs_before;
 use super::errors::read_error;
 use super::files::DirContents;
 use super::plan::{RecoveryPlan, RecoveryStep};
-use super::producers::remove_unusable_snapshots;
+use super::producers::{remove_unusable_snapshots, usable_snapshots};
 use super::{
     OpenInfo, ProducerRebuildArgs, RecoveryReport, SegmentCheck, disk_error, errors, read_epochs,
     rebuild_producers, replace_lost_start_snapshot,
@@ -343,10 +344,11 @@ impl<S: Storage> RecoveryPlanner<S> {
         self.complete_epochs(log_start..end, is_tiered).map_err(to_open_error)?;
         let has_lost_epochs = is_tiered && self.track_lost_epochs(log_start);
 
-        let Self { location, info, mut segments, mut snapshots, epochs, mut steps, report, .. } =
-            self;
-        let listed = snapshots.clone();
-        snapshots.retain(|&at| at <= end);
+        let Self {
+            location, info, mut segments, snapshots: listed, epochs, mut steps, report, ..
+        } = self;
+        let mut snapshots =
+            usable_snapshots(&location, &listed, &info, end).map_err(|it| disk_error(&dir, it))?;
         let limits = &info.config.decompress_limits;
         let start = if is_tiered { info.log_start } else { log_start };
         let initial = replace_lost_start_snapshot(&location, &mut segments, start)
@@ -408,8 +410,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         // offset was not checkpointed.
         let known_from = self.epochs.entries().first().map_or(local.end, |(_, start)| *start);
         if (is_tiered || !self.info.clean) && local.start < known_from {
-            let count = self.segments.partition_point(|segment| segment.base() < known_from);
-            match read_epochs(&self.location, &mut self.segments[..count]) {
+            match read_epochs_before(&self.location, &mut self.segments, known_from) {
                 Ok(earlier) => self.epochs.prepend(earlier.entries()),
                 // Legacy batches have no epochs, and the scrubber reports corrupt ones.
                 Err(ReadError::Corrupt { .. }) if !is_tiered => {}

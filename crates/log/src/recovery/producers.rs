@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_record::DecompressLimits;
 use ottla_types::Offset;
 
+use super::OpenInfo;
 use super::plan::RecoveryStep;
 use crate::batch_scanner::{HeaderScanner, read_batch, read_corrected_header};
 use crate::error::ReadError;
@@ -139,6 +140,25 @@ fn replay_from<S: Storage>(
         }
     }
     Ok(producers)
+}
+
+/// The `listed` snapshots without those beyond the log end, and those that a crash has left incomplete. The rebuild reads
+/// only one, but the next flush would make all of them durable.
+pub(super) fn usable_snapshots<S: Storage>(
+    location: &LogLocation<S>,
+    listed: &[Offset],
+    info: &OpenInfo,
+    end: Offset,
+) -> std::io::Result<Vec<Offset>> {
+    let mut usable = Vec::new();
+
+    for &at in listed.iter().filter(|at| **at <= end) {
+        let is_synced = info.clean || at < info.recovery_point;
+        if is_synced || read_snapshot(location, at)?.is_some() {
+            usable.push(at);
+        }
+    }
+    Ok(usable)
 }
 
 /// The steps that remove the `listed` snapshots that were not `kept`: unreadable ones, and those beyond the log end.

@@ -149,6 +149,20 @@ fn recovery_removes_a_snapshot_that_was_not_written_completely() {
     }
 }
 
+#[test]
+fn recovery_removes_an_incomplete_snapshot_that_it_does_not_need() {
+    let disk = TestDisk::new();
+    let mut log = disk.create("t-0");
+    append(&mut log, "second");
+
+    let path = log.dir().join("00000000000000000001.snapshot");
+    disk.storage.create(&path).unwrap().write_at(&[&[0; 10]], 0).unwrap();
+    drop(log);
+
+    recover(&disk.storage, "t-0", Offset::ZERO);
+    assert_eq!(disk.storage.read_small(&path).unwrap(), None);
+}
+
 /// A log whose record at offset 2 starts leader epoch 5, and is durable through the journal alone.
 fn log_with_a_new_epoch(disk: &TestDisk) -> Log {
     let mut log = disk.create("t-0");

@@ -30,6 +30,9 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// File that stores the operating system's boot id from when a broker last used the directory.
 const BOOT_FILE: &str = "ottla-boot-id";
 
+/// Exists from the recovery that has found a failed write until the elections have taken that into account.
+const FAILED_WRITES_FILE: &str = "ottla-failed-writes";
+
 /// A file in a directory that may have been restored from a backup, until elections have taken that into account.
 const RESTORED_FILE: &str = "ottla-restored";
 
@@ -91,6 +94,7 @@ pub(super) struct DataDir<S: Storage> {
     pub(super) cordoned: AtomicBool,
     /// Whether the operating system crashed or lost power while a broker was using the directory.
     pub(super) lost_power: bool,
+    has_failed_writes: AtomicBool,
     /// The current boot id if it still has to be written to [`BOOT_FILE`], otherwise `None`.
     boot_id: Mutex<Option<Vec<u8>>>,
     /// Logs that were truncated at a gap that the power loss or a failed write may have caused.
@@ -190,12 +194,15 @@ impl<S: Storage> DataDir<S> {
             .as_ref()
             .and_then(|log| log.storage().read_small(&log.path().join(BOOT_FILE)).ok()?);
         let boot_id = setup.boot_id.filter(|id| stored.as_deref() != Some(id)).map(<[u8]>::to_vec);
-        let is_restored = log.as_ref().is_some_and(|log| {
-            !matches!(log.storage().read_small(&log.path().join(RESTORED_FILE)), Ok(None))
-        });
+        let may_exist = |name| {
+            log.as_ref().is_some_and(|log| {
+                !matches!(log.storage().read_small(&log.path().join(name)), Ok(None))
+            })
+        };
 
         let dir = Self {
-            is_restored: AtomicBool::new(is_restored),
+            is_restored: AtomicBool::new(may_exist(RESTORED_FILE)),
+            has_failed_writes: AtomicBool::new(may_exist(FAILED_WRITES_FILE)),
             cordoned: AtomicBool::new(setup.cordoned.contains(&path)),
             path,
             id: log.as_ref().and_then(|log| log.meta()?.directory_id),
@@ -234,12 +241,32 @@ impl<S: Storage> DataDir<S> {
         self.is_restored.load(Ordering::Acquire)
     }
 
-    pub(super) fn clear_restored_mark(&self) {
+    /// Whether unsynced records may be missing, because writes of an earlier run did not reach the disk.
+    pub(super) fn has_failed_writes(&self) -> bool {
+        self.has_failed_writes.load(Ordering::Acquire)
+    }
+
+    /// The file needs no sync, because a power loss has the same effect.
+    fn mark_failed_writes(&self) {
+        let Some(log) = self.if_online() else { return };
+        self.has_failed_writes.store(true, Ordering::Release);
+
+        if let Err(error) = log.storage().create(&log.path().join(FAILED_WRITES_FILE)) {
+            self.handle.report_error(&error);
+        }
+    }
+
+    /// Forgets a restore and failed writes.
+    pub(super) fn clear_marks(&self) {
         let Some(log) = self.if_online() else { return };
 
-        match if_exists(log.storage().remove_file(&log.path().join(RESTORED_FILE))) {
-            Ok(_) => self.is_restored.store(false, Ordering::Release),
-            Err(error) => self.handle.report_error(&error),
+        for (name, mark) in
+            [(RESTORED_FILE, &self.is_restored), (FAILED_WRITES_FILE, &self.has_failed_writes)]
+        {
+            match if_exists(log.storage().remove_file(&log.path().join(name))) {
+                Ok(_) => mark.store(false, Ordering::Release),
+                Err(error) => self.handle.report_error(&error),
+            }
         }
     }
 

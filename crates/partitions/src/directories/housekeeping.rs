@@ -71,12 +71,12 @@ impl<S: Storage> LogDirectories<S> {
             let all_logs_open =
                 || self.offline.lock().values().all(|it| it.dir_index() != Some(dir_index));
             if let Some(dir) = self.dirs.get(dir_index)
-                && (dir.has_unstored_boot_id() || dir.is_restored())
+                && (dir.has_unstored_boot_id() || dir.is_restored() || dir.has_failed_writes())
                 && dir.are_all_logs_accounted_for()
                 && all_logs_open()
             {
                 dir.store_boot_id();
-                dir.clear_restored_mark();
+                dir.clear_marks();
             }
         }
     }

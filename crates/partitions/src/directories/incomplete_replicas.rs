@@ -60,7 +60,7 @@ impl<S: Storage> LogDirectories<S> {
         };
         let replaced = state.directory(node).is_some_and(|id| id.is_real() && !is_local_dir(id));
         let dir = log.and_then(|(dir_index, _)| self.dirs.get(dir_index));
-        let lost_power = dir.is_some_and(|dir| dir.lost_power);
+        let lost_unsynced_data = dir.is_some_and(|dir| dir.lost_power || dir.has_failed_writes());
         let has_gap = dir.is_some_and(|dir| dir.truncated_at_gap.lock().remove(&request.name));
         if log.is_none() && Offset::ZERO < checkpointed && !request.accepts_loss {
             tracing::error!(partition = %request.name, %checkpointed, "the replica's log is missing; creating an empty log");
@@ -73,7 +73,7 @@ impl<S: Storage> LogDirectories<S> {
 
         if is_short || request.accepts_loss || log.is_none() && replaced || may_be_restored {
             self.incomplete.lock().insert(request.id, LogCondition::Incomplete);
-        } else if has_gap || lost_power && request.config.durability == Durability::Os {
+        } else if has_gap || lost_unsynced_data && request.config.durability == Durability::Os {
             self.incomplete.lock().insert(request.id, LogCondition::Uncertain);
         }
         false

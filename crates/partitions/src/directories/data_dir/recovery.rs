@@ -27,6 +27,12 @@ impl<S: Storage> DataDir<S> {
             || self.truncated_at_gap.lock().contains(&found.info.partition);
 
         let has_failed_writes = Cell::new(false);
+        // It must precede the truncation, after which nothing shows that a write has failed.
+        let record_failed_writes = || {
+            has_failed_writes.set(true);
+            self.mark_failed_writes();
+        };
+
         let before_empty_pages = RefCell::new(Vec::new());
         let check = |checks: &mut [SegmentCheck<S>]| {
             check_segments(checks, threads);
@@ -34,7 +40,7 @@ impl<S: Storage> DataDir<S> {
                 .borrow_mut()
                 .extend(checks.iter().filter_map(SegmentCheck::offsets_before_empty_page));
             if checks.iter().any(SegmentCheck::has_failed_writes) {
-                has_failed_writes.set(true);
+                record_failed_writes();
             }
         };
 
@@ -66,7 +72,7 @@ impl<S: Storage> DataDir<S> {
         if let Err(error) = &recovered
             && self.is_unwritten_page(found, error, &before_empty_pages.borrow())
         {
-            has_failed_writes.set(true);
+            record_failed_writes();
         }
         if has_failed_writes.get() {
             tracing::warn!(partition = %found.info.partition, "writes of the previous run did not reach the disk; recovering as after a power loss");

@@ -61,18 +61,14 @@ fn index_that_is_only_in_the_page_cache_is_written_again() -> Result<()> {
     })
 }
 
-#[test]
-fn clean_restart_does_not_hide_a_power_loss_without_fsync() -> Result<()> {
-    simulated!();
-
+/// Checks that the election after `crash` warns of a loss, even if the last leader is restarted twice before it.
+fn check_loss_is_remembered(crash: impl FnOnce(&mut Node) -> Result<()>) -> Result<()> {
     let (_controller, mut brokers) = start_cluster(2, &options("ottla.durability=os"))?;
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(leader.bootstrap(), "t", "11:12", "")?;
     follower.stop()?;
-    leader.ottla("produce t", "a\n")?;
 
-    leader.kill9()?;
-    std::fs::write(leader.data_dir().join("ottla-boot-id"), "an earlier boot")?;
+    crash(leader)?;
     leader.restart()?;
     leader.stop()?;
     leader.restart()?;
@@ -82,17 +78,39 @@ fn clean_restart_does_not_hide_a_power_loss_without_fsync() -> Result<()> {
     leader.wait_for_log("may have lost committed records", 1)
 }
 
-/// Kills a node with records `a` and `b` in one segment and `c` in the next, and changes the batch of `b` as a failed
-/// write or a bit flip does.
-fn restart_with_changed_batch(
-    policy: &str,
-    high_watermark: u64,
-    change: fn(&mut [u8]),
-) -> Result<Node> {
-    let mut node =
-        running_node(options("ottla.durability=os log.cleaner.min.compaction.lag.ms=3600000"))?;
-    node.ottla(&format!("topic create t -p 1 -c cleanup.policy={policy}"), "")?;
+#[test]
+fn clean_restart_does_not_hide_a_power_loss_without_fsync() -> Result<()> {
+    simulated!();
 
+    check_loss_is_remembered(|leader| {
+        leader.ottla("produce t", "a\n")?;
+        leader.kill9()?;
+        Ok(std::fs::write(leader.data_dir().join("ottla-boot-id"), "an earlier boot")?)
+    })
+}
+
+#[test]
+fn clean_restart_does_not_hide_a_failed_write() -> Result<()> {
+    simulated!();
+
+    check_loss_is_remembered(|leader| kill_and_change_segment(leader, 1, zero_second_batch))
+}
+
+/// Changes a segment with two batches of the same size, as a failed write or a bit flip does.
+type SegmentChange = fn(Vec<u8>) -> Vec<u8>;
+
+fn zero_second_batch(mut segment: Vec<u8>) -> Vec<u8> {
+    let middle = segment.len() / 2;
+    segment[middle..].fill(0);
+    segment
+}
+
+/// Kills a node with records `a` and `b` in one segment and `c` in the next, and changes the first segment.
+fn kill_and_change_segment(
+    node: &mut Node,
+    high_watermark: u64,
+    change: SegmentChange,
+) -> Result<()> {
     node.ottla("produce t --key a", "a\n")?;
     node.ottla("produce t --key b", "b\n")?;
     node.ottla("config alter topic t -s segment.ms=1", "")?;
@@ -101,17 +119,25 @@ fn restart_with_changed_batch(
 
     let segments = matching_files(&node.data_dir().join("t-0"), ".log")?;
     ensure!(segments.len() == 2, "{segments:?}");
-
-    let mut bytes = std::fs::read(&segments[0])?;
-    let second_batch = bytes.len() / 2;
-    change(&mut bytes[second_batch..]);
-    std::fs::write(&segments[0], bytes)?;
+    std::fs::write(&segments[0], change(std::fs::read(&segments[0])?))?;
 
     for (name, offset) in [("recovery-point", 0), ("replication", high_watermark)] {
         let checkpoint = node.data_dir().join(format!("{name}-offset-checkpoint"));
         std::fs::write(checkpoint, format!("0\n1\nt 0 {offset}\n"))?;
     }
+    Ok(())
+}
 
+fn restart_with_changed_segment(
+    policy: &str,
+    high_watermark: u64,
+    change: SegmentChange,
+) -> Result<Node> {
+    let mut node =
+        running_node(options("ottla.durability=os log.cleaner.min.compaction.lag.ms=3600000"))?;
+    node.ottla(&format!("topic create t -p 1 -c cleanup.policy={policy}"), "")?;
+
+    kill_and_change_segment(&mut node, high_watermark, change)?;
     node.restart()?;
     Ok(node)
 }
@@ -121,15 +147,34 @@ fn log_is_truncated_at_an_unwritten_page_that_has_left_the_cache() -> Result<()>
     simulated!();
 
     for policy in ["compact", "delete"] {
-        let node = restart_with_changed_batch(policy, 1, |batch| batch.fill(0))?;
+        let node = restart_with_changed_segment(policy, 1, zero_second_batch)?;
 
         ensure!(node.consume("t")? == "a\n", "{policy}: {}", node.output_tail());
         node.wait_for_log("did not reach the disk", 1)?;
 
-        let committed = restart_with_changed_batch(policy, 2, |batch| batch.fill(0))?;
+        let committed = restart_with_changed_segment(policy, 2, zero_second_batch)?;
         committed.wait_for_log("the partition is offline", 1)?;
     }
+    Ok(())
+}
 
-    restart_with_changed_batch("delete", 1, |batch| batch[65] ^= 1)?
-        .wait_for_log("the partition is offline", 1)
+#[test]
+fn bit_flip_is_not_taken_for_an_unwritten_page() -> Result<()> {
+    simulated!();
+
+    let in_a_record: SegmentChange = |mut segment| {
+        segment[65] ^= 1;
+        segment
+    };
+    let length_into_preallocated_space: SegmentChange = |mut segment| {
+        segment[10] ^= 0x20;
+        segment.resize(16_384, 0);
+        segment
+    };
+
+    for change in [in_a_record, length_into_preallocated_space] {
+        restart_with_changed_segment("delete", 0, change)?
+            .wait_for_log("the partition is offline", 1)?;
+    }
+    Ok(())
 }
