@@ -73,8 +73,8 @@ pub(crate) struct ClusterCache {
     pub(crate) has_connected: bool,
     /// The connection for requests that any broker can handle.
     pub(crate) bootstrap: Option<Connection>,
-    /// The number of times the client has switched `bootstrap` to another broker.
-    pub(crate) broker_switches: usize,
+    /// The address from which the client has last switched `bootstrap` to another broker.
+    pub(crate) avoided_address: Option<HostPort>,
     pub(crate) nodes: HashMap<NodeId, Connection>,
     /// Addresses that the brokers advertise.
     pub(crate) addresses: BTreeMap<NodeId, HostPort>,
@@ -313,9 +313,8 @@ impl Client {
         let mut state = self.state();
         let has_others = self.inner.options.bootstrap.len().max(state.addresses.len()) > 1;
 
-        // Several failures count once, or they could rotate back to the same broker.
-        if has_others && state.bootstrap.take().is_some() {
-            state.broker_switches = state.broker_switches.wrapping_add(1);
+        if has_others && let Some(connection) = state.bootstrap.take() {
+            state.avoided_address = Some(connection.address().clone());
         }
     }
 

@@ -85,7 +85,7 @@ impl Client {
         })
     }
 
-    /// The addresses to try: known brokers, then bootstrap addresses, rotated by one position per `switch_broker` call.
+    /// The addresses to try: known brokers, then bootstrap addresses, rotated so that the one to avoid is last.
     fn candidate_addresses(&self) -> Vec<HostPort> {
         let state = self.state();
         let mut all: Vec<HostPort> = Vec::new();
@@ -94,8 +94,14 @@ impl Client {
                 all.push(address.clone());
             }
         }
-        let rotation = state.broker_switches.checked_rem(all.len()).unwrap_or_default();
-        all.rotate_left(rotation);
+
+        // A broker closes the connection if it knows that it is isolated.
+        let closed = state.bootstrap.as_ref().map(Connection::address);
+        let avoided = closed.or(state.avoided_address.as_ref());
+
+        if let Some(position) = all.iter().position(|address| Some(address) == avoided) {
+            all.rotate_left(position + 1);
+        }
         all
     }
 

@@ -84,7 +84,15 @@ impl Retrier {
             return Err(error);
         }
 
-        if error.code() == Some(ErrorCode::NotCoordinator) {
+        // A broker that is isolated from the cluster would keep causing these errors.
+        if matches!(
+            error.code(),
+            Some(
+                ErrorCode::NotCoordinator
+                    | ErrorCode::CoordinatorNotAvailable
+                    | ErrorCode::RequestTimedOut
+            )
+        ) {
             self.client.switch_broker();
         }
 

@@ -4,7 +4,7 @@
 //! has nothing to read. The pool is bounded: beyond its limits, buffers are allocated and freed as usual.
 //! The limits apply to each shard, so the pool grows with the number of worker threads, as far as memory allows.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -16,7 +16,10 @@ pub(crate) struct BufferPool(WorkerShards<PoolShard>);
 
 impl Default for BufferPool {
     fn default() -> Self {
-        let bytes_max = pooled_bytes_max(ottla_sys::memory_max(), shard_count(worker_count()));
+        // Each outbound connection has a pool, and reading the limit opens several files.
+        static MEMORY_MAX: LazyLock<Option<u64>> = LazyLock::new(ottla_sys::memory_max);
+
+        let bytes_max = pooled_bytes_max(*MEMORY_MAX, shard_count(worker_count()));
         Self(WorkerShards::new(|| PoolShard::new(bytes_max)))
     }
 }

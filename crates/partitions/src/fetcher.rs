@@ -152,7 +152,7 @@ impl<S: Storage> FetcherTask<S> {
                 continue;
             }
             let request = self.build_request(&plan);
-            let Some(response) = self.fetch_unless_handed_over(&request).await else { continue };
+            let Some(response) = self.fetch_unless_outdated(&request).await else { continue };
             match response {
                 Ok(response) if response.error_code != 0 => {
                     let code = ErrorCode::from_code(response.error_code);
@@ -184,7 +184,10 @@ impl<S: Storage> FetcherTask<S> {
 
     /// Abandons the request if a partition arrives from another fetcher. The leader does not know about that move, and
     /// would hold the request for `replica.fetch.wait.max.ms` while the partition's producers wait.
-    async fn fetch_unless_handed_over(
+    ///
+    /// Also abandons it once all partitions have left. A leader that has lost power never responds, and may lead again
+    /// before `replica.socket.timeout.ms` has passed.
+    async fn fetch_unless_outdated(
         &mut self,
         request: &FetchRequest,
     ) -> Option<Result<FetchResponse, ClientError>> {
@@ -201,6 +204,7 @@ impl<S: Storage> FetcherTask<S> {
         tokio::select! {
             response = self.send_fetch(request) => return Some(response),
             () = handed_over => {}
+            () = inbox.emptied.notified() => {}
         }
 
         self.link.close();

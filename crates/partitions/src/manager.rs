@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use ottla_log::{DirectoryError, FsStorage, Storage};
 use ottla_metadata::{
@@ -68,7 +69,7 @@ impl<S: Storage> std::fmt::Debug for ReplicaManager<S> {
 /// Tracks when this broker last became leader of partitions with followers.
 #[derive(Debug, Default)]
 pub struct LastLeadershipGain {
-    /// Notified on such a leadership change, unless new followers are already expected.
+    /// Notified on such a leadership change, unless fetches already have the shortest wait.
     pub changed: ottla_net::WorkerShards<tokio::sync::Notify>,
     last_change: AtomicU64,
 }
@@ -76,8 +77,7 @@ pub struct LastLeadershipGain {
 impl LastLeadershipGain {
     /// Records that this broker has just become leader of a partition with followers.
     pub fn record_became_leader(&self, now: MonoTime) {
-        // While new followers are expected, fetches wait only briefly anyway.
-        let has_long_waits = !self.expects_new_followers(now);
+        let has_long_waits = self.max_fetch_wait(now) != Some(SHORTEST_FETCH_WAIT);
         self.last_change.store(now.as_nanos(), Ordering::Release);
         if has_long_waits {
             self.changed.iter().for_each(tokio::sync::Notify::notify_waiters);
@@ -89,10 +89,19 @@ impl LastLeadershipGain {
         let last_change = self.last_change.load(Ordering::Acquire);
         last_change > 0 && now.since(MonoTime::from_nanos(last_change)) < NEW_FOLLOWER_WINDOW
     }
+
+    /// The limit on the wait of a follower's fetch, which cannot add new partitions until it returns. It grows with the
+    /// time since the election, so it delays a late follower by at most an eighth.
+    pub fn max_fetch_wait(&self, now: MonoTime) -> Option<Duration> {
+        let elapsed = now.since(MonoTime::from_nanos(self.last_change.load(Ordering::Acquire)));
+        self.expects_new_followers(now).then(|| SHORTEST_FETCH_WAIT.max(elapsed / 8))
+    }
 }
 
 /// How long after an election followers may not know their new leader. Brokers apply metadata at about the same time.
-const NEW_FOLLOWER_WINDOW: std::time::Duration = std::time::Duration::from_secs(1);
+const NEW_FOLLOWER_WINDOW: Duration = Duration::from_secs(1);
+
+const SHORTEST_FETCH_WAIT: Duration = Duration::from_millis(10);
 
 impl<S: Storage> ReplicaManager<S> {
     /// Takes ownership of the opened directories. Partitions are opened once the metadata assigns them to this broker.
@@ -397,6 +406,19 @@ mod tests {
     use super::*;
     use crate::partition::TieringSettings;
     use crate::testing::{empty_manager, partition_config, standalone_partition};
+
+    #[test]
+    fn fetch_wait_grows_with_the_time_since_the_election() {
+        let gain = LastLeadershipGain::default();
+        let election = MonoTime::from_nanos(1);
+        assert_eq!(gain.max_fetch_wait(election), None);
+
+        gain.record_became_leader(election);
+        let wait_ms = |ms| {
+            gain.max_fetch_wait(election.after(Duration::from_millis(ms))).map(|it| it.as_millis())
+        };
+        assert_eq!([0, 80, 800, 1000].map(wait_ms), [Some(10), Some(10), Some(100), None]);
+    }
 
     #[tokio::test]
     async fn deleted_topic_keeps_its_configs_until_it_is_removed() {

@@ -39,8 +39,6 @@ mod watch;
 
 /// First version in which consumers may fetch from a follower (KIP-392).
 const FETCH_FROM_FOLLOWER_VERSION: i16 = 11;
-/// Maximum wait of a follower's fetch just after a leader change, when the follower may have new partitions to fetch.
-const NEW_PARTITION_WAIT: Duration = Duration::from_millis(10);
 
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
@@ -558,9 +556,9 @@ impl PendingFetch {
         // Just after a leader change, wait only briefly: the follower cannot add new partitions until its next fetch.
         let new_followers = parts.replicas.new_followers.changed.local().notified();
         let now = parts.node.clock.now();
-        let deadline = match parts.replicas.new_followers.expects_new_followers(now) {
-            true => deadline.min(now.after(NEW_PARTITION_WAIT)),
-            false => deadline,
+        let deadline = match parts.replicas.new_followers.max_fetch_wait(now) {
+            Some(wait) => deadline.min(now.after(wait)),
+            None => deadline,
         };
         tokio::select! {
             () = changed.wait_for_change() => false,

@@ -107,10 +107,16 @@ fn topic_ids_unsupported_response(requested: &[MetadataRequestTopic]) -> Metadat
     MetadataResponse { topics: requested.iter().map(invalid).collect(), ..Default::default() }
 }
 
-/// The broker to report as the controller: this one if it is unfenced, otherwise any unfenced broker.
+/// The unfenced broker to report as the controller, to which admin clients send their requests. It is this one, unless that
+/// may be unable to reach the controller.
 pub(crate) fn any_alive_broker(node: &NodeContext, image: &ClusterImage) -> Option<NodeId> {
     let is_alive = |id: &NodeId| image.broker(*id).is_some_and(|broker| !broker.fenced);
-    Some(node.id()).filter(is_alive).or_else(|| image.brokers().keys().copied().find(is_alive))
+    if is_alive(&node.id()) && !node.may_be_fenced() {
+        return Some(node.id());
+    }
+
+    // The next id, so that two isolated brokers do not name each other.
+    image.brokers().keys().copied().filter(is_alive).min_by_key(|id| (*id <= node.id(), *id))
 }
 
 fn brokers(image: &ClusterImage, listener: &str) -> Vec<MetadataResponseBroker> {

@@ -36,6 +36,7 @@ struct FetcherHandle<S: Storage> {
     inbox: Arc<Inbox<S>>,
     metrics: Arc<FetcherMetrics>,
     task: JoinHandle<()>,
+    partition_count: usize,
 }
 
 struct ManagerState<S: Storage> {
@@ -53,6 +54,8 @@ pub(super) struct Inbox<S: Storage> {
     pub(super) followed: Notify,
     /// Notified when a partition arrives from another fetcher of the same leader.
     pub(super) handed_over: Notify,
+    /// Notified when the last partition leaves.
+    pub(super) emptied: Notify,
 }
 
 pub(super) enum FetcherCommand<S: Storage> {
@@ -127,6 +130,7 @@ impl<S: Storage> ReplicaFetcherManager<S> {
                 ready: Notify::new(),
                 followed: Notify::new(),
                 handed_over: Notify::new(),
+                emptied: Notify::new(),
             });
             let metrics = Arc::new(FetcherMetrics::default());
             let task = FetcherTask::new(self, source, inbox.clone(), metrics.clone());
@@ -134,8 +138,10 @@ impl<S: Storage> ReplicaFetcherManager<S> {
                 inbox,
                 metrics,
                 task: self.runtime.spawn(essential::task("replica fetcher", task.run())),
+                partition_count: 0,
             }
         });
+        running.partition_count += usize::from(before != Some(source));
         running.inbox.send(FetcherCommand::Follow(partition.clone()));
     }
 
@@ -195,9 +201,13 @@ fn fetcher_hash(name: &ottla_types::TopicPartition) -> u32 {
 }
 
 impl<S: Storage> ManagerState<S> {
-    fn remove_from_fetcher(&self, source: FetcherId, key: Key) {
-        if let Some(running) = self.tasks.get(&source) {
-            running.inbox.send(FetcherCommand::Leave(key));
+    fn remove_from_fetcher(&mut self, source: FetcherId, key: Key) {
+        let Some(running) = self.tasks.get_mut(&source) else { return };
+        running.inbox.send(FetcherCommand::Leave(key));
+
+        running.partition_count -= 1;
+        if running.partition_count == 0 {
+            running.inbox.emptied.notify_waiters();
         }
     }
 }

@@ -1,9 +1,11 @@
 //! Features that each work alone, but where one broke an assumption of the other.
 
 mod isolation;
+mod journal;
 mod page_cache;
 mod power_loss;
 mod quorum;
+mod remote_deletion;
 mod replication;
 mod rollbacks;
 mod tiering;
@@ -12,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
-use ottla_testkit::{Node, NodeOptions, NodeSet, copy_tree, files_below, wait_until};
+use ottla_sim_os::Control;
+use ottla_testkit::{Node, NodeKind, NodeOptions, NodeSet, copy_tree, files_below, wait_until};
 
 use crate::brokers::{start_brokers, start_controllers};
 use crate::support::{properties_path, run_kafka_tool, run_ok};
@@ -34,6 +37,13 @@ fn start_cluster(brokers: usize, options: &NodeOptions) -> Result<(Node, NodeSet
     let brokers = start_brokers(brokers, &controllers[0], options)?;
 
     Ok((controllers.remove(0), brokers))
+}
+
+/// Starts a stopped node on simulated host 1. Nodes that were started earlier have host 0, and later commands host 2.
+fn start_on_own_host(node: &mut Node) -> Result<()> {
+    Control::SpawnOn(1).apply()?;
+    node.start_as(NodeKind::Ottla)?;
+    Control::SpawnOn(2).apply()
 }
 
 /// Waits until `kafka-topics.sh` shows `text` in the description of topic `t`.

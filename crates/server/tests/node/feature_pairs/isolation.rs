@@ -2,10 +2,11 @@
 
 use anyhow::{Result, bail, ensure};
 use ottla_client::{Client, ClientOptions, HostPort, OutgoingRecord, Producer, ProducerOptions};
+use ottla_protocol::MetadataRequest;
 use ottla_sim_os::{Control, LinkState};
 use ottla_testkit::{DiskCall, DiskFiller, HungDisk, Node, Signal, SmallDisk, TempDir, wait_until};
 
-use super::{TIMEOUT, options, start_cluster, wait_for_state};
+use super::{TIMEOUT, options, start_cluster, start_on_own_host, wait_for_state};
 use crate::support::{create_assigned_topic, running_node};
 
 pub(super) async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
@@ -187,22 +188,15 @@ fn isolated_coordinator_does_not_name_itself() -> Result<()> {
 }
 
 #[test]
-fn group_member_leaves_an_isolated_broker_that_names_itself_as_coordinator() -> Result<()> {
-    simulated!();
-    if !ottla_sim_os::is_simulated() {
-        eprintln!("SKIPPED isolated coordinator: it needs the simulated network");
-        return Ok(());
-    }
+fn group_member_and_admin_client_leave_an_isolated_broker() -> Result<()> {
+    simulated!(only);
 
     let options = options("broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500");
-    let (_controller, mut brokers) = start_cluster(2, &options)?;
+    let (mut controller, mut brokers) = start_cluster(2, &options)?;
     let [isolated, other] = brokers.as_mut_slice() else { unreachable!() };
 
-    // The broker gets host 1, and the commands host 2.
     isolated.stop()?;
-    Control::SpawnOn(1).apply()?;
-    isolated.restart()?;
-    Control::SpawnOn(2).apply()?;
+    start_on_own_host(isolated)?;
 
     create_assigned_topic(isolated.bootstrap(), "__consumer_offsets", "11:12", "")?;
     create_assigned_topic(isolated.bootstrap(), "t", "12:11", "")?;
@@ -213,5 +207,42 @@ fn group_member_leaves_an_isolated_broker_that_names_itself_as_coordinator() -> 
     wait_for_state(other, "Isr: 12\t")?;
 
     ensure!(isolated.ottla("consume t --group g --from-beginning -n 1", "")? == "a\n");
+
+    let both = format!("{},{}", isolated.bootstrap(), other.bootstrap());
+    create_assigned_topic(&both, "created", "12", "")?;
+
+    // The test shares its host with the controller.
+    controller.kill9()?;
+    Control::SetLink(0, 1, LinkState::Open).apply()?;
+    Control::SetLink(1, 0, LinkState::Open).apply()?;
+
+    let runtime = tokio::runtime::Runtime::new()?;
+    let client = Client::new(ClientOptions::new(HostPort::parse_list(isolated.bootstrap())?));
+    let metadata = runtime.block_on(client.send_to_any_broker(&MetadataRequest::default()))?;
+    ensure!(metadata.controller_id == 12);
     Ok(())
+}
+
+#[test]
+fn follower_does_not_wait_for_a_response_from_before_a_power_loss() -> Result<()> {
+    simulated!(only);
+
+    let options = options("broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500");
+    let (_controller, mut brokers) = start_cluster(2, &options)?;
+    let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
+    leader.stop()?;
+    start_on_own_host(leader)?;
+    create_assigned_topic(leader.bootstrap(), "t", "11:12", "")?;
+    leader.ottla("produce t", "a\n")?;
+
+    // A request that is still in transit would be retransmitted, and get a reset after the reboot.
+    leader.process()?.signal(Signal::STOP)?;
+    follower.ottla("topic list", "")?;
+    Control::CutPower(1).apply()?;
+    leader.kill9()?;
+
+    start_on_own_host(leader)?;
+    wait_for_state(leader, "Isr: 12,11")?;
+    leader.ottla("partition elect t", "")?;
+    leader.ottla("--timeout 3 produce t", "b\n").map(drop)
 }

@@ -1,6 +1,7 @@
 //! Replication with compaction, reassignment, corruption and crash detection.
 
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_client::{Admin, Client, ClientOptions, TopicPartition};
@@ -13,7 +14,7 @@ use ottla_types::{NodeId, PartitionIndex};
 use super::isolation::begin_transaction;
 use super::{TIMEOUT, has_directory_of, options, start_cluster, wait_for_state};
 use crate::brokers::{start_broker, start_brokers, start_controllers};
-use crate::support::{create_assigned_topic, run_kafka_tool, run_line, running_node};
+use crate::support::{create_assigned_topic, run_json, run_kafka_tool, run_line, running_node};
 
 #[test]
 fn deleted_key_stays_deleted_on_a_follower_that_was_down() -> Result<()> {
@@ -481,4 +482,35 @@ fn crash_does_not_reopen_a_transaction_whose_marker_was_compacted() -> Result<()
         values.lines().count()
     );
     Ok(())
+}
+
+#[test]
+fn repaired_replica_stays_offline_until_it_has_its_records_again() -> Result<()> {
+    simulated!();
+
+    let (_controller, mut brokers) = start_cluster(2, &options("ottla.scrub.interval.ms=2000"))?;
+    let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
+    let configs = "segment.ms=1 follower.replication.throttled.replicas=*";
+    create_assigned_topic(leader.bootstrap(), "t", "11:12", configs)?;
+    for _ in 0..6 {
+        leader.ottla("produce t", "a\n")?;
+    }
+    leader.ottla("config alter broker 12 -s follower.replication.throttled.rate=1", "")?;
+
+    let directory = follower.data_dir().join("t-0");
+    let segment =
+        std::fs::File::options().write(true).open(directory.join("00000000000000000000.log"))?;
+    segment.write_all_at(b"corrupt", 61)?;
+    wait_until("the truncation", TIMEOUT, || {
+        matching_files(&directory, ".quarantine").is_ok_and(|files| !files.is_empty())
+    })?;
+
+    let is_online = || {
+        run_json(&["-b", leader.bootstrap(), "topic", "describe", "t"])
+            .is_ok_and(|topic| topic.to_string().contains("\"offline\":[]"))
+    };
+    ensure!(wait_until("an early end of the repair", Duration::from_secs(5), is_online).is_err());
+
+    leader.ottla("config alter broker 12 -s follower.replication.throttled.rate=1000000", "")?;
+    wait_until("the repair", TIMEOUT, is_online)
 }

@@ -18,10 +18,10 @@ use crate::support::{
     create_assigned_topic, properties_path, run_json, run_kafka_tool, run_line, running_node,
 };
 
-const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
+pub(super) const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
 const ENABLE: &str = "config alter topic t -s remote.storage.enable=true -s local.retention.ms=1";
 
-fn tiering_options(store: &TempDir, settings: &str) -> NodeOptions {
+pub(super) fn tiering_options(store: &TempDir, settings: &str) -> NodeOptions {
     let tiering = "remote.log.manager.task.interval.ms=200 remote.log.manager.task.retry.backoff.max.ms=1000 \
                    ottla.tier.upload.timeout.ms=1000 rlmm.config.remote.log.metadata.topic.num.partitions=1 \
                    rlmm.config.remote.log.metadata.topic.replication.factor=1";
@@ -40,7 +40,7 @@ fn list_offset(node: &Node, topic: &str, time: &str) -> Option<u64> {
     found.trim().rsplit(':').next()?.parse().ok()
 }
 
-fn wait_until_remote(node: &Node, topic: &str) -> Result<()> {
+pub(super) fn wait_until_remote(node: &Node, topic: &str) -> Result<()> {
     let is_remote = || {
         let end = list_offset(node, topic, "latest");
         end.is_some() && end == list_offset(node, topic, "earliest-local")
@@ -50,13 +50,13 @@ fn wait_until_remote(node: &Node, topic: &str) -> Result<()> {
 }
 
 /// Writes one record, and waits until only the store has it.
-fn write_remote(node: &Node, topic: &str) -> Result<()> {
+pub(super) fn write_remote(node: &Node, topic: &str) -> Result<()> {
     node.ottla(&format!("produce {topic}"), "a\n")?;
     wait_until_remote(node, topic)
 }
 
 /// The objects whose names match `pattern`, which has one `*`. Fails if there are none.
-fn find_objects(store: &TempDir, pattern: &str) -> Result<Vec<PathBuf>> {
+pub(super) fn find_objects(store: &TempDir, pattern: &str) -> Result<Vec<PathBuf>> {
     let (prefix, suffix) = pattern.split_once('*').context("no wildcard")?;
     let objects = Vec::from_iter(files_below(store.path()).filter(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
