@@ -40,6 +40,7 @@ fn run_within_budget(session: &mut Session<'_>, arguments: &Arguments) -> Result
     let rotation = usize::from_str_radix(&git::output(&["rev-parse", "HEAD"])?[..7], 16)?;
 
     session.check_benchmarks()?;
+    session.lint_scheduler_hooks()?;
 
     let required = SUITES.iter().filter(|suite| REQUIRED_SUITES.contains(&suite.name));
     session.run_suites(false, &Vec::from_iter(required))?;

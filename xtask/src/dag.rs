@@ -34,7 +34,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "development",
         &[
             &["testkit", "sim-os"],
-            &["sim", "storage-sim", "conformance", "xtask"],
+            &["sim", "conformance", "xtask"],
             &["benches", "xtask-launcher", "xtask-features"],
         ],
     ),
@@ -100,7 +100,6 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "console",
             "devcluster",
             "server",
-            "storage-sim",
             "benches",
         ],
         "a core takes events and returns effects; do async work in the crate that drives it",
@@ -127,7 +126,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
     ),
     (
         "anyhow",
-        &["testkit", "sim-os", "sim", "storage-sim", "conformance", "benches", "xtask"],
+        &["testkit", "sim-os", "sim", "conformance", "benches", "xtask"],
         "a library returns an error enum",
     ),
     (
@@ -146,7 +145,6 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "telemetry",
             "broker",
             "server",
-            "storage-sim",
         ],
         "return the event to the caller, which logs it",
     ),

@@ -4,16 +4,16 @@
 //! Both only forward their options to a test in `crates/server/tests/faults`.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::Result;
+use clap::{Args as _, FromArgMatches as _};
 
 use crate::{build, process, workspace};
 
-const COMBINED_TEST: &str = "combined::combined_faults_break_no_guarantee";
-const SIMULATED_TEST: &str = "combined::simulated_faults_break_no_guarantee";
+pub(crate) const COMBINED_TEST: &str = "combined::combined_faults_break_no_guarantee";
+pub(crate) const SIMULATED_TEST: &str = "combined::simulated_faults_break_no_guarantee";
 const FIXED_COUNTS_TEST: &str = "random::random_faults_lose_nothing_and_repeat_nothing";
 
 /// Selects the cluster, the operations and the faults.
@@ -33,8 +33,32 @@ pub(crate) struct SimulationArguments {
     /// Write every system call of one seed to this file.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["minutes", "seeds"])]
     trace: Option<PathBuf>,
+    /// Number of seeds that run at a time [default: one for each core].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    jobs: Option<u64>,
     #[command(flatten)]
     run: RunArguments,
+}
+
+impl SimulationArguments {
+    /// Parses options that are separated by spaces.
+    pub(crate) fn parse(line: &str) -> Result<Self> {
+        let command = Self::augment_args(clap::Command::new("sim").no_binary_name(true));
+        Ok(Self::from_arg_matches(&command.try_get_matches_from(line.split_whitespace())?)?)
+    }
+
+    /// The variables that pass these options to the test.
+    pub(crate) fn environment(&self) -> Result<Vec<(&'static str, OsString)>> {
+        let (_, mut variables) = test_and_environment(&self.run, &FaultCounts::default())?;
+
+        if let Some(path) = &self.trace {
+            variables.push(("OTTLA_TRACE", std::path::absolute(path)?.into()));
+        }
+        if let Some(jobs) = self.jobs {
+            variables.push(("OTTLA_JOBS", jobs.to_string().into()));
+        }
+        Ok(variables)
+    }
 }
 
 #[derive(clap::Args)]
@@ -71,13 +95,19 @@ struct CombinedArguments {
     /// Continue after a failure, and report the time to the first failure of each kind.
     #[arg(long)]
     keep_going: bool,
+    /// Stop after this many seeds have failed [default: 1].
+    #[arg(long, value_name = "N", conflicts_with = "keep_going")]
+    failures: Option<u64>,
+    /// Save the timeline, logs and disks of one seed even if it passes.
+    #[arg(long, conflicts_with_all = ["minutes", "seeds"])]
+    save: bool,
     /// Use exactly these operations and faults, separated by commas; docs/testing/simulation.md lists them.
     #[arg(long, value_name = "NAMES")]
     only: Option<String>,
     /// Exclude these operations and faults.
     #[arg(long, value_name = "NAMES")]
     without: Option<String>,
-    /// Number of fault phases per run, each followed by recovery and a full check [default: 3, or 2 in a simulation].
+    /// Number of fault phases per run, each followed by recovery and a full check [default: 3, or 1 to 2 in a simulation].
     #[arg(long, value_name = "N")]
     phases: Option<u64>,
     /// Number of random steps per phase, each of which injects a fault, heals one or waits [default: 9].
@@ -122,14 +152,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
 }
 
 pub(crate) fn simulate(arguments: &SimulationArguments) -> Result<()> {
-    let (_, variables) = test_and_environment(&arguments.run, &FaultCounts::default())?;
     let mut command =
         if arguments.optimized { optimized_simulation() } else { test_command(SIMULATED_TEST) };
 
-    if let Some(path) = &arguments.trace {
-        command.env("OTTLA_TRACE", std::path::absolute(path)?);
-    }
-    process::run(command.envs(variables))
+    process::run(command.envs(arguments.environment()?))
 }
 
 fn optimized_simulation() -> Command {
@@ -137,20 +163,6 @@ fn optimized_simulation() -> Command {
 
     let mut command = process::cargo(&workspace::root(), &build);
     command.args(["--", "--exact", SIMULATED_TEST, "--nocapture"]).env("OTTLA_OPTIMIZED", "1");
-    command
-}
-
-/// Returns the command that runs the combined fault test on `binary` until the first failure, or for about `limit`.
-pub(crate) fn combined_test_command(
-    is_simulated: bool,
-    binary: &Path,
-    limit: Duration,
-    record: &Path,
-) -> Command {
-    let mut command =
-        if is_simulated { optimized_simulation() } else { test_command(COMBINED_TEST) };
-    command.env("OTTLA_MINUTES", (limit.as_secs() / 60).to_string());
-    command.env("OTTLA_FAULTS_BINARY", binary).env("OTTLA_RECORD", record);
     command
 }
 
@@ -181,7 +193,8 @@ fn test_and_environment(
         ("OTTLA_PHASES", combined.phases),
         ("OTTLA_STEPS", combined.steps),
         ("OTTLA_SCALE", combined.scale.then_some(1)),
-        ("OTTLA_KEEP_GOING", combined.keep_going.then_some(1)),
+        ("OTTLA_FAILURES", if combined.keep_going { Some(u64::MAX) } else { combined.failures }),
+        ("OTTLA_SAVE", combined.save.then_some(1)),
     ];
     let test = if counts.iter().any(|(_, count, _)| count.is_some()) {
         numbers.extend(counts.map(|(name, count, default)| (name, count.or(Some(default)))));

@@ -14,15 +14,15 @@ use crate::workspace::{Package, Workspace};
 const ANCHOR: &str = "xtask-features";
 
 /// The crates whose tests need a feature of `test-hooks` in the manifest of [`ANCHOR`].
-const USING_TEST_HOOKS: [&str; 7] =
-    ["log", "replica", "tier", "partitions", "coordinator-service", "sim", "storage-sim"];
+const USING_TEST_HOOKS: [&str; 6] =
+    ["log", "replica", "tier", "partitions", "coordinator-service", "sim"];
 
 /// The features with which a package's tests are compiled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FeatureSet {
     /// Exactly those of `cargo build`.
     Shipped,
-    /// Also the simulated disk, the simulated scheduler and standalone partitions.
+    /// Also the simulated disk and standalone partitions.
     TestHooks,
     /// Also those that criterion and the compared storage engines enable in third-party crates.
     Benchmarks,
@@ -127,10 +127,10 @@ mod tests {
             resolve(&workspace, "normal,build,dev", &FeatureSet::Shipped.cargo_arguments(packages))
         };
 
-        let with_simulator = resolved(&[workspace.package("storage-sim")?])?;
+        let with_simulator = resolved(&[workspace.package("sim")?])?;
         let error = ensure_unchanged(&resolved(&[])?, &with_simulator, "").unwrap_err();
 
-        assert!(error.to_string().contains("ottla-sys"), "{error}");
+        assert!(error.to_string().contains("ottla-log"), "{error}");
         Ok(())
     }
 }

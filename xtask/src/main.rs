@@ -97,9 +97,9 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Simulate the brokers' storage threads with full disks and power failures; arguments are passed to the simulator.
+    /// Deprecated: runs `sim` with the operations and faults of log directories.
+    #[command(hide = true)]
     StorageSim {
-        /// Simulator arguments; `cargo xtask storage-sim -- --help` lists them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -162,8 +162,8 @@ fn execute(command: Command) -> Result<()> {
         Command::Embed(arguments) => embed::run(&arguments),
         Command::Conformance(arguments) => conformance::run(&arguments),
         Command::Sim(arguments) => faults::simulate(&arguments),
-        Command::CoreSim { arguments } => simulator::run("ottla-sim", &arguments),
-        Command::StorageSim { arguments } => simulator::run("ottla-storage-sim", &arguments),
+        Command::CoreSim { arguments } => simulator::run_cores(&arguments),
+        Command::StorageSim { arguments } => simulator::run_storage(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Fuzz(arguments) => conformance::fuzz(&arguments),
         Command::Crash(arguments) => crash::run(&arguments),

@@ -8,7 +8,6 @@ mod cluster;
 mod groups;
 mod storage;
 mod table;
-mod tiering;
 mod transactions;
 
 use std::collections::BTreeSet;
@@ -42,7 +41,7 @@ impl Suite {
     }
 }
 
-const SUITES: [Suite; 9] = [
+const SUITES: [Suite; 8] = [
     Suite {
         title: "Segment log",
         mutants: &MUTANTS,
@@ -99,13 +98,6 @@ const SUITES: [Suite; 9] = [
         package: "ottla-sim",
         filters: &["groups::"],
     },
-    Suite {
-        title: "Tiered storage",
-        mutants: &tiering::MUTANTS,
-        sources: "crates",
-        package: "ottla-sim",
-        filters: &["tiering::"],
-    },
 ];
 
 /// Options of `cargo xtask mutants`.
@@ -117,9 +109,12 @@ pub(crate) struct Arguments {
     /// Search for the storage bugs with this harness instead, and report how long each takes to find.
     #[arg(long, value_name = "HARNESS")]
     storage: Option<storage::Harness>,
-    /// With --storage: the time limit per bug, in minutes.
+    /// With --storage: the time limit per bug, in minutes on one core.
     #[arg(long, default_value_t = 10, requires = "storage")]
     minutes: u64,
+    /// With --storage simulation: run each bug's plan or scenario instead of all operations and faults.
+    #[arg(long, requires = "storage")]
+    targeted: bool,
 }
 
 /// The time limit for a test program, since a mutant may make it hang.
@@ -130,11 +125,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let workspace = workspace::load()?;
     let dir = workspace.target.join("mutants");
     let source_copy = dir.join("sources");
-    copy_sources(&workspace.root, &source_copy)?;
     if let Some(harness) = arguments.storage {
-        let limit = Duration::from_secs(60 * arguments.minutes);
-        return storage::run(harness, &arguments.only, limit, &source_copy, &dir);
+        copy_sources(&workspace.root, &source_copy, storage::insert_switches)?;
+        return storage::run(harness, arguments, &source_copy, &dir);
     }
+
+    copy_sources(&workspace.root, &source_copy, |_, content| Ok(content))?;
     let all = SUITES.iter().flat_map(|suite| suite.mutants.iter().map(move |m| (suite, m)));
     let selected: Vec<_> = all
         .filter(|(suite, m)| format!("{}: {}", suite.title, m.name).contains(&arguments.only))
@@ -189,7 +185,8 @@ fn apply_mutant(original: &str, mutant: &Mutant) -> Result<String> {
     Ok(original.replace(mutant.find, mutant.replace))
 }
 
-fn copy_sources(root: &Path, to: &Path) -> Result<()> {
+/// `edit` gets the relative path and the content of each file.
+fn copy_sources(root: &Path, to: &Path, edit: fn(&str, Vec<u8>) -> Result<Vec<u8>>) -> Result<()> {
     let mut list = Command::new("git");
     list.args(["ls-files", "--cached", "--others", "--exclude-standard"]).current_dir(root);
     let mut copied = BTreeSet::new();
@@ -199,11 +196,12 @@ fn copy_sources(root: &Path, to: &Path) -> Result<()> {
         if !from.exists() {
             continue;
         }
-        let content = std::fs::read(&from)?;
+        let content = edit(name, std::fs::read(&from)?)?;
         std::fs::create_dir_all(to.parent().context("path has no parent directory")?)?;
         // Unchanged files are not rewritten, so that cargo does not recompile them.
         if std::fs::read(&to).ok().as_ref() != Some(&content) {
-            std::fs::copy(&from, &to)?;
+            std::fs::write(&to, content)?;
+            std::fs::set_permissions(&to, from.metadata()?.permissions())?;
         }
         copied.insert(to);
     }

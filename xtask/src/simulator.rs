@@ -1,10 +1,18 @@
-//! `cargo xtask core-sim` and `cargo xtask storage-sim`: build a simulator for long runs, and start it.
+//! `cargo xtask core-sim`, and the simulator commands of release 0.1.2, which now run it or `cargo xtask sim`.
 
 use std::ffi::OsString;
 
 use anyhow::{Context, Result, bail};
+use clap::Parser;
 
+use crate::faults::{self, SimulationArguments};
 use crate::{process, workspace};
+
+const STORAGE_PLAN: &str = "--only directory-moves,reassignments,compaction,retention-time,delete-records,recreate-topics,\
+                            kill,restart,power-cut,full-disk,descriptor-limit,failed-disk,lost-partition,corrupt-segment";
+
+const TIERING_PLAN: &str = "--only transactions,retention-time,retention-size,unclean-elections,tiering-changes,\
+                            store-errors,network-partition,power-cut";
 
 /// The options that only `core-sim` has.
 const CORE_OPTIONS: &str = "-- --adoption --chaos-ms --cluster --controller --failover --groups --hours --log --messages \
@@ -26,8 +34,63 @@ pub(crate) fn redirect_core_options(mut arguments: Vec<OsString>) -> Vec<OsStrin
     arguments
 }
 
-pub(crate) fn run(package: &str, arguments: &[String]) -> Result<()> {
-    let run = ["run", "--profile=simulation", "--package", package, "--"];
+/// The options of `storage-sim`. `core-sim --tiering` had the first two.
+#[derive(Parser)]
+#[command(no_binary_name = true)]
+struct LegacyArguments {
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    #[arg(long, default_value_t = 1)]
+    seeds: u64,
+    #[arg(long)]
+    jobs: Option<u64>,
+    #[arg(long, default_value_t = 20)]
+    failures: u64,
+    #[arg(long, conflicts_with = "seeds")]
+    log: bool,
+    #[arg(long, requires = "log")]
+    calls: bool,
+}
+
+impl LegacyArguments {
+    fn to_sim_options(&self, plan: &str) -> String {
+        let Self { seed, seeds, failures, .. } = self;
+        let mut line = format!("--optimized {plan} --seed {seed} --failures {failures}");
+
+        if *seeds != 1 {
+            line += &format!(" --seeds {seeds}");
+        }
+        if let Some(jobs) = self.jobs {
+            line += &format!(" --jobs {jobs}");
+        }
+        if self.log {
+            line += " --save";
+        }
+        if self.calls {
+            line += &format!(" --trace calls-{seed}.txt");
+        }
+        line
+    }
+
+    fn simulate(&self, plan: &str) -> Result<()> {
+        let line = self.to_sim_options(plan);
+
+        eprintln!("warning: this command is deprecated; running `cargo xtask sim {line}`");
+        faults::simulate(&SimulationArguments::parse(&line)?)
+    }
+}
+
+pub(crate) fn run_storage(arguments: &[String]) -> Result<()> {
+    LegacyArguments::parse_from(arguments).simulate(STORAGE_PLAN)
+}
+
+pub(crate) fn run_cores(arguments: &[String]) -> Result<()> {
+    if arguments.iter().any(|argument| argument == "--tiering") {
+        let others = arguments.iter().filter(|argument| *argument != "--tiering");
+        return LegacyArguments::parse_from(others).simulate(TIERING_PLAN);
+    }
+
+    let run = ["run", "--profile=simulation", "--package=ottla-sim", "--"];
     let mut command = process::cargo(&workspace::root(), &run);
     let status = command.args(arguments).status().context("failed to start cargo")?;
     if status.success() { Ok(()) } else { bail!("the simulation failed with {status}") }
@@ -36,6 +99,19 @@ pub(crate) fn run(package: &str, arguments: &[String]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn options_of_the_storage_simulator_become_valid_options_of_sim() {
+        for (legacy, expected) in [
+            ("--seeds 9 --jobs 1 --failures 2", "--seed 1 --failures 2 --seeds 9 --jobs 1"),
+            ("--seed 7 --log --calls", "--seed 7 --failures 20 --save --trace calls-7.txt"),
+        ] {
+            let line = LegacyArguments::parse_from(legacy.split(' ')).to_sim_options(STORAGE_PLAN);
+
+            assert!(line.ends_with(expected), "{line}");
+            SimulationArguments::parse(&line).unwrap();
+        }
+    }
 
     #[test]
     fn only_the_options_of_the_core_simulator_select_it() {

@@ -203,7 +203,7 @@ mod tests {
     fn changed_files_and_names_select_their_crates() -> Result<()> {
         let workspace = workspace::load()?;
         let changed = [
-            "crates/storage-sim/src/lib.rs",
+            "crates/sim-os/src/lib.rs",
             "crates/log/README.md",
             "docs/cli.md",
             "xtask/launcher/Cargo.toml",
@@ -213,7 +213,7 @@ mod tests {
             select_crates(&workspace, &["ottla-log".to_owned()], &changed.map(String::from))?;
 
         let names = Vec::from_iter(selected.iter().map(|package| &package.short_name));
-        assert_eq!(names, ["log", "storage-sim", "xtask-launcher"]);
+        assert_eq!(names, ["log", "sim-os", "xtask-launcher"]);
         assert!(select_crates(&workspace, &["lgo".to_owned()], &[]).is_err());
         Ok(())
     }

@@ -53,9 +53,6 @@ struct Arguments {
     /// Like --transactions, with crash detection and firewalls that mislead it.
     #[arg(long)]
     failover: bool,
-    /// Simulate one tiered partition, its object store and its metadata topic.
-    #[arg(long, conflicts_with_all = ["controller", "adoption", "cluster", "transactions", "groups", "failover", "hours", "until", "chaos_ms", "log", "messages"])]
-    tiering: bool,
     /// Print the log of every run.
     #[arg(long)]
     log: bool,
@@ -124,21 +121,7 @@ fn default_chaos_ms(plan: &RunPlan) -> u64 {
     if plan.brokers.is_some() { 600_000 } else { 60_000 }
 }
 
-fn run_tiering(seed: u64, totals: &mut RunTotals) {
-    let result = catch_unwind(|| crate::run_tiering_seed(seed));
-    match result.unwrap_or_else(|_| Err(anyhow::anyhow!("panicked"))) {
-        Ok(counts) => println!("seed {seed}: {counts:?}"),
-        Err(error) => {
-            println!("seed {seed}: {error:#}");
-            totals.failed.push(seed);
-        }
-    }
-}
-
 fn run_one(arguments: &Arguments, seed: u64, totals: &mut RunTotals) {
-    if arguments.tiering {
-        return run_tiering(seed, totals);
-    }
     let plan = match (arguments.controller, arguments.adoption) {
         _ if arguments.transactions => transaction_plan(seed),
         _ if arguments.failover => failover_plan(seed),

@@ -22,7 +22,6 @@ mod network;
 mod node;
 mod random_requests;
 mod state_machine;
-mod tiering;
 mod trace;
 mod world;
 
@@ -41,6 +40,5 @@ pub use event::{
 pub use group_event::{LeaderEvent, ShareEvent, StreamsEvent, TaskOwner};
 pub use network::{Network, NetworkConditions};
 pub use state_machine::{HashChain, StateMachine, StateMachineFactory};
-pub use tiering::{TieringCounts, run_tiering_seed};
 pub use trace::{Trace, TraceDetail};
 pub use world::{RunPlan, Violation, VoterMode, World};

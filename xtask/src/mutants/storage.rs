@@ -1,82 +1,83 @@
-//! `cargo xtask mutants --storage`: measures how long `storage-sim`, `faults` or `sim` takes to find known bugs.
+//! `cargo xtask mutants --storage`: measures how long `sim` or `faults` takes to find known bugs.
 //!
-//! Each harness runs its usual seeds from the beginning, with no knowledge of the bug.
+//! One build contains all the bugs, each behind a switch.
 
 mod feature_pairs;
+mod search;
 mod table;
+mod tiering;
 
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use serde_json::Value;
+use anyhow::{Result, ensure};
 
-use crate::{faults, process};
-use table::{StorageMutant, SwitchableMutation};
+use super::Arguments;
+use search::Search;
+use table::{Detector, StorageMutant, SwitchableMutation};
 
 /// The environment variable that lists the enabled switches, as in `[0][7]`.
 const SWITCHES_VARIABLE: &str = "OTTLA_MUTANT_SWITCHES";
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 pub(super) enum Harness {
-    /// `cargo xtask storage-sim`
+    /// `cargo xtask sim --optimized`
+    #[value(alias = "cluster")]
     Simulation,
     /// `cargo xtask faults`
     Nodes,
-    /// `cargo xtask sim --optimized`
-    Cluster,
 }
 
 fn mutants() -> impl Iterator<Item = &'static StorageMutant> {
-    table::MUTANTS.iter().chain(feature_pairs::MUTANTS)
+    feature_pairs::MUTANTS.iter().chain(&table::MUTANTS).chain(tiering::MUTANTS)
 }
 
-/// Searches for each selected bug for at most `limit`, and fails with the names of any that were not found.
+/// Searches for each selected bug, and fails with the names of any that were not found.
 pub(super) fn run(
     harness: Harness,
-    only: &str,
-    limit: Duration,
+    arguments: &Arguments,
     source_copy: &Path,
     directory: &Path,
 ) -> Result<()> {
-    let applies = |it: &&StorageMutant| it.is_simulated || harness != Harness::Simulation;
-    let selected: Vec<_> = mutants().filter(applies).filter(|it| it.name.contains(only)).collect();
-    ensure!(
-        !selected.is_empty(),
-        "no storage bug for this harness has a name that contains `{only}`"
-    );
-    for (number, switch) in switches().into_iter().enumerate() {
-        let path = source_copy.join("crates").join(switch.file);
-        std::fs::write(&path, apply_switch(&std::fs::read_to_string(&path)?, switch, number)?)?;
-    }
-    let (build, binary) = match harness {
-        Harness::Simulation => {
-            ("--profile simulation --package ottla-storage-sim", "simulation/storage-sim")
-        }
-        Harness::Nodes => ("--package ottla-server", "debug/ottla"),
-        Harness::Cluster => ("--profile simulation --package ottla-server", "simulation/ottla"),
-    };
-    let target = directory.join("target");
-    let mut command = process::cargo(source_copy, &["build", "--quiet"]);
-    process::run(command.args(build.split(' ')).env("CARGO_TARGET_DIR", &target))?;
-    let (binary, mut missed) = (target.join(binary), Vec::new());
-    for mutant in selected {
-        let finding = match harness {
-            Harness::Simulation => find_failing_seed(&binary, mutant, limit)?,
-            Harness::Nodes | Harness::Cluster => find_failing_node_run(
-                harness == Harness::Cluster,
-                &binary,
-                mutant,
-                limit,
-                &directory.join("faults.jsonl"),
-            )?,
+    let Arguments { only, minutes, targeted, .. } = arguments;
+    let selected = Vec::from_iter(mutants().filter(|mutant| mutant.name.contains(only)));
+    ensure!(!selected.is_empty(), "no storage bug has a name that contains `{only}`");
+    ensure!(!targeted || harness == Harness::Simulation, "--targeted needs --storage simulation");
+
+    let search = Search { harness, source_copy, directory, minutes: *minutes };
+    search.build(if *targeted { &["faults", "node"] } else { &["faults"] })?;
+
+    let mut missed = Vec::new();
+    for (number, mutant) in (1..).zip(&selected) {
+        println!("{number:>2} of {}  {}", selected.len(), mutant.name);
+
+        let switches = enabled_switches(mutant);
+        let finding = match mutant.detector {
+            _ if !targeted => search.find_failing_seed("", &switches),
+            Detector::Plan(options) => search.find_failing_seed(options, &switches),
+            Detector::Scenario(test) => search.check_scenario(test, &switches),
         };
-        println!("{}\n    {}", mutant.name, finding.as_deref().unwrap_or("NOT FOUND"));
-        missed.extend(finding.is_none().then_some(mutant.name));
+
+        match finding {
+            Ok(finding) => println!("    {finding}"),
+            Err(error) => {
+                println!("    NOT FOUND: {error:#}");
+                missed.push(mutant.name);
+            }
+        }
     }
-    ensure!(missed.is_empty(), "not found in {} s: {}", limit.as_secs(), missed.join("; "));
+
+    ensure!(missed.is_empty(), "not found: {}", missed.join("; "));
     Ok(())
+}
+
+/// Adds the switches of the file with this path in the workspace.
+pub(super) fn insert_switches(path: &str, mut content: Vec<u8>) -> Result<Vec<u8>> {
+    for (number, switch) in switches().into_iter().enumerate() {
+        if path.strip_prefix("crates/") == Some(switch.file) {
+            content = apply_switch(std::str::from_utf8(&content)?, switch, number)?.into_bytes();
+        }
+    }
+    Ok(content)
 }
 
 /// Returns all distinct switches. A switch's number is its index.
@@ -105,63 +106,6 @@ fn enabled_switches(mutant: &StorageMutant) -> String {
     on.map(|(number, _)| format!("[{number}]")).collect()
 }
 
-/// Describes the first seed that fails with the bug, after checking that it passes without the bug.
-fn find_failing_seed(
-    binary: &Path,
-    mutant: &StorageMutant,
-    limit: Duration,
-) -> Result<Option<String>> {
-    let mut search = Command::new(binary);
-    search
-        .args(["--seeds", "1000000000", "--failures", "1"])
-        .env(SWITCHES_VARIABLE, enabled_switches(mutant));
-    let (started, mut found) = (Instant::now(), None);
-    process::run_with_time_limit(search.stderr(Stdio::null()), limit, |line| {
-        let failure = line.strip_prefix("seed ").and_then(|rest| rest.split_once(": "));
-        if let (Some((seed, violation)), None) = (failure, &found) {
-            found = Some((started.elapsed(), seed.to_owned(), violation.to_owned()));
-        }
-    })?;
-    let Some((time, seed, violation)) = found else { return Ok(None) };
-    process::capture_stdout(Command::new(binary).args(["--seed", &seed]))
-        .with_context(|| format!("seed {seed} also fails without the bug"))?;
-    Ok(Some(format!("{:.1} s, seed {seed}: {violation}", time.as_secs_f64())))
-}
-
-/// Describes the first run of whole nodes that violates a guarantee.
-fn find_failing_node_run(
-    is_simulated: bool,
-    binary: &Path,
-    mutant: &StorageMutant,
-    limit: Duration,
-    record: &Path,
-) -> Result<Option<String>> {
-    std::fs::write(record, "")?;
-    let mut campaign = faults::combined_test_command(is_simulated, binary, limit, record);
-    let status =
-        campaign.env(SWITCHES_VARIABLE, enabled_switches(mutant)).stdout(Stdio::null()).status()?;
-    if status.success() {
-        return Ok(None);
-    }
-    let results = std::fs::read_to_string(record)?;
-    let results: Vec<Value> =
-        results.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
-    let failed = results
-        .iter()
-        .find(|it| it["failure"].is_string())
-        .context("the harness failed between two runs")?;
-
-    let detail = failed["detail"].as_str().unwrap_or_default();
-    ensure!(failed["failure"] != "HarnessError", "the harness failed: {detail}");
-
-    if is_simulated {
-        let mut control = faults::combined_test_command(true, binary, Duration::ZERO, record);
-        process::run(control.env("OTTLA_SEED", failed["seed"].to_string()))
-            .context("the seed also fails without the bug")?;
-    }
-    Ok(Some(format!("{} s, seed {}: {detail}", failed["campaign_seconds"], failed["seed"])))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -174,11 +118,30 @@ mod tests {
             apply_switch(&read(&format!("crates/{}", switch.file)), switch, 0).unwrap();
         }
         let page = read("docs/testing/mutants.md");
-        for StorageMutant { name, .. } in table::MUTANTS {
+        for StorageMutant { name, .. } in mutants() {
             assert!(
                 page.contains(&format!("| {name} |")),
                 "docs/testing/mutants.md does not list `{name}`"
             );
+        }
+    }
+
+    #[test]
+    fn every_detector_is_a_valid_plan_or_a_simulated_test() {
+        let tests = crate::workspace::root().join("crates/server/tests/node/feature_pairs");
+        let files = std::fs::read_dir(tests).unwrap().map(|entry| entry.unwrap().path());
+        let source = String::from_iter(files.map(|path| std::fs::read_to_string(path).unwrap()));
+
+        for mutant in mutants() {
+            match mutant.detector {
+                Detector::Plan(options) => {
+                    drop(crate::faults::SimulationArguments::parse(options).unwrap())
+                }
+                Detector::Scenario(test) => {
+                    let (_, body) = source.split_once(&format!("fn {test}()")).expect(test);
+                    assert!(body.lines().take(3).any(|line| line.contains("simulated!")), "{test}");
+                }
+            }
         }
     }
 }

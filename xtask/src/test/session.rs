@@ -113,6 +113,18 @@ impl<'a> Session<'a> {
         self.run_tests(&[self.workspace.package(BENCHMARKS)?], |case| plan(case, true, &[]))
     }
 
+    /// Compiles and lints the feature `simulation` of `ottla-sys`, which only embedders use.
+    pub(crate) fn lint_scheduler_hooks(&mut self) -> Result<()> {
+        let start = Instant::now();
+        let mut command = build::linting_cargo("build");
+        command.args(FeatureSet::Shipped.cargo_arguments(&[self.workspace.package("sys")?]));
+        command.args(["--lib", "--features=ottla-sys/simulation"]);
+
+        let artifacts = build::compile(self.workspace, &mut command)?;
+        self.record_build("scheduler hooks", artifacts.warnings.len(), start.elapsed());
+        Ok(())
+    }
+
     pub(crate) fn fetch_peers(&mut self, names: BTreeSet<&'static str>) -> Result<()> {
         for name in names {
             eprintln!("==> peer {name}");

@@ -6,5 +6,4 @@ mod failover;
 mod groups;
 mod raft_kafka_differences;
 mod seeds;
-mod tiering;
 mod transactions;

@@ -1,7 +1,7 @@
 //! Bugs from Ottla 0.1.2 that lose data or cause an outage where two features meet, expressed as changes to the current
 //! code. Each mutant disables all the checks that now prevent its bug.
 
-use super::table::{StorageMutant, SwitchableMutation};
+use super::table::{Detector, StorageMutant, SwitchableMutation};
 
 /// Otherwise the producer's next transaction would abort the one that a bug has left open.
 const KEEP_HANGING_TRANSACTION: SwitchableMutation = SwitchableMutation {
@@ -44,7 +44,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "disk_call(|| ottla_sys::drop_page_cache(self, position))",
             replace: "if $on { return Ok(()); } $found",
         }],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --only failed-fsync"),
     },
     StorageMutant {
         name: "a crash reopens a compacted transaction",
@@ -61,7 +61,9 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "$found && !$on",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Scenario(
+            "crash_does_not_reopen_a_transaction_whose_marker_was_compacted",
+        ),
     },
     StorageMutant {
         name: "replicas of a compacted log diverge after a crash",
@@ -73,7 +75,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "$found.filter(|_| !$on)",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --only compaction,kill"),
     },
     StorageMutant {
         name: "a returning follower brings back deleted and aborted records",
@@ -86,7 +88,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "($on || $found)",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Scenario("deleted_key_stays_deleted_on_a_follower_that_was_down"),
     },
     StorageMutant {
         name: "an election prefers a stale replica to an intact one",
@@ -95,7 +97,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "let complete = intact.filter(",
             replace: "if $on { return None; } $found",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario("intact_replica_wins_against_a_stale_one_with_a_newer_epoch"),
     },
     StorageMutant {
         name: "closed segments are never flushed with os durability",
@@ -111,7 +113,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "$found && !$on",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --only pause"),
     },
     StorageMutant {
         name: "a corrupt last leader keeps its partition offline",
@@ -120,7 +122,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "self.committed_end_of_unreadable_log(id)",
             replace: "$found.filter(|_| !$on)",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario("intact_follower_is_elected_if_the_last_leader_is_corrupt"),
     },
     StorageMutant {
         name: "tiering does not resume on a full disk",
@@ -136,7 +138,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "$found !$on &&",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Scenario("segments_are_copied_from_a_full_disk"),
     },
     StorageMutant {
         name: "remote log metadata expires if a client created its topic",
@@ -162,7 +164,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "if !$on { $found }",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Scenario("remote_records_outlive_the_default_and_a_delayed_retention"),
     },
     StorageMutant {
         name: "remote records expire while retention is delayed",
@@ -171,7 +173,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "now.since(context.started) < node.config.load().logs.initial_task_delay",
             replace: "(!$on && $found)",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario("remote_records_outlive_the_default_and_a_delayed_retention"),
     },
     StorageMutant {
         name: "a quorum recovery deletes remote segments",
@@ -187,7 +189,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "$found.filter(|_| !$on)",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Scenario("quorum_recovery_deletes_no_remote_segment"),
     },
     StorageMutant {
         name: "one rejected topic stalls all tiering",
@@ -203,7 +205,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "$found _ if $on => [None, None],",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Scenario("topic_that_the_store_rejects_does_not_stall_another"),
     },
     StorageMutant {
         name: "a clean election drops records after tiering was toggled",
@@ -212,7 +214,9 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "pub fn lower_log_start_offset(&mut self, start: Offset) {",
             replace: "$found if $on { return; }",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario(
+            "election_keeps_the_log_start_after_tiering_was_disabled_and_enabled",
+        ),
     },
     StorageMutant {
         name: "a hung disk on the active controller fences all brokers",
@@ -228,7 +232,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "(if $on { Some(self.quorum.log().lock()) } else { $found })",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --controllers 3 --only hung-disk"),
     },
     StorageMutant {
         name: "a false crash verdict loses acknowledged records",
@@ -259,26 +263,21 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "if $on { delay = None; } $found",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 2 --controllers 1 --only proxy-restart --steps 0"),
     },
     StorageMutant {
         name: "a controller added after the upgrade to a dynamic quorum panics",
-        switches: &[
-            DECLARE_PANIC_FLAG,
-            SURVIVE_PANIC,
-            KEEP_STATUS_AFTER_PANIC,
-            SwitchableMutation {
-                file: "quorum/src/quorum.rs",
-                find: "records none.\n        if self.voters.is_empty()",
-                replace: "$found && !$on",
-            },
-        ],
-        is_simulated: false,
+        switches: &[SwitchableMutation {
+            file: "quorum/src/quorum.rs",
+            find: "records none.\n        if self.voters.is_empty()",
+            replace: "$found && !$on",
+        }],
+        detector: Detector::Scenario("controller_joins_from_a_snapshot_of_the_static_quorum"),
     },
     StorageMutant {
         name: "a node stays up after its quorum thread panics",
         switches: &[DECLARE_PANIC_FLAG, SURVIVE_PANIC, KEEP_STATUS_AFTER_PANIC],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --only panic"),
     },
     StorageMutant {
         name: "consumer groups stop without a controller",
@@ -287,7 +286,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "let by_followers = async {",
             replace: "$found if $on { return false; }",
         }],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --controllers 1 --only consumer-groups,kill"),
     },
     StorageMutant {
         name: "a single replica rejects writes during its reassignment",
@@ -296,7 +295,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "joining.retain(|node|",
             replace: "$found !$on &&",
         }],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 2 --controllers 1 --only reassignments"),
     },
     StorageMutant {
         name: "removing a voter leaves the quorum without a majority",
@@ -317,7 +316,9 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "(!$on && $found)",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Plan(
+            "--brokers 1 --controllers 3 --only kill,voter-changes,dynamic-quorum",
+        ),
     },
     StorageMutant {
         name: "brokers splice the metadata of two quorum recoveries",
@@ -326,7 +327,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: ".after_recovery_on_branch(branch)",
             replace: ".after_recovery_on_branch(if $on { 0 } else { branch })",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario("nodes_reject_a_second_recovery_until_it_is_repeated"),
     },
     StorageMutant {
         name: "the last stable offset falls below the log start offset",
@@ -335,7 +336,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "Some(first.max(self.log_start_offset()))",
             replace: "if $on { return Some(first); } $found",
         }],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --only transactions,delete-records"),
     },
     StorageMutant {
         name: "a clean restart hides a power loss from the election",
@@ -344,7 +345,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "dir.lost_power",
             replace: "(!$on && $found)",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario("clean_restart_does_not_hide_a_power_loss_without_fsync"),
     },
     StorageMutant {
         name: "a restore after a rollback mixes two histories",
@@ -353,7 +354,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "self.checked.lock().contains(&partition.id())",
             replace: "($on || $found)",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario("restore_skips_the_records_that_a_rollback_has_discarded"),
     },
     StorageMutant {
         name: "the only copy of a segment goes to the wrong store",
@@ -369,7 +370,9 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "$found.filter(|_| !$on)",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Scenario(
+            "broker_copies_and_deletes_nothing_in_a_store_without_the_segments_of_its_cluster",
+        ),
     },
     StorageMutant {
         name: "restored records expire under a shorter default retention",
@@ -378,7 +381,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "let mut configs = if is_tiered",
             replace: "$found && !$on",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario("restored_topic_keeps_the_retention_that_it_inherited"),
     },
     StorageMutant {
         name: "remote log metadata in another cluster is ignored",
@@ -387,6 +390,6 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             find: "metadata_cluster::reject_other_cluster(&r, &mut metadata);",
             replace: "if !$on { $found }",
         }],
-        is_simulated: false,
+        detector: Detector::Scenario("broker_rejects_remote_log_metadata_in_another_cluster"),
     },
 ];

@@ -15,8 +15,15 @@ pub(crate) struct SwitchableMutation {
 pub(crate) struct StorageMutant {
     pub(crate) name: &'static str,
     pub(crate) switches: &'static [SwitchableMutation],
-    /// Whether the simulation runs the affected code. Real nodes run all code.
-    pub(crate) is_simulated: bool,
+    pub(crate) detector: Detector,
+}
+
+/// The quickest known way for the simulation to detect a bug.
+pub(crate) enum Detector {
+    /// Random runs with these options of `cargo xtask sim`.
+    Plan(&'static str),
+    /// The name of a test in `crates/server/tests/node`.
+    Scenario(&'static str),
 }
 
 const REPLAY_WITHOUT_VERIFYING: SwitchableMutation = SwitchableMutation {
@@ -42,7 +49,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                 replace: "let same_file = $on || marker",
             },
         ],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 1 --only compaction,directory-moves,kill"),
     },
     StorageMutant {
         name: "replay undoes a follower's truncation",
@@ -54,7 +61,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                 replace: "if !$on { $found }",
             },
         ],
-        is_simulated: true,
+        detector: Detector::Scenario("replay_does_not_undo_a_truncation"),
     },
     StorageMutant {
         name: "a moved log uses the journal of its old log directory",
@@ -80,7 +87,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                 replace: "if $on { self.first.request_flush(self.clone(), urgent) } else { $found }",
             },
         ],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 1 --only directory-moves,power-cut"),
     },
     StorageMutant {
         name: "a frame whose padding hit ENOSPC is replayed after compaction",
@@ -118,7 +125,9 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                           if self.last_file.load(Ordering::Acquire) == u64::MAX { return dir.join(\"absent\"); }",
             },
         ],
-        is_simulated: true,
+        detector: Detector::Scenario(
+            "frame_from_a_nearly_full_disk_is_not_replayed_after_compaction",
+        ),
     },
     StorageMutant {
         name: "records that the journal could not read back count as durable",
@@ -127,7 +136,9 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             find: "share.outcome.get_or_init(|| read)",
             replace: "share.outcome.get_or_init(|| if $on { Ok(()) } else { read })",
         }],
-        is_simulated: true,
+        detector: Detector::Scenario(
+            "record_that_the_journal_cannot_read_is_durable_if_acknowledged",
+        ),
     },
     StorageMutant {
         name: "a partition behind a symbolic link is created again",
@@ -139,7 +150,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                 replace: "$found if $on { continue; }",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --only symlink-partition"),
     },
     StorageMutant {
         name: "a new topic adopts the directory of a deleted one",
@@ -151,7 +162,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                 replace: "Ok(None) | Err(OpenError::WrongTopic { .. }) if $on => Ok(LogOnDisk::Missing), $found",
             },
         ],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 2 --controllers 1 --only recreate-topics,kill"),
     },
     StorageMutant {
         name: "a replica whose directory was removed leads with an empty log",
@@ -160,7 +171,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             find: "        if !request.log_expected {",
             replace: "if $on { return false; } $found",
         }],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 2 --controllers 1 --only lost-partition"),
     },
     StorageMutant {
         name: "the first local offset is checkpointed as the log start offset",
@@ -169,7 +180,9 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             find: "replica.log().requested_log_start_offset()",
             replace: "if $on { replica.log().log_start_offset() } else { $found }",
         }],
-        is_simulated: true,
+        detector: Detector::Scenario(
+            "records_that_kafka_has_tiered_are_not_checkpointed_as_deleted",
+        ),
     },
     StorageMutant {
         name: "ENOSPC fails the log directory",
@@ -178,7 +191,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             find: "        match (error.kind(), error.raw_os_error()) {",
             replace: "$found (io::ErrorKind::StorageFull, _) if $on => None,",
         }],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 1 --only full-disk"),
     },
     StorageMutant {
         name: "a node needs free space to start",
@@ -187,7 +200,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             find: "        let established = self.read_remaining()",
             replace: "if $on { self.grow_to(self.size)?; } $found",
         }],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 1 --only full-disk,kill"),
     },
     StorageMutant {
         name: "deleting a topic frees no space on a full disk",
@@ -196,7 +209,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             find: "        let rename = || log.rename_for_deletion_without_sync(name, path, *unique_id);",
             replace: "if $on && dir.handle.is_low_on_space() { return Ok(None); } $found",
         }],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 1 --only free-by-topic-deletion"),
     },
     StorageMutant {
         name: "a partition stays unwritable after space returns",
@@ -205,7 +218,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             find: "        if !self.may_replenish() {",
             replace: "if $on { return Ok(false); } $found",
         }],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 1 --only full-disk"),
     },
     StorageMutant {
         name: "a replica on a full disk keeps its leadership",
@@ -214,7 +227,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
             find: "    state.leader.is_some() && state.isr",
             replace: "!$on && $found",
         }],
-        is_simulated: true,
+        detector: Detector::Plan("--brokers 3 --only full-disk"),
     },
     StorageMutant {
         name: "one EMFILE fails the journal",
@@ -225,7 +238,7 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                       Err(error) if $on && Shortage::of(&error) == Some(Shortage::Descriptors) \
                       => Err(io::Error::other(error.to_string())), other => ignore_shortage(other) }",
         }],
-        is_simulated: true,
+        detector: Detector::Scenario("journal_is_created_despite_a_lack_of_descriptors"),
     },
     StorageMutant {
         name: "a repaired replica can lead before it has its records again",
@@ -241,7 +254,9 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                 replace: "$found.filter(|_| !$on)",
             },
         ],
-        is_simulated: true,
+        detector: Detector::Scenario(
+            "repaired_replica_stays_offline_until_it_has_its_records_again",
+        ),
     },
     StorageMutant {
         name: "the metadata log has no reserved space",
@@ -257,6 +272,6 @@ pub(crate) const MUTANTS: [StorageMutant; 17] = [
                 replace: "if $on { return Ok(false); } $found",
             },
         ],
-        is_simulated: false,
+        detector: Detector::Plan("--brokers 1 --only free-by-retention"),
     },
 ];

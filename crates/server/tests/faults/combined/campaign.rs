@@ -75,14 +75,18 @@ impl<'a> Campaign<'a> {
                 evidence::remove_disks(Path::new(directory))?;
             }
 
-            // Even with `keep_going`, stop if no seed has committed anything: a binary that cannot start would fail every seed.
+            // Always stop if no seed has committed anything: a binary that cannot start would fail every seed.
             let has_committed = |result: &Value| result["records_committed"].as_u64() > Some(0);
-            self.must_stop |= !self.options.keep_going
+            self.must_stop |= self.failed_count() as u64 > self.options.tolerated_failures
                 || !self.results.iter().chain([&result]).any(has_committed);
         }
 
         self.results.push(result);
         Ok(())
+    }
+
+    fn failed_count(&self) -> usize {
+        self.failures.values().map(|it| it.seeds.len()).sum()
     }
 
     pub(super) fn results(&self) -> &[Value] {
@@ -92,7 +96,7 @@ impl<'a> Campaign<'a> {
     /// Prints the summary, and fails if a seed has failed.
     pub(super) fn finish(&self) -> Result<()> {
         let total = self.results.len();
-        let failed: usize = self.failures.values().map(|it| it.seeds.len()).sum();
+        let failed = self.failed_count();
         eprintln!("{total} seeds in {} s, {failed} failed", self.started.elapsed().as_secs());
 
         for (kind, Failures { time_to_first, seeds }) in &self.failures {
@@ -169,6 +173,8 @@ pub(super) fn run_plan(plan: &Plan, options: &Options) -> Result<Value> {
         }
         result["failure"] = json!(kind);
         result["detail"] = json!(format!("{error:#}"));
+    } else if options.saves {
+        result["evidence"] = json!(evidence::save(&mut run, &plan.to_string())?);
     }
     Ok(result)
 }

@@ -25,6 +25,9 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the client library retries a call.
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// The counter of the requests at the fast rate since the load was set.
+pub(super) const BURST_REQUESTS: &str = "burst_requests";
+
 const PAYLOAD_POOL_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -55,6 +58,7 @@ impl Context {
             let policy = checker.policy_mut(topic.name);
             policy.is_compacted = topic.is_compacted;
             policy.may_lose_records = topic.may_lose_records;
+            policy.may_drop_remote_records = topic.toggles_tiering;
             policy.delete_retention_ms = topic.delete_retention_ms;
         }
 
@@ -132,6 +136,7 @@ impl Context {
 
     pub(super) fn set_load(&self, load: LoadPattern) {
         *lock(&self.load) = load;
+        self.set_counter(BURST_REQUESTS, 0);
     }
 
     /// Increments a counter; the counters show what the run has exercised.

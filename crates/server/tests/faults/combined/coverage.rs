@@ -13,7 +13,7 @@ use super::options::Options;
 use super::plan::Plan;
 
 /// A campaign with this many seeds and default options must reach all rare states.
-const LONG_CAMPAIGN_SEEDS: usize = 200;
+const LONG_CAMPAIGN_SEEDS: usize = 400;
 
 /// Each state, and the text in a node's log that shows it.
 const RARE_STATES: &[(&str, &str)] = &[

@@ -1,5 +1,6 @@
 //! The file systems that back the log directories, and which of them this machine can mount.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -89,6 +90,7 @@ pub(super) struct Disk {
     image: Option<PowerCutDisk>,
     _tmpfs: Option<SmallDisk>,
     root: PathBuf,
+    state: Cell<DiskState>,
 }
 
 impl Disk {
@@ -116,7 +118,13 @@ impl Disk {
             }
         };
         let root = image.as_ref().map_or_else(|| directory.to_owned(), PowerCutDisk::path);
-        let disk = Self { ballast: None, image, _tmpfs: tmpfs, root };
+        let disk = Self {
+            ballast: None,
+            image,
+            _tmpfs: tmpfs,
+            root,
+            state: Cell::new(DiskState::Healthy),
+        };
         std::fs::create_dir_all(disk.log_dir())?;
         disk.sync()?;
         Ok(disk)
@@ -165,7 +173,12 @@ impl Disk {
         self.image.as_ref().map_or(Ok(()), PowerCutDisk::sync)
     }
 
+    pub(super) fn is_healthy(&self) -> bool {
+        self.state.get() == DiskState::Healthy
+    }
+
     pub(super) fn set_state(&self, state: DiskState) -> Result<()> {
+        self.state.set(state);
         Control::SetDisk(self.root.clone(), state).apply()
     }
 }

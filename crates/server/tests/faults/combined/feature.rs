@@ -25,8 +25,10 @@ pub(super) enum Feature {
     FollowerFetching,
     UncleanElections,
     TieringChanges,
+    TieringToggles,
     LargeMetadata,
     ShortDefaultRetention,
+    DelayedRetention,
     Tls,
     Sasl,
     S3,
@@ -59,6 +61,7 @@ pub(super) enum Feature {
     StoreOutage,
     HungDisk,
     FailedFsync,
+    FailedReads,
     FailedDisk,
     FlakyDisk,
     FullFileTable,
@@ -72,7 +75,7 @@ pub(super) enum Feature {
 
 pub(super) type Features = BTreeSet<Feature>;
 
-const NAMES: [(Feature, &str); 61] = [
+const NAMES: [(Feature, &str); 64] = [
     (Feature::DirectoryMoves, "directory-moves"),
     (Feature::Reassignments, "reassignments"),
     (Feature::Compaction, "compaction"),
@@ -91,8 +94,10 @@ const NAMES: [(Feature, &str); 61] = [
     (Feature::FollowerFetching, "follower-fetching"),
     (Feature::UncleanElections, "unclean-elections"),
     (Feature::TieringChanges, "tiering-changes"),
+    (Feature::TieringToggles, "tiering-toggles"),
     (Feature::LargeMetadata, "large-metadata"),
     (Feature::ShortDefaultRetention, "short-default-retention"),
+    (Feature::DelayedRetention, "delayed-retention"),
     (Feature::Tls, "tls"),
     (Feature::Sasl, "sasl"),
     (Feature::S3, "s3"),
@@ -125,6 +130,7 @@ const NAMES: [(Feature, &str); 61] = [
     (Feature::StoreOutage, "store-outage"),
     (Feature::HungDisk, "hung-disk"),
     (Feature::FailedFsync, "failed-fsync"),
+    (Feature::FailedReads, "failed-reads"),
     (Feature::FailedDisk, "failed-disk"),
     (Feature::FlakyDisk, "flaky-disk"),
     (Feature::FullFileTable, "full-file-table"),
@@ -168,6 +174,7 @@ impl Feature {
                 self,
                 Self::TieredStorage
                     | Self::TieringChanges
+                    | Self::TieringToggles
                     | Self::StoreOutage
                     | Self::TierRestore
                     | Self::FreeByTiering
@@ -184,6 +191,7 @@ impl Feature {
             Self::ProxyRestart
                 | Self::HungDisk
                 | Self::FailedFsync
+                | Self::FailedReads
                 | Self::FailedDisk
                 | Self::FlakyDisk
                 | Self::FullFileTable
@@ -192,8 +200,12 @@ impl Feature {
         )
     }
 
+    pub(super) fn causes_io_errors(self) -> bool {
+        matches!(self, Self::FailedFsync | Self::FailedReads | Self::FailedDisk | Self::FlakyDisk)
+    }
+
     pub(super) fn loses_unsynced_data(self) -> bool {
-        matches!(self, Self::PowerCut | Self::FailedFsync | Self::FailedDisk | Self::FlakyDisk)
+        self == Self::PowerCut || self.causes_io_errors()
     }
 
     /// Whether this feature fills a disk with a topic, and then frees space through Kafka's APIs.

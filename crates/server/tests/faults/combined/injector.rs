@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::os::unix::process::ExitStatusExt as _;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use ottla_devcluster::LinkState;
 use ottla_sim_os::{Control, DiskState};
 use ottla_sys::ProcessSignal;
-use ottla_testkit::{DescriptorLimit, Random, wait_until};
+use ottla_testkit::{DescriptorLimit, Random, Signal, wait_until};
 use ottla_types::NodeId;
 
 use super::context::Context;
@@ -72,6 +73,13 @@ impl Injector {
 
         match *fault {
             Fault::Outage { nodes: ref victims, shutdown, tampering } => {
+                if shutdown == Shutdown::PowerCut
+                    && context.plan.is_simulated()
+                    && self.random.once_in(2)
+                {
+                    nodes.cut_power_with_unsynced_writes(victims)?;
+                }
+
                 self.shut_down(victims, shutdown, nodes)?;
                 if let Some(action) = tampering {
                     let changed =
@@ -195,8 +203,16 @@ impl Injector {
         nodes: &mut Nodes,
     ) -> Result<()> {
         match shutdown {
-            // The exit status is not checked: under other faults a shutdown may fail to write its checkpoints.
-            Shutdown::Clean => drop(nodes.stop(victims, STOP_TIMEOUT)?),
+            Shutdown::Clean => {
+                // Under other faults, a shutdown may fail to write its checkpoints. A new process has no handler yet.
+                for (node, status) in nodes.stop(victims, STOP_TIMEOUT)? {
+                    let has_crashed = status.signal().is_some_and(|it| it != Signal::TERM.as_raw());
+                    ensure!(
+                        !has_crashed,
+                        nodes.exit_violation(node, &format!("shut down with {status}"))
+                    );
+                }
+            }
             Shutdown::Interrupted => {
                 nodes.signal_running(victims, ProcessSignal::Terminate)?;
                 Control::AwaitRareChange(victims[0].0, RARE_CHANGE_TIMEOUT).apply()?;

@@ -4,6 +4,7 @@
 //! targets a particular bug. A seed reproduces the plan, and in a [`simulation`] also the timing.
 //! docs/testing/simulation.md describes the operations, faults and checks.
 
+mod alarms;
 mod batches;
 mod broker_client;
 mod campaign;
@@ -107,7 +108,11 @@ fn simulated_faults_break_no_guarantee() -> Result<()> {
         ottla_sim_os::check_support().context("this machine cannot run the simulation")?;
 
         let is_single_seed = options.seeds == 1 && options.duration.is_zero();
-        let workers = if is_single_seed { 1 } else { std::thread::available_parallelism()?.get() };
+        let workers = match crate::random::env_number("OTTLA_JOBS")? {
+            _ if is_single_seed => 1,
+            Some(jobs) => jobs.try_into()?,
+            None => std::thread::available_parallelism()?.get(),
+        };
 
         return simulation::run_campaign(&Options { is_simulated: true, ..options }, workers);
     }

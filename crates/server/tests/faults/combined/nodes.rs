@@ -25,6 +25,8 @@ const CLUSTER_ID: &str = "b3R0bGEtdGVzdC1jbHVzdA";
 
 const PANIC_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
+const UNSYNCED_TIME: Duration = Duration::from_millis(800);
+
 #[derive(Debug)]
 pub(super) struct Nodes {
     // Field order is drop order: kill the processes, unmount the disks, then delete the directory.
@@ -130,6 +132,19 @@ impl Nodes {
         nodes.iter().flat_map(|node| self.disks(*node)).try_for_each(Disk::cut_power)
     }
 
+    /// Blocks the syncs first. They are so fast that a power cut would otherwise rarely find an unsynced write.
+    pub(super) fn cut_power_with_unsynced_writes(&mut self, nodes: &[NodeId]) -> Result<()> {
+        let disks = nodes.iter().flat_map(|node| self.all_disks(*node));
+        let healthy = Vec::from_iter(disks.filter(|disk| disk.is_healthy()));
+
+        healthy.iter().try_for_each(|disk| disk.set_state(DiskState::HungSyncs))?;
+        drop(wait_until("unsynced writes", UNSYNCED_TIME, || false));
+        nodes.iter().try_for_each(|node| Control::CutPower(node.0).apply())?;
+        healthy.iter().try_for_each(|disk| disk.set_state(DiskState::Healthy))?;
+
+        self.kill(nodes)
+    }
+
     pub(super) fn set_link(&self, from: NodeId, to: NodeId, state: LinkState) -> Result<()> {
         if !self.is_simulated {
             self.processes.set_link(from, to, state);
@@ -155,7 +170,13 @@ impl Nodes {
         disk.set_state(state)?;
 
         let was_failing = self.failing_disks.remove(&(node, index));
-        if matches!(state, DiskState::FailingSyncs | DiskState::Failed | DiskState::Flaky) {
+        if matches!(
+            state,
+            DiskState::FailingSyncs
+                | DiskState::FailingReads
+                | DiskState::Failed
+                | DiskState::Flaky
+        ) {
             self.failing_disks.insert((node, index));
         }
         Ok(was_failing)

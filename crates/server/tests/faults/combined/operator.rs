@@ -1,6 +1,7 @@
 //! Runs `ottla` commands. One may fail under a fault, and some are killed. As the manual says, the operator then runs it
 //! again.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,23 @@ pub(super) fn run_offline(line: &str) -> Result<String> {
 
     ensure!(result.code == Some(0), "ottla {line} failed: {}{}", result.stdout, result.stderr);
     Ok(result.stdout)
+}
+
+/// Checks the batches, indexes and leader epochs in a log directory. Stray and deleted logs are never recovered.
+pub(super) fn verify_logs(log_dir: &Path) -> Result<()> {
+    let mut partitions = Vec::new();
+    for entry in std::fs::read_dir(log_dir)? {
+        let path = entry?.path().display().to_string();
+
+        if path.rsplit('-').next().is_some_and(|index| index.parse::<u32>().is_ok()) {
+            partitions.push(path);
+        }
+    }
+
+    if !partitions.is_empty() {
+        run_offline(&format!("log verify {}", partitions.join(" ")))?;
+    }
+    Ok(())
 }
 
 /// A command that connects to the brokers as a super user.

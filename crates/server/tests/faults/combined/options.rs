@@ -28,7 +28,10 @@ pub(super) struct Options {
     pub(super) duration: Duration,
     /// The campaign runs at least this many seeds.
     pub(super) seeds: u64,
-    pub(super) keep_going: bool,
+    /// The campaign stops at the failure after this many.
+    pub(super) tolerated_failures: u64,
+    /// Whether a run that passes also saves its evidence.
+    pub(super) saves: bool,
     pub(super) is_simulated: bool,
     pub(super) binary: Option<PathBuf>,
     pub(super) record: Option<PathBuf>,
@@ -65,7 +68,8 @@ impl Options {
             duration: Duration::from_secs(60 * minutes),
             seeds: env_number("OTTLA_SEEDS")?.unwrap_or(1),
             is_simulated: false,
-            keep_going: std::env::var_os("OTTLA_KEEP_GOING").is_some(),
+            tolerated_failures: env_number("OTTLA_FAILURES")?.unwrap_or(1).saturating_sub(1),
+            saves: env_number("OTTLA_SAVE")? == Some(1),
             binary: std::env::var_os(crate::BINARY_VARIABLE).map(PathBuf::from),
             record: std::env::var_os("OTTLA_RECORD").map(PathBuf::from),
         }))
@@ -88,7 +92,10 @@ impl Options {
 
     /// The environment from which a simulation's guest draws the same plan.
     pub(super) fn guest_environment(&self) -> impl Iterator<Item = (String, String)> {
-        let options = self.plan_options().into_iter().chain([("minutes", "0".to_owned())]);
+        // Always set, so that the guest has the same memory layout with and without `--save`.
+        let fixed = [("minutes", "0".to_owned()), ("save", u8::from(self.saves).to_string())];
+
+        let options = self.plan_options().into_iter().chain(fixed);
         options.map(|(name, value)| (format!("OTTLA_{}", name.to_uppercase()), value))
     }
 

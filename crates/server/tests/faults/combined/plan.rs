@@ -23,6 +23,9 @@ const SHAPES: [(u32, u32); 10] =
 const SIMULATED_SHAPES: [((u32, u32), usize); 7] =
     [((1, 0), 6), ((1, 1), 2), ((1, 3), 3), ((2, 1), 5), ((3, 0), 5), ((3, 3), 1), ((4, 1), 1)];
 
+/// One seed in this many is a full run. Those take about as much CPU time as the small ones together.
+const FULL_RUN_INTERVAL: u64 = 6;
+
 /// The sizes to which a run with `--scale` grows. The controllers are dedicated, so that any broker can be removed.
 const SCALING_SHAPES: [(u32, u32); 2] = [(6, 1), (6, 3)];
 
@@ -43,14 +46,18 @@ const TUNABLE_CONFIGS: [(&str, &[&str]); 8] = [
 ];
 
 /// The broker configs that only a simulation draws. The small values age a cluster within seconds.
-const SIMULATED_CONFIGS: [(&str, &[&str]); 6] = [
+const SIMULATED_CONFIGS: [(&str, &[&str]); 7] = [
     ("follower.fetch.last.tiered.offset.enable", &["false", "true"]),
     ("log.roll.ms", &["2000", "604800000"]),
     ("metadata.log.max.snapshot.interval.ms", &["3000", "3600000"]),
     ("metadata.max.retention.ms", &["1000", "604800000"]),
     ("ottla.log.dir.hang.timeout.ms", &["2000"]),
+    ("ottla.scrub.interval.ms", &["10000", "604800000", "604800000"]),
     ("ottla.worker.threads", &["1", "2", "2", "4"]),
 ];
+
+/// `log.initial.task.delay.ms` in the first phase, with `delayed-retention`. A full disk would end a delay of 30 s or less.
+pub(super) const RETENTION_DELAY_MS: i64 = 31_000;
 
 /// The parts of a run that its seed determines.
 #[derive(Clone, Debug, PartialEq)]
@@ -88,6 +95,8 @@ pub(super) struct TopicPlan {
     pub(super) is_trimmed: bool,
     pub(super) is_recreated: bool,
     pub(super) is_tiered: bool,
+    /// Whether tiering is disabled at times, which deletes the remote records.
+    pub(super) toggles_tiering: bool,
     /// Whether unclean elections are enabled, with `min.insync.replicas=1`. Only the final replicas must agree.
     pub(super) may_lose_records: bool,
     pub(super) delete_retention_ms: Option<i64>,
@@ -104,15 +113,23 @@ impl TopicPlan {
 impl Plan {
     pub(super) fn draw(seed: u64, options: &Options, support: MountSupport) -> Result<Self> {
         let random = &mut Random::new(seed);
+        let focus = focus_of(seed, options);
         let fits = |shape: &(u32, u32)| {
-            options.only.iter().flatten().all(|feature| feature.fits_cluster_size(shape.0, shape.1))
+            options
+                .only
+                .iter()
+                .flatten()
+                .chain(&focus)
+                .all(|feature| feature.fits_cluster_size(shape.0, shape.1))
         };
         let shapes = if options.scales {
             SCALING_SHAPES.to_vec()
         } else if options.is_simulated {
             let weighted =
                 SIMULATED_SHAPES.into_iter().flat_map(|(shape, weight)| vec![shape; weight]);
-            weighted.filter(fits).collect()
+            weighted
+                .filter(|shape| fits(shape) && (focus.is_none() || shape.0 + shape.1 <= 4))
+                .collect()
         } else {
             Vec::from_iter(SHAPES.into_iter().filter(fits))
         };
@@ -132,7 +149,7 @@ impl Plan {
                 "--scale excludes reassignments, placement commands, procedures and the free-by-* faults"
             );
         }
-        let (features, skipped) = draw_features(random, options, shape)
+        let (features, skipped) = draw_features(random, options, shape, focus)
             .into_iter()
             .partition(|feature| support.allows(*feature));
         let mut plan = Self {
@@ -159,8 +176,12 @@ impl Plan {
         }
 
         plan.topics = (0..TOPICS.len()).map(|index| plan.draw_topic(random, index)).collect();
-        let phases =
-            0..options.phases.unwrap_or(if options.scales || options.is_simulated { 2 } else { 3 });
+        let default_phases = match focus {
+            Some(_) if shape != (1, 0) => 1,
+            _ if options.scales || options.is_simulated => 2,
+            _ => 3,
+        };
+        let phases = 0..options.phases.unwrap_or(default_phases);
         plan.phases = phases.map(|_| schedule::draw_phase(&plan, options.steps, random)).collect();
         Ok(plan)
     }
@@ -245,6 +266,8 @@ impl Plan {
     fn draw_topic(&self, random: &mut Random, index: usize) -> TopicPlan {
         let max_replicas = u16::try_from(self.brokers.min(3)).unwrap();
         let may_lose_records = index == 3 && self.has(Feature::UncleanElections);
+        let toggles_tiering = index == 2 && self.has(Feature::TieringToggles);
+        let may_be_compacted = index > 0 && !may_lose_records && !toggles_tiering;
 
         // The check of availability during a fault needs one topic with three replicas.
         let min_replicas = if index == 0 && self.is_simulated() {
@@ -257,13 +280,13 @@ impl Plan {
         let replication_factor = (*random.choose(&[1, 2, 3, 3])).clamp(min_replicas, max_replicas);
         let mut draw_property =
             |forced_index: usize, one_in| random.once_in(one_in) || index == forced_index;
-        let is_compacted =
-            draw_property(1, 2) && index > 0 && !may_lose_records && self.has(Feature::Compaction);
+        let is_compacted = draw_property(1, 2) && may_be_compacted && self.has(Feature::Compaction);
         let is_trimmed = draw_property(2, 3);
         let is_recreated = draw_property(3, 3) && 0 < index && self.has(Feature::RecreateTopics);
         let drops_tombstones = !random.once_in(4) && is_compacted;
         let sizes: &[u32] = match self.brokers {
-            _ if self.is_simulated() => &[1, 1, 2, 3],
+            1 if self.is_simulated() && index == 0 => &[1, 8],
+            _ if self.is_simulated() => &[1, 1, 1, 2, 3],
             1 => &[2, 8, 16, 32],
             _ => &[2, 4, 8, 12],
         };
@@ -290,6 +313,7 @@ impl Plan {
             is_trimmed,
             is_recreated,
             is_tiered: self.has_store() && !is_compacted,
+            toggles_tiering,
             may_lose_records,
             delete_retention_ms: drops_tombstones.then(|| *random.choose(&[100, 1000])),
             configs,
@@ -297,9 +321,36 @@ impl Plan {
     }
 }
 
+/// The fault or procedure of a small simulated run. It repeats that fault under few operations, which finds a bug in its
+/// handling several times faster than a full run does. The seeds cycle through all of them.
+fn focus_of(seed: u64, options: &Options) -> Option<Feature> {
+    if !options.is_simulated
+        || options.scales
+        || options.only.is_some()
+        || seed.is_multiple_of(FULL_RUN_INTERVAL)
+    {
+        return None;
+    }
+
+    let is_candidate = |feature: &Feature| {
+        (feature.is_fault() || feature.is_procedure())
+            && !options.without.contains(feature)
+            && options.shape.is_none_or(|shape| feature.fits_cluster_size(shape.0, shape.1))
+    };
+    let candidates = Vec::from_iter(Feature::all().filter(is_candidate));
+
+    let position = (seed - seed / FULL_RUN_INTERVAL).checked_rem(candidates.len() as u64)?;
+    candidates.get(usize::try_from(position).ok()?).copied()
+}
+
 /// Draws up to half of the operations and a quarter of the faults on average: a feature that is always present would
 /// mask others.
-fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> Features {
+fn draw_features(
+    random: &mut Random,
+    options: &Options,
+    shape: (u32, u32),
+    focus: Option<Feature>,
+) -> Features {
     let is_allowed = |it: &Feature| {
         !options.without.contains(it)
             && it.fits_cluster_size(shape.0, shape.1)
@@ -312,8 +363,12 @@ fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> F
 
     let operation_rarity = *random.choose(&[2, 3, 6]);
     let one_in = |feature: Feature| match feature {
-        Feature::Kill => 2,
-        Feature::UncleanElections | Feature::ProxyRestart | Feature::HungDisk => 3,
+        Feature::Kill | Feature::ProxyRestart | Feature::ShortDefaultRetention => 2,
+        Feature::UncleanElections | Feature::HungDisk => 3,
+        Feature::DelayedRetention
+        | Feature::FailedReads
+        | Feature::FlakyDisk
+        | Feature::FreeByTiering => 4,
         _ if feature.needs_store() => 3,
         _ if feature.reclaims_disk_space() => 16,
         Feature::Compaction
@@ -343,6 +398,18 @@ fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> F
         }
     }
 
+    if let Some(focus) = focus {
+        features.retain(|feature| {
+            let is_costly = feature.is_fault() || feature.is_procedure() || feature.needs_store();
+            random.once_in(if is_costly { 6 } else { 2 })
+        });
+        features.insert(focus);
+    }
+
+    if features.contains(&Feature::DelayedRetention) {
+        features.extend(Some(Feature::RetentionTime).filter(is_allowed));
+    }
+
     let faults = Vec::from_iter(Feature::all().filter(|it| it.is_fault() && is_allowed(it)));
     if !faults.is_empty() && !features.iter().any(|feature| feature.is_fault()) {
         features.insert(*random.choose(&faults));
@@ -352,8 +419,8 @@ fn draw_features(random: &mut Random, options: &Options, shape: (u32, u32)) -> F
 
 fn draw_broker_configs(random: &mut Random) -> Vec<(&'static str, &'static str)> {
     let choices: [(&str, &[&str]); 8] = [
-        ("remote.log.manager.copier.thread.pool.size", &["1", "10"]),
-        ("remote.log.manager.task.retry.backoff.max.ms", &["1000", "12000"]),
+        ("remote.log.manager.copier.thread.pool.size", &["1", "1", "10"]),
+        ("remote.log.manager.task.retry.backoff.max.ms", &["1000", "12000", "12000"]),
         ("log.cleaner.backoff.ms", &["100", "1000", "3000"]),
         ("log.cleaner.threads", &["1", "2"]),
         ("log.retention.check.interval.ms", &["200", "1000"]),
@@ -407,6 +474,14 @@ mod tests {
         let all = plans(&options, MountSupport::ALL);
         assert_eq!(all, plans(&options, MountSupport::ALL));
         assert!(Feature::all().all(|feature| all.iter().any(|plan| plan.has(feature))));
+    }
+
+    #[test]
+    fn fifty_consecutive_seeds_focus_on_every_fault() {
+        let options = Options { is_simulated: true, ..Options::default() };
+        let focused = Features::from_iter((1000..1050).filter_map(|seed| focus_of(seed, &options)));
+
+        assert!(Feature::all().filter(|it| it.is_fault()).all(|fault| focused.contains(&fault)));
     }
 
     #[test]

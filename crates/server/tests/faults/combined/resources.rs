@@ -1,4 +1,4 @@
-//! Checks that an idle broker releases its resources, and that it has raised no false alarm.
+//! Checks that an idle broker releases its resources.
 
 use std::path::Path;
 
@@ -7,16 +7,13 @@ use ottla_types::NodeId;
 
 use super::broker_client::Assignment;
 use super::context::Context;
-use super::feature::Feature;
-use super::plan::{Plan, TOPICS};
+use super::plan::TOPICS;
 use super::replicas::{checkpointed_offset, first_base_offset};
-use super::violation::ViolationKind::{FalseAlarm, ResourceLeak};
+use super::violation::ViolationKind::ResourceLeak;
 use ottla_testkit::matching_files;
 
 /// The files of operations that are not complete.
 const TRANSIENT_SUFFIXES: [&str; 5] = ["-delete", "-future", ".cleaned", ".deleted", ".swap"];
-
-const ALARMS: [&str; 2] = ["committed records may be missing", "did not reach the disk"];
 
 pub(super) fn ensure_released(
     context: &Context,
@@ -92,22 +89,6 @@ fn ensure_no_deleted_file_open(pid: u32) -> Result<()> {
             !target.ends_with(" (deleted)"),
             ResourceLeak.with_detail(format!("{target} is still open"))
         );
-    }
-    Ok(())
-}
-
-pub(super) fn check_data_loss_alarms(plan: &Plan, node_log: &str) -> Result<()> {
-    let may_be_uncertain = plan.destroys_replicas()
-        || plan.has(Feature::QuorumRecovery)
-        || plan.features.iter().any(|feature| feature.loses_unsynced_data());
-    if may_be_uncertain {
-        return Ok(());
-    }
-
-    for alarm in node_log.lines().filter(|line| ALARMS.iter().any(|text| line.contains(text))) {
-        let is_explained =
-            plan.topics.iter().any(|topic| topic.may_lose_records && alarm.contains(topic.name));
-        ensure!(is_explained, FalseAlarm.with_detail(alarm));
     }
     Ok(())
 }

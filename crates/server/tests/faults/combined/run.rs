@@ -4,6 +4,7 @@
 //! Everything here runs on the test's thread, which owns the nodes. Every wait also watches for violations.
 
 mod commands;
+mod final_checks;
 mod full_disk;
 mod procedures;
 
@@ -14,36 +15,29 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use ottla_testkit::{Random, wait_for};
-use ottla_types::NodeId;
+use ottla_types::{NodeId, Timestamp};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::broker_client::Assignment;
-use super::context::Context;
+use super::context::{Context, now};
 use super::feature::Feature;
 use super::injector::Injector;
 use super::nodes::Nodes;
 use super::operator::{self, OperatorCommand};
-use super::plan::{Plan, TOPICS};
+use super::plan::{Plan, RETENTION_DELAY_MS, TOPICS};
 use super::schedule::{Action, Fault, FaultEffect, LoadPattern, Phase, Step};
 use super::store::StoreState;
-use super::tiering::{self, LocalStarts};
 use super::violation::{Violation, ViolationKind};
 use super::workload::{self, admin, share, streams, writer};
-use super::{interrupt, liveness, recovery, replicas, resources, scaling, security};
+use super::{interrupt, liveness, recovery, scaling, security, tiering};
 use procedures::ClusterBackup;
 
 /// Time limit for each stage of a recovery, and for the final shutdown.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A check of the store can race with a copy or deletion, so it is repeated for this long.
-const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// How long a step waits for a write to be acknowledged. A timeout is not an error: active faults may block all writes.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Longer than a broker takes to notice a changed topic, and to write the backup in the object store.
-const BACKUP_DELAY: Duration = Duration::from_secs(7);
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -67,8 +61,13 @@ impl Run {
     pub(super) fn launch(plan: &Plan, binary: &Path) -> Result<Self> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+
+        let retention_start = Timestamp(now().0 + RETENTION_DELAY_MS);
         let nodes = Nodes::launch(plan, binary)?;
         let context = Arc::new(Context::new(plan, &nodes)?);
+        context.checker().retention_start =
+            plan.has(Feature::DelayedRetention).then_some(retention_start);
+
         let mut random = Random::new(!plan.seed);
         let injector = Injector::new(Random::new(random.next_u64()));
         Ok(Self {
@@ -97,52 +96,16 @@ impl Run {
                 assignments = self.recover()?;
             }
 
+            if context.checker().retention_start.take().is_some() {
+                self.nodes.remove_retention_delay()?;
+            }
+
             self.drain_share_group()?;
             self.assign_streams_tasks(&assignments)?;
             self.nodes.check_no_panic()?;
         }
 
-        // Pages whose writeback has failed can be read until the cache is gone.
-        if context.plan.is_simulated()
-            && context.plan.features.iter().any(|it| it.loses_unsynced_data())
-        {
-            context.log("final power cut");
-            let nodes = Vec::from_iter(
-                self.nodes.ids().into_iter().filter(|it| !context.absent_brokers().contains(it)),
-            );
-
-            self.nodes.cut_power(&nodes)?;
-            self.start(&nodes)?;
-            assignments = self.recover()?;
-        }
-
-        for topic in TOPICS {
-            context.checker().policy_mut(topic).may_lose_records = false;
-        }
-
-        if context.plan.is_simulated() && 1 < context.plan.brokers {
-            for position in 0..context.members().len().min(3) {
-                self.retry("electing other replicas", async || {
-                    recovery::elect_replica(&context, &assignments, position).await
-                })?;
-                self.retry("reading all partitions", async || {
-                    recovery::verify_all(&context).await
-                })?;
-            }
-        }
-
-        let local_starts = self.check_store()?;
-        self.check_resources(&assignments)?;
-
-        context.log("final shutdown");
-        self.shut_down(&self.nodes.ids())?;
-        replicas::check_all(&context, &assignments)?;
-        replicas::check_metadata_logs(&self.nodes)?;
-
-        if context.plan.has(Feature::TierRestore) {
-            self.restore_from_store(&local_starts)?;
-        }
-        Ok(())
+        self.finish(assignments)
     }
 
     fn set_up(&mut self) -> Result<()> {
@@ -168,44 +131,6 @@ impl Run {
                     admin::write_large_metadata(&context).await
                 })?;
             }
-        }
-        Ok(())
-    }
-
-    /// Fails if tiering has stalled, an object is missing, corrupt or orphaned, or an offset is in no segment.
-    fn check_store(&mut self) -> Result<LocalStarts> {
-        let context = self.context.clone();
-        if !context.plan.has_store() {
-            return Ok(LocalStarts::new());
-        }
-
-        let starts =
-            self.retry("tiering", async || tiering::ensure_caught_up(&context, None).await)?;
-
-        let allowed_orphans = self.nodes.store.allowed_orphans();
-        let mut check =
-            operator::online_command(&context, &self.nodes, "tier check --checksums --json");
-        check.arg(self.nodes.processes.properties_file(context.members()[0]));
-        self.retry_for(STORE_CHECK_TIMEOUT, "checking the store", async || {
-            tiering::run_check(&mut check, &allowed_orphans)
-        })?;
-
-        if context.plan.has(Feature::TierRestore) {
-            self.watch_until(BACKUP_DELAY, |_| false)?;
-        }
-        Ok(starts)
-    }
-
-    fn check_resources(&mut self, assignments: &[Assignment]) -> Result<()> {
-        let context = self.context.clone();
-
-        for broker in context.members() {
-            resources::check_data_loss_alarms(&context.plan, &self.nodes.read_node_log(broker))?;
-
-            let pid = self.nodes.processes.pid(broker).context("the broker is not running")?;
-            self.retry("releasing resources", async || {
-                resources::ensure_released(&context, assignments, broker, pid)
-            })?;
         }
         Ok(())
     }
@@ -239,6 +164,10 @@ impl Run {
             self.fill_disk(reclaim, bulk)?;
         }
         phase.single_fault.iter().try_for_each(|fault| self.survive(fault))?;
+        if phase.reclaim.is_none() && phase.single_fault.is_none() {
+            self.restart_healthy_broker()?;
+        }
+
         match (self.context.plan.scales, self.context.absent_brokers().is_empty()) {
             (false, _) => self.run_steps_with_commands(phase)?,
             (true, false) => self.grow(phase)?,
@@ -263,6 +192,19 @@ impl Run {
         Ok(assignments)
     }
 
+    /// Unlike one during other faults, this shutdown under load must succeed.
+    fn restart_healthy_broker(&mut self) -> Result<()> {
+        if !self.context.plan.has(Feature::Restart) || self.random.once_in(2) {
+            return Ok(());
+        }
+
+        let broker = *self.random.choose(&self.context.members());
+        self.context.log(format!("restarting broker {broker} without other faults"));
+
+        self.shut_down(&[broker])?;
+        self.nodes.start(broker)
+    }
+
     /// Checks that the cluster works while one fault lasts.
     fn survive(&mut self, fault: &Fault) -> Result<()> {
         let context = self.context.clone();
@@ -271,6 +213,7 @@ impl Run {
         let fault = &self.aim_at_active_controller(fault)?;
         context.log(format!("Inject({fault:?}) as the only fault"));
         self.injector.inject(fault, &mut self.nodes, &context)?;
+        context.set_load(LoadPattern::Wide);
         self.watch_until(liveness::FAILOVER_TIME, |_| false)?;
 
         match fault {
@@ -385,14 +328,7 @@ impl Run {
         }
 
         for log_dir in context.members().iter().flat_map(|broker| &context.log_dirs[broker]) {
-            let verify = async || match operator::run_offline(&format!(
-                "log verify {}",
-                log_dir.display()
-            )) {
-                Err(error) if !error.to_string().contains("no partitions found") => Err(error),
-                _ => Ok(()),
-            };
-            self.retry("repairing corrupt segments", verify)?;
+            self.retry("repairing corrupt segments", async || operator::verify_logs(log_dir))?;
         }
 
         context.corrupt_replicas().clear();

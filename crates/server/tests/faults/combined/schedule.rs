@@ -299,6 +299,10 @@ pub(super) fn draw_phase(plan: &Plan, step_count: Option<u64>, random: &mut Rand
         None
     };
 
+    // Few plans can have these faults, so those plans draw them more often.
+    let rare = Vec::from_iter(faults.iter().copied().filter(|it| it.destroys_replicas()));
+    faults.extend(rare.repeat(2));
+
     generator.push(Action::Wait);
     for _ in 0..step_count.unwrap_or(if reclaim.is_some() { 4 } else { 9 }) {
         generator.next_step(&faults);
@@ -414,7 +418,7 @@ impl PhaseGenerator<'_> {
             FailedDisk, FailedFsync, FullDisk, HungDisk, Kill, NetworkPartition, Pause, PowerCut,
         };
 
-        if faults.contains(&Feature::RejectedTopic) && self.random.once_in(2) {
+        if faults.contains(&Feature::RejectedTopic) && !self.random.once_in(3) {
             return Some(self.draw_fault(Feature::RejectedTopic));
         }
 
@@ -476,9 +480,11 @@ impl PhaseGenerator<'_> {
             Feature::StoreOutage => Fault::Store(StoreState::Down),
             Feature::StoreErrors => Fault::Store(StoreState::Unreliable),
             Feature::RejectedTopic => {
-                let tiered =
-                    Vec::from_iter(self.plan.topics.iter().filter(|topic| topic.is_tiered));
-                Fault::Store(StoreState::Rejecting(random.choose(&tiered).name))
+                let tiered = self.plan.topics.iter().filter(|topic| topic.is_tiered);
+                let largest = tiered.max_by_key(|topic| topic.partitions);
+                Fault::Store(StoreState::Rejecting(
+                    largest.expect("the first topic is tiered").name,
+                ))
             }
             Feature::NetworkPartition => {
                 use LinkState::{Held, Open, Reset};
@@ -506,17 +512,19 @@ impl PhaseGenerator<'_> {
             }
             Feature::HungDisk
             | Feature::FailedFsync
+            | Feature::FailedReads
             | Feature::FailedDisk
             | Feature::FlakyDisk
             | Feature::FullFileTable => {
                 let state = match feature {
                     Feature::HungDisk => *random.choose(&[DiskState::Hung, DiskState::HungSyncs]),
                     Feature::FailedFsync => DiskState::FailingSyncs,
+                    Feature::FailedReads => DiskState::FailingReads,
                     Feature::FlakyDisk => DiskState::Flaky,
                     Feature::FullFileTable => DiskState::ShortOfDescriptors,
                     _ => DiskState::Failed,
                 };
-                let is_metadata_disk = is_broker && self.plan.has_metadata_dir && random.once_in(3);
+                let is_metadata_disk = is_broker && self.plan.has_metadata_dir && random.once_in(2);
 
                 Fault::FaultyDisk {
                     node,

@@ -96,7 +96,9 @@ fn run_seed(simulation: &Simulation) -> Result<Value> {
         summary.elapsed,
         summary.hash
     );
-    if simulation.seed.is_multiple_of(REPLAY_INTERVAL) {
+    if let Some(directory) = result["evidence"].as_str() {
+        eprintln!("timeline and node logs: {directory}");
+    } else if simulation.seed.is_multiple_of(REPLAY_INTERVAL) {
         simulation.check_replay(summary)?;
     }
     Ok(result)

@@ -5,9 +5,10 @@ mod s3;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use super::plan::Plan;
+use super::violation::ViolationKind;
 pub(super) use s3::Objects;
 use s3::S3Server;
 
@@ -17,13 +18,14 @@ const COMMON_PROPERTIES: &str = "\
 rlmm.config.remote.log.metadata.topic.num.partitions=2
 remote.log.manager.task.interval.ms=500
 ottla.tier.backup.interval.ms=1000
+ottla.tier.upload.timeout.ms=8000
 ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StoreState {
     Healthy,
     Down,
-    /// Requests fail, hang or complete late at random, and responses are lost or cut off.
+    /// Requests fail, hang or complete late at random, and responses are lost, cut off or corrupt.
     Unreliable,
     /// Writes of this topic's objects are denied.
     Rejecting(&'static str),
@@ -71,6 +73,15 @@ impl Store {
             Self::S3(server) => server.bucket().allowed_orphans.clone(),
             Self::Directory(_) => BTreeSet::new(),
         }
+    }
+
+    pub(super) fn check_no_overwrites(&self) -> Result<()> {
+        if let Self::S3(server) = self
+            && let Some(key) = &server.bucket().overwritten_segment
+        {
+            bail!(ViolationKind::ChangedRecord.with_detail(format!("{key} was overwritten")));
+        }
+        Ok(())
     }
 
     /// The lines for a node's `server.properties`.

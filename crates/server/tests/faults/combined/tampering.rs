@@ -31,8 +31,11 @@ pub(super) fn apply(
     let changed = match tampering {
         Tampering::CorruptSegments => {
             let mut segments = Vec::new();
-            for directory in choose_partitions(nodes.disks(broker).iter(), random)? {
-                segments.extend(corrupt_closed_segment(context, broker, &directory, random)?);
+            for directory in list_partitions(nodes.disks(broker).iter())? {
+                if random.once_in(3) {
+                    continue;
+                }
+                segments.extend(corrupt_segment(context, broker, &directory, random)?);
             }
             context.add_to_counter("corrupted_segments", segments.len());
             segments
@@ -74,6 +77,14 @@ fn choose_partitions<'a>(
     disks: impl Iterator<Item = &'a Disk>,
     random: &mut Random,
 ) -> Result<Vec<PathBuf>> {
+    let mut found = list_partitions(disks)?;
+
+    random.shuffle(&mut found);
+    found.truncate(*random.choose(&[1, 4, found.len().div_ceil(2)]));
+    Ok(found)
+}
+
+fn list_partitions<'a>(disks: impl Iterator<Item = &'a Disk>) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for disk in disks {
         for entry in std::fs::read_dir(disk.log_dir())? {
@@ -87,14 +98,12 @@ fn choose_partitions<'a>(
         }
     }
     found.sort();
-    random.shuffle(&mut found);
-    found.truncate(*random.choose(&[1, 4, found.len().div_ceil(2)]));
     Ok(found)
 }
 
 /// Flips a bit in a committed batch, so another replica has it. Spares the first topic, because a share group would use up
 /// its delivery attempts.
-fn corrupt_closed_segment(
+fn corrupt_segment(
     context: &Context,
     broker: NodeId,
     directory: &Path,
@@ -109,7 +118,13 @@ fn corrupt_closed_segment(
     };
 
     let mut segments = ottla_testkit::matching_files(directory, ".log")?;
-    segments.pop();
+
+    // Only crash recovery checks the active segment, and takes a corrupt last batch for a torn write.
+    if let Some(active) = segments.last()
+        && (directory.with_file_name(".kafka_cleanshutdown").exists() || !has_two_batches(active)?)
+    {
+        segments.pop();
+    }
 
     // Crash recovery is more likely to read the last one.
     if random.once_in(2) {
@@ -136,6 +151,11 @@ fn corrupt_closed_segment(
 
     context.corrupt_replicas().push((broker, partition));
     Ok(Some(segment))
+}
+
+fn has_two_batches(segment: &Path) -> Result<bool> {
+    let second = Batches::new(std::fs::read(segment)?.into()).nth(1);
+    Ok(second.is_some_and(|batch| batch.is_ok()))
 }
 
 fn replace_with_symlink(partition: &Path, parent: &Path) -> Result<()> {

@@ -23,11 +23,15 @@ const MAX_LOCAL_SEGMENTS: usize = 2;
 /// The offset below which each partition's records are only in the store.
 pub(super) type LocalStarts = BTreeMap<PartitionId, Offset>;
 
-/// Succeeds if the leaders of all tiered topics but `except` have deleted their old segments.
+/// Succeeds if the leaders of all tiered topics have deleted their old segments. `rejected` is the topic that the store
+/// rejects, while the operator keeps working.
 pub(super) async fn ensure_caught_up(
     context: &Context,
-    except: Option<&str>,
+    rejected: Option<&str>,
 ) -> Result<LocalStarts> {
+    for topic in context.plan.topics.iter().filter(|topic| topic.toggles_tiering) {
+        admin::set_tiering_enabled(context, topic.name, true).await?;
+    }
     if context.plan.has(Feature::TieringChanges) {
         for topic in context.plan.topics.iter().filter(|topic| topic.is_tiered) {
             admin::set_tiering_mode(context, topic.name, admin::TIERING_MODES[0]).await?;
@@ -40,7 +44,8 @@ pub(super) async fn ensure_caught_up(
         BrokerClient::new(context, context.members()[0]).assignments().await?
     {
         let topic = context.plan.topic(partition.topic).context("unknown topic")?;
-        if !topic.is_tiered || Some(topic.name) == except {
+        let may_lag = rejected.is_some_and(|name| name == topic.name || topic.toggles_tiering);
+        if !topic.is_tiered || may_lag {
             continue;
         }
 

@@ -13,7 +13,7 @@ pub(super) enum ViolationKind {
     ChangedRecord,
     /// The leader epoch of an offset differs between two reads, or from the leader epoch checkpoint.
     ChangedEpoch,
-    /// A record was read that was never produced to that partition.
+    /// A record was read that was never produced to that partition, or that the broker has rejected.
     PhantomRecord,
     /// A deleted topic, or one of its records, is visible again.
     DeletedTopicVisible,
@@ -52,7 +52,7 @@ pub(super) enum ViolationKind {
     SpaceNotFreed,
     /// An idle broker keeps files or descriptors that it no longer needs, or does not sync closed segments.
     ResourceLeak,
-    /// A broker reported a possible data loss that no fault explains.
+    /// A broker reported data loss, corruption or a failed directory that no fault explains.
     FalseAlarm,
 }
 

@@ -20,6 +20,8 @@ pub(crate) struct CleanupPolicy {
     pub(crate) is_compacted: bool,
     /// While this is set, no record counts as committed.
     pub(crate) may_lose_records: bool,
+    /// While this is set, the log may start at any offset.
+    pub(crate) may_drop_remote_records: bool,
     pub(crate) delete_retention_ms: Option<i64>,
     pub(crate) retention_ms: Option<i64>,
     pub(crate) retention_bytes: Option<u64>,
@@ -90,7 +92,10 @@ impl Checker {
     /// be a snapshot of the log: a live consumer may read the value, and then miss a tombstone that was removed later.
     pub(super) fn check_removed_tombstones(&self, read: &PartitionRead) -> CheckResult {
         let newest: HashMap<_, _> = read.records.iter().map(|it| (&it.1.key, it)).collect();
-        for (offset, record) in self.committed_records_in(read.partition, read.log_start..) {
+
+        // As in Kafka, the cleaner ignores the keys of deleted records that are still in the first segment.
+        let start = read.log_start.max(self.deletable_before(read.partition));
+        for (offset, record) in self.committed_records_in(read.partition, start..) {
             let is_tombstone = record.content.value.is_none()
                 && self.transaction_state(record) == TransactionState::Committed;
             if let Some((older, content)) = newest.get(&record.content.key).filter(|_| is_tombstone)
@@ -126,7 +131,13 @@ impl Checker {
         if read.log_start <= from {
             return Ok(());
         }
-        let policy = self.policy(read.partition);
+
+        let mut policy = self.policy(read.partition);
+        if Some(read.time) < self.retention_start {
+            policy.retention_ms = None;
+            policy.retention_bytes = None;
+        }
+
         let removed = self.committed_records_in(read.partition, ..read.log_start);
         let removed_bytes: u64 = removed.map(|(_, record)| record.content.max_log_bytes()).sum();
         // Retention by size leaves at least `retention.bytes` in the log.
@@ -137,6 +148,7 @@ impl Checker {
             let is_expired = policy.retention_ms.is_some_and(|limit| limit <= age_ms);
             if !is_oversized
                 && !is_expired
+                && !policy.may_drop_remote_records
                 && !self.is_cleanable(record, read, ReadCoverage::Partial)
             {
                 return Err(ViolationKind::PrematureDeletion.with_detail(format!(

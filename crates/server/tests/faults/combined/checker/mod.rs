@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use ottla_testkit::Random;
-use ottla_types::{LeaderEpoch, Offset, TopicId};
+use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use super::violation::{Violation, ViolationKind};
 pub(super) use missing::CleanupPolicy;
@@ -30,6 +30,8 @@ type CheckResult<T = ()> = Result<T, Violation>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Checker {
     pub(super) group_offsets: offsets::CommittedOffsets,
+    /// No broker applies retention before this time.
+    pub(super) retention_start: Option<Timestamp>,
     records: Vec<SentRecord>,
     transactions: Vec<TransactionState>,
     partitions: BTreeMap<PartitionId, PartitionModel>,
@@ -48,6 +50,7 @@ struct SentRecord {
     transaction: Option<TransactionId>,
     /// Known once the record is committed.
     offset: Option<Offset>,
+    is_rejected: bool,
     is_delivered: bool,
     /// The share epoch in which a broker first confirmed that a share consumer accepted this record.
     accepted_in: Option<ShareEpoch>,
@@ -108,10 +111,16 @@ impl Checker {
             content: content.clone(),
             transaction,
             offset: None,
+            is_rejected: false,
             is_delivered: false,
             accepted_in: None,
         });
         id
+    }
+
+    /// Registers an error that a broker returns only before it appends.
+    pub(super) fn reject_record(&mut self, id: RecordId) {
+        self.records[id.0].is_rejected = true;
     }
 
     /// Marks a record as committed at an offset.
@@ -290,6 +299,12 @@ impl Checker {
                 ViolationKind::PhantomRecord
             };
             return violation(kind, format!("has record {} sent to {}", id.0, sent.partition));
+        }
+        if sent.is_rejected {
+            return violation(
+                ViolationKind::PhantomRecord,
+                format!("has rejected record {}", id.0),
+            );
         }
         if sent.content != *content {
             let problem = format!("has {content:?} instead of {:?}", sent.content);

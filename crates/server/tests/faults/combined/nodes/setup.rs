@@ -9,7 +9,7 @@ use ottla_types::{NodeId, Uuid};
 
 use super::Nodes;
 use crate::combined::feature::Feature;
-use crate::combined::plan::Plan;
+use crate::combined::plan::{Plan, RETENTION_DELAY_MS};
 use crate::combined::{operator, security};
 
 /// Short timeouts, so that failover and housekeeping happen many times within a run, and small internal topics.
@@ -85,6 +85,9 @@ impl Nodes {
         if plan.has(Feature::ShortDefaultRetention) {
             text += "log.retention.ms=2000\n";
         }
+        if plan.has(Feature::DelayedRetention) {
+            writeln!(text, "log.initial.task.delay.ms={RETENTION_DELAY_MS}")?;
+        }
         if plan.has(Feature::CorruptSegment) {
             text += "ottla.scrub.interval.ms=4000\n";
         }
@@ -97,6 +100,13 @@ impl Nodes {
         }
 
         self.set_properties(node, &text)
+    }
+
+    /// Takes effect from each node's next start.
+    pub(crate) fn remove_retention_delay(&self) -> Result<()> {
+        self.ids()
+            .into_iter()
+            .try_for_each(|node| self.set_properties(node, "log.initial.task.delay.ms=0"))
     }
 
     /// Adds the lines of `text` to a node's config, or replaces those with the same keys.

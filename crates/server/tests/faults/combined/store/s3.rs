@@ -36,6 +36,7 @@ pub(crate) struct Bucket {
     pub(crate) objects: Objects,
     /// The keys that a rollback has forgotten, or a late request may have written after their deletion.
     pub(super) allowed_orphans: BTreeSet<String>,
+    pub(super) overwritten_segment: Option<String>,
     pub(super) state: StoreState,
     random: Random,
 }
@@ -54,6 +55,8 @@ enum RequestFault {
     Delay(Duration),
     /// The request takes effect, but the connection closes after this percentage of the response.
     Cut(usize),
+    /// The last byte of a download is wrong.
+    Corrupt,
 }
 
 impl S3Server {
@@ -66,6 +69,7 @@ impl S3Server {
         let bucket = Bucket {
             objects: Objects::new(),
             allowed_orphans: BTreeSet::new(),
+            overwritten_segment: None,
             state: StoreState::Healthy,
             random: Random::new(seed),
         };
@@ -98,11 +102,14 @@ async fn serve(mut stream: BufReader<TcpStream>, bucket: Arc<Mutex<Bucket>>) -> 
             }
         }
 
-        let response = match fault {
+        let mut response = match fault {
             Some(RequestFault::Error(status, code)) => request.error(status, code),
             _ => bucket.lock().unwrap().handle(&request)?,
         };
 
+        if let (Some(RequestFault::Corrupt), Some(last)) = (&fault, response.last_mut()) {
+            *last ^= 1;
+        }
         if let Some(RequestFault::Cut(percent)) = fault {
             return Ok(stream.write_all(&response[..response.len() * percent / 100]).await?);
         }
@@ -182,6 +189,9 @@ impl Bucket {
                 ))),
                 3 => Some(RequestFault::Cut(0)),
                 4 => Some(RequestFault::Cut(self.random.index(100))),
+                5 if request.method == "GET" && request.key.ends_with(".log") => {
+                    Some(RequestFault::Corrupt)
+                }
                 _ => None,
             },
         }
@@ -195,7 +205,10 @@ impl Bucket {
                 self.delete(str::from_utf8(&request.body)?)?
             }
             "PUT" if request.query.is_empty() => {
-                self.objects.insert(request.key.clone(), request.body.clone());
+                let old = self.objects.insert(request.key.clone(), request.body.clone());
+                if request.key.ends_with(".log") && old.is_some_and(|old| old != request.body) {
+                    self.overwritten_segment = Some(request.key.clone());
+                }
                 String::new()
             }
             _ => return Ok(request.error(501, "NotImplemented")),

@@ -20,9 +20,10 @@ use crate::combined::context::Context;
 use crate::combined::feature::Feature;
 use crate::combined::plan::TopicPlan;
 
-pub(super) const OPERATIONS: [Feature; 10] = [
+pub(super) const OPERATIONS: [Feature; 11] = [
     Feature::LargeMetadata,
     Feature::TieringChanges,
+    Feature::TieringToggles,
     Feature::DirectoryMoves,
     Feature::Reassignments,
     Feature::RetentionTime,
@@ -119,6 +120,19 @@ pub(crate) async fn set_tiering_mode(
     set_configs(context, ResourceType::Topic, topic, &configs).await
 }
 
+pub(crate) async fn set_tiering_enabled(
+    context: &Context,
+    topic: &str,
+    is_enabled: bool,
+) -> Result<()> {
+    let value = is_enabled.to_string();
+    let configs =
+        [("remote.storage.enable", value.as_str()), ("remote.log.delete.on.disable", "true")];
+
+    context.log_operation(format!("setting remote.storage.enable={value} on {topic}"));
+    set_configs(context, ResourceType::Topic, topic, &configs).await
+}
+
 /// Adds 480 kB to the metadata log, and nothing to later snapshots.
 pub(crate) async fn write_large_metadata(context: &Context) -> Result<()> {
     ensure!(
@@ -170,6 +184,10 @@ impl Operator {
             Feature::RecreateTopics => self.recreate_topic(client).await,
             Feature::AddPartitions => self.add_partition(client).await,
             Feature::LargeMetadata => write_large_metadata(&self.context).await,
+            Feature::TieringToggles => {
+                let topic = self.choose_topic(|topic| topic.toggles_tiering).name;
+                set_tiering_enabled(&self.context, topic, !self.random.once_in(4)).await
+            }
             Feature::TieringChanges => {
                 let topic = self.choose_topic(|topic| topic.is_tiered).name;
                 set_tiering_mode(&self.context, topic, *self.random.choose(&TIERING_MODES)).await

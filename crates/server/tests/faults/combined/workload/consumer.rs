@@ -68,11 +68,28 @@ async fn fetch_once(
             context.ok_or_record_violation(context.checker().check_read(&read));
             positions.insert(partition, read.range.end);
         } else if error_code(response.error_code) == ErrorCode::OffsetOutOfRange {
+            check_out_of_range(context, partition, from);
             positions
                 .insert(partition, log_start(context, client, partition).await.unwrap_or_default());
         }
     }
     Ok(())
+}
+
+/// A real consumer would reset its position, and skip or repeat records.
+fn check_out_of_range(context: &Context, partition: PartitionId, offset: Offset) {
+    let plan = &context.plan;
+    let keeps_all_records = plan
+        .topic(partition.topic)
+        .is_some_and(|it| it.has_stable_offsets() && !it.is_trimmed && !it.is_compacted);
+
+    // Any replica serves a fetch, and one that is out of sync may end before the offset.
+    if keeps_all_records && (offset == Offset::ZERO || plan.brokers == 1) {
+        let detail = format!("offset {offset} of {partition} is out of range");
+        context.ok_or_record_violation::<()>(Err(
+            ViolationKind::InconsistentOffsets.with_detail(detail)
+        ));
+    }
 }
 
 /// A follower rejects ListOffsets, so this may have to ask the leader.

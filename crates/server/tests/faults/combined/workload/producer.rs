@@ -3,11 +3,12 @@
 //! It addresses topics by name, so it writes only to topics that are never recreated.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 use ottla_client::{Producer, ProducerOptions, Receipt};
 use ottla_testkit::Random;
-use ottla_types::PartitionIndex;
+use ottla_types::{ErrorCode, PartitionIndex};
 
 use super::load_interval;
 use super::writer::{as_new_record, borrowed_headers, new_record};
@@ -37,12 +38,17 @@ pub(super) fn new_producer(context: &Arc<Context>, mut options: ProducerOptions)
     options.create_topics = false;
     let is_transactional = options.transactional_id.is_some();
     let (client, context) = (context.client(), context.clone());
+    let has_failed = AtomicBool::new(false);
+
     Producer::with_receipts(client, options, move |receipt: &Receipt| {
-        // A transaction may time out under a fault, which fences its producer.
+        // A transaction may time out under a fault, which fences its producer. A batch that times out reports its last
+        // error, and leaves a gap in the sequence numbers of the next ones.
         if let Err(error) = &receipt.result
-            && context.plan.scales
+            && !has_failed.swap(true, Ordering::Relaxed)
             && !is_transactional
-            && error.code().is_some_and(|code| !code.retriable())
+            && error
+                .code()
+                .is_some_and(|code| !code.retriable() && code != ErrorCode::BrokerNotAvailable)
             && !error.is_connection_failure()
         {
             context.ok_or_record_violation::<()>(Err(

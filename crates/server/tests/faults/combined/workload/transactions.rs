@@ -14,6 +14,9 @@ use crate::combined::context::Context;
 /// Two producers, so that transactions interleave in a partition.
 pub(super) const PRODUCERS: usize = 2;
 
+/// Above the numbers of these producers and of the group members.
+const UNUSED_NUMBER: usize = 100;
+
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +47,12 @@ pub(super) async fn run(context: Arc<Context>, number: usize, mut random: Random
     }
 }
 
-/// Commits one transaction with each transactional id, which also aborts any transaction that was left open.
+/// Commits one transaction with each transactional id, which also aborts any transaction that was left open. A third of
+/// the seeds use other ids, so that only its timeout ends such a transaction.
 pub(crate) async fn commit_with_each_id(context: &Arc<Context>, random: &mut Random) -> Result<()> {
-    for number in 0..PRODUCERS {
+    let first = if context.plan.seed.is_multiple_of(3) { UNUSED_NUMBER } else { 0 };
+
+    for number in first..first + PRODUCERS {
         let mut producer = transactional_producer(context, number);
         run_transaction(context, &mut producer, TransactionEnding::Commit, random).await?;
     }

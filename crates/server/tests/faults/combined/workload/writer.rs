@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, NodeId};
 use super::load_interval;
 use crate::combined::broker_client::BrokerClient;
 use crate::combined::checker::{PartitionId, RecordContent, RecordId, TransactionId};
-use crate::combined::context::{Context, now};
+use crate::combined::context::{BURST_REQUESTS, Context, now};
 use crate::combined::schedule::LoadPattern;
 use crate::combined::violation::ViolationKind;
 
@@ -35,6 +35,9 @@ const MAX_LARGE_BYTES: u64 = 320 << 20;
 /// After this many records in a run, bursts drop to the normal rate, so that the load fills no disk.
 const MAX_BURST_RECORDS: usize = 250_000;
 
+/// A simulated burst ends soon after the fault of its step, because each request costs CPU time.
+const MAX_SIMULATED_BURST_REQUESTS: u64 = 16;
+
 /// Concurrent writers per broker.
 pub(super) const WRITERS: usize = 4;
 
@@ -51,8 +54,9 @@ pub(super) async fn run(context: Arc<Context>, broker: NodeId, number: usize, mu
     loop {
         let load = context.current_load();
         let is_serial = load == LoadPattern::Serial && number == 0;
-        let is_burst =
-            load == LoadPattern::Burst && context.checker().sent_count() < MAX_BURST_RECORDS;
+        let is_burst = load == LoadPattern::Burst && may_burst(&context);
+        context.add_to_counter(BURST_REQUESTS, is_burst.into());
+
         if is_serial || is_burst { &mut fast } else { &mut normal }.tick().await;
         if !is_serial && !load.is_concurrent() {
             continue;
@@ -68,6 +72,13 @@ pub(super) async fn run(context: Arc<Context>, broker: NodeId, number: usize, mu
         }
         let _ = write(&context, &mut client, &partitions, acks, &mut random).await;
     }
+}
+
+fn may_burst(context: &Context) -> bool {
+    if context.plan.is_simulated() {
+        return context.counter(BURST_REQUESTS) < MAX_SIMULATED_BURST_REQUESTS;
+    }
+    context.checker().sent_count() < MAX_BURST_RECORDS
 }
 
 /// Writes one batch to each partition in one request, and returns the partitions that failed.
@@ -108,6 +119,10 @@ pub(crate) async fn write(
                 context.ok_or_record_violation::<()>(Err(
                     ViolationKind::Unavailable.with_detail(detail)
                 ));
+            }
+            Err(code @ ErrorCode::NotEnoughReplicas) => {
+                ids.into_iter().for_each(|id| context.checker().reject_record(id));
+                failed.push((*partition, code));
             }
             Err(code) if code.retriable() => failed.push((*partition, code)),
             Err(code) => {

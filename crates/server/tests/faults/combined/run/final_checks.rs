@@ -1,0 +1,152 @@
+//! The end of a run: checks of the idle cluster, of each replica after a crash, and of the files after a shutdown.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+
+use super::Run;
+use crate::combined::broker_client::Assignment;
+use crate::combined::feature::Feature;
+use crate::combined::plan::TOPICS;
+use crate::combined::tiering::{self, LocalStarts};
+use crate::combined::violation::ViolationKind;
+use crate::combined::{alarms, operator, recovery, replicas, resources};
+
+/// A check of the store can race with a copy or deletion, so it is repeated for this long.
+const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Longer than a broker takes to notice a changed topic, and to write the backup in the object store.
+const BACKUP_DELAY: Duration = Duration::from_secs(7);
+
+impl Run {
+    pub(super) fn finish(&mut self, mut assignments: Vec<Assignment>) -> Result<()> {
+        let context = self.context.clone();
+
+        // A restart or an election would hide stalls and leaks.
+        self.await_tiering()?;
+        self.check_resources(&assignments)?;
+
+        if context.plan.is_simulated() {
+            self.crash_all_nodes()?;
+            assignments = self.recover()?;
+        }
+        self.forbid_losses();
+
+        if context.plan.is_simulated() && context.plan.brokers > 1 {
+            self.read_each_replica(&assignments)?;
+        }
+        let local_starts = self.await_tiering()?;
+        self.check_store()?;
+
+        context.log("final shutdown");
+        self.shut_down(&self.nodes.ids())?;
+        self.check_files(&assignments)?;
+
+        if context.plan.has(Feature::TierRestore) {
+            self.restore_from_store(&local_starts)?;
+        }
+        Ok(())
+    }
+
+    fn await_tiering(&mut self) -> Result<LocalStarts> {
+        let context = self.context.clone();
+        if !context.plan.has_store() {
+            return Ok(LocalStarts::new());
+        }
+
+        self.retry("tiering", async || tiering::ensure_caught_up(&context, None).await)
+    }
+
+    fn check_resources(&mut self, assignments: &[Assignment]) -> Result<()> {
+        let context = self.context.clone();
+
+        for broker in context.members() {
+            let pid = self.nodes.processes.pid(broker).context("the broker is not running")?;
+            self.retry("releasing resources", async || {
+                resources::ensure_released(&context, assignments, broker, pid)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Shows what was only in memory, such as pages whose writeback has failed. Some runs without such faults skip it.
+    fn crash_all_nodes(&mut self) -> Result<()> {
+        let mut nodes = self.nodes.ids();
+        nodes.retain(|node| !self.context.absent_brokers().contains(node));
+
+        if self.context.plan.features.iter().any(|it| it.loses_unsynced_data()) {
+            self.context.log("final power cut");
+            self.nodes.cut_power(&nodes)?;
+        } else if self.context.plan.brokers == 1 || self.random.once_in(3) {
+            self.context.log("final kill");
+            self.nodes.kill(&nodes)?;
+        } else {
+            return Ok(());
+        }
+
+        self.start(&nodes)
+    }
+
+    /// From now on, all replicas must keep whatever unclean elections and the disabling of tiering have left.
+    fn forbid_losses(&self) {
+        let mut checker = self.context.checker();
+
+        for topic in TOPICS {
+            let policy = checker.policy_mut(topic);
+            policy.may_lose_records = false;
+            // Only a simulation has read the topics since tiering was enabled.
+            policy.may_drop_remote_records &= !self.context.plan.is_simulated();
+        }
+    }
+
+    fn read_each_replica(&mut self, assignments: &[Assignment]) -> Result<()> {
+        let context = self.context.clone();
+
+        for position in 0..context.members().len().min(3) {
+            self.retry("electing other replicas", async || {
+                recovery::elect_replica(&context, assignments, position).await
+            })?;
+            self.retry("reading all partitions", async || recovery::verify_all(&context).await)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if an object is missing, corrupt, overwritten or orphaned, or an offset is in no segment.
+    fn check_store(&mut self) -> Result<()> {
+        let context = self.context.clone();
+        if !context.plan.has_store() {
+            return Ok(());
+        }
+
+        self.nodes.store.check_no_overwrites()?;
+
+        let allowed_orphans = self.nodes.store.allowed_orphans();
+        let mut check =
+            operator::online_command(&context, &self.nodes, "tier check --checksums --json");
+        check.arg(self.nodes.processes.properties_file(context.members()[0]));
+        self.retry_for(STORE_CHECK_TIMEOUT, "checking the store", async || {
+            tiering::run_check(&mut check, &allowed_orphans)
+        })?;
+
+        if context.plan.has(Feature::TierRestore) {
+            self.watch_until(BACKUP_DELAY, |_| false)?;
+        }
+        Ok(())
+    }
+
+    fn check_files(&self, assignments: &[Assignment]) -> Result<()> {
+        let context = &self.context;
+        replicas::check_all(context, assignments)?;
+        replicas::check_metadata_logs(&self.nodes)?;
+
+        for broker in context.members() {
+            alarms::check(&context.plan, &self.nodes.read_node_log(broker))?;
+
+            for log_dir in &context.log_dirs[&broker] {
+                operator::verify_logs(log_dir)
+                    .map_err(|error| ViolationKind::CorruptBatch.with_detail(error.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+}
