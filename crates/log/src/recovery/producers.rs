@@ -15,7 +15,7 @@ use crate::partition::read_marker;
 use crate::producer::{ProducerStateManager, decode};
 use crate::read_window::ReadWindow;
 use crate::segment::{LogLocation, Segment};
-use crate::storage::{Storage, StorageFile};
+use crate::storage::{Storage, StorageFile, if_exists};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProducerRebuildArgs<'a> {
@@ -154,11 +154,21 @@ pub(super) fn usable_snapshots<S: Storage>(
 
     for &at in listed.iter().filter(|at| **at <= end) {
         let is_synced = info.clean || at < info.recovery_point;
-        if is_synced || read_snapshot(location, at)?.is_some() {
+        if is_synced || is_intact_on_disk(location, at)? {
             usable.push(at);
         }
     }
     Ok(usable)
+}
+
+/// After a failed fsync, the page cache has bytes that the disk lacks.
+fn is_intact_on_disk<S: Storage>(location: &LogLocation<S>, at: Offset) -> std::io::Result<bool> {
+    let path = location.dir.join(file_name(at, SNAPSHOT_SUFFIX));
+    if let Some(file) = if_exists(location.storage.open(&path))? {
+        file.drop_cache(0)?;
+    }
+
+    Ok(read_snapshot(location, at)?.is_some())
 }
 
 /// The steps that remove the `listed` snapshots that were not `kept`: unreadable ones, and those beyond the log end.

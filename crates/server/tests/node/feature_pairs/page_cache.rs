@@ -61,6 +61,27 @@ fn index_that_is_only_in_the_page_cache_is_written_again() -> Result<()> {
     })
 }
 
+#[test]
+fn snapshot_that_is_only_in_the_page_cache_is_not_kept() -> Result<()> {
+    with_node_on_ext4(|disk, node| {
+        create_assigned_topic(node.bootstrap(), "t", "1", "segment.ms=1")?;
+        for value in ["a\n", "b\n"] {
+            node.ottla("produce t", value)?;
+        }
+        node.kill9()?;
+
+        let partition = disk.path().join("data/t-0");
+        disk.lose_beneath_page_cache(&std::fs::read(
+            partition.join("00000000000000000001.snapshot"),
+        )?)?;
+
+        node.restart()?;
+        node.stop()?;
+        disk.restore_power()?;
+        node.ottla(&format!("log verify {}", partition.display()), "").map(drop)
+    })
+}
+
 /// Checks that the election after `crash` warns of a loss, even if the last leader is restarted twice before it.
 fn check_loss_is_remembered(crash: impl FnOnce(&mut Node) -> Result<()>) -> Result<()> {
     let (_controller, mut brokers) = start_cluster(2, &options("ottla.durability=os"))?;
