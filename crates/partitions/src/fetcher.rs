@@ -9,11 +9,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_client::{ClientError, Connection};
 use ottla_codec::Str;
 use ottla_log::{Shortage, Storage};
 use ottla_metrics::Counter;
-use ottla_node_context::{BrokerLink, NodeContext, send_downgraded};
+use ottla_node_context::{BrokerLink, NodeContext};
 use ottla_protocol::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
@@ -32,6 +31,7 @@ mod manager;
 mod metrics;
 mod read_ahead;
 mod read_ahead_tag;
+mod requests;
 mod restart;
 mod tombstones;
 mod truncation;
@@ -182,36 +182,6 @@ impl<S: Storage> FetcherTask<S> {
         }
     }
 
-    /// Abandons the request if a partition arrives from another fetcher. The leader does not know about that move, and
-    /// would hold the request for `replica.fetch.wait.max.ms` while the partition's producers wait.
-    ///
-    /// Also abandons it once all partitions have left. A leader that has lost power never responds, and may lead again
-    /// before `replica.socket.timeout.ms` has passed.
-    async fn fetch_unless_outdated(
-        &mut self,
-        request: &FetchRequest,
-    ) -> Option<Result<FetchResponse, ClientError>> {
-        let inbox = self.inbox.clone();
-        let handed_over = async {
-            loop {
-                inbox.handed_over.notified().await;
-                if !inbox.changes.lock().is_empty() {
-                    break;
-                }
-            }
-        };
-
-        tokio::select! {
-            response = self.send_fetch(request) => return Some(response),
-            () = handed_over => {}
-            () = inbox.emptied.notified() => {}
-        }
-
-        self.link.close();
-        self.core.restart();
-        None
-    }
-
     async fn restart_after_backoff(&mut self) {
         self.core.restart();
         let max_backoff = self.node.config.load().replication.fetch_backoff;
@@ -331,26 +301,6 @@ impl<S: Storage> FetcherTask<S> {
             forgotten_topics_data: forgotten.collect(),
             ..Default::default()
         }
-    }
-
-    async fn connect(&mut self) -> Result<Connection, ClientError> {
-        let timeout = self.node.config.load().replication.socket_timeout;
-        self.link.connect(&self.node, timeout).await
-    }
-
-    async fn send_fetch(&mut self, request: &FetchRequest) -> Result<FetchResponse, ClientError> {
-        let connection = self.connect().await?;
-        if let Some(address) = self.link.address() {
-            let registry = &self.node.metrics;
-            self.metrics.record_request(registry, (self.leader, self.number), address);
-        }
-        if self.read_ahead.is_empty() {
-            return send_downgraded(&connection, request).await;
-        }
-        let timeout = self.node.config.load().replication.socket_timeout;
-        self.read_ahead_fetches.add(1);
-        let positions: Vec<_> = self.read_ahead.read_positions().collect();
-        read_ahead_tag::send(&connection, (&self.client_id, timeout), request, &positions).await
     }
 
     /// Appends a fetch response to the logs and, unless the next fetch reads ahead, waits until the records are durable.

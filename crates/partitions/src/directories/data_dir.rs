@@ -252,6 +252,7 @@ impl<S: Storage> DataDir<S> {
         self.has_failed_writes.store(true, Ordering::Release);
 
         if let Err(error) = log.storage().create(&log.path().join(FAILED_WRITES_FILE)) {
+            tracing::warn!(dir = self.path, %error, "failed to record the failed writes; do not restart this broker until its partitions have leaders");
             self.handle.report_error(&error);
         }
     }

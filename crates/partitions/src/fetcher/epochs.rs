@@ -92,7 +92,7 @@ impl<S: Storage> FetcherTask<S> {
             replica_id: self.node.id().to_wire(),
             topics: topics.collect(),
         };
-        let response = self.connect().await?.send(&request).await?;
+        let response = self.send(&request).await?;
 
         let mut results = BTreeMap::new();
         for topic in &response.topics {

@@ -95,7 +95,7 @@ impl<S: Storage> FetcherTask<S> {
             partitions: vec![requested],
         }];
         let request = OffsetForLeaderEpochRequest { replica_id: self.node.id().to_wire(), topics };
-        let response = self.connect().await?.send(&request).await?;
+        let response = self.send(&request).await?;
         match response.topics.first().and_then(|topic| topic.partitions.first()) {
             Some(found) if found.error_code == 0 => {
                 Ok(LeaderEpoch::from_wire(found.leader_epoch)

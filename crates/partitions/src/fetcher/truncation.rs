@@ -151,8 +151,7 @@ impl<S: Storage> FetcherTask<S> {
             topics: vec![topic],
             ..Default::default()
         };
-        let connection = self.connect().await?;
-        let response = connection.send(&request).await?;
+        let response = self.send(&request).await?;
         let found = response.topics.first().and_then(|topic| topic.partitions.first());
         found.cloned().ok_or_else(|| partition_error(partition, None))
     }
