@@ -23,7 +23,7 @@ const SHAPES: [(u32, u32); 10] =
 const SIMULATED_SHAPES: [((u32, u32), usize); 7] =
     [((1, 0), 6), ((1, 1), 2), ((1, 3), 3), ((2, 1), 5), ((3, 0), 5), ((3, 3), 1), ((4, 1), 1)];
 
-/// One seed in this many is a full run. Those take about as much CPU time as the small ones together.
+/// One seed in this many is a full run. Those take over a third of the CPU time.
 const FULL_RUN_INTERVAL: u64 = 6;
 
 /// The sizes to which a run with `--scale` grows. The controllers are dedicated, so that any broker can be removed.
@@ -321,8 +321,8 @@ impl Plan {
     }
 }
 
-/// The fault or procedure of a small simulated run. It repeats that fault under few operations, which finds a bug in its
-/// handling several times faster than a full run does. The seeds cycle through all of them.
+/// The fault or procedure of a small simulated run. It repeats that fault under few operations, at a third of the cost of
+/// a full run. The seeds cycle through all of them.
 fn focus_of(seed: u64, options: &Options) -> Option<Feature> {
     if !options.is_simulated
         || options.scales
