@@ -249,7 +249,7 @@ impl Quorum {
     /// Handles an event. An error means that a peer's message was rejected; it should be logged.
     ///
     /// # Errors
-    /// The message was rejected; nothing changed.
+    /// The message was rejected. Nothing changed, except that a heartbeat beyond the log end still names the leader.
     ///
     /// # Panics
     /// Panics if an acknowledgement does not match a request.

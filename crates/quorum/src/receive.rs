@@ -46,10 +46,11 @@ impl Quorum {
         match raft_message.get_msg_type() {
             MessageType::MsgAppend => self.check_entries(message)?,
             MessageType::MsgSnapshot => return self.handle_snapshot_offer(message, raft_message),
-            MessageType::MsgHeartbeat => self.check_index(message.term, message.commit)?,
-            MessageType::MsgAppendResponse if !message.reject => {
-                self.check_index(message.term, message.index)?;
+            MessageType::MsgHeartbeat => self.check_heartbeat(&raft_message)?,
+            MessageType::MsgAppendResponse if message.reject => {
+                self.forget_lost_entries(&raft_message)
             }
+            MessageType::MsgAppendResponse => self.check_index(message.term, message.index)?,
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                 self.check_may_vote()?
             }
@@ -147,6 +148,40 @@ impl Quorum {
             return Ok(());
         }
         Err(PeerError::Contradiction(format!("entry {index} is beyond last local entry {last}")))
+    }
+
+    // A commit index beyond the log means that this node has lost entries that it had acknowledged. The leader may have
+    // nothing to append, so the heartbeat gets the rejection that an append at that index would get.
+    fn check_heartbeat(&mut self, heartbeat: &Message) -> Result<(), PeerError> {
+        let checked = self.check_index(heartbeat.term, heartbeat.commit);
+
+        if checked.is_err() {
+            let mut append = heartbeat.clone();
+            append.set_msg_type(MessageType::MsgAppend);
+            append.index = heartbeat.commit;
+            append.log_term = heartbeat.term;
+
+            // Raft fails only for a response from an unknown peer.
+            let _ = self.raw.step(append);
+        }
+        checked
+    }
+
+    // Raft ignores all responses below a peer's highest acknowledgement, so a wiped peer would not catch up before the next
+    // election. A delayed rejection only costs another probe.
+    fn forget_lost_entries(&mut self, rejection: &Message) {
+        let raft = &mut self.raw.raft;
+        let last = raft.raft_log.last_index();
+
+        if raft.state == StateRole::Leader
+            && raft.term == rejection.term
+            && let Some(progress) = raft.mut_prs().get_mut(rejection.from)
+            && rejection.reject_hint < progress.matched
+        {
+            progress.matched = 0;
+            progress.become_probe();
+            progress.next_idx = rejection.index.min(last) + 1;
+        }
     }
 
     fn check_entries(&self, message: &PeerMessage) -> Result<(), PeerError> {

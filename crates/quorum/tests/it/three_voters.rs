@@ -94,6 +94,24 @@ fn voter_that_lost_its_metadata_log_is_at_most_one_voter_change_behind() {
 }
 
 #[test]
+fn wiped_voter_catches_up_with_an_idle_leader() {
+    let mut cluster = Cluster::default();
+    cluster.elect(1);
+    cluster.run_command("propose 1 3");
+    cluster.deliver();
+
+    cluster.nodes.remove(&2);
+    cluster.start(2);
+    for _ in 0..3 {
+        cluster.advance_until_output(1);
+        cluster.deliver();
+    }
+
+    let high_watermark = |id| cluster.nodes[&id].quorum.as_ref().unwrap().high_watermark();
+    assert_eq!(high_watermark(2), high_watermark(1), "{}", cluster.transcript);
+}
+
+#[test]
 fn leader_overtakes_the_later_epoch_of_a_kafka_voter() {
     let mut cluster = Cluster::default();
     cluster.elect(1);
