@@ -357,8 +357,11 @@ impl<S: Storage> LogDirectories<S> {
                     ..Default::default()
                 };
             };
-            let view =
-                DirectoryView::online(log.path(), dir.handle.shortage(), log.reserve().remaining());
+
+            // Without writes, only this call can show that the directory hangs.
+            let view = dir.handle.running_syncs().track(|| {
+                DirectoryView::online(log.path(), dir.handle.shortage(), log.reserve().remaining())
+            });
             DirectoryView { path, cordoned: dir.is_cordoned(), ..view }
         };
         self.dirs.iter().map(view).collect()

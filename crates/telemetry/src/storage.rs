@@ -1,12 +1,17 @@
 //! Log directory metrics and health checks.
 
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_metrics::{label, table as names};
 use ottla_partitions::{DirectoryView, Shortage};
 
 use crate::gauges::{bool_to_f64, u64_to_f64, usize_to_f64};
 use crate::{Telemetry, register_gauge, register_gauge_table};
+
+/// Once the metadata log has been blocked for this long, a call on its disk would probably block too.
+const BLOCKED_DISK_THRESHOLD: Duration = Duration::from_secs(1);
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::OFFLINE_LOG_DIRECTORIES, &[], |s| {
@@ -23,14 +28,13 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             bool_to_f64(s.replicas.directories.is_path_cordoned(&owned_path))
         });
         let owned_path = path.to_owned();
-        register_gauge(telemetry, &names::DIRECTORY_HUNG, &labels, move |s| {
-            bool_to_f64(s.replicas.directories.hung_paths().any(|hung| hung == owned_path))
-        });
-        let owned_path = path.to_owned();
         register_gauge(telemetry, &names::DIRECTORY_REJECTED, &labels, move |s| {
             u64_to_f64(s.replicas.directories.rejected_appends(&owned_path))
         });
     }
+
+    register_hung_gauges(telemetry);
+
     let definitions = [
         &names::DIRECTORY_FREE,
         &names::DIRECTORY_TOTAL,
@@ -56,10 +60,38 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     });
 }
 
-/// The log directories, plus the metadata log directory if it is separate.
+fn register_hung_gauges(telemetry: &Arc<Telemetry>) {
+    let metadata_dir = telemetry.quorum.disk_space().dir();
+    let mut paths = Vec::from_iter(telemetry.replicas.directories.paths().map(str::to_owned));
+    if !paths.iter().any(|path| Path::new(path) == metadata_dir) {
+        paths.push(metadata_dir.display().to_string());
+    }
+
+    for path in &paths {
+        let labels = label::Directory { path: path.as_str() }.pairs();
+        let has_metadata_log = Path::new(path) == metadata_dir;
+        let path = path.clone();
+
+        register_gauge(telemetry, &names::DIRECTORY_HUNG, &labels, move |s| {
+            let is_hung = s.replicas.directories.hung_paths().any(|hung| hung == path);
+            bool_to_f64(is_hung || (has_metadata_log && describe_blocked_quorum(s).is_some()))
+        });
+    }
+}
+
+pub(crate) fn is_metadata_disk_blocked(telemetry: &Telemetry) -> bool {
+    telemetry.quorum.blocked_for() > BLOCKED_DISK_THRESHOLD
+}
+
+/// The log directories, plus the metadata log directory if it is separate. Empty while the metadata log is blocked,
+/// because any of them may be on its file system.
 fn directory_views(telemetry: &Telemetry) -> Vec<DirectoryView> {
-    let (mut views, space) =
-        (telemetry.replicas.directories.directory_views(), telemetry.quorum.disk_space());
+    if is_metadata_disk_blocked(telemetry) {
+        return Vec::new();
+    }
+
+    let mut views = telemetry.replicas.directories.directory_views();
+    let space = telemetry.quorum.disk_space();
     if !views.iter().any(|view| space.dir() == &view.path) {
         let shortage = space
             .stalled_by()
