@@ -26,6 +26,10 @@ pub enum LinkState {
     Dropping,
     /// Connections are reset, and new ones are refused.
     Rejecting,
+    /// Packets take about 150 ms, and some take seconds.
+    Slow,
+    /// Random segments are lost together with their connection.
+    Resetting,
 }
 
 /// How a disk responds.
@@ -71,6 +75,8 @@ pub enum Control {
     AwaitRareChange(HostId, Duration),
     /// Steps the wall clock of all hosts. Monotonic clocks are not affected.
     StepWallClock(Duration),
+    /// Sets how far the wall clock of one host is behind that of the others.
+    SetClockLag(HostId, Duration),
     /// Advances all clocks, as if no thread had run for this long.
     SkipTime(Duration),
 }

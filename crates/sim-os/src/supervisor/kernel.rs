@@ -51,6 +51,7 @@ pub(super) struct Kernel {
     pub(super) rare_changes: RareChanges,
     /// The wall clock at simulated time zero.
     pub(super) wall_clock_offset: Duration,
+    pub(super) clock_lags: BTreeMap<HostId, Duration>,
     /// The thread whose next clock read fails.
     pub(super) failing_clock: Option<Tid>,
     pub(super) guest: Tid,
@@ -82,6 +83,7 @@ impl Kernel {
             power_cuts: BTreeMap::new(),
             rare_changes: RareChanges::default(),
             wall_clock_offset: START_TIME,
+            clock_lags: BTreeMap::new(),
             failing_clock: None,
             guest,
             guest_exit_code: None,
@@ -91,8 +93,9 @@ impl Kernel {
         Ok(kernel)
     }
 
-    pub(super) fn wall_clock(&self) -> Duration {
-        self.wall_clock_offset + self.scheduler.now()
+    pub(super) fn wall_clock(&self, host: HostId) -> Duration {
+        let lag = self.clock_lags.get(&host).copied().unwrap_or_default();
+        self.wall_clock_offset + self.scheduler.now() - lag
     }
 
     pub(super) fn monotonic_clock(&self) -> Duration {
@@ -180,7 +183,8 @@ impl Kernel {
                 self.random.u64(..CLOCK_READ_BUDGET)
             };
             let clocks = self.processes[&pid].clocks.expect("the program has started");
-            clocks.update(tid, self.wall_clock(), self.monotonic_clock(), budget)?;
+            let wall = self.wall_clock(self.processes[&pid].host);
+            clocks.update(tid, wall, self.monotonic_clock(), budget)?;
 
             let Some(status) = self.resume(tid, signal.take())? else {
                 self.thread_mut(tid).pending = None;

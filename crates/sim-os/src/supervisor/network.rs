@@ -21,6 +21,11 @@ const PIPE_BYTES: usize = 64 << 10;
 /// The typical time from the repair of a link to the next retransmission on it.
 const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 
+const SLOW_LINK_LATENCY: Duration = Duration::from_millis(150);
+
+/// On average, in state [`LinkState::Resetting`].
+const SEGMENTS_PER_RESET: u32 = 16;
+
 pub(super) struct Network {
     /// The last listener on each port, which may be closed, and its host.
     pub(super) ports: BTreeMap<u16, (ObjectId, HostId)>,
@@ -264,16 +269,36 @@ impl Kernel {
             socket.unacknowledged_bytes += bytes.len();
         }
 
-        if self.connection(connection.peer).is_some() {
-            self.enqueue(connection.peer, segment);
-        } else if matches!(segment, Segment::Data(_)) {
+        if self.connection(connection.peer).is_none() {
+            if matches!(segment, Segment::Data(_)) {
+                self.enqueue(id, Segment::Reset);
+            }
+        } else if self.inbound_link(connection.peer) == LinkState::Resetting
+            && self.random.u32(..SEGMENTS_PER_RESET) == 0
+        {
+            self.enqueue(connection.peer, Segment::Reset);
             self.enqueue(id, Segment::Reset);
+        } else {
+            self.enqueue(connection.peer, segment);
+        }
+    }
+
+    fn inbound_link(&mut self, id: ObjectId) -> LinkState {
+        match self.connection(id) {
+            Some(Connection { host, peer_host, is_pipe: false, .. }) => {
+                self.network.link(peer_host, host)
+            }
+            _ => LinkState::Open,
         }
     }
 
     fn enqueue(&mut self, receiver: ObjectId, segment: Segment) {
         let now = self.scheduler.now();
-        let latency = draw_latency(&mut self.random, self.network.latency);
+        let typical = match self.inbound_link(receiver) {
+            LinkState::Slow => SLOW_LINK_LATENCY,
+            _ => self.network.latency,
+        };
+        let latency = draw_latency(&mut self.random, typical);
 
         let socket = self.socket(receiver);
         if let Segment::Data(bytes) = &segment {

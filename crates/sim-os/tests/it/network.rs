@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Child;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use ottla_sim_os::{Control, LinkState, enter, simulate};
@@ -103,6 +103,30 @@ fn partition_delays_data_and_a_rejecting_link_resets() -> Result<()> {
 
         Control::SetLink(0, 1, LinkState::Rejecting).apply()?;
         assert_eq!(read_byte(&client), Err(ErrorKind::ConnectionReset));
+        Ok(())
+    })
+}
+
+#[test]
+fn slow_link_delays_data_and_a_resetting_one_ends_the_connection() -> Result<()> {
+    simulate(3, || {
+        let (_server, mut client) = connect_to_echo_server()?;
+        client.set_read_timeout(None)?;
+
+        Control::SetLink(1, 0, LinkState::Slow).apply()?;
+        let started = Instant::now();
+        for _ in 0..20 {
+            client.write_all(b"x")?;
+            assert_eq!(read_byte(&client), Ok(1));
+        }
+        assert!(started.elapsed() > Duration::from_secs(1));
+
+        Control::SetLink(1, 0, LinkState::Resetting).apply()?;
+        let error = (0..500).find_map(|_| {
+            client.write_all(b"x").unwrap();
+            read_byte(&client).err()
+        });
+        assert_eq!(error, Some(ErrorKind::ConnectionReset));
         Ok(())
     })
 }

@@ -88,6 +88,11 @@ fn time_skips_ahead_and_a_step_moves_only_the_wall_clock() -> Result<()> {
         Control::StepWallClock(Duration::from_secs(86_400)).apply()?;
 
         assert_eq!([monotonic.elapsed().as_secs(), wall.elapsed()?.as_secs()], [3600, 90_000]);
+
+        for (host, expected) in [(1, 90_000), (0, 89_000)] {
+            Control::SetClockLag(host, Duration::from_secs(1000)).apply()?;
+            assert_eq!(wall.elapsed()?.as_secs(), expected);
+        }
         Ok(())
     })
 }

@@ -12,7 +12,9 @@ type Cause = fn(Feature) -> bool;
 
 const ALARMS: [(&str, Cause); 9] = [
     ("committed records may be missing", |it| {
-        it.destroys_replicas() || it.loses_unsynced_data() || it == Feature::QuorumRecovery
+        it.destroys_replicas()
+            || it.loses_unsynced_data()
+            || matches!(it, Feature::QuorumRecovery | Feature::StaleQuorumRecovery)
     }),
     ("did not reach the disk", Feature::loses_unsynced_data),
     ("the log has lost synced records", Feature::destroys_replicas),

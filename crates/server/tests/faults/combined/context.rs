@@ -14,6 +14,7 @@ use ottla_types::{HostPort, NodeId, Timestamp, TopicId};
 
 use super::broker_client::Assignment;
 use super::checker::{Checker, PartitionId};
+use super::feature::Feature;
 use super::nodes::Nodes;
 use super::plan::Plan;
 use super::schedule::LoadPattern;
@@ -60,6 +61,11 @@ impl Context {
             policy.may_lose_records = topic.may_lose_records;
             policy.may_drop_remote_records = topic.toggles_tiering;
             policy.delete_retention_ms = topic.delete_retention_ms;
+
+            // A step of the clock can pass the delete horizon at once.
+            if plan.has(Feature::ClockSkew) {
+                policy.delete_retention_ms = topic.delete_retention_ms.map(|_| 0);
+            }
         }
 
         let mut connection = ConnectionOptions::default();
@@ -206,7 +212,7 @@ impl Context {
     }
 }
 
-/// The wall clock, which the nodes share.
+/// The wall clock. That of a node is never ahead of it.
 pub(super) fn now() -> Timestamp {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since_epoch.as_millis()).unwrap())

@@ -33,7 +33,9 @@ const RARE_STATES: &[(&str, &str)] = &[
 ];
 
 /// The counters of features that would check nothing if all their attempts failed.
-const REQUIRED_COUNTERS: [&str; 7] = [
+const REQUIRED_COUNTERS: [&str; 9] = [
+    "entries_verified",
+    "offline_repairs",
     "offsets_committed_in_transactions",
     "batches_during_proxy_restart",
     "corrupted_segments",

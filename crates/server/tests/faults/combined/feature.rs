@@ -35,8 +35,16 @@ pub(super) enum Feature {
     DynamicQuorum,
     VoterChanges,
     PlacementCommands,
+    Balancer,
+    InspectionCommands,
+    TransactionVersions,
+    UnusualConfigs,
+    BrokerConfigChanges,
+    StoredEntries,
+    FinalCleanup,
     ReplaceMetadata,
     QuorumRecovery,
+    StaleQuorumRecovery,
     BrokerRestore,
     ClusterRestore,
     TierRestore,
@@ -71,11 +79,16 @@ pub(super) enum Feature {
     StoreErrors,
     RejectedTopic,
     FreeByTiering,
+    SlowNetwork,
+    ConnectionResets,
+    ClockSkew,
+    LostIndexes,
+    OfflineRepair,
 }
 
 pub(super) type Features = BTreeSet<Feature>;
 
-const NAMES: [(Feature, &str); 64] = [
+const NAMES: &[(Feature, &str)] = &[
     (Feature::DirectoryMoves, "directory-moves"),
     (Feature::Reassignments, "reassignments"),
     (Feature::Compaction, "compaction"),
@@ -104,8 +117,16 @@ const NAMES: [(Feature, &str); 64] = [
     (Feature::DynamicQuorum, "dynamic-quorum"),
     (Feature::VoterChanges, "voter-changes"),
     (Feature::PlacementCommands, "placement-commands"),
+    (Feature::Balancer, "balancer"),
+    (Feature::InspectionCommands, "inspection-commands"),
+    (Feature::TransactionVersions, "transaction-versions"),
+    (Feature::UnusualConfigs, "unusual-configs"),
+    (Feature::BrokerConfigChanges, "broker-config-changes"),
+    (Feature::StoredEntries, "stored-entries"),
+    (Feature::FinalCleanup, "final-cleanup"),
     (Feature::ReplaceMetadata, "replace-metadata"),
     (Feature::QuorumRecovery, "quorum-recovery"),
+    (Feature::StaleQuorumRecovery, "stale-quorum-recovery"),
     (Feature::BrokerRestore, "broker-restore"),
     (Feature::ClusterRestore, "cluster-restore"),
     (Feature::TierRestore, "tier-restore"),
@@ -140,11 +161,16 @@ const NAMES: [(Feature, &str); 64] = [
     (Feature::StoreErrors, "store-errors"),
     (Feature::RejectedTopic, "rejected-topic"),
     (Feature::FreeByTiering, "free-by-tiering"),
+    (Feature::SlowNetwork, "slow-network"),
+    (Feature::ConnectionResets, "connection-resets"),
+    (Feature::ClockSkew, "clock-skew"),
+    (Feature::LostIndexes, "lost-indexes"),
+    (Feature::OfflineRepair, "offline-repair"),
 ];
 
 impl Feature {
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        NAMES.into_iter().map(|(feature, _)| feature)
+        NAMES.iter().map(|(feature, _)| *feature)
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -162,6 +188,7 @@ impl Feature {
             self,
             Self::ReplaceMetadata
                 | Self::QuorumRecovery
+                | Self::StaleQuorumRecovery
                 | Self::BrokerRestore
                 | Self::ClusterRestore
                 | Self::ProxyRestart
@@ -197,6 +224,9 @@ impl Feature {
                 | Self::FullFileTable
                 | Self::LongOutage
                 | Self::Panic
+                | Self::SlowNetwork
+                | Self::ConnectionResets
+                | Self::ClockSkew
         )
     }
 
@@ -222,9 +252,28 @@ impl Feature {
     /// Random reassignments would keep undoing the operator's, and a disk that stays full would block them. A
     /// procedure expects all brokers.
     pub(super) fn allows_scaling(self) -> bool {
-        !matches!(self, Self::Reassignments | Self::PlacementCommands | Self::TierRestore)
+        !self.reassigns()
+            && self != Self::TierRestore
             && !self.reclaims_disk_space()
             && !self.is_procedure()
+    }
+
+    fn reassigns(self) -> bool {
+        matches!(self, Self::Reassignments | Self::PlacementCommands | Self::Balancer)
+    }
+
+    /// Whether the checks need the metadata changes that this feature makes during a phase.
+    pub(super) fn needs_latest_metadata(self) -> bool {
+        self.reassigns()
+            || self.reclaims_disk_space()
+            || matches!(
+                self,
+                Self::RecreateTopics
+                    | Self::AddPartitions
+                    | Self::ShareConsumers
+                    | Self::StoredEntries
+                    | Self::TieringToggles
+            )
     }
 
     pub(super) fn fills_a_disk(self) -> bool {
@@ -247,15 +296,12 @@ impl Feature {
 
         match self {
             Self::NetworkPartition => brokers + controllers > 1,
-            Self::Reassignments
-            | Self::PlacementCommands
-            | Self::FollowerFetching
-            | Self::UncleanElections => brokers > 1,
+            Self::FollowerFetching | Self::UncleanElections => brokers > 1,
             Self::VoterChanges => voters > 1,
             Self::ReplaceMetadata => controllers > 0 || voters >= 3,
             Self::BrokerRestore => brokers > 1 && (controllers > 0 || voters >= 3),
             Self::ProxyRestart => brokers > 1 && controllers > 0,
-            _ if self.destroys_replicas() => brokers > 1,
+            _ if self.destroys_replicas() || self.reassigns() => brokers > 1,
             _ => true,
         }
     }

@@ -6,8 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_devcluster::LinkState;
-use ottla_sim_os::{Control, DiskState};
+use ottla_sim_os::{Control, DiskState, LinkState};
 use ottla_sys::ProcessSignal;
 use ottla_testkit::{DescriptorLimit, Random, Signal, wait_until};
 use ottla_types::NodeId;
@@ -15,7 +14,7 @@ use ottla_types::NodeId;
 use super::context::Context;
 use super::feature::Feature;
 use super::nodes::Nodes;
-use super::schedule::{Fault, FaultEffect, LONG_OUTAGE, Shutdown};
+use super::schedule::{Fault, FaultEffect, LONG_OUTAGE, LinkFault, Shutdown};
 use super::store::StoreState;
 use super::tampering;
 
@@ -24,6 +23,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a file descriptor fault waits for a node to finish starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The simulated host of the test.
+const CLIENT_HOST: NodeId = NodeId(0);
 
 const RARE_CHANGE_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -38,8 +40,7 @@ pub(super) struct Injector {
     random: Random,
     /// The nodes that the schedule has stopped, and will start again.
     down: BTreeSet<NodeId>,
-    /// Outbound and inbound link state of each partitioned node.
-    partitioned: BTreeMap<NodeId, (LinkState, LinkState)>,
+    link_faults: BTreeMap<NodeId, LinkFault>,
     limited: BTreeMap<NodeId, (DescriptorLimit, Vec<TcpStream>)>,
     short_of_descriptors: BTreeSet<(NodeId, usize)>,
     /// Disks that are refilled whenever a node frees space.
@@ -51,7 +52,7 @@ impl Injector {
         Self {
             random,
             down: BTreeSet::new(),
-            partitioned: BTreeMap::new(),
+            link_faults: BTreeMap::new(),
             limited: BTreeMap::new(),
             short_of_descriptors: BTreeSet::new(),
             refilled: Vec::new(),
@@ -89,8 +90,9 @@ impl Injector {
             }
             Fault::Pause(node) => drop(nodes.signal_running(&[node], ProcessSignal::Pause)?),
             Fault::Store(state) => nodes.store.set_state(state)?,
-            Fault::NetworkPartition { node, outbound, inbound } => {
-                self.partitioned.insert(node, (outbound, inbound));
+            Fault::ClockSkew(node, lag) => Control::SetClockLag(node.0, lag).apply()?,
+            Fault::Network(node, links) => {
+                self.link_faults.insert(node, links);
                 self.update_links(nodes)?;
             }
             Fault::FaultyDisk { node, disk, state: state @ DiskState::ShortOfDescriptors } => {
@@ -142,8 +144,9 @@ impl Injector {
                 drop(nodes.signal_running(&[node], ProcessSignal::Continue)?)
             }
             FaultEffect::StoreDown => nodes.store.set_state(StoreState::Healthy)?,
-            FaultEffect::Partitioned(node) => {
-                self.partitioned.remove(&node);
+            FaultEffect::ClockSkew(node) => Control::SetClockLag(node.0, Duration::ZERO).apply()?,
+            FaultEffect::FaultyLinks(node) => {
+                self.link_faults.remove(&node);
                 self.update_links(nodes)?;
             }
             FaultEffect::SlowDisk(node) => set_sync_delay(nodes, node, Duration::ZERO),
@@ -258,10 +261,21 @@ impl Injector {
     }
 
     fn update_links(&self, nodes: &Nodes) -> Result<()> {
-        let ids = nodes.ids();
+        let fault_between = |node, peer| {
+            let links = self.link_faults.get(&node)?;
+            let is_spared =
+                links.spared_peer == Some(peer) || (peer == CLIENT_HOST && !links.affects_clients);
+            (!is_spared).then_some(links)
+        };
+
+        let mut ids = nodes.ids();
+        if nodes.is_simulated {
+            ids.push(CLIENT_HOST);
+        }
+
         for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))) {
-            let outbound = self.partitioned.get(&from).map(|states| states.0);
-            let inbound = self.partitioned.get(&to).map(|states| states.1);
+            let outbound = fault_between(from, to).map(|links| links.outbound);
+            let inbound = fault_between(to, from).map(|links| links.inbound);
             let mut states = outbound.into_iter().chain(inbound);
             let faulty = states.find(|state| *state != LinkState::Open && from != to);
             nodes.set_link(from, to, faulty.unwrap_or(LinkState::Open))?;

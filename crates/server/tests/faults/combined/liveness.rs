@@ -44,7 +44,7 @@ impl<'a> Probe<'a> {
         Self { context, has_quorum, healthy_brokers, written: BTreeSet::new() }
     }
 
-    /// Succeeds once a group has formed, the controller has committed a change, and each partition with three replicas
+    /// Succeeds once a group has formed, the controller has committed a change, and each partition with a spare replica
     /// has committed a write.
     pub(super) async fn attempt(&mut self, random: &mut Random) -> Result<()> {
         if self.context.plan.has(Feature::ConsumerGroups) {
@@ -61,7 +61,7 @@ impl<'a> Probe<'a> {
 
         for Assignment { partition, leader, .. } in client.assignments().await? {
             let topic = self.context.plan.topic(partition.topic).context("unknown topic")?;
-            if topic.replication_factor < 3
+            if u32::from(topic.replication_factor) <= self.context.plan.min_isr
                 || topic.is_recreated
                 || self.written.contains(&partition)
             {
@@ -83,8 +83,8 @@ impl<'a> Probe<'a> {
         }
 
         ensure!(
-            !self.written.is_empty() || self.context.plan.brokers < 3,
-            "the metadata has no partition with three replicas"
+            !self.written.is_empty() || self.context.plan.brokers <= self.context.plan.min_isr,
+            "the metadata has no partition with a spare replica"
         );
         Ok(())
     }

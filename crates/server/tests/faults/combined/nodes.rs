@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use ottla_devcluster::{EmbeddedCluster, LinkState};
-use ottla_sim_os::{Control, DiskState};
+use anyhow::{Result, bail, ensure};
+use ottla_devcluster::EmbeddedCluster;
+use ottla_sim_os::{Control, DiskState, LinkState};
 use ottla_sys::ProcessSignal;
 use ottla_testkit::{TempDir, wait_until};
 use ottla_types::{HostPort, NodeId};
@@ -37,7 +37,7 @@ pub(super) struct Nodes {
     checked_log_lens: BTreeMap<NodeId, usize>,
     /// The disks that return I/O errors.
     failing_disks: BTreeSet<(NodeId, usize)>,
-    is_simulated: bool,
+    pub(super) is_simulated: bool,
     pub(super) store: Store,
     pub(super) security: ClusterSecurity,
     /// Whether the configs have `controller.quorum.bootstrap.servers` instead of the voters.
@@ -60,7 +60,10 @@ impl Nodes {
             !plan.is_simulated(),
         )?;
         let mut nodes = Self {
-            static_voters: setup::read_static_voters(&processes.properties_file(NodeId(1)))?,
+            static_voters: setup::read_property(
+                &processes.properties_file(NodeId(1)),
+                "controller.quorum.voters",
+            )?,
             processes,
             disks: BTreeMap::new(),
             metadata_disks: BTreeMap::new(),
@@ -146,17 +149,18 @@ impl Nodes {
     }
 
     pub(super) fn set_link(&self, from: NodeId, to: NodeId, state: LinkState) -> Result<()> {
-        if !self.is_simulated {
-            self.processes.set_link(from, to, state);
-            return Ok(());
+        if self.is_simulated {
+            return Control::SetLink(from.0, to.0, state).apply();
         }
 
         let state = match state {
-            LinkState::Open => ottla_sim_os::LinkState::Open,
-            LinkState::Held => ottla_sim_os::LinkState::Dropping,
-            LinkState::Reset => ottla_sim_os::LinkState::Rejecting,
+            LinkState::Open => ottla_devcluster::LinkState::Open,
+            LinkState::Dropping => ottla_devcluster::LinkState::Held,
+            LinkState::Rejecting => ottla_devcluster::LinkState::Reset,
+            _ => bail!("only a simulation has the link state {state:?}"),
         };
-        Control::SetLink(from.0, to.0, state).apply()
+        self.processes.set_link(from, to, state);
+        Ok(())
     }
 
     /// Returns whether the disk was returning errors, after which only a restart brings it back online.
@@ -191,6 +195,10 @@ impl Nodes {
         let address =
             |node| Some((node, HostPort::new("127.0.0.1", self.processes.client_port(node)?)));
         self.ids().into_iter().filter_map(address).collect()
+    }
+
+    pub(super) fn http_address(&self, node: NodeId) -> Result<String> {
+        setup::read_property(&self.processes.properties_file(node), "ottla.http.listener")
     }
 
     /// A node's directory on the host file system.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use ottla_testkit::{Process, Random, run_with_timeout};
 
 use super::context::Context;
@@ -19,13 +19,40 @@ const PANIC_EXIT_CODE: i32 = 101;
 
 pub(super) const UPGRADE_QUORUM: &str = "cluster features --upgrade kraft.version=1";
 
+/// They may fail under faults, but must crash neither themselves nor a node.
+const INSPECTIONS: [&str; 10] = [
+    "cluster health",
+    "cluster log-dirs",
+    "doctor",
+    "group describe readers workers",
+    "group list",
+    "partition list",
+    "quorum describe",
+    "tier status",
+    "txn list",
+    "txn open",
+];
+
+const TRANSACTION_VERSION_CHANGES: [&str; 2] = [
+    "cluster features --downgrade transaction.version=1",
+    "cluster features --upgrade transaction.version=2",
+];
+
 /// Runs a command that needs no running node, and returns its output.
 pub(super) fn run_offline(line: &str) -> Result<String> {
+    try_offline(line)?.map_err(|output| anyhow!("ottla {line} failed: {output}"))
+}
+
+/// The outer result fails only if the command crashes or hangs.
+pub(super) fn try_offline(line: &str) -> Result<Result<String, String>> {
     let mut command = Command::new(crate::binary_under_test());
     let result = run_with_timeout(command.args(line.split_whitespace()), "", COMMAND_TIMEOUT)?;
 
-    ensure!(result.code == Some(0), "ottla {line} failed: {}{}", result.stdout, result.stderr);
-    Ok(result.stdout)
+    match result.code {
+        Some(0) => Ok(Ok(result.stdout)),
+        None | Some(PANIC_EXIT_CODE) => bail!("ottla {line} crashed: {}", result.stderr),
+        Some(_) => Ok(Err(result.stdout + &result.stderr)),
+    }
 }
 
 /// Checks the batches, indexes and leader epochs in a log directory. Stray and deleted logs are never recovered.
@@ -63,6 +90,13 @@ pub(super) fn draw_command(
     nodes: &Nodes,
     random: &mut Random,
 ) -> String {
+    if feature == Feature::InspectionCommands {
+        return (*random.choose(&INSPECTIONS)).to_owned();
+    }
+    if feature == Feature::TransactionVersions {
+        return TRANSACTION_VERSION_CHANGES[usize::from(random.once_in(4))].to_owned();
+    }
+
     if feature == Feature::VoterChanges {
         let controller = *random.choose(&context.plan.controller_ids());
 

@@ -2,6 +2,9 @@
 //!
 //! A plan combines only faults for which docs/guarantees.md promises that no committed record is lost.
 
+mod configs;
+mod selection;
+
 use std::fmt;
 
 use anyhow::{Result, ensure};
@@ -12,6 +15,9 @@ use super::disk::{FileSystem, MountSupport};
 use super::feature::{self, Feature, Features};
 use super::options::Options;
 use super::schedule::{self, Phase};
+pub(super) use configs::DYNAMIC_BROKER_CONFIGS;
+use configs::{TUNABLE_CONFIGS, draw_broker_configs};
+use selection::{draw_features, focus_of};
 
 /// The cluster sizes to draw from, as (brokers, dedicated controllers). A single broker is drawn most often, because
 /// replication hides corruption.
@@ -21,40 +27,13 @@ const SHAPES: [(u32, u32); 10] =
 /// A simulation also has the sizes that are too slow for real nodes on few cores, but rarely: they cost five times more
 /// than one broker.
 const SIMULATED_SHAPES: [((u32, u32), usize); 7] =
-    [((1, 0), 6), ((1, 1), 2), ((1, 3), 3), ((2, 1), 5), ((3, 0), 5), ((3, 3), 1), ((4, 1), 1)];
-
-/// One seed in this many is a full run. Those take over a third of the CPU time.
-const FULL_RUN_INTERVAL: u64 = 6;
+    [((1, 0), 6), ((1, 1), 2), ((1, 3), 3), ((2, 1), 6), ((3, 0), 3), ((3, 3), 1), ((4, 1), 1)];
 
 /// The sizes to which a run with `--scale` grows. The controllers are dedicated, so that any broker can be removed.
 const SCALING_SHAPES: [(u32, u32); 2] = [(6, 1), (6, 3)];
 
 /// The first topic is never compacted or deleted; the share group reads it.
 pub(super) const TOPICS: [&str; 4] = ["orders", "accounts", "events", "sessions"];
-
-/// Topic configs that are drawn at topic creation and for config changes. None of them allows a broker to remove
-/// records. `segment.bytes` is at least 1 MiB, so small segments come from `segment.ms` and from a small index.
-const TUNABLE_CONFIGS: [(&str, &[&str]); 8] = [
-    ("segment.ms", &["500", "2000", "5000", "600000"]),
-    ("segment.index.bytes", &["60", "120", "480", "10485760"]),
-    ("index.interval.bytes", &["1", "1", "1024", "4096"]),
-    ("min.cleanable.dirty.ratio", &["0.01", "0.01", "0.5"]),
-    ("file.delete.delay.ms", &["0", "100", "2000"]),
-    ("compression.type", &["producer", "producer", "producer", "lz4"]),
-    ("flush.messages", &["9223372036854775807", "9223372036854775807", "50"]),
-    ("ottla.durability", &["fsync", "fsync", "os"]),
-];
-
-/// The broker configs that only a simulation draws. The small values age a cluster within seconds.
-const SIMULATED_CONFIGS: [(&str, &[&str]); 7] = [
-    ("follower.fetch.last.tiered.offset.enable", &["false", "true"]),
-    ("log.roll.ms", &["2000", "604800000"]),
-    ("metadata.log.max.snapshot.interval.ms", &["3000", "3600000"]),
-    ("metadata.max.retention.ms", &["1000", "604800000"]),
-    ("ottla.log.dir.hang.timeout.ms", &["2000"]),
-    ("ottla.scrub.interval.ms", &["10000", "604800000", "604800000"]),
-    ("ottla.worker.threads", &["1", "2", "2", "4"]),
-];
 
 /// `log.initial.task.delay.ms` in the first phase, with `delayed-retention`. A full disk would end a delay of 30 s or less.
 pub(super) const RETENTION_DELAY_MS: i64 = 31_000;
@@ -79,6 +58,8 @@ pub(super) struct Plan {
     /// Whether `metadata.log.dir` is a separate directory; otherwise the metadata log is in the first log directory.
     pub(super) has_metadata_dir: bool,
     pub(super) broker_configs: Vec<(&'static str, &'static str)>,
+    /// `min.insync.replicas` of all topics.
+    pub(super) min_isr: u32,
     pub(super) topics: Vec<TopicPlan>,
     pub(super) phases: Vec<Phase>,
 }
@@ -135,20 +116,8 @@ impl Plan {
         };
         let shape = options.shape.unwrap_or(*random.choose(&shapes));
         ensure!(fits(&shape), "--only names an operation or fault that needs more nodes");
-        ensure!(
-            options.is_simulated || !options.only.iter().flatten().any(|it| it.needs_simulation()),
-            "--only names a fault that only `cargo xtask sim` can inject"
-        );
-        if options.scales {
-            ensure!(
-                6 <= shape.0 && 0 < shape.1,
-                "--scale needs at least 6 brokers and a dedicated controller"
-            );
-            ensure!(
-                options.only.iter().flatten().all(|it| it.allows_scaling()),
-                "--scale excludes reassignments, placement commands, procedures and the free-by-* faults"
-            );
-        }
+        validate(options, shape)?;
+
         let (features, skipped) = draw_features(random, options, shape, focus)
             .into_iter()
             .partition(|feature| support.allows(*feature));
@@ -164,20 +133,25 @@ impl Plan {
             slowdown: 1,
             log_dirs: *random.choose(&[2, 2, 2, 3]),
             has_metadata_dir: random.once_in(2),
-            broker_configs: draw_broker_configs(random),
+            broker_configs: Vec::new(),
+            min_isr: 2,
             topics: Vec::new(),
             phases: Vec::new(),
         };
         if options.is_simulated {
             plan.file_system = FileSystem::Simulated;
             plan.slowdown = *random.choose(&[12, 30, 30, 80]);
-            plan.broker_configs
-                .extend(SIMULATED_CONFIGS.map(|(key, values)| (key, *random.choose(values))));
         }
 
+        // Otherwise two brokers would commit nothing while one is down.
+        if shape.0 == 1 || (shape.0 == 2 && !plan.destroys_replicas() && !random.once_in(3)) {
+            plan.min_isr = 1;
+        }
+
+        plan.broker_configs = draw_broker_configs(&plan, random);
         plan.topics = (0..TOPICS.len()).map(|index| plan.draw_topic(random, index)).collect();
         let default_phases = match focus {
-            Some(_) if shape != (1, 0) => 1,
+            Some(focus) if shape != (1, 0) && !focus.destroys_replicas() => 1,
             _ if options.scales || options.is_simulated => 2,
             _ => 3,
         };
@@ -285,12 +259,20 @@ impl Plan {
         let is_recreated = draw_property(3, 3) && 0 < index && self.has(Feature::RecreateTopics);
         let drops_tombstones = !random.once_in(4) && is_compacted;
         let sizes: &[u32] = match self.brokers {
+            1 | 2 if self.has(Feature::RejectedTopic) && index == 0 => &[8],
             1 if self.is_simulated() && index == 0 => &[1, 8],
             _ if self.is_simulated() => &[1, 1, 1, 2, 3],
             1 => &[2, 8, 16, 32],
             _ => &[2, 4, 8, 12],
         };
         let mut configs = TUNABLE_CONFIGS.map(|config| self.draw_value(random, config)).to_vec();
+
+        // The cleaner needs two passes over closed segments to remove a tombstone, and an outage lasts only seconds.
+        if is_compacted && index == 1 {
+            configs.retain(|(key, _)| !["segment.ms", "min.cleanable.dirty.ratio"].contains(key));
+            configs.extend([("segment.ms", "500"), ("min.cleanable.dirty.ratio", "0.01")]);
+        }
+
         // Preallocate only for topics with few partitions: it takes up to 1 MiB per partition, and disks are small.
         let partitions = *random.choose(sizes);
         if random.once_in(4) && partitions <= 8 {
@@ -321,114 +303,30 @@ impl Plan {
     }
 }
 
-/// The fault or procedure of a small simulated run. It repeats that fault under few operations, at a third of the cost of
-/// a full run. The seeds cycle through all of them.
-fn focus_of(seed: u64, options: &Options) -> Option<Feature> {
-    if !options.is_simulated
-        || options.scales
-        || options.only.is_some()
-        || seed.is_multiple_of(FULL_RUN_INTERVAL)
+fn validate(options: &Options, shape: (u32, u32)) -> Result<()> {
+    ensure!(
+        options.is_simulated || !options.only.iter().flatten().any(|it| it.needs_simulation()),
+        "--only names a fault that only `cargo xtask sim` can inject"
+    );
+    if options.scales {
+        ensure!(
+            6 <= shape.0 && 0 < shape.1,
+            "--scale needs at least 6 brokers and a dedicated controller"
+        );
+        ensure!(
+            options.only.iter().flatten().all(|it| it.allows_scaling()),
+            "--scale excludes reassignments, placement commands, procedures and the free-by-* faults"
+        );
+    }
+
+    if let Some(only) = &options.only
+        && only.contains(&Feature::StaleQuorumRecovery)
     {
-        return None;
+        let lost =
+            Features::from_iter(only.iter().copied().filter(|it| it.needs_latest_metadata()));
+        ensure!(lost.is_empty(), "stale-quorum-recovery excludes {}", feature::join(&lost));
     }
-
-    let is_candidate = |feature: &Feature| {
-        (feature.is_fault() || feature.is_procedure())
-            && !options.without.contains(feature)
-            && options.shape.is_none_or(|shape| feature.fits_cluster_size(shape.0, shape.1))
-    };
-    let candidates = Vec::from_iter(Feature::all().filter(is_candidate));
-
-    let position = (seed - seed / FULL_RUN_INTERVAL).checked_rem(candidates.len() as u64)?;
-    candidates.get(usize::try_from(position).ok()?).copied()
-}
-
-/// Draws up to half of the operations and a quarter of the faults on average: a feature that is always present would
-/// mask others.
-fn draw_features(
-    random: &mut Random,
-    options: &Options,
-    shape: (u32, u32),
-    focus: Option<Feature>,
-) -> Features {
-    let is_allowed = |it: &Feature| {
-        !options.without.contains(it)
-            && it.fits_cluster_size(shape.0, shape.1)
-            && (options.is_simulated || !it.needs_simulation())
-            && (!options.scales || it.allows_scaling())
-    };
-    if let Some(only) = &options.only {
-        return only.iter().copied().filter(is_allowed).collect();
-    }
-
-    let operation_rarity = *random.choose(&[2, 3, 6]);
-    let one_in = |feature: Feature| match feature {
-        Feature::Kill | Feature::ProxyRestart | Feature::ShortDefaultRetention => 2,
-        Feature::UncleanElections | Feature::HungDisk => 3,
-        Feature::DelayedRetention
-        | Feature::FailedReads
-        | Feature::FlakyDisk
-        | Feature::FreeByTiering => 4,
-        _ if feature.needs_store() => 3,
-        _ if feature.reclaims_disk_space() => 16,
-        Feature::Compaction
-        | Feature::Transactions
-        | Feature::ConsumerGroups
-        | Feature::DynamicQuorum
-        | Feature::VoterChanges => 2,
-        Feature::LargeRecords
-        | Feature::LargeMetadata
-        | Feature::StreamsGroups
-        | Feature::PlacementCommands => 5,
-        Feature::Tls | Feature::Sasl => 8,
-        _ if feature.destroys_replicas() || feature.loses_unsynced_data() => 2,
-        _ if feature.is_procedure() => 6,
-        _ if feature.is_fault() => 4,
-        _ => operation_rarity,
-    };
-    let drawn = Feature::all().filter(|feature| random.once_in(one_in(*feature)));
-    let mut features: Features = drawn.filter(is_allowed).collect();
-
-    // One feature of such a class rules out untiered topics, single replicas or `os` durability.
-    for is_in_class in
-        [Feature::needs_store, Feature::destroys_replicas, Feature::loses_unsynced_data]
-    {
-        if random.below(5) < 3 {
-            features.retain(|feature| !is_in_class(*feature));
-        }
-    }
-
-    if let Some(focus) = focus {
-        features.retain(|feature| {
-            let is_costly = feature.is_fault() || feature.is_procedure() || feature.needs_store();
-            random.once_in(if is_costly { 6 } else { 2 })
-        });
-        features.insert(focus);
-    }
-
-    if features.contains(&Feature::DelayedRetention) {
-        features.extend(Some(Feature::RetentionTime).filter(is_allowed));
-    }
-
-    let faults = Vec::from_iter(Feature::all().filter(|it| it.is_fault() && is_allowed(it)));
-    if !faults.is_empty() && !features.iter().any(|feature| feature.is_fault()) {
-        features.insert(*random.choose(&faults));
-    }
-    features
-}
-
-fn draw_broker_configs(random: &mut Random) -> Vec<(&'static str, &'static str)> {
-    let choices: [(&str, &[&str]); 8] = [
-        ("remote.log.manager.copier.thread.pool.size", &["1", "1", "10"]),
-        ("remote.log.manager.task.retry.backoff.max.ms", &["1000", "12000", "12000"]),
-        ("log.cleaner.backoff.ms", &["100", "1000", "3000"]),
-        ("log.cleaner.threads", &["1", "2"]),
-        ("log.retention.check.interval.ms", &["200", "1000"]),
-        ("log.flush.offset.checkpoint.interval.ms", &["300", "3000", "60000"]),
-        ("replica.high.watermark.checkpoint.interval.ms", &["300", "5000"]),
-        ("metadata.log.max.record.bytes.between.snapshots", &["20000", "20971520"]),
-    ];
-    choices.map(|(key, values)| (key, *random.choose(values))).to_vec()
+    Ok(())
 }
 
 impl fmt::Display for Plan {
@@ -440,7 +338,7 @@ impl fmt::Display for Plan {
         writeln!(f, "  {log_dirs} log directories on {file_system:?}, metadata log in {metadata}")?;
         writeln!(f, "  operations: {}", feature::join(&operations))?;
         writeln!(f, "  faults: {}", feature::join(&faults))?;
-        writeln!(f, "  broker configs: {:?}", self.broker_configs)?;
+        writeln!(f, "  min ISR {}, broker configs: {:?}", self.min_isr, self.broker_configs)?;
         self.topics.iter().try_for_each(|topic| writeln!(f, "  {topic:?}"))?;
         for (number, phase) in (1..).zip(&self.phases) {
             writeln!(f, "  phase {number}")?;
@@ -477,9 +375,9 @@ mod tests {
     }
 
     #[test]
-    fn fifty_consecutive_seeds_focus_on_every_fault() {
+    fn sixty_consecutive_seeds_focus_on_every_fault() {
         let options = Options { is_simulated: true, ..Options::default() };
-        let focused = Features::from_iter((1000..1050).filter_map(|seed| focus_of(seed, &options)));
+        let focused = Features::from_iter((1000..1060).filter_map(|seed| focus_of(seed, &options)));
 
         assert!(Feature::all().filter(|it| it.is_fault()).all(|fault| focused.contains(&fault)));
     }

@@ -17,8 +17,8 @@ use super::nodes::Nodes;
 use super::violation::{Violation, ViolationKind};
 
 /// The content of a partition directory.
-struct Replica {
-    read: PartitionRead,
+pub(super) struct Replica {
+    pub(super) read: PartitionRead,
     /// Keyed by base offset.
     batches: BTreeMap<Offset, Bytes>,
 }
@@ -127,7 +127,14 @@ pub(super) fn first_base_offset(segments: &[PathBuf]) -> Result<Offset> {
 }
 
 fn load(partition: PartitionId, directory: &Path) -> Result<Replica> {
-    let segments = ottla_testkit::matching_files(directory, ".log")?;
+    load_segments(partition, directory, ottla_testkit::matching_files(directory, ".log")?)
+}
+
+pub(super) fn load_segments(
+    partition: PartitionId,
+    directory: &Path,
+    segments: Vec<PathBuf>,
+) -> Result<Replica> {
     let start = first_base_offset(&segments)?;
     let source = directory.display().to_string();
     let mut read = empty_read(partition, source, Isolation::ReadUncommitted, start);

@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use ottla_sim_os::DiskState;
 use ottla_testkit::{Random, wait_for};
 use ottla_types::{NodeId, Timestamp};
 use tokio::runtime::Runtime;
@@ -30,7 +31,7 @@ use super::schedule::{Action, Fault, FaultEffect, LoadPattern, Phase, Step};
 use super::store::StoreState;
 use super::violation::{Violation, ViolationKind};
 use super::workload::{self, admin, share, streams, writer};
-use super::{interrupt, liveness, recovery, scaling, security, tiering};
+use super::{interrupt, liveness, metrics, recovery, scaling, security, tiering};
 use procedures::ClusterBackup;
 
 /// Time limit for each stage of a recovery, and for the final shutdown.
@@ -238,6 +239,16 @@ impl Run {
             async || probe.attempt(&mut random).await,
         )?;
         context.add_to_counter("single_faults_survived", 1);
+
+        // The alerts for a disk need the metrics of its node.
+        if let Fault::FullDisk { node, .. }
+        | Fault::FaultyDisk { node, state: DiskState::Hung | DiskState::HungSyncs, .. } = fault
+        {
+            let address = self.nodes.http_address(*node)?;
+            self.retry_for(liveness::PROBE_TIMEOUT, "scraping the faulty node", async || {
+                metrics::scrape(&address)
+            })?;
+        }
 
         context.log("healing the single fault");
         fault.conditions().into_iter().try_for_each(|it| self.injector.heal(it, &mut self.nodes))

@@ -68,6 +68,15 @@ impl Store {
         Ok(())
     }
 
+    pub(super) fn keys(&self) -> BTreeSet<String> {
+        match self {
+            Self::S3(server) => server.bucket().objects.keys().cloned().collect(),
+            Self::Directory(root) => ottla_testkit::files_below(&root.join("objects"))
+                .map(|path| path.display().to_string())
+                .collect(),
+        }
+    }
+
     pub(super) fn allowed_orphans(&self) -> BTreeSet<String> {
         match self {
             Self::S3(server) => server.bucket().allowed_orphans.clone(),

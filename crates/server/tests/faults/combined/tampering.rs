@@ -13,11 +13,16 @@ use super::checker::PartitionId;
 use super::context::Context;
 use super::disk::Disk;
 use super::nodes::Nodes;
+use super::operator;
 use super::plan::TOPICS;
 use super::schedule::Tampering;
 
 const INTERNAL_TOPICS: [&str; 3] =
     ["__consumer_offsets", "__share_group_state", "__transaction_state"];
+
+/// The suffixes of the files that a broker can derive from its segments.
+const DERIVED_FILES: [&str; 4] =
+    [".index", ".timeindex", "cleaner-offset-checkpoint", "recovery-point-offset-checkpoint"];
 
 /// Applies the action, and returns the paths that it changed.
 pub(super) fn apply(
@@ -39,6 +44,21 @@ pub(super) fn apply(
             }
             context.add_to_counter("corrupted_segments", segments.len());
             segments
+        }
+        Tampering::RemoveIndexes => remove_indexes(nodes.disks(broker), random)?,
+        Tampering::RepairOffline => {
+            let chosen = choose_partitions(nodes.disks(broker).iter(), random)?;
+
+            // A command may refuse, for example on a full disk.
+            for directory in &chosen {
+                let command = random.choose(&["repair", "index rebuild"]);
+                let result =
+                    operator::try_offline(&format!("log {command} {}", directory.display()))?;
+
+                context.add_to_counter("offline_repairs", result.is_ok().into());
+                context.log_operation(format!("log {command}: {result:?}"));
+            }
+            chosen
         }
         Tampering::RemovePartitions => {
             let chosen = choose_partitions(nodes.disks(broker).iter(), random)?;
@@ -70,6 +90,21 @@ pub(super) fn apply(
     };
     nodes.disks(broker).iter().try_for_each(Disk::sync)?;
     Ok(changed)
+}
+
+fn remove_indexes(disks: &[Disk], random: &mut Random) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+
+    for directory in disks.iter().map(Disk::log_dir).chain(list_partitions(disks.iter())?) {
+        for suffix in DERIVED_FILES {
+            files.extend(ottla_testkit::matching_files(&directory, suffix)?);
+        }
+    }
+
+    random.shuffle(&mut files);
+    files.truncate(files.len() / 3);
+    files.iter().try_for_each(std::fs::remove_file)?;
+    Ok(files)
 }
 
 /// Picks one, four or half of the partition directories at random.

@@ -31,6 +31,8 @@ pub(super) enum ViolationKind {
     Redelivery,
     /// A new member of a consumer group received a record from before a confirmed offset commit.
     LostOffsetCommit,
+    /// The confirmed creation or deletion of a config or a group was undone.
+    LostUpdate,
     /// Two members of a streams group own the same active task.
     SharedTask,
     /// A share group never received a committed record.
@@ -48,11 +50,13 @@ pub(super) enum ViolationKind {
     NodeExit,
     /// The cluster did not become readable, writable and fully replicated in time.
     Unavailable,
-    /// Retention, DeleteRecords, topic deletion or tiering did not free space on a full disk.
+    /// Retention, DeleteRecords, topic deletion or tiering did not free space on a full disk, or records that retention
+    /// or compaction must remove are kept.
     SpaceNotFreed,
     /// An idle broker keeps files or descriptors that it no longer needs, or does not sync closed segments.
     ResourceLeak,
-    /// A broker reported data loss, corruption or a failed directory that no fault explains.
+    /// A broker reported data loss, corruption or a failed directory that no fault explains, or the metrics of a healthy
+    /// cluster report a problem.
     FalseAlarm,
 }
 

@@ -76,6 +76,7 @@ impl Kernel {
                     threads.find(|(tid, _)| tid.name().starts_with(&name)).map(|(tid, _)| *tid);
             }
             Control::StepWallClock(step) => self.wall_clock_offset += step,
+            Control::SetClockLag(host, lag) => drop(self.clock_lags.insert(host, lag)),
             Control::SkipTime(time) => self.scheduler.skip_time(time),
         }
         Ok(())

@@ -102,7 +102,7 @@ impl Kernel {
         };
         let modified = match nanoseconds {
             libc::UTIME_OMIT => return SUCCESS,
-            libc::UTIME_NOW => self.wall_clock(),
+            libc::UTIME_NOW => self.wall_clock(self.host_of(call)),
             _ => read_timespec(call.tid, address)?,
         };
 

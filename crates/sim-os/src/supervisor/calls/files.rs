@@ -73,7 +73,7 @@ impl Kernel {
     }
 
     pub(super) fn record_change(&mut self, file: &OpenFile, change: FileChange) -> Result<()> {
-        let now = self.wall_clock();
+        let now = self.wall_clock(self.disks[file.disk].host);
         self.disks[file.disk].record_change(file, change, now)
     }
 

@@ -170,7 +170,7 @@ impl Kernel {
         let parent = paths[0].parent().context("the path has no parent")?;
         let Some((disk, _)) = self.locate(parent) else { return Ok(()) };
 
-        let now = self.wall_clock();
+        let now = self.wall_clock(self.disks[disk].host);
         self.disks[disk].record_entries(paths, now)?;
         self.count_change(call, paths[paths.len() - 1])
     }

@@ -33,7 +33,7 @@ impl Kernel {
             "self/fd" | "self/exe" => return Ok(Outcome::Native),
             // Without `maps`, Rust only omits its message for a stack overflow of the main thread.
             "self/maps" | "self/cgroup" | "self/mountinfo" | "self/io" | "mounts"
-            | "filesystems" => return errno(libc::ENOENT),
+            | "filesystems" | "net/tcp" => return errno(libc::ENOENT),
             "self/stat" => format!("{} (guest) S{}\n", call.pid.0, " 1".repeat(49)),
             "stat" => {
                 format!("cpu 0\ncpu0 0\ncpu1 0\nbtime {}\n", self.wall_clock_offset.as_secs())

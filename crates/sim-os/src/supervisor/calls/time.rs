@@ -19,9 +19,12 @@ pub(super) fn read_timespec(tid: Tid, address: u64) -> Result<Duration> {
 }
 
 impl Kernel {
-    fn clock(&self, id: i32) -> CallResult<Duration> {
-        match id {
-            libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Ok(self.wall_clock()),
+    /// The clock that the first argument names.
+    fn clock(&self, call: &Call) -> CallResult<Duration> {
+        match call.int(0) {
+            libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => {
+                Ok(self.wall_clock(self.host_of(call)))
+            }
             libc::CLOCK_MONOTONIC | libc::CLOCK_MONOTONIC_COARSE | libc::CLOCK_BOOTTIME => {
                 Ok(self.monotonic_clock())
             }
@@ -36,10 +39,10 @@ impl Kernel {
             return errno(libc::EINVAL);
         }
 
-        let wall = self.wall_clock();
+        let wall = self.wall_clock(self.host_of(call));
         match call.kind {
             Sysno::clock_gettime => {
-                let time = self.clock(call.int(0))?;
+                let time = self.clock(call)?;
                 call.tid
                     .write_words(call.args[1], &[time.as_secs(), time.subsec_nanos().into()])?;
             }
@@ -59,7 +62,7 @@ impl Kernel {
     pub(super) fn clock_nanosleep(&mut self, call: &Call) -> CallResult {
         let mut duration = read_timespec(call.tid, call.args[2])?;
         if call.int(1) == libc::TIMER_ABSTIME {
-            duration = duration.saturating_sub(self.clock(call.int(0))?);
+            duration = duration.saturating_sub(self.clock(call)?);
         }
 
         self.wait(call, Vec::new(), Some(duration))?;
@@ -78,8 +81,8 @@ impl Kernel {
         let timeout_origin = match call.int(1) & libc::FUTEX_CMD_MASK {
             libc::FUTEX_WAKE => return count(self.wake_futex(key, call.int(2) as usize)?),
             libc::FUTEX_WAIT => Duration::ZERO,
-            libc::FUTEX_WAIT_BITSET if is_realtime => self.wall_clock(),
-            libc::FUTEX_WAIT_BITSET => self.clock(libc::CLOCK_MONOTONIC)?,
+            libc::FUTEX_WAIT_BITSET if is_realtime => self.wall_clock(self.host_of(call)),
+            libc::FUTEX_WAIT_BITSET => self.monotonic_clock(),
             _ => return unsupported("this futex operation"),
         };
 

@@ -18,6 +18,7 @@ use ottla_testkit::Random;
 use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use super::violation::{Violation, ViolationKind};
+use super::workload::entries::Entry;
 pub(super) use missing::CleanupPolicy;
 pub(super) use record::{
     Isolation, PartitionId, PartitionRead, RecordContent, RecordId, TransactionId,
@@ -30,6 +31,8 @@ type CheckResult<T = ()> = Result<T, Violation>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Checker {
     pub(super) group_offsets: offsets::CommittedOffsets,
+    /// Whether each entry exists, unless that is in doubt.
+    pub(super) entries: BTreeMap<Entry, bool>,
     /// No broker applies retention before this time.
     pub(super) retention_start: Option<Timestamp>,
     records: Vec<SentRecord>,

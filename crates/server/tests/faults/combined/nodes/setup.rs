@@ -46,6 +46,9 @@ const CONFIGS: &[(&str, &str)] = &[
     ("log.segment.bytes", "1048576"),
     ("log.segment.delete.delay.ms", "500"),
     ("offsets.topic.num.partitions", "2"),
+    ("ottla.balancer.dead.broker.timeout.ms", "3000"),
+    ("ottla.balancer.delay.ms", "0"),
+    ("ottla.balancer.interval.ms", "1000"),
     ("replica.fetch.backoff.ms", "200"),
     ("replica.lag.time.max.ms", "3000"),
     ("share.coordinator.state.topic.num.partitions", "2"),
@@ -71,14 +74,14 @@ impl Nodes {
             "share.coordinator.state.topic.min.isr",
             "transaction.state.log.min.isr",
         ] {
-            writeln!(text, "{key}={}", plan.brokers.min(2))?;
+            writeln!(text, "{key}={}", plan.min_isr)?;
         }
 
         if plan.has_store() {
             text += &self.store.properties();
         }
         // After a step of the wall clock, a producer could expire during its retries.
-        if !plan.has(Feature::LongOutage) {
+        if !plan.has(Feature::LongOutage) && !plan.has(Feature::ClockSkew) {
             text += PRODUCER_EXPIRATION;
         }
         // It must apply to no topic, not even an internal or a restored one.
@@ -172,10 +175,9 @@ impl Nodes {
     }
 }
 
-/// The value of `controller.quorum.voters` in a config that has not been changed yet.
-pub(super) fn read_static_voters(config: &Path) -> Result<String> {
+pub(super) fn read_property(config: &Path, key: &str) -> Result<String> {
     let text = std::fs::read_to_string(config)?;
-    let voters = text.lines().find_map(|line| line.strip_prefix("controller.quorum.voters="));
+    let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
 
-    Ok(voters.context("the config lists no voters")?.to_owned())
+    Ok(value.with_context(|| format!("{config:?} does not set {key}"))?.to_owned())
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use ottla_client::ResourceType;
 use ottla_types::NodeId;
 
 use super::{RECOVERY_TIMEOUT, Run};
@@ -12,6 +13,7 @@ use crate::combined::operator::{self, OperatorCommand};
 use crate::combined::scaling;
 use crate::combined::schedule::{Action, LoadPattern, Phase, Step};
 use crate::combined::violation::ViolationKind;
+use crate::combined::workload::admin;
 
 /// Time limit for a balance or a drain, once the faults have ended.
 const SCALING_TIMEOUT: Duration = Duration::from_secs(240);
@@ -45,12 +47,18 @@ impl Run {
 
     /// Starts a random command shortly before most steps, and kills the previous one if it has not succeeded.
     pub(super) fn run_steps_with_commands(&mut self, phase: &Phase) -> Result<()> {
-        let mut features = vec![Feature::VoterChanges];
+        let mut features =
+            vec![Feature::VoterChanges, Feature::InspectionCommands, Feature::TransactionVersions];
         // The bulk topic must stay on its disk.
         if phase.reclaim.is_none() {
             features.push(Feature::PlacementCommands);
         }
         features.retain(|feature| self.context.plan.has(*feature));
+
+        let has_balancer = phase.reclaim.is_none() && self.context.plan.has(Feature::Balancer);
+        if has_balancer {
+            self.set_balancer_enabled("true")?;
+        }
 
         for step in &phase.steps {
             if !features.is_empty() && !self.random.once_in(4) {
@@ -66,6 +74,10 @@ impl Run {
         }
         self.command = None;
 
+        if has_balancer {
+            self.set_balancer_enabled("false")?;
+        }
+
         if features.contains(&Feature::PlacementCommands) {
             self.context.set_load(LoadPattern::Idle);
             self.await_readiness()?;
@@ -75,6 +87,15 @@ impl Run {
             self.run_command(&format!("broker maintenance {brokers} --off"))?;
         }
         Ok(())
+    }
+
+    fn set_balancer_enabled(&mut self, value: &str) -> Result<()> {
+        let context = self.context.clone();
+        let configs = [("ottla.balancer.enable", value)];
+
+        self.retry(&format!("setting {configs:?}"), async || {
+            admin::set_configs(&context, ResourceType::Broker, "", &configs).await
+        })
     }
 
     /// Makes all controllers voters of a dynamic quorum.

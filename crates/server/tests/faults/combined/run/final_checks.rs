@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-use super::Run;
+use super::{RECOVERY_TIMEOUT, Run};
 use crate::combined::broker_client::Assignment;
 use crate::combined::feature::Feature;
 use crate::combined::plan::TOPICS;
 use crate::combined::tiering::{self, LocalStarts};
 use crate::combined::violation::ViolationKind;
-use crate::combined::{alarms, operator, recovery, replicas, resources};
+use crate::combined::workload::entries;
+use crate::combined::{alarms, cleanup, metrics, operator, recovery, replicas, resources};
 
 /// A check of the store can race with a copy or deletion, so it is repeated for this long.
 const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,13 +25,18 @@ impl Run {
 
         // A restart or an election would hide stalls and leaks.
         self.await_tiering()?;
+        if context.plan.has(Feature::FinalCleanup) {
+            self.await_cleanup(&assignments)?;
+        }
         self.check_resources(&assignments)?;
+        self.check_metrics()?;
 
         if context.plan.is_simulated() {
             self.crash_all_nodes()?;
             assignments = self.recover()?;
         }
         self.forbid_losses();
+        self.retry("reading the stored entries", async || entries::verify(&context).await)?;
 
         if context.plan.is_simulated() && context.plan.brokers > 1 {
             self.read_each_replica(&assignments)?;
@@ -55,6 +61,35 @@ impl Run {
         }
 
         self.retry("tiering", async || tiering::ensure_caught_up(&context, None).await)
+    }
+
+    fn await_cleanup(&mut self, assignments: &[Assignment]) -> Result<()> {
+        let context = self.context.clone();
+
+        self.retry("lowering the retention", async || cleanup::request(&context).await)?;
+        self.retry("cleaning the replicas", async || {
+            cleanup::ensure_replicas_cleaned(&context, assignments)
+        })?;
+
+        let check_store = |run: &Self| {
+            let keys = &run.nodes.store.keys() - &run.nodes.store.allowed_orphans();
+            cleanup::ensure_store_cleaned(&context, assignments, &keys)
+        };
+        self.watch_until(RECOVERY_TIMEOUT, |run| check_store(run).is_ok())?;
+        check_store(self)
+    }
+
+    fn check_metrics(&mut self) -> Result<()> {
+        let running =
+            self.nodes.ids().into_iter().filter(|node| self.nodes.processes.pid(*node).is_some());
+        let addresses: Vec<_> =
+            running.map(|node| self.nodes.http_address(node)).collect::<Result<_>>()?;
+
+        self.retry("checking the metrics", async || {
+            let pages: Vec<_> =
+                addresses.iter().map(|address| metrics::scrape(address)).collect::<Result<_>>()?;
+            metrics::ensure_healthy(&pages)
+        })
     }
 
     fn check_resources(&mut self, assignments: &[Assignment]) -> Result<()> {

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use ottla_devcluster::LinkState;
 use ottla_log::storage::if_exists;
+use ottla_sim_os::LinkState;
 use ottla_testkit::Random;
 use ottla_types::NodeId;
 use serde_json::Value;
@@ -42,7 +42,7 @@ impl Run {
     /// Makes the cold backup that a procedure needs, if any.
     pub(super) fn prepare(&mut self, procedure: Procedure) -> Result<()> {
         let nodes = match procedure {
-            Procedure::RestoreBroker(broker) => vec![broker],
+            Procedure::RestoreBroker(node) | Procedure::RecoverStaleQuorum(node) => vec![node],
             Procedure::RestoreCluster => self.nodes.ids(),
             _ => return Ok(()),
         };
@@ -82,7 +82,8 @@ impl Run {
                 self.nodes.kill(&[node])?;
                 self.start_without_metadata(node)?;
             }
-            Procedure::RecoverQuorum(controller) => self.recover_quorum(controller)?,
+            Procedure::RecoverQuorum(controller) => self.recover_quorum(controller, false)?,
+            Procedure::RecoverStaleQuorum(controller) => self.recover_quorum(controller, true)?,
             Procedure::RestoreBroker(broker) => self.restore_broker(broker)?,
             _ => {}
         }
@@ -172,8 +173,8 @@ impl Run {
         Ok(())
     }
 
-    /// "Recover from a lost majority" in docs/quorum.md. It uses the newest copy of all, so that nothing may be lost.
-    fn recover_quorum(&mut self, first_voter: NodeId) -> Result<()> {
+    /// "Recover from a lost majority" in docs/quorum.md.
+    fn recover_quorum(&mut self, first_voter: NodeId, uses_backup: bool) -> Result<()> {
         let nodes = self.nodes.ids();
         self.nodes.kill(&nodes)?;
         self.nodes.set_dynamic_quorum(true)?;
@@ -189,7 +190,14 @@ impl Run {
 
         let (.., newest) = copies.into_iter().max().context("there are no nodes")?;
         let mut recover = "recover --yes".to_owned();
-        if newest != first_voter {
+        if uses_backup {
+            let mut backups = self.backup_paths(first_voter).map(|(_, copy)| copy);
+            let backup = backups.find(|copy| copy.join("__cluster_metadata-0").exists());
+            recover += &format!(
+                " --ignore-local --from {}",
+                backup.context("the backup has no metadata")?.display()
+            );
+        } else if newest != first_voter {
             recover += &format!(" --from {}", self.nodes.metadata_disk(newest).log_dir().display());
         }
         self.context.log_operation(self.run_quorum_command(first_voter, &recover)?);
@@ -220,7 +228,7 @@ impl Run {
         self.run_command("partition elect")?;
         self.watch_until(PROXY_DOWNTIME, |_| false)?;
 
-        self.set_all_links(LinkState::Reset)?;
+        self.set_all_links(LinkState::Rejecting)?;
         self.watch_until(PROXY_DOWNTIME / 2, |_| false)?;
 
         let mut writers = JoinSet::new();

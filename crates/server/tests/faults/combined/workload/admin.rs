@@ -18,9 +18,10 @@ use super::pacing_interval;
 use crate::combined::broker_client::{Assignment, BROKER_TIMEOUT_MS, BrokerClient, error_code};
 use crate::combined::context::Context;
 use crate::combined::feature::Feature;
-use crate::combined::plan::TopicPlan;
+use crate::combined::plan::{DYNAMIC_BROKER_CONFIGS, TopicPlan};
 
-pub(super) const OPERATIONS: [Feature; 11] = [
+pub(super) const OPERATIONS: [Feature; 12] = [
+    Feature::BrokerConfigChanges,
     Feature::LargeMetadata,
     Feature::TieringChanges,
     Feature::TieringToggles,
@@ -184,6 +185,13 @@ impl Operator {
             Feature::RecreateTopics => self.recreate_topic(client).await,
             Feature::AddPartitions => self.add_partition(client).await,
             Feature::LargeMetadata => write_large_metadata(&self.context).await,
+            Feature::BrokerConfigChanges => {
+                let (key, values) = *self.random.choose(&DYNAMIC_BROKER_CONFIGS);
+                let value = *self.random.choose(values);
+
+                self.context.log_operation(format!("setting {key}={value} on all brokers"));
+                set_configs(&self.context, ResourceType::Broker, "", &[(key, value)]).await
+            }
             Feature::TieringToggles => {
                 let topic = self.choose_topic(|topic| topic.toggles_tiering).name;
                 set_tiering_enabled(&self.context, topic, !self.random.once_in(4)).await

@@ -4,6 +4,7 @@
 
 pub(super) mod admin;
 pub(super) mod consumer;
+pub(super) mod entries;
 pub(super) mod groups;
 pub(super) mod producer;
 pub(super) mod share;
@@ -48,6 +49,11 @@ pub(super) fn spawn(context: &Arc<Context>, random: &mut Random) -> JoinSet<()> 
     }
     if context.plan.has(Feature::StreamsGroups) {
         tasks.spawn(streams::run(context.clone(), fork()));
+    }
+    if context.plan.has(Feature::StoredEntries) {
+        for new_entry in [entries::Entry::GroupConfig, entries::Entry::GroupOffset] {
+            tasks.spawn(entries::run(context.clone(), new_entry, fork()));
+        }
     }
     for operation in admin::OPERATIONS.into_iter().filter(|it| context.plan.has(*it)) {
         tasks.spawn(admin::run(context.clone(), operation, fork()));

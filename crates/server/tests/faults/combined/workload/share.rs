@@ -1,5 +1,5 @@
-//! Members of a share group that consumes the first topic. They accept most records, release some, and are replaced
-//! often.
+//! Members of a share group that consumes the first topic. They accept most records, release, reject or renew
+//! some, and are replaced often.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,6 +19,9 @@ const GROUP: &str = "workers";
 pub(crate) const TOPIC: &str = TOPICS[0];
 const MEMBERS: usize = 2;
 const POLL_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Three of these outlast an acquisition lock.
+const RENEWAL_INTERVAL_MS: u64 = 1100;
 
 pub(crate) async fn configure_group(context: &Context) -> Result<()> {
     let configs =
@@ -62,7 +65,20 @@ async fn poll_and_acknowledge(
 ) -> Result<()> {
     let topic_id = context.stable_topic_id(TOPIC);
     let mut accepted = Vec::new();
-    for delivery in member.poll(POLL_TIMEOUT).await? {
+    let deliveries = member.poll(POLL_TIMEOUT).await?;
+
+    // A slow member renews some of its locks, and the others expire.
+    if deliveries.first().is_some_and(|it| it.deliveries == 1) && random.once_in(10) {
+        let mut pace = pacing_interval(RENEWAL_INTERVAL_MS);
+
+        for _ in 0..=random.below(4) {
+            pace.tick().await;
+            member.acknowledge(&deliveries[0], Acknowledgement::Renew);
+            member.commit().await?;
+        }
+    }
+
+    for delivery in deliveries {
         let record = delivery.record.clone();
         let partition = PartitionId { topic: TOPIC, topic_id, index: record.partition };
         let (timestamp, key, value) = (record.timestamp, record.key, record.value);
@@ -72,7 +88,10 @@ async fn poll_and_acknowledge(
         if delivery.deliveries == 1 && random.once_in(20) {
             member.acknowledge(&delivery, Acknowledgement::Release);
         } else {
-            member.acknowledge(&delivery, Acknowledgement::Accept);
+            // Both are final.
+            let outcome =
+                if random.once_in(10) { Acknowledgement::Reject } else { Acknowledgement::Accept };
+            member.acknowledge(&delivery, outcome);
             accepted.extend(id);
         }
     }

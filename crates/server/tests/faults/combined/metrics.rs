@@ -1,0 +1,86 @@
+//! Checks that the metrics of a healthy, idle cluster report no problem and no pending work.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+
+use super::violation::ViolationKind::{FalseAlarm, ReplicaMismatch};
+
+/// The ends of the names of the gauges that must be zero.
+const ZERO_GAUGES: &[&str] = &[
+    "_consumerlag",
+    "_controlledshutdownbrokercount",
+    "_deadthreadcount",
+    "_failedpartitionscount",
+    "_fencedbrokercount",
+    "_laststableoffsetlag",
+    "_logappendretryqueuesize",
+    "_logdirectoryoffline",
+    "_maxlag",
+    "_offlinepartitionscount",
+    "_offlinereplicacount",
+    "_reassigningpartitions",
+    "_remotecopylagsegments",
+    "_remotedeletelagsegments",
+    "_remotelogreadertaskqueuesize",
+    "_uncleanable_partitions_count",
+    "_uncommitted_voter_change",
+    "_underminisrpartitioncount",
+    "_underreplicatedpartitions",
+    "_unknowndestinationqueuesize",
+    "ottla_balancer_running_moves",
+    "ottla_coordinator_failed_partitions",
+    "ottla_coordinator_skipped_records",
+    "ottla_log_directory_full",
+    "ottla_log_directory_hung",
+    "ottla_log_directory_out_of_descriptors",
+    "ottla_oldest_transaction_seconds",
+    "ottla_scrub_damaged_partitions",
+    "ottla_tier_copy_lag_seconds",
+    "ottla_tier_missing_offsets",
+    "ottla_tier_stale_partitions",
+];
+
+pub(super) fn scrape(address: &str) -> Result<String> {
+    let (status, body) = ottla_testkit::http_get(address, "/metrics")?;
+
+    ensure!(status == 200, "{address}/metrics returns {status}: {body}");
+    Ok(body)
+}
+
+/// `pages` has the metrics of each node.
+pub(super) fn ensure_healthy(pages: &[String]) -> Result<()> {
+    let mut hashes = BTreeSet::new();
+    let mut active_controllers = 0;
+
+    for line in pages.iter().flat_map(|page| page.lines()) {
+        let name = line.split(['{', ' ']).next().unwrap_or_default();
+        if line.ends_with(" 0") {
+            continue;
+        }
+
+        ensure!(!ZERO_GAUGES.iter().any(|end| name.ends_with(end)), FalseAlarm.with_detail(line));
+        if name == "ottla_metadata_hash" {
+            hashes.insert(line);
+        } else if name.ends_with("_activecontrollercount") {
+            active_controllers += 1;
+        }
+    }
+
+    ensure!(hashes.len() == 1, ReplicaMismatch.with_detail(format!("the nodes report {hashes:?}")));
+    ensure!(
+        active_controllers == 1,
+        FalseAlarm.with_detail(format!("{active_controllers} controllers are active"))
+    );
+    Ok(())
+}
+
+#[test]
+fn every_checked_gauge_exists() {
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+    let manual = std::fs::read_to_string(manual).unwrap();
+
+    for end in ZERO_GAUGES {
+        assert!(manual.contains(&format!("{end}` |")), "no metric ends with {end}");
+    }
+}
