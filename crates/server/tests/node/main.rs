@@ -59,6 +59,7 @@ mod migrate;
 mod outage;
 mod partition_directories;
 mod produce;
+mod protocols;
 mod quorum_membership;
 mod reassignments;
 mod recompression;
