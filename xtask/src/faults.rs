@@ -98,8 +98,8 @@ struct CombinedArguments {
     /// Stop after this many seeds have failed [default: 1].
     #[arg(long, value_name = "N", conflicts_with = "keep_going")]
     failures: Option<u64>,
-    /// Save the timeline, logs and disks of one seed even if it passes.
-    #[arg(long, conflicts_with_all = ["minutes", "seeds"])]
+    /// Save the timeline, logs and disks of each seed even if it passes.
+    #[arg(long, conflicts_with = "minutes")]
     save: bool,
     /// Use exactly these operations and faults, separated by commas; docs/testing/simulation.md lists them.
     #[arg(long, value_name = "NAMES")]

@@ -14,8 +14,7 @@ use crate::workspace::{Package, Workspace};
 const ANCHOR: &str = "xtask-features";
 
 /// The crates whose tests need a feature of `test-hooks` in the manifest of [`ANCHOR`].
-const USING_TEST_HOOKS: [&str; 6] =
-    ["log", "replica", "tier", "partitions", "coordinator-service", "sim"];
+const USING_TEST_HOOKS: [&str; 5] = ["log", "replica", "tier", "partitions", "coordinator-service"];
 
 /// The features with which a package's tests are compiled.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -127,8 +126,8 @@ mod tests {
             resolve(&workspace, "normal,build,dev", &FeatureSet::Shipped.cargo_arguments(packages))
         };
 
-        let with_simulator = resolved(&[workspace.package("sim")?])?;
-        let error = ensure_unchanged(&resolved(&[])?, &with_simulator, "").unwrap_err();
+        let with_hooks = resolved(&[workspace.package("replica")?])?;
+        let error = ensure_unchanged(&resolved(&[])?, &with_hooks, "").unwrap_err();
 
         assert!(error.to_string().contains("ottla-log"), "{error}");
         Ok(())

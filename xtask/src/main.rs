@@ -91,7 +91,7 @@ enum Command {
     Conformance(conformance::Arguments),
     /// Run whole clusters on a simulated kernel, with random operations and faults that replay from a seed.
     Sim(faults::SimulationArguments),
-    /// Simulate the state machines of the quorum or a cluster; arguments are passed to the simulator.
+    /// Simulate the state machines of the quorum and the controller; arguments are passed to the simulator.
     CoreSim {
         /// Simulator arguments; `cargo xtask core-sim -- --help` lists them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

@@ -5,10 +5,8 @@
 //! Each mutant is built in a copy of the sources with a separate target directory. docs/testing/mutants.md lists them.
 
 mod cluster;
-mod groups;
 mod storage;
 mod table;
-mod transactions;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -41,7 +39,7 @@ impl Suite {
     }
 }
 
-const SUITES: [Suite; 8] = [
+const SUITES: [Suite; 5] = [
     Suite {
         title: "Segment log",
         mutants: &MUTANTS,
@@ -50,18 +48,11 @@ const SUITES: [Suite; 8] = [
         filters: &[],
     },
     Suite {
-        title: "Clusters",
-        mutants: &cluster::MUTANTS,
+        title: "Quorum",
+        mutants: &cluster::QUORUM,
         sources: "crates",
         package: "ottla-sim",
-        filters: &["cluster::", "raft_kafka_differences::"],
-    },
-    Suite {
-        title: "Crash detection",
-        mutants: &cluster::FAILOVER,
-        sources: "crates",
-        package: "ottla-sim",
-        filters: &[],
+        filters: &["seeds::", "raft_kafka_differences::"],
     },
     Suite {
         title: "Rare cluster bugs",
@@ -79,34 +70,20 @@ const SUITES: [Suite; 8] = [
     },
     Suite {
         title: "Rare transaction bugs",
-        mutants: &transactions::RARE,
+        mutants: &cluster::OFFSETS,
         sources: "crates",
         package: "ottla-group",
         filters: &["transactions::"],
-    },
-    Suite {
-        title: "Transactions",
-        mutants: &transactions::MUTANTS,
-        sources: "crates",
-        package: "ottla-sim",
-        filters: &["transactions::"],
-    },
-    Suite {
-        title: "Share and streams groups",
-        mutants: &groups::MUTANTS,
-        sources: "crates",
-        package: "ottla-sim",
-        filters: &["groups::"],
     },
 ];
 
 /// Options of `cargo xtask mutants`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Run only mutants whose name or suite title (such as `Transactions`) contains this.
+    /// Run only mutants whose name or suite title (such as `Quorum`) contains this.
     #[arg(long, default_value = "")]
     only: String,
-    /// Search for the storage bugs with this harness instead, and report how long each takes to find.
+    /// Search for the bugs of whole nodes with this harness instead, and report how long each takes to find.
     #[arg(long, value_name = "HARNESS")]
     storage: Option<storage::Harness>,
     /// With --storage: the time limit per bug, in minutes on one core.

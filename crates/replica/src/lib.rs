@@ -5,7 +5,7 @@
 //! events, and acts on the results. Only the log accesses a disk, through its [`Storage`](ottla_log::Storage).
 //!
 //! * [`Replica`] is one replica: its log, its [`Role`] and its high watermark. A broker wraps it in a lock and lets
-//! requests wait for its [`Changes`]; the simulation runs the same code.
+//! requests wait for its [`Changes`].
 //! * [`Leader`] is the leader's side: it tracks the followers, and computes the high watermark and the ISR changes to
 //! request from the controller.
 //! * [`Fetcher`] is the follower's side for all partitions with the same leader: it selects the partitions for the next

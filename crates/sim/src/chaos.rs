@@ -5,12 +5,8 @@
 //! quorum, which can distinguish a new disk from the old one. Kafka takes over a directory ([`crate::kafka_takeover`])
 //! only while its node is the sole voter.
 
-use std::time::Duration;
-
 use ottla_quorum::{ReplicaKey, Voter, VoterChange};
-use ottla_replica::{Durability, IsrRules};
 
-use crate::cluster::{Cluster, ClusterSettings, GroupSettings};
 use crate::controller_machine::ControllerMachine;
 use crate::network::NetworkConditions;
 use crate::state_machine::HashChain;
@@ -28,61 +24,6 @@ pub fn controller_plan(seed: u64) -> RunPlan {
     let mut plan = quorum_plan(seed);
     plan.voters = plan.voters.min(3);
     RunPlan { machine: ControllerMachine::create, arguments: " --controller", ..plan }
-}
-
-/// The plan for a seed, with three nodes that are both controllers and brokers.
-pub fn cluster_plan(seed: u64) -> RunPlan {
-    let mut random = ottla_testkit::Random::new(seed ^ 0x3c3c_3c3c);
-    let lag_max = Duration::from_secs(*random.choose(&[2, 5, 15]));
-    let rules = IsrRules { min_isr: 2, lag_max };
-    let durability = *random.choose(&[Durability::Fsync, Durability::Os]);
-    // Syncs may be lazy only with `ottla.durability=os`, where neither followers nor producers wait for them.
-    let syncs_lazily = durability == Durability::Os && seed.is_multiple_of(2);
-    let conditions = NetworkConditions {
-        loss: *random.choose(&[0, 5, 50]),
-        duplication: *random.choose(&[0, 20]),
-        delay_us: *random.choose(&[500, 5_000, 50_000]),
-        straggler_one_in: *random.choose(&[u64::MAX, 500, 50]),
-    };
-    RunPlan {
-        voters: 3,
-        voter_mode: VoterMode::Static,
-        conditions,
-        machine: ControllerMachine::create_for_brokers,
-        brokers: Some(ClusterSettings {
-            rules,
-            durability,
-            has_reassignments: seed % 4 == 1,
-            syncs_lazily,
-            has_transactions: false,
-            detects_crashes: false,
-            groups: None,
-        }),
-        arguments: " --cluster",
-    }
-}
-
-/// Like [`cluster_plan`], with transactional clients.
-pub fn transaction_plan(seed: u64) -> RunPlan {
-    let plan = cluster_plan(seed);
-    let brokers =
-        plan.brokers.map(|settings| ClusterSettings { has_transactions: true, ..settings });
-    RunPlan { brokers, arguments: " --transactions", ..plan }
-}
-
-/// Like [`transaction_plan`], with crash detection.
-pub fn failover_plan(seed: u64) -> RunPlan {
-    let (plan, machine) = (transaction_plan(seed), ControllerMachine::create_with_crash_detection);
-    let brokers =
-        plan.brokers.map(|settings| ClusterSettings { detects_crashes: true, ..settings });
-    RunPlan { brokers, machine, arguments: " --failover", ..plan }
-}
-
-/// Like [`cluster_plan`], with share groups and a streams group.
-pub fn group_plan(seed: u64) -> RunPlan {
-    let (plan, groups) = (cluster_plan(seed), Some(GroupSettings::from_seed(seed)));
-    let brokers = plan.brokers.map(|settings| ClusterSettings { groups, ..settings });
-    RunPlan { brokers, arguments: " --groups", ..plan }
 }
 
 /// The plan for a seed, with a sole voter that Kafka occasionally replaces for a while, using the same directory.
@@ -108,14 +49,7 @@ pub fn quorum_plan(seed: u64) -> RunPlan {
         delay_us: *random.choose(&[500, 5_000, 50_000]),
         straggler_one_in: *random.choose(&[u64::MAX, 500, 50]),
     };
-    RunPlan {
-        voters,
-        voter_mode,
-        conditions,
-        machine: HashChain::create,
-        brokers: None,
-        arguments: "",
-    }
+    RunPlan { voters, voter_mode, conditions, machine: HashChain::create, arguments: "" }
 }
 
 /// Runs one seed: a fault phase, then a fault-free recovery phase in which the cluster must make progress.
@@ -131,7 +65,7 @@ pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<
         return Ok(());
     }
     world.stop_faults()?;
-    world.run(if world.cluster.is_some() { 45_000 } else { 15_000 }, until)?;
+    world.run(15_000, until)?;
     let before = world.acknowledgements();
     world.run(5_000, until)?;
     if until.is_some_and(|until| world.steps() >= until) {
@@ -140,11 +74,7 @@ pub fn run_seed(world: &mut World, chaos_ms: u64, until: Option<u64>) -> Result<
     if world.acknowledgements() == before {
         return Err(world.violation("no progress after the faults stopped".to_owned()));
     }
-    world.check_voters_caught_up()?;
-    match world.cluster.as_mut().and_then(Cluster::find_recovery_problem) {
-        Some(problem) => Err(world.violation(problem)),
-        None => world.check_groups_catch_up(until),
-    }
+    world.check_voters_caught_up()
 }
 
 impl World {
@@ -155,11 +85,8 @@ impl World {
     pub fn stop_faults(&mut self) -> Result<(), Violation> {
         self.chaos = None;
         self.slow_disk = None;
-        self.heal_network();
+        self.network.heal();
         self.network.set_conditions(NetworkConditions::RELIABLE);
-        if let Some(cluster) = &mut self.cluster {
-            cluster.stop_faults();
-        }
         for node in 0..self.nodes.len() {
             self.start_node(node)?;
         }
@@ -187,12 +114,12 @@ impl World {
     pub(crate) fn run_fault_step(&mut self) -> Result<(), Violation> {
         let Some(mut chaos) = self.chaos.take() else { return Ok(()) };
         if chaos.heal_at_step <= self.steps() {
-            self.heal_network();
+            self.network.heal();
             self.slow_disk = None;
         }
         let result = self.inject_random_fault(&mut chaos);
         self.chaos = Some(chaos);
-        let pause = 20 + self.random.below(if self.cluster.is_some() { 20_000 } else { 3_000 });
+        let pause = 20 + self.random.below(3_000);
         self.schedule(pause * 1_000_000, ScheduledAction::InjectFault);
         result
     }
@@ -202,7 +129,6 @@ impl World {
         let node_index = self.random.index(nodes);
         let other = self.random.index(nodes);
         match self.random.below(12) {
-            0 if self.cluster.is_some() => self.stop_and_schedule_restart(node_index)?,
             0..=2 => self.crash_and_schedule_restart(node_index),
             3 => {
                 for node in 0..nodes {
@@ -217,11 +143,8 @@ impl World {
             // With only one node, a Kafka takeover replaces the faults that need several nodes.
             6 | 10 | 11 if nodes == 1 => self.run_kafka_takeover(node_index)?,
             6 if node_index != other => self.network.cut_link(node_index, other),
-            7 if self.cluster.is_some() && self.random.once_in(2) => self.jump_clock(node_index),
             7 => self.slow_disk = Some(node_index),
             8 | 9 => self.take_snapshot(node_index)?,
-            10 if self.detects_crashes() => self.reject_connections(node_index),
-            11 if self.detects_crashes() => self.close_connections(node_index),
             10 => self.change_random_voter(chaos)?,
             11 => self.maybe_wipe_disk(chaos, node_index),
             _ => {}
@@ -231,24 +154,11 @@ impl World {
     }
 
     pub(crate) fn crash_and_schedule_restart(&mut self, node_index: usize) {
-        let must_stay_up =
-            self.cluster.as_ref().is_some_and(|cluster| cluster.must_stay_up(node_index));
-        if self.nodes[node_index].running.is_some() && !must_stay_up {
+        if self.nodes[node_index].running.is_some() {
             self.crash(node_index);
             let downtime_ms = 1 + self.random.below(4_000);
             self.schedule(downtime_ms * 1_000_000, ScheduledAction::Restart { node: node_index });
         }
-    }
-
-    fn stop_and_schedule_restart(&mut self, node_index: usize) -> Result<(), Violation> {
-        if self.nodes[node_index].running.is_some() {
-            self.log(node_index, "stops");
-            self.stop_broker(node_index);
-            self.stop_cleanly(node_index)?;
-            let downtime_ms = 1 + self.random.below(4_000);
-            self.schedule(downtime_ms * 1_000_000, ScheduledAction::Restart { node: node_index });
-        }
-        Ok(())
     }
 
     fn change_random_voter(&mut self, chaos: &mut FaultState) -> Result<(), Violation> {

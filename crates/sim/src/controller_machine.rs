@@ -1,6 +1,6 @@
 //! The real controller as the state machine on top of the simulated quorum.
 //!
-//! In runs without brokers, the leader also generates its own requests with `random_requests`. As in a real node, a
+//! The leader generates its own requests with `random_requests`. As in a real node, a
 //! rejected proposal deactivates the controller until the entire log is committed.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_metadata::controller::{
-    Activation, Controller, ControllerConfig, Output, Proposal, Request, Response, Token,
+    Activation, Controller, ControllerConfig, Output, Proposal, Response, Token,
 };
 use ottla_metadata::{Bootstrap, ClusterImage, ConfigResource, ImageDelta, Record};
 use ottla_quorum::{CommittedBatch, Now, Snapshot, SnapshotId};
@@ -22,8 +22,6 @@ use crate::random_requests::{self, SimConfigRules, TRACKED_CONFIG};
 use crate::state_machine::StateMachine;
 
 pub(crate) const CLUSTER_ID: &str = "sim";
-/// The broker session timeout: a broker that sends no heartbeat for this long is fenced.
-pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A controller, and the image of the metadata committed on its node.
 pub struct ControllerMachine {
@@ -32,10 +30,6 @@ pub struct ControllerMachine {
     /// The epoch in which this node is the active controller.
     leader_epoch: Option<LeaderEpoch>,
     proposals: VecDeque<Proposal>,
-    /// Whether requests come from simulated brokers rather than from random clients.
-    has_brokers: bool,
-    /// The responses to the simulated brokers.
-    responses: Vec<(Token, Response)>,
     /// The check to apply to each pending request's response.
     pending: BTreeMap<Token, random_requests::ResponseCheck>,
     events: Vec<MachineEvent>,
@@ -48,40 +42,15 @@ impl ControllerMachine {
         // A short interval, so that the unclean election check runs even in a short simulation.
         config.unclean_interval = Duration::from_secs(5);
         config.balance_interval = Some(Duration::from_secs(7));
-        Box::new(Self::new(config, false))
-    }
 
-    /// A [`crate::StateMachineFactory`] for a controller that receives requests from simulated brokers.
-    pub fn create_for_brokers(node: NodeId, seed: u64) -> Box<dyn StateMachine> {
-        Box::new(Self::for_brokers(node, seed, None))
-    }
-
-    /// Like [`Self::create_for_brokers`], with crash detection and the no-op records that it relies on.
-    pub fn create_with_crash_detection(node: NodeId, seed: u64) -> Box<dyn StateMachine> {
-        let mut machine = Self::for_brokers(node, seed, Some(Duration::from_millis(500)));
-        machine.controller.enable_crash_detection("PLAINTEXT");
-        Box::new(machine)
-    }
-
-    fn for_brokers(node: NodeId, seed: u64, idle_interval: Option<Duration>) -> Self {
-        let mut config = config(node, seed);
-        config.session_timeout = SESSION_TIMEOUT;
-        config.idle_interval = idle_interval;
-        config.balance_interval = Some(Duration::from_secs(20));
-        Self::new(config, true)
-    }
-
-    fn new(config: ControllerConfig, has_brokers: bool) -> Self {
-        Self {
+        Box::new(Self {
             controller: Controller::new(config, Box::new(SimConfigRules)),
             image: ClusterImage::new(),
             leader_epoch: None,
             proposals: VecDeque::new(),
-            has_brokers,
-            responses: Vec::new(),
             pending: BTreeMap::new(),
             events: Vec::new(),
-        }
+        })
     }
 
     /// Activates the controller if the entire log is committed.
@@ -104,9 +73,6 @@ impl ControllerMachine {
         while let Some(output) = self.controller.poll_output() {
             match output {
                 Output::Propose(proposal) => self.proposals.push_back(proposal),
-                Output::Respond { token, response } if self.has_brokers => {
-                    self.responses.push((token, response));
-                }
                 Output::Respond { token, response } => self.record_response(token, &response),
             }
         }
@@ -148,7 +114,7 @@ impl StateMachine for ControllerMachine {
         if self.controller.poll_timeout().is_some_and(|due| due <= now.mono) {
             self.controller.handle_timeout(now.mono);
         }
-        for _ in 0..if self.has_brokers { 0 } else { random.below(4) } {
+        for _ in 0..random.below(4) {
             let Some(image) = self.controller.image() else { break };
             let Some(generated) = random_requests::random_request(random, now, image) else {
                 continue;
@@ -208,24 +174,6 @@ impl StateMachine for ControllerMachine {
 
     fn take_events(&mut self) -> Vec<MachineEvent> {
         std::mem::take(&mut self.events)
-    }
-
-    fn handle_request(&mut self, now: Now, request: Request) -> Option<Token> {
-        let token = self.controller.handle(now.mono, request);
-        self.drain_outputs();
-        Some(token)
-    }
-
-    fn take_responses(&mut self) -> Vec<(Token, Response)> {
-        std::mem::take(&mut self.responses)
-    }
-
-    fn controller(&mut self) -> Option<&mut Controller> {
-        Some(&mut self.controller)
-    }
-
-    fn image(&self) -> Option<&ClusterImage> {
-        Some(&self.image)
     }
 
     fn snapshot_records(&self) -> Vec<Vec<u8>> {

@@ -7,12 +7,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_metadata::PartitionState;
 use ottla_record::Batch;
-use ottla_share::ShareKey;
-use ottla_types::{MonoTime, NodeId, PartitionIndex, TopicId, Uuid};
-
-use crate::group_event::{ShareEvent, StreamsEvent};
+use ottla_types::Uuid;
 
 /// The id of a disk in the simulation; a wiped disk gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -130,166 +126,6 @@ pub struct ControllerView {
     pub next_producer_id: u64,
 }
 
-/// A partition, identified by topic id and partition index.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Partition(pub TopicId, pub PartitionIndex);
-
-impl fmt::Debug for Partition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.0, self.1)
-    }
-}
-
-/// The value of a record that a copier (a simulated transactional client) writes: one number from its input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CopiedRecord {
-    /// A unique number that the copier gave the transaction; not the `transactional.id`.
-    pub attempt: u64,
-    /// The index of the copier's input.
-    pub input: u32,
-    /// The copied number, which is also its position in the input.
-    pub number: u64,
-}
-
-impl CopiedRecord {
-    pub(crate) fn to_bytes(self) -> [u8; 20] {
-        let mut bytes = [0; 20];
-        bytes[..8].copy_from_slice(&self.attempt.to_be_bytes());
-        bytes[8..12].copy_from_slice(&self.input.to_be_bytes());
-        bytes[12..].copy_from_slice(&self.number.to_be_bytes());
-        bytes
-    }
-
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Self {
-        let read_u64 = |at: usize| {
-            bytes[at..at + 8].iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
-        };
-        let input = u32::try_from(read_u64(4) & u64::from(u32::MAX))
-            .expect("the value is masked to 32 bits");
-        Self { attempt: read_u64(0), input, number: read_u64(12) }
-    }
-}
-
-/// A transactional batch, as a consumer reads it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TxnBatch {
-    /// The offset of the first record.
-    pub base: u64,
-    /// The producer id.
-    pub producer: u64,
-    /// The producer's epoch.
-    pub epoch: u16,
-    /// Whether the consumer treats the transaction as committed.
-    pub is_committed: bool,
-    /// The records in the batch.
-    pub records: Vec<CopiedRecord>,
-}
-
-/// An event of a broker's partition replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BrokerEvent {
-    /// A process opened the log.
-    Opened {
-        /// The log start offset.
-        start: u64,
-        /// The offset up to which the process knows the log to be synced.
-        synced_to: u64,
-        /// The batches in the log.
-        batches: Vec<BatchId>,
-    },
-    /// Batches were appended.
-    Appended(Vec<BatchId>),
-    /// The log was truncated.
-    Truncated {
-        /// The new log start offset.
-        start: u64,
-        /// The new log end offset.
-        end: u64,
-    },
-    /// The replica was deleted because the partition was reassigned to other brokers.
-    Removed,
-    /// A client requested the deletion of all records before an offset.
-    DeletionRequested {
-        /// The offset.
-        before: u64,
-    },
-    /// The log start offset advanced.
-    LogStartAdvanced {
-        /// The new log start offset.
-        start: u64,
-    },
-    /// The log is synced up to an offset.
-    Synced {
-        /// The offset.
-        to: u64,
-    },
-    /// The high watermark advanced.
-    Committed {
-        /// The new high watermark.
-        to: u64,
-        /// The leader epoch, if this broker is the leader.
-        leader_epoch: Option<u32>,
-        /// Whether the topic's durability setting requires committed records to be synced.
-        requires_sync: bool,
-    },
-    /// The broker became the leader.
-    BecameLeader {
-        /// The leader epoch.
-        epoch: u32,
-    },
-    /// A batch was acknowledged to a producer with acks=all.
-    Acknowledged {
-        /// The batch.
-        batch: BatchId,
-        /// `min.insync.replicas`.
-        min_isr: usize,
-        /// Whether the topic's durability setting requires the replicas to have synced the batch.
-        requires_sync: bool,
-    },
-    /// A consumer read committed batches.
-    Read(Vec<BatchId>),
-    /// A `read_committed` consumer read batches below the last stable offset.
-    ReadCommitted {
-        /// The consumer.
-        reader: usize,
-        /// The last stable offset.
-        last_stable_offset: u64,
-        /// The high watermark.
-        high_watermark: u64,
-        /// The batches that the consumer had not read before.
-        batches: Vec<TxnBatch>,
-    },
-    /// A coordinator confirmed a producer's current epoch, so no transaction of an older epoch is open.
-    Fenced {
-        /// The producer.
-        producer: u64,
-        /// Its epoch.
-        epoch: u16,
-    },
-    /// An offset commit was acknowledged to a group member.
-    OffsetCommitted {
-        /// The partition index.
-        partition_index: u32,
-        /// The offset.
-        offset: u64,
-        /// The member's address on the simulated network.
-        client: usize,
-        /// The member epoch.
-        epoch: u32,
-        /// The coordinator's leader epoch.
-        leader_epoch: u32,
-    },
-    /// A group member fetched the group's committed offset.
-    OffsetFetched {
-        /// The partition index.
-        partition_index: u32,
-        /// The offset, or 0 if there is none.
-        offset: u64,
-        /// The coordinator's leader epoch.
-        leader_epoch: u32,
-    },
-}
-
 /// An event that the invariants observe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -384,47 +220,6 @@ pub enum Event {
         /// The event.
         machine_event: MachineEvent,
     },
-    /// An event of a broker's partition replica.
-    Replica {
-        /// The broker.
-        node: u32,
-        /// The partition.
-        partition: Partition,
-        /// The event.
-        broker_event: BrokerEvent,
-    },
-    /// A client is about to request a transaction commit.
-    CommitRequested {
-        /// The transaction's [`CopiedRecord::attempt`].
-        attempt: u64,
-    },
-    /// A new incarnation of a broker is registered in the committed metadata.
-    Registered {
-        /// The broker.
-        node: u32,
-        /// Whether the previous incarnation shut down cleanly.
-        clean: bool,
-    },
-    /// A partition was created or changed in the committed metadata.
-    Metadata {
-        /// The partition.
-        partition: Partition,
-        /// Its new state.
-        state: Arc<PartitionState>,
-        /// The ISR members whose brokers are fenced or shutting down.
-        inactive: Vec<NodeId>,
-    },
-    /// An event of a share-partition.
-    Share {
-        /// The share-partition.
-        key: ShareKey,
-        /// When it happened.
-        time: MonoTime,
-        /// The event.
-        event: ShareEvent,
-    },
-    /// An event of the streams group.
-    Streams(StreamsEvent),
     /// A prefix of a metadata log was deleted.
     LogPrefixDeleted {
         /// The disk.

@@ -1,4 +1,4 @@
-//! Deterministic simulation of the metadata quorum, its controller, and optionally brokers and their clients.
+//! Deterministic simulation of the metadata quorum and its controller.
 //!
 //! A [`World`] is a single-threaded cluster: real [`ottla_quorum::Quorum`]s on a simulated network and simulated disks,
 //! with one clock and one seed. [`run_seed`] injects faults and checks the [`invariants`] after every step; the same
@@ -11,11 +11,9 @@
 
 mod chaos;
 mod cli;
-mod cluster;
 mod controller_machine;
 mod disk;
 mod event;
-mod group_event;
 pub mod invariants;
 mod kafka_takeover;
 mod network;
@@ -25,19 +23,13 @@ mod state_machine;
 mod trace;
 mod world;
 
-pub use chaos::{
-    adoption_plan, cluster_plan, controller_plan, failover_plan, group_plan, quorum_plan, run_seed,
-    transaction_plan,
-};
+pub use chaos::{adoption_plan, controller_plan, quorum_plan, run_seed};
 pub use cli::run_with_arguments;
-pub use cluster::{ClusterSettings, GroupSettings};
 pub use controller_machine::ControllerMachine;
 pub use disk::SimDisk;
 pub use event::{
-    AcknowledgedResult, BatchId, BrokerEvent, ControllerView, CopiedRecord, DestructiveRequest,
-    DiskId, Event, MachineEvent, Partition, TxnBatch,
+    AcknowledgedResult, BatchId, ControllerView, DestructiveRequest, DiskId, Event, MachineEvent,
 };
-pub use group_event::{LeaderEvent, ShareEvent, StreamsEvent, TaskOwner};
 pub use network::{Network, NetworkConditions};
 pub use state_machine::{HashChain, StateMachine, StateMachineFactory};
 pub use trace::{Trace, TraceDetail};

@@ -83,7 +83,6 @@ impl SimNode {
         now: Now,
         seed: u64,
         factory: StateMachineFactory,
-        fetch_timeout: Duration,
     ) -> Result<Effects, OpenError> {
         self.incarnation += 1;
         let mut config = QuorumConfig::new("sim", self.key(), self.static_voters.clone(), seed);
@@ -91,7 +90,7 @@ impl SimNode {
         config.trim_from = 4 << 10;
         config.keep_for_peers = 16 << 10;
         config.election_backoff_max = Duration::from_millis(1000);
-        config.fetch_timeout = fetch_timeout;
+        config.fetch_timeout = Duration::from_secs(2);
         let contents = self.disk.contents();
         let ahead = contents.ahead.iter().map(|(id, _)| *id).max();
         let snapshot = contents.snapshot.max(ahead).map(|id| id.end.0);

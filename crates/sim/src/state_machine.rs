@@ -4,8 +4,6 @@
 //! different batches never converge.
 
 use bytes::Bytes;
-use ottla_metadata::ClusterImage;
-use ottla_metadata::controller::{Controller, Request, Response, Token};
 use ottla_quorum::{CommittedBatch, Now, Snapshot, SnapshotId};
 use ottla_record::{BatchBuilder, Compression, DecompressLimits};
 use ottla_testkit::Random;
@@ -30,26 +28,6 @@ pub trait StateMachine {
     /// Returns the client requests, responses and state changes since the last call.
     fn take_events(&mut self) -> Vec<MachineEvent> {
         Vec::new()
-    }
-
-    /// Handles a broker's request; [`StateMachine::take_responses`] later returns the response.
-    fn handle_request(&mut self, _now: Now, _request: Request) -> Option<Token> {
-        None
-    }
-
-    /// Returns the responses to brokers since the last call.
-    fn take_responses(&mut self) -> Vec<(Token, Response)> {
-        Vec::new()
-    }
-
-    /// The controller, if this state machine has one.
-    fn controller(&mut self) -> Option<&mut Controller> {
-        None
-    }
-
-    /// The committed metadata image, if this state machine has one.
-    fn image(&self) -> Option<&ClusterImage> {
-        None
     }
 
     /// The records of a snapshot of the state.

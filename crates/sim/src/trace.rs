@@ -6,8 +6,6 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use ottla_quorum::PeerMessage;
 
-use crate::event::{BrokerEvent, Event};
-
 // The number of lines kept for a failure report.
 const TAIL_LINES: usize = 60;
 
@@ -51,39 +49,6 @@ impl Trace {
             let _ = write!(line, " at {index}@{log_term} +{entries} commit {commit}");
             line.push_str(if reject { " rejected" } else { "" });
             self.push_line(line);
-        }
-    }
-
-    /// Logs an event if the detail is `Messages`. Share and streams group events are added to the digest at every
-    /// detail level, because no other log line covers them.
-    pub(crate) fn record_event(&mut self, step: u64, event: &Event) {
-        let group_line = match event {
-            Event::Share { key, event, .. } => Some(format!("{step:6}   {key} {event:?}")),
-            Event::Streams(event) => Some(format!("{step:6}   streams {event:?}")),
-            _ => None,
-        };
-        group_line.iter().for_each(|line| self.update_digest(line.as_bytes()));
-        if self.detail != TraceDetail::Messages {
-            return;
-        }
-        match event {
-            Event::Replica { node, partition, broker_event } => {
-                let text = match broker_event {
-                    // Omit the batches, since there may be many.
-                    BrokerEvent::Opened { start, batches, .. } => {
-                        format!(
-                            "opened with log start offset {start} and last batch {:?}",
-                            batches.last()
-                        )
-                    }
-                    broker_event => format!("{broker_event:?}"),
-                };
-                self.push_line(format!("{step:6}   {node} {partition:?} {text}"));
-            }
-            Event::Metadata { partition, state, .. } => {
-                self.push_line(format!("{step:6}   metadata {partition:?} {state:?}"));
-            }
-            _ => group_line.into_iter().for_each(|line| self.push_line(line)),
         }
     }
 

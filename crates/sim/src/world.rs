@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_quorum::{
@@ -16,9 +15,8 @@ use ottla_testkit::Random;
 use ottla_types::{DirectoryId, MonoTime, NodeId, Offset, Uuid, WallTime};
 
 use crate::chaos::FaultState;
-use crate::cluster::{Cluster, ClusterSettings, Step};
 use crate::disk::SimDisk;
-use crate::event::{BrokerEvent, DiskId, Event};
+use crate::event::{DiskId, Event};
 use crate::invariants::{self, Invariant};
 use crate::network::{Network, NetworkConditions};
 use crate::node::{Effects, IoRequest, SimNode};
@@ -48,8 +46,6 @@ pub struct RunPlan {
     pub conditions: NetworkConditions,
     /// Creates the state machine of each node.
     pub machine: StateMachineFactory,
-    /// The cluster settings, if the run has brokers.
-    pub brokers: Option<ClusterSettings>,
     /// The `sim` arguments that select this plan.
     pub arguments: &'static str,
 }
@@ -88,7 +84,6 @@ pub(crate) enum ScheduledAction {
     Crash { node: usize },
     PollClients,
     InjectFault,
-    Cluster(Step),
 }
 
 /// A simulated cluster.
@@ -112,7 +107,6 @@ pub struct World {
     acknowledgements: u64,
     /// The node whose disk writes are currently very slow.
     pub(crate) slow_disk: Option<usize>,
-    pub(crate) cluster: Option<Cluster>,
 }
 
 impl World {
@@ -139,11 +133,8 @@ impl World {
             acknowledged_end: 0,
             acknowledgements: 0,
             slow_disk: None,
-            cluster: plan.brokers.map(|settings| Cluster::new(plan.voters + spares, settings)),
         };
-        if let Some(settings) = plan.brokers {
-            world.invariants.extend(invariants::broker_invariants(settings));
-        }
+
         let ids = |count: usize| (1..=u32::try_from(count).unwrap_or(u32::MAX)).map(NodeId);
         let keys: Vec<_> =
             ids(plan.voters + spares).map(|node| world.register_disk(node)).collect();
@@ -189,7 +180,6 @@ impl World {
             self.start_node(node)?;
         }
         self.schedule(0, ScheduledAction::PollClients);
-        self.start_clients();
         Ok(())
     }
 
@@ -205,12 +195,7 @@ impl World {
         self.step
     }
 
-    /// The simulated time so far.
-    pub fn elapsed(&self) -> Duration {
-        Duration::from_nanos(self.now_ns)
-    }
-
-    /// The number of batches acknowledged so far. In runs with brokers, only acknowledgements to producers are counted.
+    /// The number of batches acknowledged so far.
     pub fn acknowledgements(&self) -> u64 {
         self.acknowledgements
     }
@@ -313,7 +298,6 @@ impl World {
                 return Ok(());
             }
             ScheduledAction::PollClients => return self.poll_clients(),
-            ScheduledAction::Cluster(step) => return self.run_cluster_step(step),
             ScheduledAction::InjectFault => return self.run_fault_step(),
         };
         self.process_effects(node, effects)
@@ -368,7 +352,7 @@ impl World {
         for event in effects.events {
             self.observe(&event)?;
         }
-        self.handle_metadata_progress(node_index)
+        Ok(())
     }
 
     fn schedule_io(&mut self, node: usize, incarnation: u64, request: IoRequest) {
@@ -412,17 +396,11 @@ impl World {
     }
 
     pub(crate) fn observe(&mut self, event: &Event) -> Result<(), Violation> {
-        match event {
-            Event::Acknowledged { batch } => {
-                self.acknowledged_end = self.acknowledged_end.max(batch.end);
-                self.acknowledgements += u64::from(self.cluster.is_none());
-            }
-            Event::Replica { broker_event: BrokerEvent::Acknowledged { .. }, .. } => {
-                self.acknowledgements += 1
-            }
-            _ => {}
+        if let Event::Acknowledged { batch } = event {
+            self.acknowledged_end = self.acknowledged_end.max(batch.end);
+            self.acknowledgements += 1;
         }
-        self.trace.record_event(self.step, event);
+
         for invariant in &mut self.invariants {
             invariant.observe(event).map_err(|description| Violation {
                 seed: self.seed,
@@ -445,11 +423,9 @@ impl World {
         let (now, seed, factory) = (self.now(), self.random.next_u64(), self.plan.machine);
         let name = self.nodes[node_index].node;
         self.trace.record_line(self.step, self.now_ns / 1_000, &format!("node {name} starts"));
-        let fetch_timeout = Duration::from_secs(if self.cluster.is_some() { 4 } else { 2 });
-        let started = self.nodes[node_index].start(now, seed, factory, fetch_timeout);
+        let started = self.nodes[node_index].start(now, seed, factory);
         let effects = started
             .map_err(|error| self.violation(format!("node {name} failed to start: {error}")))?;
-        self.start_broker(node_index)?;
         self.process_effects(node_index, effects)
     }
 
@@ -461,14 +437,6 @@ impl World {
     pub fn crash(&mut self, node_index: usize) {
         self.log(node_index, "crashes");
         self.nodes[node_index].crash(&mut self.random);
-        self.crash_broker(node_index, false);
-    }
-
-    /// Kills a node's process; its machine stays up.
-    pub fn kill(&mut self, node_index: usize) {
-        self.log(node_index, "is killed");
-        self.nodes[node_index].crash(&mut self.random);
-        self.crash_broker(node_index, true);
     }
 
     /// Notifies the other nodes that a node's process has exited. Real nodes learn this when its connections close.
@@ -619,12 +587,6 @@ impl World {
     }
 
     fn poll_clients(&mut self) -> Result<(), Violation> {
-        if self.cluster.is_some() {
-            // Brokers send requests on their own timers; this tick drives the controller's timers.
-            let pause_ms = if self.detects_crashes() { 100 } else { 250 };
-            self.schedule(pause_ms * 1_000_000, ScheduledAction::PollClients);
-            return (0..self.nodes.len()).try_for_each(|node_index| self.propose_all(node_index));
-        }
         let now = self.now();
         for node_index in 0..self.nodes.len() {
             let mut effects = Effects::default();

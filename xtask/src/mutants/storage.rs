@@ -3,9 +3,12 @@
 //! One build contains all the bugs, each behind a switch.
 
 mod feature_pairs;
+mod groups;
+mod replication;
 mod search;
 mod table;
 mod tiering;
+mod transactions;
 
 use std::path::Path;
 
@@ -27,8 +30,21 @@ pub(super) enum Harness {
     Nodes,
 }
 
-fn mutants() -> impl Iterator<Item = &'static StorageMutant> {
-    feature_pairs::MUTANTS.iter().chain(&table::MUTANTS).chain(tiering::MUTANTS)
+/// The titles are the headings of docs/testing/mutants.md.
+const AREAS: [(&str, &[StorageMutant]); 6] = [
+    ("Between features", feature_pairs::MUTANTS),
+    ("Log directories", &table::MUTANTS),
+    ("Tiered storage", tiering::MUTANTS),
+    ("Protocols: replication", replication::MUTANTS),
+    ("Protocols: transactions", transactions::MUTANTS),
+    ("Protocols: groups", groups::MUTANTS),
+];
+
+/// The bugs whose name or area contains the text.
+fn mutants(text: &str) -> impl Iterator<Item = &'static StorageMutant> {
+    AREAS.into_iter().flat_map(move |(title, mutants)| {
+        mutants.iter().filter(move |mutant| title.contains(text) || mutant.name.contains(text))
+    })
 }
 
 /// Searches for each selected bug, and fails with the names of any that were not found.
@@ -39,8 +55,8 @@ pub(super) fn run(
     directory: &Path,
 ) -> Result<()> {
     let Arguments { only, minutes, targeted, .. } = arguments;
-    let selected = Vec::from_iter(mutants().filter(|mutant| mutant.name.contains(only)));
-    ensure!(!selected.is_empty(), "no storage bug has a name that contains `{only}`");
+    let selected = Vec::from_iter(mutants(only));
+    ensure!(!selected.is_empty(), "no bug has a name or an area that contains `{only}`");
     ensure!(!targeted || harness == Harness::Simulation, "--targeted needs --storage simulation");
 
     let search = Search { harness, source_copy, directory, minutes: *minutes };
@@ -83,7 +99,7 @@ pub(super) fn insert_switches(path: &str, mut content: Vec<u8>) -> Result<Vec<u8
 /// Returns all distinct switches. A switch's number is its index.
 fn switches() -> Vec<&'static SwitchableMutation> {
     let mut all = Vec::new();
-    for switch in mutants().flat_map(|mutant| mutant.switches) {
+    for switch in mutants("").flat_map(|mutant| mutant.switches) {
         if !all.contains(&switch) {
             all.push(switch);
         }
@@ -118,7 +134,7 @@ mod tests {
             apply_switch(&read(&format!("crates/{}", switch.file)), switch, 0).unwrap();
         }
         let page = read("docs/testing/mutants.md");
-        for StorageMutant { name, .. } in mutants() {
+        for StorageMutant { name, .. } in mutants("") {
             assert!(
                 page.contains(&format!("| {name} |")),
                 "docs/testing/mutants.md does not list `{name}`"
@@ -128,11 +144,14 @@ mod tests {
 
     #[test]
     fn every_detector_is_a_valid_plan_or_a_simulated_test() {
-        let tests = crate::workspace::root().join("crates/server/tests/node/feature_pairs");
-        let files = std::fs::read_dir(tests).unwrap().map(|entry| entry.unwrap().path());
+        let tests = crate::workspace::root().join("crates/server/tests/node");
+        let files = ["feature_pairs", "protocols"]
+            .into_iter()
+            .flat_map(|name| std::fs::read_dir(tests.join(name)).unwrap())
+            .map(|entry| entry.unwrap().path());
         let source = String::from_iter(files.map(|path| std::fs::read_to_string(path).unwrap()));
 
-        for mutant in mutants() {
+        for mutant in mutants("") {
             match mutant.detector {
                 Detector::Plan(options) => {
                     drop(crate::faults::SimulationArguments::parse(options).unwrap())

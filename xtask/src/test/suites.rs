@@ -170,7 +170,7 @@ mod tests {
         let all = Vec::from_iter(SUITES);
         for (id, by_default, with_all) in [
             ("types uuid::tests::a", "default", "default"),
-            ("sim cluster::a", "fewer cases", "fewer cases"),
+            ("sim seeds::a", "fewer cases", "fewer cases"),
             ("server node::doctor::a", "omitted", "nodes"),
             ("server node::http::metrics_and_health_are_served", "default", "nodes"),
             ("server faults::combined::checker::tests::a", "default", "default"),

@@ -16,7 +16,6 @@ fn seeded_cluster(seed: u64, voters: usize, voter_mode: VoterMode) -> World {
         voter_mode,
         conditions: NetworkConditions::RELIABLE,
         machine: HashChain::create,
-        brokers: None,
         arguments: "",
     };
     let mut world = World::new(seed, plan);

@@ -1,9 +1,6 @@
 //! Randomized runs with all kinds of faults; the invariants are checked after each step.
 
-use ottla_sim::{
-    RunPlan, World, adoption_plan, cluster_plan, controller_plan, group_plan, quorum_plan,
-    run_seed, transaction_plan,
-};
+use ottla_sim::{RunPlan, World, adoption_plan, controller_plan, quorum_plan, run_seed};
 use ottla_testkit::{ReplayHint, case_count, is_short_run, scaled, seed};
 
 fn run(seed: u64, chaos_ms: u64) -> World {
@@ -18,19 +15,7 @@ fn run_adoption(seed: u64, chaos_ms: u64) -> World {
     run_plan(seed, chaos_ms, adoption_plan(seed))
 }
 
-fn run_cluster(seed: u64, chaos_ms: u64) -> World {
-    run_plan(seed, chaos_ms, cluster_plan(seed))
-}
-
-fn run_transactions(seed: u64, chaos_ms: u64) -> World {
-    run_plan(seed, chaos_ms, transaction_plan(seed))
-}
-
-fn run_groups(seed: u64, chaos_ms: u64) -> World {
-    run_plan(seed, chaos_ms, group_plan(seed))
-}
-
-pub(crate) fn run_plan(seed: u64, chaos_ms: u64, plan: RunPlan) -> World {
+fn run_plan(seed: u64, chaos_ms: u64, plan: RunPlan) -> World {
     let flags = plan.arguments;
     let command = format!("cargo xtask core-sim -- --seed {seed} --chaos-ms {chaos_ms}{flags}");
     let _replay = ReplayHint::new(command);
@@ -67,7 +52,7 @@ fn invariants_hold_across_kafka_takeovers() {
 
 #[test]
 fn same_seed_produces_the_same_run() {
-    for run in [run, run_controller, run_adoption, run_cluster, run_transactions, run_groups] {
+    for run in [run, run_controller, run_adoption] {
         for seed in [2, 3, 7].into_iter().take(scaled(3)) {
             let (one, other) = (run(seed, 10_000), run(seed, 10_000));
             assert_eq!(one.trace.text(), other.trace.text());

@@ -1,4 +1,4 @@
-//! Scenarios with a real log. The simulation in crate `sim` combines them with faults.
+//! Scenarios with a real log. The cluster simulation combines them with faults.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
 mod encryption;

@@ -76,12 +76,7 @@ pub(super) const IN_PROCESS_TESTS: &[&str] = &[
 ];
 
 /// Simulations that replay the seeds of past bugs. A shorter run would not reach the bug, so only the suite has them.
-pub(super) const REPLAYED_SEEDS: &[&str] = &[
-    "sim cluster::cluster_regression_seeds_pass",
-    "sim groups::overlapping_initializations_do_not_reset_an_assigned_share_partition",
-    "sim seeds::quorum_regression_seeds_pass",
-    "sim transactions::transaction_regression_seeds_pass",
-];
+pub(super) const REPLAYED_SEEDS: &[&str] = &["sim seeds::quorum_regression_seeds_pass"];
 
 /// Tests whose clients write at a fixed rate, and never catch up unless the test has two cores to itself.
 pub(super) const HEAVY_TESTS: &[&str] =
