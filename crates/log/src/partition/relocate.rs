@@ -196,7 +196,9 @@ impl<S: Storage> Relocation<S> {
             && !(has_state && future.end == source.log_start)
             && let Some(state) = source.state_at_local_start().map_err(RelocateError::Source)?
         {
-            let restarted = future.restart_after_remote(source.requested_start, state, now);
+            // A restart needs a remote offset. The first copy raises the log start offset again.
+            let start = source.requested_start.min(Offset(state.offset().0 - 1));
+            let restarted = future.restart_after_remote(start, state, now);
             restarted.map_err(RelocateError::Target)?;
             self.has_inherited = true;
         }
@@ -383,6 +385,7 @@ impl<S: Storage> Relocation<S> {
         let marked = self.future.set_lost_epochs(source.has_lost_leader_epochs());
         marked.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
         self.future.requested_start = source.requested_start.min(self.future.log_start);
+        self.future.inherit_raised_start(source);
         self.flush()?;
         self.swap_logs(source, unique)
     }

@@ -180,13 +180,23 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// The state at the local log start offset, if earlier records are in remote storage.
+    /// The state at the local log start offset, if earlier records are in remote storage. Deleted ones count while their
+    /// transaction is open there: they return if the leader loses its log start offset in a crash.
     pub(super) fn state_at_local_start(&mut self) -> Result<Option<RestartState>, LogError> {
-        if self.log_start_offset() == self.log_start {
+        if !self.is_tiered() || self.log_start == Offset::ZERO {
             return Ok(None);
         }
-        let snapshot = self.snapshot_at_segment(self.segment_index_of(self.log_start))?;
-        let state = RestartState::parse(self.log_start, self.epochs.render().as_bytes(), snapshot);
-        Ok(Some(state.map_err(io::Error::other)?))
+
+        let has_remote_records = self.log_start_offset() < self.log_start;
+        let snapshot = if has_remote_records {
+            Some(self.snapshot_at_segment(self.segment_index_of(self.log_start))?)
+        } else {
+            self.read_valid_snapshot(self.log_start)?
+        };
+        let Some(snapshot) = snapshot else { return Ok(None) };
+
+        let state = RestartState::parse(self.log_start, self.epochs.render().as_bytes(), snapshot)
+            .map_err(io::Error::other)?;
+        Ok((has_remote_records || state.first_open_transaction().is_some()).then_some(state))
     }
 }

@@ -110,6 +110,13 @@ impl<S: Storage> PartitionLog<S> {
         self.requested_start < current
     }
 
+    /// Tiering is enabled for each new future log, but that skips no records which `source` has not skipped.
+    pub(super) fn inherit_raised_start(&mut self, source: &Self) {
+        if let Some(tiering) = &mut self.tiering {
+            tiering.raised_start = source.tiering.as_ref().and_then(|it| it.raised_start);
+        }
+    }
+
     pub(super) fn local_retention(&self) -> Option<LocalRetention> {
         self.tiering.as_ref().map(|tiering| tiering.retention)
     }

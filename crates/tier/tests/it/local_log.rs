@@ -174,6 +174,26 @@ fn kafka_16711_move_keeps_the_remote_records_and_their_aborts() {
 }
 
 #[test]
+fn move_keeps_deleted_remote_records_deleted_and_their_aborts_indexed() {
+    let mut fixture = log_with_long_transaction();
+    fixture.tier();
+
+    let storage = fixture.storage.clone();
+    let log = fixture.log();
+    log.delete_records(Offset(9), Offset(9)).unwrap();
+
+    storage.create_dir(Path::new("/other")).unwrap();
+    let relocation =
+        Relocation::begin(log, storage, Path::new("/other"), Uuid([3; 16]), START).unwrap();
+    relocation.replace_current_log(log, Uuid([4; 16]), START).unwrap();
+
+    assert!(!log.restore_start_before_tiering(Offset::ZERO, false));
+    assert_eq!(log.log_start_offset(), Offset(9));
+    assert!(!log.has_lost_leader_epochs());
+    assert_eq!(log.aborted_between(Offset(9), log.end_offset()).unwrap().len(), 1);
+}
+
+#[test]
 fn moved_log_remembers_that_its_epochs_were_lost() {
     let mut fixture = log_with_long_transaction();
     fixture.tier();
