@@ -346,6 +346,11 @@ impl<S: Storage> LogDirectories<S> {
 
     /// The state of each directory as reported to tools, in configured order.
     pub fn directory_views(&self) -> Vec<DirectoryView> {
+        (0..self.dirs.len()).filter_map(|index| self.directory_view(index)).collect()
+    }
+
+    /// The state of the directory at this position of `log.dirs`. It calls the disk, unless that is known to hang.
+    pub fn directory_view(&self, index: usize) -> Option<DirectoryView> {
         let view = |dir: &DataDir<S>| {
             let path = dir.path.clone();
             let Some(log) = dir.if_online().filter(|_| !dir.handle.is_hung()) else {
@@ -364,7 +369,7 @@ impl<S: Storage> LogDirectories<S> {
             });
             DirectoryView { path, cordoned: dir.is_cordoned(), ..view }
         };
-        self.dirs.iter().map(view).collect()
+        self.dirs.get(index).map(view)
     }
 
     /// Broker epoch of the previous run, if it closed every directory cleanly.

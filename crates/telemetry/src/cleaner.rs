@@ -55,7 +55,9 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         });
         register_gauge(telemetry, &names::UNCLEANABLE_BYTES, &labels, move |s| {
             let now = s.node.clock.wall();
-            let bytes = uncleanable_partitions(s, dir_index).into_iter().map(|partition| {
+            let readable =
+                uncleanable_partitions(s, dir_index).into_iter().filter(|it| !it.is_hung());
+            let bytes = readable.map(|partition| {
                 partition
                     .cleanable_range(now)
                     .and_then(Result::ok)

@@ -23,6 +23,7 @@ mod client_gauges;
 mod client_metrics;
 mod clients;
 mod controller;
+mod disk_sampler;
 mod gauges;
 mod groups;
 mod http;
@@ -75,6 +76,8 @@ pub struct Telemetry {
     traffic: Mutex<traffic::TrafficHistory>,
     /// Time of each broker's last heartbeat, while this node is the active controller.
     heartbeats: Mutex<BTreeMap<NodeId, MonoTime>>,
+    directory_samples: disk_sampler::DiskSampler<ottla_partitions::DirectoryView>,
+    snapshot_samples: disk_sampler::DiskSampler<std::fs::Metadata>,
 }
 
 /// Metrics that this crate cannot read directly, because the crate that maintains them depends on this one.
@@ -150,6 +153,8 @@ impl Telemetry {
             memory: memory::MemoryReleaser::new(),
             traffic: Mutex::default(),
             heartbeats: Mutex::default(),
+            directory_samples: disk_sampler::DiskSampler::default(),
+            snapshot_samples: disk_sampler::DiskSampler::default(),
         }
     }
 

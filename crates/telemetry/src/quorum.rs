@@ -136,41 +136,25 @@ fn to_camel_case(name: &str) -> String {
     out
 }
 
-/// The newest snapshot's file, as of the last scrape during which its disk was not blocked.
-#[derive(Default)]
-struct SnapshotFile(Mutex<Option<std::fs::Metadata>>);
+/// Size in bytes and age in milliseconds of the newest snapshot, if there is one.
+fn snapshot_size_and_age(telemetry: &Telemetry) -> Option<(f64, f64)> {
+    let quorum = &telemetry.quorum;
+    let newest = quorum.status().snapshot?;
+    let path = quorum.directory().join(newest.file_name());
 
-impl SnapshotFile {
-    /// Size in bytes and age in milliseconds, if there is a snapshot.
-    fn size_and_age(&self, telemetry: &Telemetry) -> Option<(f64, f64)> {
-        let quorum = &telemetry.quorum;
-        let newest = quorum.status().snapshot?;
-
-        if !crate::storage::is_metadata_disk_blocked(telemetry) {
-            let file = std::fs::metadata(quorum.directory().join(newest.file_name())).ok();
-            *self.0.lock() = file;
-        }
-
-        let file = self.0.lock().clone()?;
-        let age = file.modified().ok()?.elapsed().unwrap_or_default();
-        Some((
-            u64_to_f64(file.len()),
-            u64_to_f64(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-        ))
-    }
+    let file =
+        telemetry.snapshot_samples.sample("newest snapshot", || std::fs::metadata(path).ok())?;
+    let age = file.modified().ok()?.elapsed().unwrap_or_default();
+    Some((u64_to_f64(file.len()), u64_to_f64(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))))
 }
 
 fn register_metadata(telemetry: &Arc<Telemetry>) {
-    let file = SnapshotFile::default();
-    register_gauge(telemetry, &names::SNAPSHOT_BYTES, &[], move |s| {
-        file.size_and_age(s).map_or(0.0, |(size, _)| size)
+    register_gauge(telemetry, &names::SNAPSHOT_BYTES, &[], |s| {
+        snapshot_size_and_age(s).map_or(0.0, |(size, _)| size)
     });
-
-    let file = SnapshotFile::default();
-    register_gauge(telemetry, &names::SNAPSHOT_AGE, &[], move |s| {
-        file.size_and_age(s).map_or(0.0, |(_, age)| age)
+    register_gauge(telemetry, &names::SNAPSHOT_AGE, &[], |s| {
+        snapshot_size_and_age(s).map_or(0.0, |(_, age)| age)
     });
-
     register_gauge(telemetry, &names::METADATA_APPLIED_OFFSET, &[], last_applied_offset);
     register_gauge(telemetry, &names::METADATA_APPLIED_TIMESTAMP, &[], last_timestamp);
     register_gauge(telemetry, &names::METADATA_APPLIED_LAG, &[], metadata_lag_ms);

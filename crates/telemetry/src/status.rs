@@ -27,16 +27,8 @@ impl Telemetry {
 
     /// The free bytes of the metadata log's file system; null if they are unknown.
     pub fn metadata_space_status(&self) -> Value {
-        if crate::storage::is_metadata_disk_blocked(self) {
-            return Value::Null;
-        }
-
-        let config = self.node.config.load_full();
-        let space = ottla_sys::blocking::disk_call(|| {
-            ottla_sys::disk_space(config.dirs.metadata_log_dir.as_ref())
-        });
-
-        space.ok().map(|space| space.usable).into()
+        let view = ottla_sys::blocking::disk_call(|| crate::storage::metadata_directory_view(self));
+        view.and_then(|view| u64::try_from(view.usable_bytes).ok()).into()
     }
 
     /// Whether the log directories have `-stray` directories.

@@ -2,16 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_metrics::{label, table as names};
 use ottla_partitions::{DirectoryView, Shortage};
 
 use crate::gauges::{bool_to_f64, u64_to_f64, usize_to_f64};
 use crate::{Telemetry, register_gauge, register_gauge_table};
-
-/// Once the metadata log has been blocked for this long, a call on its disk would probably block too.
-const BLOCKED_DISK_THRESHOLD: Duration = Duration::from_secs(1);
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::OFFLINE_LOG_DIRECTORIES, &[], |s| {
@@ -79,26 +75,35 @@ fn register_hung_gauges(telemetry: &Arc<Telemetry>) {
     }
 }
 
-pub(crate) fn is_metadata_disk_blocked(telemetry: &Telemetry) -> bool {
-    telemetry.quorum.blocked_for() > BLOCKED_DISK_THRESHOLD
-}
-
-/// The log directories, plus the metadata log directory if it is separate. Empty while the metadata log is blocked,
-/// because any of them may be on its file system.
+/// The log directories, plus the metadata log directory if it is separate.
 fn directory_views(telemetry: &Telemetry) -> Vec<DirectoryView> {
-    if is_metadata_disk_blocked(telemetry) {
-        return Vec::new();
+    let directories = &telemetry.replicas.directories;
+    let mut views = Vec::new();
+
+    for (index, path) in directories.paths().enumerate() {
+        let replicas = telemetry.replicas.clone();
+        views.extend(
+            telemetry
+                .directory_samples
+                .sample(path, move || replicas.directories.directory_view(index)),
+        );
     }
 
-    let mut views = telemetry.replicas.directories.directory_views();
-    let space = telemetry.quorum.disk_space();
-    if !views.iter().any(|view| space.dir() == &view.path) {
+    if !directories.paths().any(|path| Path::new(path) == telemetry.quorum.disk_space().dir()) {
+        views.extend(metadata_directory_view(telemetry));
+    }
+    views
+}
+
+pub(crate) fn metadata_directory_view(telemetry: &Telemetry) -> Option<DirectoryView> {
+    let space = telemetry.quorum.disk_space().clone();
+
+    telemetry.directory_samples.sample("metadata.log.dir", move || {
         let shortage = space
             .stalled_by()
             .or_else(|| space.reserve().is_disk_full().then_some(Shortage::Space));
-        views.push(DirectoryView::online(space.dir(), shortage, space.reserve().remaining()));
-    }
-    views
+        Some(DirectoryView::online(space.dir(), shortage, space.reserve().remaining()))
+    })
 }
 
 /// One line for each shortage of disk space or file descriptors. The lines contain no paths, because the health probes

@@ -126,10 +126,16 @@ impl SharePartitionManager {
             .for_each(|handle| self.unload(handle, ErrorCode::NotLeaderOrFollower.into()));
     }
 
-    /// Metrics for each loaded share-partition.
+    /// Metrics for each loaded share-partition whose log directory is not hung.
     pub fn metrics(&self) -> Vec<SharePartitionMetrics> {
         let to_metrics = |handle: Arc<SharePartitionHandle>| {
             let end = handle.partition.high_watermark();
+
+            // A share fetch holds the lock while it reads the log.
+            if handle.partition.is_hung() {
+                return None;
+            }
+
             let (in_flight, in_flight_batches, lag) = handle.with_active_partition(|core| {
                 (core.in_flight(), core.in_flight_batches(), core.lag(end))
             })?;

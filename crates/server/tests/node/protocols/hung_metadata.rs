@@ -19,6 +19,9 @@ fn metrics_report_a_hung_metadata_disk() -> Result<()> {
             [(DiskState::Healthy, 0.0), (DiskState::Hung, 1.0), (DiskState::Healthy, 0.0)]
         {
             set_disk(node, state)?;
+
+            // Before the node has noticed the change.
+            ensure!(metric(node, "ottla_log_directory_total_bytes")? > 0.0);
             advance(8 * REACTION_TIME);
 
             ensure!(metric(node, "ottla_log_directory_hung")? == expected);
