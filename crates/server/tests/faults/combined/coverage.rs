@@ -26,6 +26,7 @@ const RARE_STATES: &[(&str, &str)] = &[
     ("restart after a remote segment", "restarting the log after a remote segment"),
     ("deletion of remote segments", "deleted remote segments"),
     ("unclean election", "committed records may be missing"),
+    ("automatic reassignment", "removing the throttles of completed moves"),
     ("crash detection", "fencing a crashed broker"),
     ("injected panic", "essential thread or task has panicked"),
     ("snapshot sent to an observer", "installed a metadata snapshot from the controllers"),
@@ -33,7 +34,10 @@ const RARE_STATES: &[(&str, &str)] = &[
 ];
 
 /// The counters of features that would check nothing if all their attempts failed.
-const REQUIRED_COUNTERS: [&str; 9] = [
+const REQUIRED_COUNTERS: [&str; 12] = [
+    "broker-config-changes",
+    "locks_renewed",
+    "feature_downgrades",
     "entries_verified",
     "offline_repairs",
     "offsets_committed_in_transactions",

@@ -253,7 +253,10 @@ impl Feature {
     /// procedure expects all brokers.
     pub(super) fn allows_scaling(self) -> bool {
         !self.reassigns()
-            && self != Self::TierRestore
+            && !matches!(
+                self,
+                Self::TierRestore | Self::InspectionCommands | Self::TransactionVersions
+            )
             && !self.reclaims_disk_space()
             && !self.is_procedure()
     }

@@ -1,10 +1,16 @@
 //! Checks that the metrics of a healthy, idle cluster report no problem and no pending work.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::violation::ViolationKind::{FalseAlarm, ReplicaMismatch};
+use super::feature::Feature;
+use super::plan::Plan;
+use super::violation::ViolationKind::{FalseAlarm, ReplicaMismatch, Unavailable};
+
+/// The default of Prometheus.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The ends of the names of the gauges that must be zero.
 const ZERO_GAUGES: &[&str] = &[
@@ -42,20 +48,32 @@ const ZERO_GAUGES: &[&str] = &[
 ];
 
 pub(super) fn scrape(address: &str) -> Result<String> {
-    let (status, body) = ottla_testkit::http_get(address, "/metrics")?;
+    let started = Instant::now();
+    let response = ottla_testkit::http_get(address, "/metrics");
 
+    let elapsed = started.elapsed();
+    ensure!(
+        elapsed < SCRAPE_TIMEOUT,
+        Unavailable.with_detail(format!("{address}/metrics took {elapsed:?}"))
+    );
+
+    let (status, body) = response?;
     ensure!(status == 200, "{address}/metrics returns {status}: {body}");
     Ok(body)
 }
 
 /// `pages` has the metrics of each node.
-pub(super) fn ensure_healthy(pages: &[String]) -> Result<()> {
+pub(super) fn ensure_healthy(plan: &Plan, pages: &[String]) -> Result<()> {
     let mut hashes = BTreeSet::new();
     let mut active_controllers = 0;
 
     for line in pages.iter().flat_map(|page| page.lines()) {
         let name = line.split(['{', ' ']).next().unwrap_or_default();
-        if line.ends_with(" 0") {
+
+        // Segments that an unclean election has discarded stay for a day.
+        let may_lag =
+            name.ends_with("_remotedeletelagsegments") && plan.has(Feature::UncleanElections);
+        if line.ends_with(" 0") || may_lag {
             continue;
         }
 

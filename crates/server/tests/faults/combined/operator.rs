@@ -167,6 +167,9 @@ impl OperatorCommand {
         self.next_attempt = Instant::now() + RETRY_BACKOFF * (1 + self.failures);
         self.failures += u32::from(!status.success());
         context.add_to_counter("commands_succeeded", status.success().into());
+        if status.success() && self.line == TRANSACTION_VERSION_CHANGES[0] {
+            context.add_to_counter("feature_downgrades", 1);
+        }
         Ok(status.success())
     }
 

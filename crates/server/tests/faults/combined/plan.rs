@@ -315,7 +315,7 @@ fn validate(options: &Options, shape: (u32, u32)) -> Result<()> {
         );
         ensure!(
             options.only.iter().flatten().all(|it| it.allows_scaling()),
-            "--scale excludes reassignments, placement commands, procedures and the free-by-* faults"
+            "--scale excludes reassignments, the balancer, other commands, procedures and the free-by-* faults"
         );
     }
 

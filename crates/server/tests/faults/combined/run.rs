@@ -121,7 +121,10 @@ impl Run {
             })?;
         }
 
-        if context.plan.has_store() && self.random.once_in(2) {
+        // A stale recovery would lose the topic if a broker created it after the backup.
+        if context.plan.has_store()
+            && (context.plan.has(Feature::StaleQuorumRecovery) || self.random.once_in(2))
+        {
             self.retry("creating the remote log metadata topic", async || {
                 admin::create_tier_metadata_topic(&context).await
             })?;
@@ -244,10 +247,7 @@ impl Run {
         if let Fault::FullDisk { node, .. }
         | Fault::FaultyDisk { node, state: DiskState::Hung | DiskState::HungSyncs, .. } = fault
         {
-            let address = self.nodes.http_address(*node)?;
-            self.retry_for(liveness::PROBE_TIMEOUT, "scraping the faulty node", async || {
-                metrics::scrape(&address)
-            })?;
+            metrics::scrape(&self.nodes.http_address(*node)?)?;
         }
 
         context.log("healing the single fault");

@@ -29,7 +29,9 @@ impl Checker {
     ) -> CheckResult {
         let mut batches = BTreeMap::from_iter(read.epochs.iter().copied());
         if was_always_leader {
-            batches.extend(&self.partitions[&read.partition].epochs);
+            // If deleted records return after a crash, only their remaining batches give their epochs.
+            let deleted = self.deletable_before(read.partition);
+            batches.extend(self.partitions[&read.partition].epochs.range(deleted..));
         }
 
         batches.range(read.log_start..).try_for_each(|(&offset, &epoch)| {

@@ -83,6 +83,8 @@ impl Nodes {
         // After a step of the wall clock, a producer could expire during its retries.
         if !plan.has(Feature::LongOutage) && !plan.has(Feature::ClockSkew) {
             text += PRODUCER_EXPIRATION;
+        } else {
+            writeln!(text, "producer.id.expiration.ms={}", i32::MAX)?;
         }
         // It must apply to no topic, not even an internal or a restored one.
         if plan.has(Feature::ShortDefaultRetention) {

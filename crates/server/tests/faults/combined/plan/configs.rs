@@ -65,7 +65,6 @@ const UNUSUAL_CONFIGS: &[(&str, &str)] = &[
     ("ottla.crash.detection.enable", "false"),
     ("ottla.produce.validation", "records"),
     ("ottla.tier.read.ahead.bytes", "0"),
-    ("queued.max.requests", "1"),
     ("replica.fetch.max.bytes", "500"),
     ("replica.fetch.response.max.bytes", "3000"),
     ("rsm.config.chunk.size", "1024"),
@@ -83,7 +82,7 @@ pub(crate) const DYNAMIC_BROKER_CONFIGS: [(&str, &[&str]); 8] = [
     ("log.roll.ms", &["2000", "604800000"]),
     ("num.replica.fetchers", &["1", "2"]),
     ("remote.log.manager.copy.max.bytes.per.second", &["2000000", "1000000000"]),
-    ("remote.log.reader.threads", &["5", "10"]),
+    ("remote.log.manager.fetch.max.bytes.per.second", &["2000000", "1000000000"]),
     ("replica.alter.log.dirs.io.max.bytes.per.second", &["2000000", "1000000000"]),
 ];
 

@@ -129,13 +129,21 @@ pub(super) fn draw_features(
         }
     }
 
-    let faults = Vec::from_iter(Feature::all().filter(|it| it.is_fault() && is_allowed(it)));
-    if !faults.is_empty() && !features.iter().any(|feature| feature.is_fault()) {
-        features.insert(*random.choose(&faults));
+    if features.iter().any(|it| it.reclaims_disk_space())
+        && focus != Some(Feature::StaleQuorumRecovery)
+    {
+        features.remove(&Feature::StaleQuorumRecovery);
     }
 
-    if features.contains(&Feature::StaleQuorumRecovery) {
-        features.retain(|feature| !feature.needs_latest_metadata());
+    let is_stale = features.contains(&Feature::StaleQuorumRecovery);
+    let is_compatible = |feature: &Feature| !is_stale || !feature.needs_latest_metadata();
+    features.retain(is_compatible);
+
+    let faults = Vec::from_iter(
+        Feature::all().filter(|it| it.is_fault() && is_allowed(it) && is_compatible(it)),
+    );
+    if !faults.is_empty() && !features.iter().any(|feature| feature.is_fault()) {
+        features.insert(*random.choose(&faults));
     }
     features
 }

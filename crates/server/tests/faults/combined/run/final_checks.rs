@@ -80,6 +80,7 @@ impl Run {
     }
 
     fn check_metrics(&mut self) -> Result<()> {
+        let context = self.context.clone();
         let running =
             self.nodes.ids().into_iter().filter(|node| self.nodes.processes.pid(*node).is_some());
         let addresses: Vec<_> =
@@ -88,7 +89,7 @@ impl Run {
         self.retry("checking the metrics", async || {
             let pages: Vec<_> =
                 addresses.iter().map(|address| metrics::scrape(address)).collect::<Result<_>>()?;
-            metrics::ensure_healthy(&pages)
+            metrics::ensure_healthy(&context.plan, &pages)
         })
     }
 

@@ -136,8 +136,10 @@ pub(crate) async fn set_tiering_enabled(
 
 /// Adds 480 kB to the metadata log, and nothing to later snapshots.
 pub(crate) async fn write_large_metadata(context: &Context) -> Result<()> {
+    // On a disk that stays full, further writes would use up the reserve before the remedy.
+    let trims = if context.plan.phases.iter().any(|phase| phase.reclaim.is_some()) { 1 } else { 2 };
     ensure!(
-        context.counter("large_metadata_writes") < 2 * WRITES_PER_TRIM,
+        context.counter("large_metadata_writes") < trims * WRITES_PER_TRIM,
         "more would fill a disk"
     );
 

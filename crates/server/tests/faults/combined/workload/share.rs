@@ -75,6 +75,7 @@ async fn poll_and_acknowledge(
             pace.tick().await;
             member.acknowledge(&deliveries[0], Acknowledgement::Renew);
             member.commit().await?;
+            context.add_to_counter("locks_renewed", 1);
         }
     }
 

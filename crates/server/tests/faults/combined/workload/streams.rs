@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use ottla_client::Connection;
 use ottla_protocol::StreamsGroupHeartbeatRequest;
-use ottla_protocol::streams_group_heartbeat_request::{Subtopology, TaskIds, TopicInfo, Topology};
+use ottla_protocol::streams_group_heartbeat_request::{
+    Subtopology, TaskIds, TaskOffset, TopicInfo, Topology,
+};
 use ottla_testkit::Random;
 use ottla_types::ErrorCode;
 
@@ -65,7 +67,7 @@ impl Application {
         Self { members: [Member::new(random), Member::new(random)], coordinator: None }
     }
 
-    /// Sends one round of heartbeats, and succeeds if each task has one owner.
+    /// Sends one round of heartbeats, and succeeds if each task has one owner and the load is even.
     pub(crate) async fn ensure_assigned(
         &mut self,
         context: &Context,
@@ -76,7 +78,9 @@ impl Application {
 
         let [one, other] = self.members.each_ref().map(|member| &member.tasks);
         ensure!(
-            one.is_disjoint(other) && one.len() + other.len() == task_count,
+            one.is_disjoint(other)
+                && one.len() + other.len() == task_count
+                && one.len().abs_diff(other.len()) <= 1,
             "the members have {one:?} and {other:?} of {task_count} tasks"
         );
         Ok(())
@@ -113,6 +117,15 @@ impl Member {
             subtopology_id: SUBTOPOLOGY.into(),
             partitions: self.tasks.iter().copied().collect(),
         };
+
+        // A stateful task moves only to a member that has caught up.
+        let task_count = i32::try_from(context.plan.topics[0].partitions)?;
+        let offsets = Vec::from_iter((0..task_count).map(|partition| TaskOffset {
+            subtopology_id: SUBTOPOLOGY.into(),
+            partition,
+            offset: 0,
+        }));
+
         let request = StreamsGroupHeartbeatRequest {
             group_id: GROUP.into(),
             member_id: self.id.as_str().into(),
@@ -123,6 +136,8 @@ impl Member {
             active_tasks: Some(if self.tasks.is_empty() { Vec::new() } else { vec![owned] }),
             standby_tasks: Some(Vec::new()),
             warmup_tasks: Some(Vec::new()),
+            task_offsets: Some(offsets.clone()),
+            task_end_offsets: Some(offsets),
             ..StreamsGroupHeartbeatRequest::default()
         };
 
