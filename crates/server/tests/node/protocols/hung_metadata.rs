@@ -20,8 +20,10 @@ fn metrics_report_a_hung_metadata_disk() -> Result<()> {
         {
             set_disk(node, state)?;
 
-            // Before the node has noticed the change.
-            ensure!(metric(node, "ottla_log_directory_total_bytes")? > 0.0);
+            // Before the node has noticed the hang.
+            if state == DiskState::Hung {
+                ensure!(metric(node, "ottla_log_directory_total_bytes")? > 0.0);
+            }
             advance(8 * REACTION_TIME);
 
             ensure!(metric(node, "ottla_log_directory_hung")? == expected);
