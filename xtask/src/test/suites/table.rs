@@ -79,8 +79,11 @@ pub(super) const IN_PROCESS_TESTS: &[&str] = &[
 pub(super) const REPLAYED_SEEDS: &[&str] = &["sim seeds::quorum_regression_seeds_pass"];
 
 /// Tests whose clients write at a fixed rate, and never catch up unless the test has two cores to itself.
-pub(super) const HEAVY_TESTS: &[&str] =
-    &["conformance upgrade::migration", "conformance upgrade::rolling"];
+pub(super) const HEAVY_TESTS: &[&str] = &[
+    "conformance upgrade::migration",
+    "conformance upgrade::rolling",
+    "server faults::combined::cluster_grows_and_shrinks_under_faults",
+];
 
 /// The module with one submodule for each application.
 pub(super) const APPLICATIONS: &str = "conformance applications";
