@@ -47,10 +47,13 @@ impl Quorum {
             MessageType::MsgAppend => self.check_entries(message)?,
             MessageType::MsgSnapshot => return self.handle_snapshot_offer(message, raft_message),
             MessageType::MsgHeartbeat => self.check_heartbeat(&raft_message)?,
-            MessageType::MsgAppendResponse if message.reject => {
-                self.forget_lost_entries(&raft_message)
+            MessageType::MsgAppendResponse if !message.reject => {
+                self.check_index(message.term, message.index)?;
             }
-            MessageType::MsgAppendResponse => self.check_index(message.term, message.index)?,
+            MessageType::MsgAppendResponse if self.rejects_acknowledged_entries(&raft_message) => {
+                self.handle_lost_entries(from, raft_message);
+                return Ok(());
+            }
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                 self.check_may_vote()?
             }
@@ -167,21 +170,31 @@ impl Quorum {
         checked
     }
 
-    // Raft ignores all responses below a peer's highest acknowledgement, so a wiped peer would not catch up before the next
-    // election. A delayed rejection only costs another probe.
-    fn forget_lost_entries(&mut self, rejection: &Message) {
-        let raft = &mut self.raw.raft;
-        let last = raft.raft_log.last_index();
+    fn rejects_acknowledged_entries(&self, rejection: &Message) -> bool {
+        let raft = &self.raw.raft;
 
-        if raft.state == StateRole::Leader
+        raft.state == StateRole::Leader
             && raft.term == rejection.term
-            && let Some(progress) = raft.mut_prs().get_mut(rejection.from)
-            && rejection.reject_hint < progress.matched
-        {
+            && raft.prs().get(rejection.from).is_some_and(|it| rejection.reject_hint < it.matched)
+    }
+
+    // Raft ignores all responses below a peer's highest acknowledgement, so a wiped peer would not catch up before the next
+    // election. A peer that still sends other responses has lost nothing: its rejection was only delayed.
+    fn handle_lost_entries(&mut self, from: RaftId, rejection: Message) {
+        let peer = self.leading.as_ref().and_then(|leading| leading.peers.get(&from));
+        let is_responsive = peer.is_some_and(|peer| {
+            self.now.mono.since(peer.last_response) < self.config.fetch_timeout / 2
+        });
+
+        let last = self.raw.raft.raft_log.last_index();
+        if !is_responsive && let Some(progress) = self.raw.raft.mut_prs().get_mut(rejection.from) {
             progress.matched = 0;
             progress.become_probe();
             progress.next_idx = rejection.index.min(last) + 1;
         }
+
+        // Raft fails only for a response from an unknown peer.
+        let _ = self.raw.step(rejection);
     }
 
     fn check_entries(&self, message: &PeerMessage) -> Result<(), PeerError> {

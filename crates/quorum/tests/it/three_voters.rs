@@ -102,7 +102,7 @@ fn wiped_voter_catches_up_with_an_idle_leader() {
 
     cluster.nodes.remove(&2);
     cluster.start(2);
-    for _ in 0..3 {
+    for _ in 0..15 {
         cluster.advance_until_output(1);
         cluster.deliver();
     }
