@@ -63,6 +63,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> bool {
         (_, true) => adoption_plan(seed),
         _ => quorum_plan(seed),
     };
+
     let mut world = World::new(seed, plan);
     let prints_log = arguments.log || arguments.until.is_some();
     world.trace.detail = match (prints_log, arguments.messages) {
@@ -70,6 +71,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> bool {
         (true, false) => TraceDetail::Lines,
         (false, _) => TraceDetail::Tail,
     };
+
     let run = || run_seed(&mut world, arguments.chaos_ms, arguments.until);
     let result = catch_unwind(AssertUnwindSafe(run));
     let problem = match result {
@@ -82,10 +84,13 @@ fn run_one(arguments: &Arguments, seed: u64) -> bool {
             Some(format!("panicked at step {step}; to reproduce: {command}"))
         }
     };
+
     if prints_log || problem.is_some() {
         print!("{}", world.trace.text());
     }
-    let (steps, acks) = (world.steps(), world.acknowledgements());
+
+    let steps = world.steps();
+    let acks = world.acknowledgements();
     let digest = world.trace.digest();
     match &problem {
         Some(problem) => println!("seed {seed}: {problem}"),
