@@ -110,6 +110,10 @@ impl<S: Storage> LogDirectories<S> {
         };
         let opened: Vec<_> = assessed.filter_map(open).collect();
         opened.iter().for_each(|(partition, _)| self.replace_preserved_checkpoints(partition));
+        if self.strays_renamed.load(Ordering::Acquire) {
+            opened.iter().for_each(|(it, _)| self.rename_duplicates(it.topic_partition()));
+        }
+
         match self.count_awaiting_resources() {
             replicas if previously_waiting < replicas => {
                 tracing::error!(
@@ -324,6 +328,17 @@ impl<S: Storage> LogDirectories<S> {
                 let _ = dir.rename_to_stray(&partition, &path);
             }
             dir.checkpoints.lock().preserve_only(&offline);
+        }
+    }
+
+    /// Renames the other directories of a partition that [`Self::rename_strays`] has skipped because it was offline. Kafka
+    /// refuses to start with two of the same name.
+    fn rename_duplicates(&self, name: &TopicPartition) {
+        for dir in &self.dirs {
+            let Some(path) = dir.unclaimed.lock().partitions.remove(name) else { continue };
+
+            // Errors are already logged, and the next startup retries.
+            let _ = dir.rename_to_stray(name, &path);
         }
     }
 

@@ -10,7 +10,7 @@ use ottla_testkit::{
 use super::quorum::add_second_controller;
 use super::{TIMEOUT, options, start_cluster};
 use crate::brokers::{start_broker, start_controllers};
-use crate::support::{properties_path, run_ottla, running_node};
+use crate::support::{create_assigned_topic, properties_path, run_ottla, running_node};
 
 fn metadata_file(node: &Node, name: &str) -> PathBuf {
     node.data_dir().join("__cluster_metadata-0").join(name)
@@ -239,5 +239,33 @@ fn deleted_records_that_a_crash_brings_back_have_their_leader_epochs() -> Result
     node.restart()?;
     node.stop()?;
     ensure!(std::fs::read_to_string(epochs)?.lines().nth(2) == Some("0 0"));
+    Ok(())
+}
+
+#[test]
+fn replica_that_a_power_loss_has_emptied_leaves_no_second_directory() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let [first, second] = ["a", "b"].map(|name| root.path().join(name));
+    let log_dirs = format!("log.dirs={},{}", first.display(), second.display());
+
+    let (controller, mut brokers) = start_cluster(1, &options(""))?;
+    let mut broker = start_broker(12, &controller, options(&log_dirs))?;
+    create_assigned_topic(broker.bootstrap(), "t", "12:11", "")?;
+    wait_until("the log", TIMEOUT, || first.join("t-0").exists())?;
+
+    brokers[0].stop()?;
+    broker.kill9()?;
+    std::fs::remove_dir_all(first.join("t-0"))?;
+    std::fs::create_dir(second.join("t-0"))?;
+
+    // The replica stays offline until the other one has reported its log.
+    broker.restart()?;
+    brokers[0].restart()?;
+    wait_until("the new log", TIMEOUT, || first.join("t-0").exists())?;
+
+    broker.stop()?;
+    ensure!(!second.join("t-0").exists());
     Ok(())
 }
