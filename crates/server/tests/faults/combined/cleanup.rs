@@ -19,7 +19,8 @@ pub(super) async fn request(context: &Context) -> Result<()> {
     let retention = RETENTION_MS.to_string();
 
     for topic in &context.plan.topics {
-        let mut configs = vec![("min.cleanable.dirty.ratio", "0")];
+        let mut configs =
+            vec![("min.cleanable.dirty.ratio", "0"), ("cleanup.policy", topic.cleanup_policy())];
         if topic.is_trimmed {
             context.checker().policy_mut(topic.name).allow_retention_ms(RETENTION_MS);
             configs.push(("retention.ms", &retention));

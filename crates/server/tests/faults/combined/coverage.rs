@@ -34,7 +34,11 @@ const RARE_STATES: &[(&str, &str)] = &[
 ];
 
 /// The counters of features that would check nothing if all their attempts failed.
-const REQUIRED_COUNTERS: [&str; 12] = [
+const REQUIRED_COUNTERS: [&str; 16] = [
+    "records_imported",
+    "offline_moves",
+    "tier_rebuilds",
+    "zombies_fenced",
     "broker-config-changes",
     "locks_renewed",
     "feature_downgrades",

@@ -26,6 +26,7 @@ pub(super) enum Feature {
     UncleanElections,
     TieringChanges,
     TieringToggles,
+    ReadOnlyTopic,
     LargeMetadata,
     ShortDefaultRetention,
     DelayedRetention,
@@ -41,13 +42,17 @@ pub(super) enum Feature {
     UnusualConfigs,
     BrokerConfigChanges,
     StoredEntries,
+    ExactlyOnce,
+    PolicyChanges,
     FinalCleanup,
     ReplaceMetadata,
+    ReplaceBroker,
     QuorumRecovery,
     StaleQuorumRecovery,
     BrokerRestore,
     ClusterRestore,
     TierRestore,
+    TierRebuild,
     ProxyRestart,
     Kill,
     KillAll,
@@ -84,6 +89,7 @@ pub(super) enum Feature {
     ClockSkew,
     LostIndexes,
     OfflineRepair,
+    OfflineMove,
 }
 
 pub(super) type Features = BTreeSet<Feature>;
@@ -108,6 +114,7 @@ const NAMES: &[(Feature, &str)] = &[
     (Feature::UncleanElections, "unclean-elections"),
     (Feature::TieringChanges, "tiering-changes"),
     (Feature::TieringToggles, "tiering-toggles"),
+    (Feature::ReadOnlyTopic, "read-only-topic"),
     (Feature::LargeMetadata, "large-metadata"),
     (Feature::ShortDefaultRetention, "short-default-retention"),
     (Feature::DelayedRetention, "delayed-retention"),
@@ -123,13 +130,17 @@ const NAMES: &[(Feature, &str)] = &[
     (Feature::UnusualConfigs, "unusual-configs"),
     (Feature::BrokerConfigChanges, "broker-config-changes"),
     (Feature::StoredEntries, "stored-entries"),
+    (Feature::ExactlyOnce, "exactly-once"),
+    (Feature::PolicyChanges, "policy-changes"),
     (Feature::FinalCleanup, "final-cleanup"),
     (Feature::ReplaceMetadata, "replace-metadata"),
+    (Feature::ReplaceBroker, "replace-broker"),
     (Feature::QuorumRecovery, "quorum-recovery"),
     (Feature::StaleQuorumRecovery, "stale-quorum-recovery"),
     (Feature::BrokerRestore, "broker-restore"),
     (Feature::ClusterRestore, "cluster-restore"),
     (Feature::TierRestore, "tier-restore"),
+    (Feature::TierRebuild, "tier-rebuild"),
     (Feature::ProxyRestart, "proxy-restart"),
     (Feature::Kill, "kill"),
     (Feature::KillAll, "kill-all"),
@@ -166,6 +177,7 @@ const NAMES: &[(Feature, &str)] = &[
     (Feature::ClockSkew, "clock-skew"),
     (Feature::LostIndexes, "lost-indexes"),
     (Feature::OfflineRepair, "offline-repair"),
+    (Feature::OfflineMove, "offline-move"),
 ];
 
 impl Feature {
@@ -187,6 +199,7 @@ impl Feature {
         matches!(
             self,
             Self::ReplaceMetadata
+                | Self::ReplaceBroker
                 | Self::QuorumRecovery
                 | Self::StaleQuorumRecovery
                 | Self::BrokerRestore
@@ -202,8 +215,10 @@ impl Feature {
                 Self::TieredStorage
                     | Self::TieringChanges
                     | Self::TieringToggles
+                    | Self::ReadOnlyTopic
                     | Self::StoreOutage
                     | Self::TierRestore
+                    | Self::TierRebuild
                     | Self::FreeByTiering
             )
     }
@@ -255,7 +270,10 @@ impl Feature {
         !self.reassigns()
             && !matches!(
                 self,
-                Self::TierRestore | Self::InspectionCommands | Self::TransactionVersions
+                Self::TierRestore
+                    | Self::TierRebuild
+                    | Self::InspectionCommands
+                    | Self::TransactionVersions
             )
             && !self.reclaims_disk_space()
             && !self.is_procedure()
@@ -289,6 +307,7 @@ impl Feature {
             Self::LostPartition
                 | Self::LostLogDirectory
                 | Self::CorruptSegment
+                | Self::ReplaceBroker
                 | Self::BrokerRestore
         )
     }
@@ -302,7 +321,9 @@ impl Feature {
             Self::FollowerFetching | Self::UncleanElections => brokers > 1,
             Self::VoterChanges => voters > 1,
             Self::ReplaceMetadata => controllers > 0 || voters >= 3,
-            Self::BrokerRestore => brokers > 1 && (controllers > 0 || voters >= 3),
+            Self::BrokerRestore | Self::ReplaceBroker => {
+                brokers > 1 && (controllers > 0 || voters >= 3)
+            }
             Self::ProxyRestart => brokers > 1 && controllers > 0,
             _ if self.destroys_replicas() || self.reassigns() => brokers > 1,
             _ => true,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::feature::Feature;
+use super::imports;
 use super::plan::Plan;
 use super::violation::ViolationKind::{FalseAlarm, ReplicaMismatch, Unavailable};
 
@@ -73,7 +74,11 @@ pub(super) fn ensure_healthy(plan: &Plan, pages: &[String]) -> Result<()> {
         // Segments that an unclean election has discarded stay for a day.
         let may_lag =
             name.ends_with("_remotedeletelagsegments") && plan.has(Feature::UncleanElections);
-        if line.ends_with(" 0") || may_lag {
+
+        // The marker of an imported transaction may not have been copied yet.
+        let awaits_import = name.ends_with("_laststableoffsetlag") && line.contains(imports::TOPIC);
+
+        if line.ends_with(" 0") || may_lag || awaits_import {
             continue;
         }
 

@@ -15,6 +15,7 @@ mod coverage;
 mod disk;
 mod evidence;
 mod feature;
+mod imports;
 mod injector;
 mod interrupt;
 mod liveness;

@@ -17,7 +17,7 @@ use super::options::Options;
 use super::schedule::{self, Phase};
 pub(super) use configs::DYNAMIC_BROKER_CONFIGS;
 use configs::{TUNABLE_CONFIGS, draw_broker_configs};
-use selection::{draw_features, focus_of};
+use selection::{draw_features, focus_of, suits_focus};
 
 /// The cluster sizes to draw from, as (brokers, dedicated controllers). A single broker is drawn most often, because
 /// replication hides corruption.
@@ -85,6 +85,14 @@ pub(super) struct TopicPlan {
 }
 
 impl TopicPlan {
+    pub(super) fn cleanup_policy(&self) -> &'static str {
+        match (self.is_compacted, self.is_trimmed) {
+            (true, true) => "compact,delete",
+            (true, false) => "compact",
+            (false, _) => "delete",
+        }
+    }
+
     /// Whether an offset always means the same record, as clients that use the topic's name expect.
     pub(super) fn has_stable_offsets(&self) -> bool {
         !self.is_recreated && !self.may_lose_records
@@ -109,7 +117,7 @@ impl Plan {
             let weighted =
                 SIMULATED_SHAPES.into_iter().flat_map(|(shape, weight)| vec![shape; weight]);
             weighted
-                .filter(|shape| fits(shape) && (focus.is_none() || shape.0 + shape.1 <= 4))
+                .filter(|shape| fits(shape) && focus.is_none_or(|focus| suits_focus(focus, *shape)))
                 .collect()
         } else {
             Vec::from_iter(SHAPES.into_iter().filter(fits))

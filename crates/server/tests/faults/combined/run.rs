@@ -30,8 +30,8 @@ use super::plan::{Plan, RETENTION_DELAY_MS, TOPICS};
 use super::schedule::{Action, Fault, FaultEffect, LoadPattern, Phase, Step};
 use super::store::StoreState;
 use super::violation::{Violation, ViolationKind};
-use super::workload::{self, admin, share, streams, writer};
-use super::{interrupt, liveness, metrics, recovery, scaling, security, tiering};
+use super::workload::{self, admin, exactly_once, share, streams, writer};
+use super::{imports, interrupt, liveness, metrics, recovery, scaling, security, tiering};
 use procedures::ClusterBackup;
 
 /// Time limit for each stage of a recovery, and for the final shutdown.
@@ -87,6 +87,12 @@ impl Run {
         self.set_up()?;
 
         let mut assignments = self.recover()?;
+        if context.plan.has(Feature::ReadOnlyTopic) {
+            self.retry("creating the read-only topic", async || {
+                imports::create_topic(&context).await
+            })?;
+        }
+
         for (number, phase) in (1..).zip(&context.plan.phases) {
             context.log(format!("phase {number}"));
             phase.procedure.iter().try_for_each(|procedure| self.prepare(*procedure))?;
@@ -119,6 +125,14 @@ impl Run {
             self.retry("configuring the share group", async || {
                 share::configure_group(&context).await
             })?;
+        }
+
+        if context.plan.has(Feature::ExactlyOnce) {
+            self.retry("creating the counters", async || {
+                exactly_once::create_topic(&context).await
+            })?;
+            self.block_on(exactly_once::write_zeros(&context))??;
+            self.advance_counters()?;
         }
 
         // A stale recovery would lose the topic if a broker created it after the backup.
@@ -357,6 +371,18 @@ impl Run {
         self.retry("assigning streams tasks", async || {
             application.ensure_assigned(&context, tasks).await
         })
+    }
+
+    fn advance_counters(&mut self) -> Result<()> {
+        let context = self.context.clone();
+        if !context.plan.has(Feature::ExactlyOnce) {
+            return Ok(());
+        }
+
+        self.retry("incrementing the counters", async || {
+            exactly_once::increment_all(&context).await
+        })?;
+        self.retry("reading the counters", async || exactly_once::verify(&context).await)
     }
 
     fn drain_share_group(&mut self) -> Result<()> {

@@ -36,6 +36,7 @@ pub(super) struct Phase {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Procedure {
     ReplaceMetadata(NodeId),
+    ReplaceBroker(NodeId),
     /// The controller that becomes the only voter.
     RecoverQuorum(NodeId),
     /// The same, from a backup of that controller's metadata.
@@ -165,6 +166,7 @@ pub(super) enum Tampering {
     CorruptSegments,
     RemoveIndexes,
     RepairOffline,
+    MovePartitions,
 }
 
 /// The effect of a fault, until it is healed.

@@ -12,7 +12,7 @@ use super::violation::ViolationKind;
 pub(super) use s3::Objects;
 use s3::S3Server;
 
-const PREFIX: &str = "cluster";
+pub(super) const PREFIX: &str = "cluster";
 
 const COMMON_PROPERTIES: &str = "\
 rlmm.config.remote.log.metadata.topic.num.partitions=2

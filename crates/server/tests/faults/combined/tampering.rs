@@ -16,9 +16,12 @@ use super::nodes::Nodes;
 use super::operator;
 use super::plan::TOPICS;
 use super::schedule::Tampering;
+use super::workload::admin::TIER_METADATA_TOPIC;
 
-const INTERNAL_TOPICS: [&str; 3] =
-    ["__consumer_offsets", "__share_group_state", "__transaction_state"];
+const CLEAN_SHUTDOWN_MARKER: &str = ".kafka_cleanshutdown";
+
+const INTERNAL_TOPICS: [&str; 4] =
+    ["__consumer_offsets", "__share_group_state", "__transaction_state", TIER_METADATA_TOPIC];
 
 /// The suffixes of the files that a broker can derive from its segments.
 const DERIVED_FILES: [&str; 4] =
@@ -46,6 +49,12 @@ pub(super) fn apply(
             segments
         }
         Tampering::RemoveIndexes => remove_indexes(nodes.disks(broker), random)?,
+        Tampering::MovePartitions => {
+            let moved = move_partitions(nodes.disks(broker), random)?;
+
+            context.add_to_counter("offline_moves", moved.len());
+            moved
+        }
         Tampering::RepairOffline => {
             let chosen = choose_partitions(nodes.disks(broker).iter(), random)?;
 
@@ -90,6 +99,29 @@ pub(super) fn apply(
     };
     nodes.disks(broker).iter().try_for_each(Disk::sync)?;
     Ok(changed)
+}
+
+/// Moves partition directories to another log directory, without their checkpoints. After a crash, they would also
+/// need the journal.
+fn move_partitions(disks: &[Disk], random: &mut Random) -> Result<Vec<PathBuf>> {
+    let is_clean = |disk: &Disk| disk.log_dir().join(CLEAN_SHUTDOWN_MARKER).exists();
+    let target = random.choose(disks);
+    if target.is_filled() || !disks.iter().all(is_clean) {
+        return Ok(Vec::new());
+    }
+
+    let mut moved = Vec::new();
+    for from in choose_partitions(disks.iter(), random)? {
+        let to = target.log_dir().join(from.file_name().context("no directory name")?);
+        if from.is_symlink() || to.exists() {
+            continue;
+        }
+
+        copy_tree(&from, &to)?;
+        std::fs::remove_dir_all(&from)?;
+        moved.push(to);
+    }
+    Ok(moved)
 }
 
 fn remove_indexes(disks: &[Disk], random: &mut Random) -> Result<Vec<PathBuf>> {
@@ -156,7 +188,7 @@ fn corrupt_segment(
 
     // Only crash recovery checks the active segment, and takes a corrupt last batch for a torn write.
     if let Some(active) = segments.last()
-        && (directory.with_file_name(".kafka_cleanshutdown").exists() || !has_two_batches(active)?)
+        && (directory.with_file_name(CLEAN_SHUTDOWN_MARKER).exists() || !has_two_batches(active)?)
     {
         segments.pop();
     }

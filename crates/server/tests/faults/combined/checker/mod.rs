@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use ottla_testkit::Random;
-use ottla_types::{LeaderEpoch, Offset, Timestamp, TopicId};
+use ottla_types::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
 use super::violation::{Violation, ViolationKind};
 use super::workload::entries::Entry;
@@ -33,6 +33,8 @@ pub(super) struct Checker {
     pub(super) group_offsets: offsets::CommittedOffsets,
     /// Whether each entry exists, unless that is in doubt.
     pub(super) entries: BTreeMap<Entry, bool>,
+    /// The highest value of each exactly-once counter whose commit was confirmed.
+    pub(super) counter_values: BTreeMap<PartitionIndex, u64>,
     /// No broker applies retention before this time.
     pub(super) retention_start: Option<Timestamp>,
     records: Vec<SentRecord>,

@@ -93,6 +93,11 @@ impl Nodes {
         if plan.has(Feature::DelayedRetention) {
             writeln!(text, "log.initial.task.delay.ms={RETENTION_DELAY_MS}")?;
         }
+        // The rejected copies must be able to occupy all threads.
+        if plan.has(Feature::RejectedTopic) {
+            text += "remote.log.manager.copier.thread.pool.size=1\n";
+            text += "remote.log.manager.task.retry.backoff.max.ms=12000\n";
+        }
         if plan.has(Feature::CorruptSegment) {
             text += "ottla.scrub.interval.ms=4000\n";
         }

@@ -11,19 +11,28 @@ const FULL_RUN_INTERVAL: u64 = 6;
 /// Operations that share code or data, and therefore meet more often than others. A small run has one of these lists:
 /// its first operation, and half of the others.
 const SUBSYSTEMS: [&[Feature]; 5] = [
-    &[Feature::Compaction, Feature::Transactions, Feature::ConfigChanges, Feature::DirectoryMoves],
+    &[
+        Feature::Compaction,
+        Feature::Transactions,
+        Feature::ConfigChanges,
+        Feature::DirectoryMoves,
+        Feature::PolicyChanges,
+    ],
     &[
         Feature::TieredStorage,
         Feature::DelayedRetention,
         Feature::ShortDefaultRetention,
         Feature::TieringChanges,
         Feature::TieringToggles,
+        Feature::TierRebuild,
+        Feature::ReadOnlyTopic,
     ],
     &[
         Feature::ConsumerGroups,
         Feature::Transactions,
         Feature::ShareConsumers,
         Feature::StoredEntries,
+        Feature::ExactlyOnce,
     ],
     &[
         Feature::Reassignments,
@@ -40,7 +49,8 @@ const SUBSYSTEMS: [&[Feature]; 5] = [
 ];
 
 /// The first feature of each pair has no effect without the second.
-const PREREQUISITES: [(Feature, Feature); 2] = [
+const PREREQUISITES: [(Feature, Feature); 3] = [
+    (Feature::PolicyChanges, Feature::Compaction),
     (Feature::DelayedRetention, Feature::RetentionTime),
     (Feature::TransactionVersions, Feature::Transactions),
 ];
@@ -65,6 +75,17 @@ pub(super) fn focus_of(seed: u64, options: &Options) -> Option<Feature> {
 
     let position = (seed - seed / FULL_RUN_INTERVAL).checked_rem(candidates.len() as u64)?;
     candidates.get(usize::try_from(position).ok()?).copied()
+}
+
+/// Whether a small run with this focus may have this size. Full runs have each fault in all sizes.
+pub(super) fn suits_focus(focus: Feature, (brokers, controllers): (u32, u32)) -> bool {
+    match focus {
+        // Other faults do not test whether a controller that still responds gives up its leadership.
+        Feature::HungDisk => (brokers, controllers) == (1, 3) || (brokers, controllers) == (3, 0),
+        // Another broker would take over the work that is stalled.
+        Feature::RejectedTopic | Feature::FreeByTiering => brokers == 1 && controllers <= 1,
+        _ => brokers + controllers <= 4,
+    }
 }
 
 /// Draws up to half of the operations and a quarter of the faults on average: a feature that is always present would
@@ -133,6 +154,11 @@ pub(super) fn draw_features(
         && focus != Some(Feature::StaleQuorumRecovery)
     {
         features.remove(&Feature::StaleQuorumRecovery);
+    }
+
+    // The store keeps the records that a rollback discards, so they would be imported.
+    if features.contains(&Feature::ClusterRestore) {
+        features.remove(&Feature::ReadOnlyTopic);
     }
 
     let is_stale = features.contains(&Feature::StaleQuorumRecovery);

@@ -45,6 +45,14 @@ impl Run {
         Ok(())
     }
 
+    /// Returns after a random time, when the command may still be running.
+    pub(super) fn start_command(&mut self, line: String) -> Result<()> {
+        self.command = Some(OperatorCommand::new(line));
+
+        let head_start = Duration::from_millis(1 << self.random.below(10));
+        self.watch_until(head_start, |run| run.command.is_none()).map(drop)
+    }
+
     /// Starts a random command shortly before most steps, and kills the previous one if it has not succeeded.
     pub(super) fn run_steps_with_commands(&mut self, phase: &Phase) -> Result<()> {
         let mut features =
@@ -65,10 +73,7 @@ impl Run {
                 let feature = *self.random.choose(&features);
                 let line =
                     operator::draw_command(feature, &self.context, &self.nodes, &mut self.random);
-                self.command = Some(OperatorCommand::new(line));
-
-                let head_start = Duration::from_millis(1 << self.random.below(10));
-                self.watch_until(head_start, |run| run.command.is_none())?;
+                self.start_command(line)?;
             }
             self.run_step(step)?;
         }

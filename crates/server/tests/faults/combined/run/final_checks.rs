@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use ottla_types::TopicId;
 
 use super::{RECOVERY_TIMEOUT, Run};
-use crate::combined::broker_client::Assignment;
+use crate::combined::broker_client::{Assignment, BrokerClient, assignments};
 use crate::combined::feature::Feature;
 use crate::combined::plan::TOPICS;
 use crate::combined::tiering::{self, LocalStarts};
 use crate::combined::violation::ViolationKind;
+use crate::combined::workload::admin::TIER_METADATA_TOPIC;
 use crate::combined::workload::entries;
-use crate::combined::{alarms, cleanup, metrics, operator, recovery, replicas, resources};
+use crate::combined::{alarms, cleanup, imports, metrics, operator, recovery, replicas, resources};
 
 /// A check of the store can race with a copy or deletion, so it is repeated for this long.
 const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,6 +39,7 @@ impl Run {
         }
         self.forbid_losses();
         self.retry("reading the stored entries", async || entries::verify(&context).await)?;
+        self.advance_counters()?;
 
         if context.plan.is_simulated() && context.plan.brokers > 1 {
             self.read_each_replica(&assignments)?;
@@ -44,12 +47,25 @@ impl Run {
         let local_starts = self.await_tiering()?;
         self.check_store()?;
 
+        if context.plan.has(Feature::TierRebuild) {
+            self.rebuild_tier_metadata()?;
+            self.await_tiering()?;
+        }
+        if context.plan.has(Feature::ReadOnlyTopic) {
+            self.retry("reading the read-only topic", async || {
+                imports::verify(&context, &local_starts).await
+            })?;
+        }
+
+        let backup =
+            context.plan.has(Feature::TierRestore).then(|| self.await_backup()).transpose()?;
+
         context.log("final shutdown");
         self.shut_down(&self.nodes.ids())?;
         self.check_files(&assignments)?;
 
-        if context.plan.has(Feature::TierRestore) {
-            self.restore_from_store(&local_starts)?;
+        if let Some(backup) = backup {
+            self.restore_from_store(backup, &local_starts)?;
         }
         Ok(())
     }
@@ -162,12 +178,20 @@ impl Run {
         check.arg(self.nodes.processes.properties_file(context.members()[0]));
         self.retry_for(STORE_CHECK_TIMEOUT, "checking the store", async || {
             tiering::run_check(&mut check, &allowed_orphans)
-        })?;
+        })
+    }
 
-        if context.plan.has(Feature::TierRestore) {
-            self.watch_until(BACKUP_DELAY, |_| false)?;
-        }
-        Ok(())
+    /// Returns the backup's id, which is the topic id of the remote log metadata.
+    fn await_backup(&mut self) -> Result<TopicId> {
+        let context = self.context.clone();
+        self.watch_until(BACKUP_DELAY, |_| false)?;
+
+        self.retry("finding the backup", async || {
+            let metadata = BrokerClient::new(&context, context.members()[0]).metadata().await?;
+            let found = assignments(&metadata, &[TIER_METADATA_TOPIC]).pop();
+
+            Ok(found.context("the remote log metadata topic is missing")?.partition.topic_id)
+        })
     }
 
     fn check_files(&self, assignments: &[Assignment]) -> Result<()> {

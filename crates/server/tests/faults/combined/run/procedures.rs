@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use ottla_log::storage::if_exists;
 use ottla_sim_os::LinkState;
 use ottla_testkit::Random;
-use ottla_types::NodeId;
+use ottla_types::{NodeId, TopicId};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -20,6 +20,7 @@ use crate::combined::schedule::{LoadPattern, Procedure};
 use crate::combined::store::{Objects, Store};
 use crate::combined::tampering::copy_log_dir;
 use crate::combined::tiering::{self, LocalStarts};
+use crate::combined::workload::admin::TIER_METADATA_TOPIC;
 use crate::combined::workload::writer::{self, Acks};
 
 const NEW_CLUSTER_ID: &str = "b3R0bGEtbmV3LWNsdXN0ZQ";
@@ -82,6 +83,7 @@ impl Run {
                 self.nodes.kill(&[node])?;
                 self.start_without_metadata(node)?;
             }
+            Procedure::ReplaceBroker(broker) => self.replace_broker(broker)?,
             Procedure::RecoverQuorum(controller) => self.recover_quorum(controller, false)?,
             Procedure::RecoverStaleQuorum(controller) => self.recover_quorum(controller, true)?,
             Procedure::RestoreBroker(broker) => self.restore_broker(broker)?,
@@ -109,12 +111,21 @@ impl Run {
         Ok(())
     }
 
+    /// Starts an empty machine with the id of a lost one.
+    fn replace_broker(&mut self, broker: NodeId) -> Result<()> {
+        self.kill_or_shut_down(broker)?;
+
+        self.nodes.all_disks(broker).try_for_each(Disk::wipe)?;
+        self.nodes.format(broker)?;
+        self.start_without_metadata(broker)
+    }
+
+    fn kill_or_shut_down(&mut self, node: NodeId) -> Result<()> {
+        if self.random.once_in(2) { self.nodes.kill(&[node]) } else { self.shut_down(&[node]) }
+    }
+
     fn restore_broker(&mut self, broker: NodeId) -> Result<()> {
-        if self.random.once_in(2) {
-            self.nodes.kill(&[broker])?;
-        } else {
-            self.shut_down(&[broker])?;
-        }
+        self.kill_or_shut_down(broker)?;
         self.unpack_backup(broker)?;
 
         if self.context.plan.controller_ids().contains(&broker) {
@@ -154,7 +165,7 @@ impl Run {
 
         let disk = self.nodes.metadata_disk(node);
         let remove = |name| if_exists(std::fs::remove_file(disk.log_dir().join(name)));
-        std::fs::remove_dir_all(disk.log_dir().join("__cluster_metadata-0"))?;
+        if_exists(std::fs::remove_dir_all(disk.log_dir().join("__cluster_metadata-0")))?;
         remove("ottla-quorum.state")?;
         remove("ottla-quorum.wal")?;
 
@@ -259,8 +270,31 @@ impl Run {
         Ok(())
     }
 
+    /// "Rebuild the metadata" in docs/tiered-storage.md. The copies that the leaders repeat leave orphans.
+    pub(super) fn rebuild_tier_metadata(&mut self) -> Result<()> {
+        let context = self.context.clone();
+        let brokers = context.members();
+
+        self.retry("deleting the remote log metadata", async || {
+            Ok(context.admin().delete_topics(&[TIER_METADATA_TOPIC]).await?.remove(0)?)
+        })?;
+        self.watch_until(LOAD_TIME, |_| false)?;
+
+        if self.random.once_in(2) {
+            self.shut_down(&brokers)?;
+            self.start(&brokers)?;
+            self.await_readiness()?;
+        }
+
+        let config = self.nodes.processes.properties_file(brokers[0]);
+        self.run_command(&format!("tier rebuild {}", config.display()))?;
+
+        context.add_to_counter("tier_rebuilds", 1);
+        self.recover().map(drop)
+    }
+
     /// Replaces the stopped cluster with an empty one, and restores that from the object store.
-    pub(super) fn restore_from_store(&mut self, lost: &LocalStarts) -> Result<()> {
+    pub(super) fn restore_from_store(&mut self, backup: TopicId, lost: &LocalStarts) -> Result<()> {
         let context = self.context.clone();
         let nodes = self.nodes.ids();
 
@@ -273,7 +307,18 @@ impl Run {
         self.await_readiness()?;
 
         let config = self.nodes.processes.properties_file(nodes[0]);
-        self.run_command(&format!("tier restore {} --yes", config.display()))?;
+        let restore = format!("tier restore {} --backup {backup} --yes", config.display());
+
+        if self.random.once_in(2) {
+            self.start_command(restore.clone())?;
+            self.command = None;
+
+            self.nodes.kill(&nodes[..1])?;
+            self.nodes.start(nodes[0])?;
+            self.await_readiness()?;
+        }
+
+        self.run_command(&restore)?;
         self.retry("reading the restored topics", async || {
             tiering::verify_restored(&context, lost).await
         })?;

@@ -108,6 +108,7 @@ fn draw_procedure(plan: &Plan, random: &mut Random) -> Option<Procedure> {
 
     Some(match random.choose(&features) {
         Feature::ReplaceMetadata => Procedure::ReplaceMetadata(*random.choose(&replaceable)),
+        Feature::ReplaceBroker => Procedure::ReplaceBroker(*random.choose(&plan.broker_ids())),
         Feature::QuorumRecovery => Procedure::RecoverQuorum(*random.choose(&controllers)),
         Feature::StaleQuorumRecovery => Procedure::RecoverStaleQuorum(*random.choose(&controllers)),
         Feature::BrokerRestore => Procedure::RestoreBroker(*random.choose(&plan.broker_ids())),
@@ -358,6 +359,7 @@ impl PhaseGenerator<'_> {
             Feature::SymlinkPartition => (clean_or_kill, Some(Tampering::SymlinkPartitions)),
             Feature::CorruptSegment => (clean_or_kill, Some(Tampering::CorruptSegments)),
             Feature::LostIndexes => (clean_or_kill, Some(Tampering::RemoveIndexes)),
+            Feature::OfflineMove => (Shutdown::Clean, Some(Tampering::MovePartitions)),
             Feature::OfflineRepair => (clean_or_kill, Some(Tampering::RepairOffline)),
             _ => (Shutdown::Kill, None),
         };

@@ -18,9 +18,10 @@ use super::pacing_interval;
 use crate::combined::broker_client::{Assignment, BROKER_TIMEOUT_MS, BrokerClient, error_code};
 use crate::combined::context::Context;
 use crate::combined::feature::Feature;
-use crate::combined::plan::{DYNAMIC_BROKER_CONFIGS, TopicPlan};
+use crate::combined::plan::{DYNAMIC_BROKER_CONFIGS, TOPICS, TopicPlan};
 
-pub(super) const OPERATIONS: [Feature; 12] = [
+pub(super) const OPERATIONS: [Feature; 13] = [
+    Feature::PolicyChanges,
     Feature::BrokerConfigChanges,
     Feature::LargeMetadata,
     Feature::TieringChanges,
@@ -41,6 +42,8 @@ pub(crate) const TIERING_MODES: [(&str, &str); 4] =
 
 /// This many calls of [`write_large_metadata`] make the quorum trim its write-ahead log.
 pub(crate) const WRITES_PER_TRIM: u64 = 10;
+
+pub(crate) const TIER_METADATA_TOPIC: &str = "__remote_log_metadata";
 
 const MAX_ADDED_PARTITIONS: u32 = 6;
 
@@ -65,14 +68,9 @@ pub(super) async fn run(context: Arc<Context>, operation: Feature, random: Rando
 
 /// Creates a topic of the plan unless it exists.
 pub(crate) async fn create_topic(context: &Context, topic: &TopicPlan) -> Result<()> {
-    let policy = match (topic.is_compacted, topic.is_trimmed) {
-        (true, true) => "compact,delete",
-        (true, false) => "compact",
-        (false, _) => "delete",
-    };
     let tombstones = topic.delete_retention_ms.map(|ms| ms.to_string());
     let mut configs = topic.configs.clone();
-    configs.push(("cleanup.policy", policy));
+    configs.push(("cleanup.policy", topic.cleanup_policy()));
     configs.extend(tombstones.as_deref().map(|ms| ("delete.retention.ms", ms)));
     if topic.is_tiered {
         configs.extend([("remote.storage.enable", "true"), ("local.retention.bytes", "1")]);
@@ -162,7 +160,7 @@ pub(crate) async fn write_large_metadata(context: &Context) -> Result<()> {
 /// Creates the remote log metadata topic without the configs that a broker would give it, as a copy of all topics does.
 pub(crate) async fn create_tier_metadata_topic(context: &Context) -> Result<()> {
     let topic = NewTopic {
-        name: "__remote_log_metadata".to_owned(),
+        name: TIER_METADATA_TOPIC.to_owned(),
         partitions: Some(2),
         replication_factor: Some(context.plan.brokers.min(3).try_into()?),
         ..NewTopic::default()
@@ -193,6 +191,12 @@ impl Operator {
 
                 self.context.log_operation(format!("setting {key}={value} on all brokers"));
                 set_configs(&self.context, ResourceType::Broker, "", &[(key, value)]).await
+            }
+            Feature::PolicyChanges => {
+                let topic = self.choose_topic(|topic| topic.name == TOPICS[1]);
+                let policy = if self.random.once_in(3) { "delete" } else { topic.cleanup_policy() };
+
+                self.set_topic_config(topic.name, "cleanup.policy", policy).await
             }
             Feature::TieringToggles => {
                 let topic = self.choose_topic(|topic| topic.toggles_tiering).name;

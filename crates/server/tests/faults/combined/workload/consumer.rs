@@ -15,6 +15,7 @@ use crate::combined::broker_client::{BrokerClient, error_code};
 use crate::combined::checker::{Isolation, PartitionId, PartitionRead};
 use crate::combined::context::Context;
 use crate::combined::feature::Feature;
+use crate::combined::imports;
 use crate::combined::violation::ViolationKind;
 
 const PARTITION_MAX_BYTES: i32 = 64 << 10;
@@ -131,6 +132,15 @@ pub(crate) async fn read_to_end(
         if end <= read.range.end.to_wire() {
             return Ok(read);
         }
+
+        // The marker of a transaction may not have been copied yet.
+        if partition.topic == imports::TOPIC
+            && isolation == Isolation::ReadCommitted
+            && last_stable <= read.range.end.to_wire()
+        {
+            return Ok(read);
+        }
+
         if from == read.range.end && 0 < pending_reads {
             pending_reads -= 1;
             continue;

@@ -21,7 +21,7 @@ use crate::combined::violation::ViolationKind;
 const GROUP: &str = "readers";
 const TOPIC: &str = TOPICS[0];
 const MEMBERS: usize = 2;
-const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Starts the members. Mixing the protocols converts the group between them. The cluster must be healthy.
@@ -39,6 +39,16 @@ fn new_member(context: &Context, group: &str, protocol: GroupProtocol) -> GroupC
     let mut consumer = ConsumerOptions::default();
     consumer.reset = Some(OffsetSpec::Earliest);
 
+    GroupConsumer::new(
+        context.client(),
+        group,
+        vec![TOPIC.to_owned()],
+        consumer,
+        group_options(protocol),
+    )
+}
+
+pub(super) fn group_options(protocol: GroupProtocol) -> GroupOptions {
     let mut options = GroupOptions::default();
     options.protocol = protocol;
     options.commit_interval = None;
@@ -46,7 +56,7 @@ fn new_member(context: &Context, group: &str, protocol: GroupProtocol) -> GroupC
     options.session_timeout = SESSION_TIMEOUT;
     options.rebalance_timeout = SESSION_TIMEOUT;
 
-    GroupConsumer::new(context.client(), group, vec![TOPIC.to_owned()], consumer, options)
+    options
 }
 
 async fn run(context: Arc<Context>, number: usize, protocol: GroupProtocol, mut random: Random) {

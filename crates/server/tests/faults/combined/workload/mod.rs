@@ -5,6 +5,7 @@
 pub(super) mod admin;
 pub(super) mod consumer;
 pub(super) mod entries;
+pub(super) mod exactly_once;
 pub(super) mod groups;
 pub(super) mod producer;
 pub(super) mod share;
@@ -46,6 +47,9 @@ pub(super) fn spawn(context: &Arc<Context>, random: &mut Random) -> JoinSet<()> 
     }
     if context.plan.has(Feature::ConsumerGroups) {
         groups::spawn(context, &mut tasks, &mut fork());
+    }
+    if context.plan.has(Feature::ExactlyOnce) {
+        exactly_once::spawn(context, &mut tasks, &mut fork());
     }
     if context.plan.has(Feature::StreamsGroups) {
         tasks.spawn(streams::run(context.clone(), fork()));

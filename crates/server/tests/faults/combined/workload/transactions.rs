@@ -17,7 +17,7 @@ pub(super) const PRODUCERS: usize = 2;
 /// Above the numbers of these producers and of the group members.
 const UNUSED_NUMBER: usize = 100;
 
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TransactionEnding {
