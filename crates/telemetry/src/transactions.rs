@@ -46,7 +46,8 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
 }
 
 /// For each partition that this broker leads, the time of the last write by the producer with the oldest open
-/// transaction. Partitions without an open transaction are omitted.
+/// transaction. Partitions without an open transaction are omitted, and so are read-only ones, whose transactions end
+/// with a later import.
 fn last_write_times(telemetry: &Telemetry) -> Vec<Timestamp> {
     let last = |partition: &Partition| {
         let last = partition.with_log_unless_hung(|log| {
@@ -60,6 +61,7 @@ fn last_write_times(telemetry: &Telemetry) -> Vec<Timestamp> {
     let open = overview
         .partitions
         .iter()
-        .filter(|row| row.stats.is_leader && row.stats.has_open_transaction);
+        .filter(|row| row.stats.is_leader && row.stats.has_open_transaction)
+        .filter(|row| !row.partition.is_read_only());
     open.filter_map(|row| last(&row.partition)).collect()
 }

@@ -1,5 +1,6 @@
 //! Features that each work alone, but where one broke an assumption of the other.
 
+mod imports;
 mod isolation;
 mod journal;
 mod page_cache;

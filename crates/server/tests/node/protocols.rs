@@ -69,7 +69,7 @@ fn format_and_start(node: &mut Node, host: u32) -> Result<()> {
 }
 
 /// The value of the first series with this name.
-fn metric(node: &Node, name: &str) -> Result<f64> {
+pub(crate) fn metric(node: &Node, name: &str) -> Result<f64> {
     let config = std::fs::read_to_string(node.properties_file())?;
     let address = config.lines().find_map(|line| line.strip_prefix("ottla.http.listener="));
 
