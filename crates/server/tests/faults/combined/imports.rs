@@ -41,8 +41,13 @@ pub(super) async fn verify(context: &Context, local_starts: &LocalStarts) -> Res
     for (imported, source) in assignments(&metadata, &[TOPIC]).iter().zip(&sources) {
         let log_start = connect(source)?.log_start(source.partition).await?;
         let remote = log_start..local_starts[&source.partition];
-        let client = &mut connect(imported)?;
 
+        // Without objects, an import needs the backup of another cluster.
+        if remote.is_empty() {
+            continue;
+        }
+
+        let client = &mut connect(imported)?;
         for isolation in workload::isolation_levels(context) {
             let mut read =
                 consumer::read_to_end(context, client, imported.partition, isolation).await?;
@@ -54,7 +59,7 @@ pub(super) async fn verify(context: &Context, local_starts: &LocalStarts) -> Res
 
             let is_complete = read.range.start <= remote.start && remote.end <= read.range.end;
             ensure!(
-                is_complete || remote.is_empty() || isolation == Isolation::ReadCommitted,
+                is_complete || isolation == Isolation::ReadCommitted,
                 "{} has the offsets {:?}, but the store has {remote:?}",
                 imported.partition,
                 read.range

@@ -15,7 +15,7 @@ use super::feature::Feature;
 use super::operator::COMMAND_TIMEOUT;
 use super::violation::ViolationKind;
 use super::workload::{admin, consumer};
-use super::{recovery, replicas};
+use super::{imports, recovery, replicas};
 
 /// With `local.retention.bytes=1`, a closed segment stays only while the active one is empty.
 const MAX_LOCAL_SEGMENTS: usize = 2;
@@ -64,7 +64,11 @@ pub(super) async fn ensure_caught_up(
 }
 
 /// Runs `ottla tier check --json`.
-pub(super) fn run_check(command: &mut Command, allowed_orphans: &BTreeSet<String>) -> Result<()> {
+pub(super) fn run_check(
+    context: &Context,
+    command: &mut Command,
+    allowed_orphans: &BTreeSet<String>,
+) -> Result<()> {
     let output = run_with_timeout(command, "", COMMAND_TIMEOUT)?;
     let report: Value =
         serde_json::from_str(&output.stdout).with_context(|| output.stderr.clone())?;
@@ -77,6 +81,13 @@ pub(super) fn run_check(command: &mut Command, allowed_orphans: &BTreeSet<String
     );
 
     for problem in problems {
+        // A read-only topic notices late that its source has deleted objects.
+        let is_imported =
+            problem["partition"].as_str().is_some_and(|it| it.starts_with(imports::TOPIC));
+        if is_imported && problem["kind"] == "missing" && context.plan.topics[0].is_trimmed {
+            continue;
+        }
+
         let is_allowed =
             problem["detail"].as_str().is_some_and(|key| allowed_orphans.contains(key));
         ensure!(is_allowed && problem["kind"] == "orphan", "ottla tier check reports {problem}");

@@ -52,14 +52,22 @@ impl Checker {
     }
 
     /// Checks that every committed record from the log start offset onward was delivered. Records before a
-    /// DeleteRecords offset are exempt: a crash may bring them back after the share group has skipped them.
+    /// DeleteRecords offset are exempt: a crash may bring them back after the share group has skipped them. The same holds
+    /// for retention, so only the last record of a topic with a limit is checked.
     pub(crate) fn check_delivered(&self, partition: PartitionId, log_start: Offset) -> CheckResult {
         let deleted = self.deletable_before(partition);
-        let undelivered =
-            self.committed_records_in(partition, log_start.max(deleted)..).find(|(_, record)| {
-                !record.is_delivered
-                    && self.transaction_state(record) == TransactionState::Committed
-            });
+        let committed = self.committed_records_in(partition, log_start.max(deleted)..);
+        let mut expected =
+            Vec::from_iter(committed.filter(|(_, record)| {
+                self.transaction_state(record) == TransactionState::Committed
+            }));
+
+        let policy = self.policy(partition);
+        if policy.retention_ms.is_some() || policy.retention_bytes.is_some() {
+            expected.drain(..expected.len().saturating_sub(1));
+        }
+
+        let undelivered = expected.into_iter().find(|(_, record)| !record.is_delivered);
         undelivered.map_or(Ok(()), |(offset, _)| {
             let detail = format!("offset {offset} of {partition} never reached the share group");
             Err(ViolationKind::UndeliveredRecord.with_detail(detail))

@@ -177,7 +177,7 @@ impl Run {
             operator::online_command(&context, &self.nodes, "tier check --checksums --json");
         check.arg(self.nodes.processes.properties_file(context.members()[0]));
         self.retry_for(STORE_CHECK_TIMEOUT, "checking the store", async || {
-            tiering::run_check(&mut check, &allowed_orphans)
+            tiering::run_check(&context, &mut check, &allowed_orphans)
         })
     }
 
