@@ -121,6 +121,13 @@ impl Context {
         checked.map_err(|violation| self.first_violation.set(violation)).ok()
     }
 
+    /// Ends the run unless the condition holds, even in a step that is retried.
+    pub(super) fn require(&self, condition: bool, violation: Violation) {
+        if !condition {
+            self.ok_or_record_violation::<()>(Err(violation));
+        }
+    }
+
     pub(super) fn violation(&self) -> Option<Violation> {
         self.first_violation.get().cloned()
     }

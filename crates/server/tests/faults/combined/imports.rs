@@ -34,11 +34,14 @@ pub(super) async fn verify(context: &Context, local_starts: &LocalStarts) -> Res
     let metadata = BrokerClient::new(context, context.members()[0]).metadata().await?;
     let sources = assignments(&metadata, &[context.plan.topics[0].name]);
 
+    let imported = assignments(&metadata, &[TOPIC]);
+    ensure!(!imported.is_empty(), "topic {TOPIC} is missing");
+
     let connect = |assignment: &Assignment| {
         assignment.leader.map(|leader| BrokerClient::new(context, leader)).context("no leader")
     };
 
-    for (imported, source) in assignments(&metadata, &[TOPIC]).iter().zip(&sources) {
+    for (imported, source) in imported.iter().zip(&sources) {
         let log_start = connect(source)?.log_start(source.partition).await?;
         let remote = log_start..local_starts[&source.partition];
 

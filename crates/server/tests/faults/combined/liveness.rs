@@ -1,6 +1,7 @@
 //! Checks that a cluster serves its clients while one node has a fault.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -15,7 +16,7 @@ use super::context::Context;
 use super::feature::Feature;
 use super::plan::TOPICS;
 use super::schedule::Fault;
-use super::workload::{groups, writer};
+use super::workload::{groups, transactions, writer};
 
 /// Three session timeouts. Probes start only then, because an earlier success could precede the fault's effects.
 pub(super) const FAILOVER_TIME: Duration = Duration::from_millis(7500);
@@ -27,7 +28,7 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 const TOPIC_RESOURCE: i8 = 2;
 
 pub(super) struct Probe<'a> {
-    context: &'a Context,
+    context: &'a Arc<Context>,
     healthy_brokers: Vec<NodeId>,
     has_quorum: bool,
     /// Kept across attempts, because reassignments keep changing leaders.
@@ -35,7 +36,7 @@ pub(super) struct Probe<'a> {
 }
 
 impl<'a> Probe<'a> {
-    pub(super) fn new(context: &'a Context, fault: &Fault) -> Self {
+    pub(super) fn new(context: &'a Arc<Context>, fault: &Fault) -> Self {
         let mut healthy_brokers = context.members();
         healthy_brokers.retain(|broker| Some(*broker) != fault.node());
 
@@ -86,6 +87,12 @@ impl<'a> Probe<'a> {
             !self.written.is_empty() || self.context.plan.brokers <= self.context.plan.min_isr,
             "the metadata has no partition with a spare replica"
         );
+
+        if self.context.plan.has(Feature::Transactions) {
+            transactions::ensure_committable(self.context, random)
+                .await
+                .context("committing a transaction")?;
+        }
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Runs `ottla` commands. One may fail under a fault, and some are killed. As the manual says, the operator then runs it
 //! again.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -16,6 +17,7 @@ use super::scaling::THROTTLE;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const PANIC_EXIT_CODE: i32 = 101;
+const SIGKILL: i32 = 9;
 
 pub(super) const UPGRADE_QUORUM: &str = "cluster features --upgrade kraft.version=1";
 
@@ -158,8 +160,9 @@ impl OperatorCommand {
             self.line, self.last_output
         ));
         ensure!(
-            status.code() != Some(PANIC_EXIT_CODE),
-            "the command panicked: {}",
+            status.code() != Some(PANIC_EXIT_CODE)
+                && status.signal().is_none_or(|it| it == SIGKILL),
+            "the command crashed: {}",
             process.output_tail()
         );
 

@@ -13,8 +13,10 @@ use ottla_types::NodeId;
 
 use super::disk::{FileSystem, MountSupport};
 use super::feature::{self, Feature, Features};
+use super::imports;
 use super::options::Options;
 use super::schedule::{self, Phase};
+use super::workload::{admin, exactly_once};
 pub(super) use configs::DYNAMIC_BROKER_CONFIGS;
 use configs::{TUNABLE_CONFIGS, draw_broker_configs};
 use selection::{draw_features, focus_of, suits_focus};
@@ -34,6 +36,16 @@ const SCALING_SHAPES: [(u32, u32); 2] = [(6, 1), (6, 3)];
 
 /// The first topic is never compacted or deleted; the share group reads it.
 pub(super) const TOPICS: [&str; 4] = ["orders", "accounts", "events", "sessions"];
+
+/// The topics whose records the checker does not track. A run has only those that its features need.
+pub(super) const AUXILIARY_TOPICS: [&str; 6] = [
+    "__consumer_offsets",
+    "__share_group_state",
+    "__transaction_state",
+    admin::TIER_METADATA_TOPIC,
+    exactly_once::TOPIC,
+    imports::TOPIC,
+];
 
 /// `log.initial.task.delay.ms` in the first phase, with `delayed-retention`. A full disk would end a delay of 30 s or less.
 pub(super) const RETENTION_DELAY_MS: i64 = 31_000;

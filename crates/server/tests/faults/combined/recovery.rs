@@ -7,13 +7,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use ottla_client::{Election, TopicPartition};
 use ottla_protocol::MetadataResponse;
 use ottla_testkit::Random;
-use ottla_types::Offset;
+use ottla_types::{NodeId, Offset};
 
 use super::broker_client::{Assignment, BrokerClient, assignments, error_code};
 use super::checker::{Isolation, PartitionId};
 use super::context::Context;
 use super::feature::Feature;
-use super::plan::TOPICS;
+use super::plan::{AUXILIARY_TOPICS, TOPICS};
 use super::workload::{self, admin, consumer, groups, share, transactions, writer};
 
 /// Succeeds if all topics exist, every partition accepts a write with `acks=all`, and all replicas are in sync.
@@ -27,6 +27,25 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
     }
     let all = agreed_assignments(context).await?;
     context.set_initial_topic_ids(&all);
+    write_to_all(context, &all, random).await?;
+
+    if context.plan.has(Feature::Transactions) {
+        transactions::commit_with_each_id(context, random)
+            .await
+            .context("committing a transaction")?;
+    }
+    if context.plan.has(Feature::ConsumerGroups) {
+        groups::ensure_joinable(context, random).await.context("joining a group")?;
+    }
+    // Check the ISR again, because only after a write does a full ISR show that the followers are caught up.
+    agreed_assignments(context).await.map(drop)
+}
+
+pub(super) async fn write_to_all(
+    context: &Context,
+    all: &[Assignment],
+    random: &mut Random,
+) -> Result<()> {
     for broker in context.members() {
         let led = Vec::from_iter(
             all.iter().filter(|it| it.leader == Some(broker)).map(|it| it.partition),
@@ -41,16 +60,7 @@ pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random)
             );
         }
     }
-    if context.plan.has(Feature::Transactions) {
-        transactions::commit_with_each_id(context, random)
-            .await
-            .context("committing a transaction")?;
-    }
-    if context.plan.has(Feature::ConsumerGroups) {
-        groups::ensure_joinable(context, random).await.context("joining a group")?;
-    }
-    // Check the ISR again, because only after a write does a full ISR show that the followers are caught up.
-    agreed_assignments(context).await.map(drop)
+    Ok(())
 }
 
 /// Counts the log directory moves in progress. Fails if the count is not below `limit` or a directory is offline.
@@ -119,10 +129,21 @@ pub(super) async fn elect_replica(
     admin.alter_reassignments(&targets, true).await?;
     admin.elect_leaders(Election::Preferred, None).await?;
 
-    for Assignment { partition, leader, .. } in agreed_assignments(context).await? {
-        ensure!(leaders.contains(&(partition, leader)), "{partition} still has leader {leader:?}");
+    for broker in context.members() {
+        for Assignment { partition, leader, .. } in all_assignments(context, broker).await? {
+            let is_stale = leaders.iter().any(|it| it.0 == partition && it.1 != leader);
+            ensure!(!is_stale, "{partition} still has leader {leader:?}");
+        }
     }
     Ok(())
+}
+
+/// Includes the auxiliary topics.
+pub(super) async fn all_assignments(context: &Context, broker: NodeId) -> Result<Vec<Assignment>> {
+    let metadata = BrokerClient::new(context, broker).metadata().await?;
+    ensure_in_sync(&metadata)?;
+
+    Ok(assignments(&metadata, &[&TOPICS[..], &AUXILIARY_TOPICS].concat()))
 }
 
 /// Succeeds if every partition with committed records can be fetched from its leader, even if under-replicated.

@@ -30,7 +30,7 @@ use super::plan::{Plan, RETENTION_DELAY_MS, TOPICS};
 use super::schedule::{Action, Fault, FaultEffect, LoadPattern, Phase, Step};
 use super::store::StoreState;
 use super::violation::{Violation, ViolationKind};
-use super::workload::{self, admin, exactly_once, share, streams, writer};
+use super::workload::{self, admin, entries, exactly_once, share, streams, writer};
 use super::{imports, interrupt, liveness, metrics, recovery, scaling, security, tiering};
 use procedures::ClusterBackup;
 
@@ -97,6 +97,7 @@ impl Run {
             context.log(format!("phase {number}"));
             phase.procedure.iter().try_for_each(|procedure| self.prepare(*procedure))?;
             assignments = self.run_phase(phase)?;
+            self.check_coordinators()?;
 
             if let Some(procedure) = phase.procedure {
                 self.perform(procedure)?;
@@ -371,6 +372,15 @@ impl Run {
         self.retry("assigning streams tasks", async || {
             application.ensure_assigned(&context, tasks).await
         })
+    }
+
+    fn check_coordinators(&mut self) -> Result<()> {
+        let context = self.context.clone();
+
+        if context.plan.has(Feature::StoredEntries) {
+            self.retry("reading the stored entries", async || entries::verify(&context).await)?;
+        }
+        self.advance_counters()
     }
 
     fn advance_counters(&mut self) -> Result<()> {

@@ -14,14 +14,10 @@ use super::context::Context;
 use super::disk::Disk;
 use super::nodes::Nodes;
 use super::operator;
-use super::plan::TOPICS;
+use super::plan::{AUXILIARY_TOPICS, TOPICS};
 use super::schedule::Tampering;
-use super::workload::admin::TIER_METADATA_TOPIC;
 
 const CLEAN_SHUTDOWN_MARKER: &str = ".kafka_cleanshutdown";
-
-const INTERNAL_TOPICS: [&str; 4] =
-    ["__consumer_offsets", "__share_group_state", "__transaction_state", TIER_METADATA_TOPIC];
 
 /// The suffixes of the files that a broker can derive from its segments.
 const DERIVED_FILES: [&str; 4] =
@@ -158,7 +154,7 @@ fn list_partitions<'a>(disks: impl Iterator<Item = &'a Disk>) -> Result<Vec<Path
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let is_partition = name.rsplit_once('-').is_some_and(|(topic, index)| {
-                let is_known = TOPICS.contains(&topic) || INTERNAL_TOPICS.contains(&topic);
+                let is_known = TOPICS.contains(&topic) || AUXILIARY_TOPICS.contains(&topic);
                 is_known && index.parse::<u32>().is_ok()
             });
             found.extend(is_partition.then(|| entry.path()));

@@ -9,12 +9,12 @@ use ottla_types::Offset;
 use serde_json::Value;
 
 use super::broker_client::{Assignment, BrokerClient};
-use super::checker::{Isolation, PartitionId};
+use super::checker::{Isolation, PartitionId, PartitionRead};
 use super::context::Context;
 use super::feature::Feature;
 use super::operator::COMMAND_TIMEOUT;
 use super::violation::ViolationKind;
-use super::workload::{admin, consumer};
+use super::workload::{self, admin, consumer};
 use super::{imports, recovery, replicas};
 
 /// With `local.retention.bytes=1`, a closed segment stays only while the active one is empty.
@@ -104,30 +104,50 @@ pub(super) async fn verify_restored(context: &Context, lost: &LocalStarts) -> Re
         let found = found.with_context(|| format!("{partition} was not restored"))?;
         let client = &mut BrokerClient::new(context, found.leader.context("no leader")?);
 
-        // A restore aborts the transactions whose markers were not copied.
-        let mut read =
-            consumer::read_to_end(context, client, found.partition, Isolation::ReadUncommitted)
-                .await?;
-        // The topic ids and the leader epochs are new.
-        read.partition = *partition;
-        read.epochs.clear();
+        for isolation in workload::isolation_levels(context) {
+            let mut read =
+                consumer::read_to_end(context, client, found.partition, isolation).await?;
 
-        // Until a partition's first copy after a rollback, the store continues with the discarded records.
-        if context.plan.has(Feature::ClusterRestore) {
-            read.records.retain(|(offset, _)| offset < local_start);
+            let own_start = context.checker().committed_start(found.partition);
+            if let Some(start) = own_start {
+                let mut own = read.clone();
+                own.records.retain(|(offset, _)| *offset >= start);
+                // The checker does not count the restored bytes towards `retention.bytes`.
+                own.log_start = Offset::ZERO;
+                context.ok_or_record_violation(context.checker().check_read(&own));
+
+                read.records.retain(|(offset, _)| *offset < start);
+                read.log_start = read.log_start.min(*local_start);
+            }
+
+            // The topic ids and the leader epochs are new.
+            read.partition = *partition;
+            read.epochs.clear();
+            check_restored_read(context, read, *local_start);
         }
-
-        // The markers with which the restore aborts transactions have the offsets of records that were not copied.
-        let records_end = read.records.last().map_or(read.range.start, |(offset, _)| offset.next());
-        read.range.end = read.range.end.min(records_end.max(*local_start));
-        context.ok_or_record_violation(context.checker().check_read(&read));
-
-        let detail = format!(
-            "{partition} was tiered up to {local_start}, but is restored up to {}",
-            read.range.end
-        );
-        ensure!(read.range.end >= *local_start, ViolationKind::LostRecord.with_detail(detail));
-        context.add_to_counter("records_restored", read.records.len());
     }
     Ok(())
+}
+
+fn check_restored_read(context: &Context, mut read: PartitionRead, local_start: Offset) {
+    let detail = format!(
+        "{} was tiered up to {local_start}, but is restored up to {}",
+        read.partition, read.range.end
+    );
+    context.require(read.range.end >= local_start, ViolationKind::LostRecord.with_detail(detail));
+
+    // Until a partition's first copy after a rollback, the store continues with the discarded records.
+    if context.plan.has(Feature::ClusterRestore) {
+        read.records.retain(|(offset, _)| *offset < local_start);
+    }
+
+    // A restore aborts the transactions whose markers were not copied, with markers at the offsets of lost records.
+    let records_end = read.records.last().map_or(read.range.start, |(offset, _)| offset.next());
+    read.range.end = match read.isolation {
+        Isolation::ReadUncommitted => read.range.end.min(records_end.max(local_start)),
+        Isolation::ReadCommitted => read.range.start,
+    };
+
+    context.ok_or_record_violation(context.checker().check_read(&read));
+    context.add_to_counter("records_restored", read.records.len());
 }

@@ -193,6 +193,10 @@ impl Checker {
         self.deletions.insert(topic, TopicDeletion::Confirmed);
     }
 
+    pub(super) fn committed_start(&self, partition: PartitionId) -> Option<Offset> {
+        self.partitions.get(&partition)?.committed.keys().next().copied()
+    }
+
     /// The offset after the last committed record.
     pub(super) fn committed_end(&self, partition: PartitionId) -> Offset {
         let last = self.partitions.get(&partition).and_then(|it| it.committed.last_key_value());

@@ -39,8 +39,7 @@ const CONFIGS: &[(&str, &str)] = &[
     ("initial.broker.registration.timeout.ms", "600000"),
     ("leader.imbalance.check.interval.seconds", "5"),
     ("log.initial.task.delay.ms", "0"),
-    // A long outage must expire neither records nor tombstones that the checker expects.
-    ("log.cleaner.delete.retention.ms", "31536000000"),
+    // A long outage must expire neither records nor offsets that the checker expects.
     ("log.retention.ms", "-1"),
     ("offsets.retention.minutes", "525600"),
     ("log.segment.bytes", "1048576"),

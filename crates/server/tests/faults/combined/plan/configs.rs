@@ -7,11 +7,13 @@ use crate::combined::feature::Feature;
 
 /// Topic configs that are drawn at topic creation and for config changes. None of them allows a broker to remove
 /// records. `segment.bytes` is at least 1 MiB, so small segments come from `segment.ms` and from a small index.
-pub(super) const TUNABLE_CONFIGS: [(&str, &[&str]); 8] = [
+pub(super) const TUNABLE_CONFIGS: [(&str, &[&str]); 10] = [
     ("segment.ms", &["500", "2000", "5000", "600000"]),
     ("segment.index.bytes", &["60", "120", "480", "10485760"]),
     ("index.interval.bytes", &["1", "1", "1024", "4096"]),
     ("min.cleanable.dirty.ratio", &["0.01", "0.01", "0.5"]),
+    ("min.compaction.lag.ms", &["0", "0", "0", "1000"]),
+    ("max.compaction.lag.ms", &["9223372036854775807", "9223372036854775807", "3000"]),
     ("file.delete.delay.ms", &["0", "100", "2000"]),
     ("compression.type", &["producer", "producer", "producer", "lz4"]),
     ("flush.messages", &["9223372036854775807", "9223372036854775807", "50"]),
@@ -19,7 +21,8 @@ pub(super) const TUNABLE_CONFIGS: [(&str, &[&str]); 8] = [
 ];
 
 /// The broker configs that only a simulation draws. The small values age a cluster within seconds.
-const SIMULATED_CONFIGS: [(&str, &[&str]); 9] = [
+const SIMULATED_CONFIGS: [(&str, &[&str]); 10] = [
+    ("log.cleaner.delete.retention.ms", &["1000", "86400000"]),
     ("follower.fetch.last.tiered.offset.enable", &["false", "true"]),
     ("log.roll.ms", &["2000", "604800000"]),
     ("metadata.log.max.snapshot.interval.ms", &["3000", "3600000"]),

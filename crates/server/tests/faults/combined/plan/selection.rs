@@ -126,6 +126,10 @@ pub(super) fn draw_features(
         });
         features.insert(focus);
 
+        if focus.is_procedure() && is_allowed(&Feature::PowerCut) && random.once_in(2) {
+            features.insert(Feature::PowerCut);
+        }
+
         // Only quorum operations repay the cost of several dedicated controllers.
         let mut subsystems = Vec::from_iter(SUBSYSTEMS.into_iter().filter(|it| is_allowed(&it[0])));
         if shape.1 > 1 {

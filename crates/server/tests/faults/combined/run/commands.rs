@@ -34,14 +34,16 @@ impl Run {
         Ok(())
     }
 
-    /// Runs a command once. It may fail.
+    /// Runs a command once. It may fail, but not hang.
     pub(super) fn try_command(&mut self, line: String) -> Result<()> {
         self.command = Some(OperatorCommand::new(line));
         self.watch_until(RECOVERY_TIMEOUT, |run| {
             run.command.as_ref().is_none_or(|it| it.failures > 0)
         })?;
 
-        self.command = None;
+        if let Some(hanging) = self.command.take().filter(|it| it.failures == 0) {
+            bail!(ViolationKind::Unavailable.with_detail(hanging.describe()));
+        }
         Ok(())
     }
 

@@ -12,7 +12,6 @@ use crate::combined::plan::TOPICS;
 use crate::combined::tiering::{self, LocalStarts};
 use crate::combined::violation::ViolationKind;
 use crate::combined::workload::admin::TIER_METADATA_TOPIC;
-use crate::combined::workload::entries;
 use crate::combined::{alarms, cleanup, imports, metrics, operator, recovery, replicas, resources};
 
 /// A check of the store can race with a copy or deletion, so it is repeated for this long.
@@ -38,23 +37,16 @@ impl Run {
             assignments = self.recover()?;
         }
         self.forbid_losses();
-        self.retry("reading the stored entries", async || entries::verify(&context).await)?;
-        self.advance_counters()?;
+        self.check_coordinators()?;
 
-        if context.plan.is_simulated() && context.plan.brokers > 1 {
-            self.read_each_replica(&assignments)?;
-        }
+        self.read_each_replica()?;
         let local_starts = self.await_tiering()?;
         self.check_store()?;
 
         if context.plan.has(Feature::TierRebuild) {
             self.rebuild_tier_metadata()?;
             self.await_tiering()?;
-        }
-        if context.plan.has(Feature::ReadOnlyTopic) {
-            self.retry("reading the read-only topic", async || {
-                imports::verify(&context, &local_starts).await
-            })?;
+            self.read_each_replica()?;
         }
 
         let backup =
@@ -76,7 +68,14 @@ impl Run {
             return Ok(LocalStarts::new());
         }
 
-        self.retry("tiering", async || tiering::ensure_caught_up(&context, None).await)
+        let starts =
+            self.retry("tiering", async || tiering::ensure_caught_up(&context, None).await)?;
+        if context.plan.has(Feature::ReadOnlyTopic) {
+            self.retry("reading the read-only topic", async || {
+                imports::verify(&context, &starts).await
+            })?;
+        }
+        Ok(starts)
     }
 
     fn await_cleanup(&mut self, assignments: &[Assignment]) -> Result<()> {
@@ -122,7 +121,7 @@ impl Run {
     }
 
     /// Shows what was only in memory, such as pages whose writeback has failed. Some runs without such faults skip it.
-    fn crash_all_nodes(&mut self) -> Result<()> {
+    pub(super) fn crash_all_nodes(&mut self) -> Result<()> {
         let mut nodes = self.nodes.ids();
         nodes.retain(|node| !self.context.absent_brokers().contains(node));
 
@@ -151,14 +150,26 @@ impl Run {
         }
     }
 
-    fn read_each_replica(&mut self, assignments: &[Assignment]) -> Result<()> {
+    fn read_each_replica(&mut self) -> Result<()> {
         let context = self.context.clone();
+        if !context.plan.is_simulated() || context.plan.brokers == 1 {
+            return Ok(());
+        }
+
+        let assignments = &self.retry("listing the replicas", async || {
+            recovery::all_assignments(&context, context.members()[0]).await
+        })?;
 
         for position in 0..context.members().len().min(3) {
             self.retry("electing other replicas", async || {
                 recovery::elect_replica(&context, assignments, position).await
             })?;
             self.retry("reading all partitions", async || recovery::verify_all(&context).await)?;
+
+            self.check_coordinators()?;
+            if context.plan.has(Feature::ReadOnlyTopic) {
+                self.await_tiering()?;
+            }
         }
         Ok(())
     }

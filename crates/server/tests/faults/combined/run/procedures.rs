@@ -15,7 +15,9 @@ use super::Run;
 use crate::combined::broker_client::BrokerClient;
 use crate::combined::checker::Checker;
 use crate::combined::disk::Disk;
+use crate::combined::feature::Feature;
 use crate::combined::operator::run_offline;
+use crate::combined::recovery;
 use crate::combined::schedule::{LoadPattern, Procedure};
 use crate::combined::store::{Objects, Store};
 use crate::combined::tampering::copy_log_dir;
@@ -120,6 +122,17 @@ impl Run {
         self.start_without_metadata(broker)
     }
 
+    /// The operator's changes must survive a power cut, and the first start after them a crash.
+    fn start_with_faults(&mut self, node: NodeId) -> Result<()> {
+        if self.context.plan.has(Feature::PowerCut) && self.random.once_in(2) {
+            self.context.log(format!("PowerCut of node {node} before its start"));
+            self.nodes.cut_power(&[node])?;
+        }
+
+        self.nodes.start(node)?;
+        self.injector.interrupt_startup(node, &mut self.nodes, &self.context)
+    }
+
     fn kill_or_shut_down(&mut self, node: NodeId) -> Result<()> {
         if self.random.once_in(2) { self.nodes.kill(&[node]) } else { self.shut_down(&[node]) }
     }
@@ -131,7 +144,7 @@ impl Run {
         if self.context.plan.controller_ids().contains(&broker) {
             return self.start_without_metadata(broker);
         }
-        self.nodes.start(broker)
+        self.start_with_faults(broker)
     }
 
     fn restore_cluster(&mut self) -> Result<()> {
@@ -175,7 +188,7 @@ impl Run {
             self.nodes.format(node)?;
         }
         disk.sync()?;
-        self.nodes.start(node)?;
+        self.start_with_faults(node)?;
 
         if needs_new_directory_id {
             self.change_voter(node, false, &format!("quorum remove {node}"))?;
@@ -216,12 +229,12 @@ impl Run {
         let controllers = self.context.plan.controller_ids();
         let (others, first): (Vec<_>, Vec<_>) =
             nodes.into_iter().partition(|node| *node != first_voter && controllers.contains(node));
-        self.start(&first)?;
+        first.into_iter().rev().try_for_each(|node| self.start_with_faults(node))?;
         self.await_readiness_of(first_voter)?;
 
         for controller in others {
             self.run_quorum_command(controller, "rejoin --yes")?;
-            self.nodes.start(controller)?;
+            self.start_with_faults(controller)?;
         }
         self.add_all_voters()
     }
@@ -310,6 +323,9 @@ impl Run {
         let restore = format!("tier restore {} --backup {backup} --yes", config.display());
 
         if self.random.once_in(2) {
+            self.run_command(&format!("{restore} --read-only"))?;
+        }
+        if self.random.once_in(2) {
             self.start_command(restore.clone())?;
             self.command = None;
 
@@ -323,6 +339,21 @@ impl Run {
             tiering::verify_restored(&context, lost).await
         })?;
 
+        let mut random = Random::new(self.random.next_u64());
+        for _ in 0..2 {
+            self.retry("writing to the restored topics", async || {
+                let all = recovery::agreed_assignments(&context).await?;
+                recovery::write_to_all(&context, &all, &mut random).await
+            })?;
+            self.watch_until(LOAD_TIME, |_| false)?;
+        }
+
+        self.crash_all_nodes()?;
+        self.retry("reading the old and new records", async || {
+            tiering::verify_restored(&context, lost).await
+        })?;
+
+        self.await_readiness()?;
         self.shut_down(&nodes)
     }
 }

@@ -45,6 +45,9 @@ pub(crate) const WRITES_PER_TRIM: u64 = 10;
 
 pub(crate) const TIER_METADATA_TOPIC: &str = "__remote_log_metadata";
 
+/// Longer than all outages of a run.
+const YEAR_MS: i64 = 365 * 86_400_000;
+
 const MAX_ADDED_PARTITIONS: u32 = 6;
 
 pub(super) async fn run(context: Arc<Context>, operation: Feature, random: Random) {
@@ -68,10 +71,10 @@ pub(super) async fn run(context: Arc<Context>, operation: Feature, random: Rando
 
 /// Creates a topic of the plan unless it exists.
 pub(crate) async fn create_topic(context: &Context, topic: &TopicPlan) -> Result<()> {
-    let tombstones = topic.delete_retention_ms.map(|ms| ms.to_string());
+    let tombstones = topic.delete_retention_ms.unwrap_or(YEAR_MS).to_string();
     let mut configs = topic.configs.clone();
     configs.push(("cleanup.policy", topic.cleanup_policy()));
-    configs.extend(tombstones.as_deref().map(|ms| ("delete.retention.ms", ms)));
+    configs.push(("delete.retention.ms", &tombstones));
     if topic.is_tiered {
         configs.extend([("remote.storage.enable", "true"), ("local.retention.bytes", "1")]);
     }

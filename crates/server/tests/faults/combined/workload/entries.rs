@@ -102,10 +102,14 @@ pub(crate) async fn verify(context: &Context) -> Result<()> {
 
     for (entry, exists) in entries {
         let change = if exists { "creation" } else { "deletion" };
-        ensure!(
-            entry.exists(&admin).await? == exists,
-            LostUpdate.with_detail(format!("the {change} of {entry:?} is lost"))
-        );
+        let violation = LostUpdate.with_detail(format!("the {change} of {entry:?} is lost"));
+        let is_in_effect = entry.exists(&admin).await? == exists;
+
+        // A broker's metadata may lag, but a coordinator must not respond before it has loaded its partition.
+        match entry {
+            Entry::GroupConfig(_) => ensure!(is_in_effect, violation),
+            Entry::GroupOffset(_) => context.require(is_in_effect, violation),
+        }
         context.add_to_counter("entries_verified", 1);
     }
     Ok(())

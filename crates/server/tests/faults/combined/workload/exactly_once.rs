@@ -10,12 +10,12 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{
-    ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupProtocol, NewTopic, OffsetSpec,
-    Producer, ProducerOptions,
+    ClientError, ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupProtocol, NewTopic,
+    OffsetSpec, Producer, ProducerOptions,
 };
 use ottla_record::NewRecord;
 use ottla_testkit::Random;
-use ottla_types::{Offset, PartitionIndex};
+use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use tokio::task::JoinSet;
 
 use super::admin::create_unless_exists;
@@ -25,13 +25,16 @@ use super::transactions::TRANSACTION_TIMEOUT;
 use crate::combined::context::{Context, RETRY_TIMEOUT, now};
 use crate::combined::violation::ViolationKind::{DuplicateRecord, LostRecord};
 
-const TOPIC: &str = "counters";
+pub(crate) const TOPIC: &str = "counters";
 const GROUP: &str = "incrementers";
 const PARTITIONS: [PartitionIndex; 2] = [PartitionIndex(0), PartitionIndex(1)];
 const MEMBERS: usize = 2;
 
 /// A new instance of a member uses one of this many transactional ids, so often only the group can fence the old one.
 const IDS_PER_MEMBER: u64 = 3;
+
+const GROUP_FENCING_ERRORS: [ErrorCode; 3] =
+    [ErrorCode::FencedInstanceId, ErrorCode::IllegalGeneration, ErrorCode::UnknownMemberId];
 
 /// One instance of the application.
 struct Processor {
@@ -133,11 +136,17 @@ impl Processor {
     }
 
     async fn resume(mut self, context: &Context) {
-        if self.write().await.is_ok() && self.commit(context).await.is_ok() {
-            return;
-        }
+        let result = match self.write().await {
+            Ok(()) => self.commit(context).await,
+            failed => failed,
+        };
+        let Err(error) = result else { return };
+        context.log_operation(format!("a zombie failed: {error:#}"));
 
-        context.add_to_counter("zombies_fenced", 1);
+        let code = error.downcast_ref::<ClientError>().and_then(ClientError::code);
+        if code.is_some_and(|code| GROUP_FENCING_ERRORS.contains(&code)) {
+            context.add_to_counter("zombies_fenced", 1);
+        }
         let _ = self.abort().await;
     }
 }
@@ -262,7 +271,7 @@ pub(crate) async fn verify(context: &Context) -> Result<()> {
                 "offset {} of {TOPIC}-{} has the value {value}, not {expected}",
                 record.offset, record.partition
             );
-            ensure!(value == *expected, kind.with_detail(detail));
+            context.require(value == *expected, kind.with_detail(detail));
 
             *expected += 1;
         }

@@ -14,6 +14,7 @@ use super::load_interval;
 use super::writer::{as_new_record, borrowed_headers, new_record};
 use crate::combined::checker::{PartitionId, RecordId, TransactionId};
 use crate::combined::context::{Context, RETRY_TIMEOUT};
+use crate::combined::plan::TopicPlan;
 use crate::combined::violation::ViolationKind;
 
 /// No records are added while this many bytes are unacknowledged.
@@ -78,6 +79,17 @@ pub(super) async fn send_random_records(
     let topics =
         Vec::from_iter(context.plan.topics.iter().filter(|topic| topic.has_stable_offsets()));
     let topic = *random.choose(&topics);
+
+    send_records(context, producer, topic, transaction, random).await
+}
+
+pub(super) async fn send_records(
+    context: &Context,
+    producer: &mut Producer,
+    topic: &TopicPlan,
+    transaction: Option<TransactionId>,
+    random: &mut Random,
+) -> Result<()> {
     let topic_id = context.stable_topic_id(topic.name);
     for _ in 0..=random.below(8) {
         let index = PartitionIndex(random.below(topic.partitions.into()).try_into()?);

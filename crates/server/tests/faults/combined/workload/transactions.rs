@@ -8,7 +8,8 @@ use ottla_client::{Producer, ProducerOptions};
 use ottla_testkit::Random;
 
 use super::load_interval;
-use super::producer::{new_producer, send_random_records};
+use super::producer::{new_producer, send_random_records, send_records};
+use crate::combined::checker::TransactionId;
 use crate::combined::context::Context;
 
 /// Two producers, so that transactions interleave in a partition.
@@ -59,6 +60,32 @@ pub(crate) async fn commit_with_each_id(context: &Arc<Context>, random: &mut Ran
     Ok(())
 }
 
+/// Commits two transactions on the first topic, with a new id. The second needs the markers of the first.
+pub(crate) async fn ensure_committable(context: &Arc<Context>, random: &mut Random) -> Result<()> {
+    let mut producer = transactional_producer(context, UNUSED_NUMBER + random.index(1_000_000));
+
+    for _ in 0..2 {
+        let transaction = context.checker().begin_transaction();
+        send_records(context, &mut producer, &context.plan.topics[0], Some(transaction), random)
+            .await?;
+        commit(context, &mut producer, transaction).await?;
+    }
+    Ok(())
+}
+
+async fn commit(
+    context: &Context,
+    producer: &mut Producer,
+    transaction: TransactionId,
+) -> Result<()> {
+    context.checker().request_commit(transaction);
+    producer.commit().await?;
+
+    context.checker().confirm_commit(transaction);
+    context.add_to_counter("transactions_committed", 1);
+    Ok(())
+}
+
 pub(super) fn transactional_producer(context: &Arc<Context>, number: usize) -> Producer {
     let mut options = ProducerOptions::default();
     options.transactional_id = Some(format!("producer-{number}"));
@@ -78,12 +105,7 @@ async fn run_transaction(
         producer.flush().await;
     }
     match ending {
-        TransactionEnding::Commit => {
-            context.checker().request_commit(transaction);
-            producer.commit().await?;
-            context.checker().confirm_commit(transaction);
-            context.add_to_counter("transactions_committed", 1);
-        }
+        TransactionEnding::Commit => commit(context, producer, transaction).await?,
         TransactionEnding::Abort => {
             producer.abort().await?;
             context.add_to_counter("transactions_aborted", 1);
