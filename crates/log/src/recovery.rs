@@ -43,7 +43,9 @@ pub(crate) use files::remove_segment;
 pub use info::{OpenInfo, RecoveryReport};
 use plan::{RecoveryPlan, RecoveryStep};
 pub(crate) use plan::{quarantine, quarantine_path};
-pub(crate) use producers::{ProducerRebuildArgs, rebuild_producers, replace_lost_start_snapshot};
+pub(crate) use producers::{
+    ProducerRebuildArgs, rebuild_producers, replace_lost_start_snapshot, replay_segment,
+};
 
 /// A log whose end has not been checked since the last shutdown; it must be recovered before use.
 #[derive(Debug)]

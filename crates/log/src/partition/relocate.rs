@@ -191,10 +191,15 @@ impl<S: Storage> Relocation<S> {
     ) -> Result<(), RelocateError> {
         let future = &mut *self.future;
         future.set_tiering(source.local_retention());
+        if future.size() > 0 || !source.is_tiered() {
+            return Ok(());
+        }
+
+        let first = source.first_batch_offset().map_err(source_read_error)?;
         let has_state = self.has_inherited && future.snapshots.first() == Some(&future.end);
-        if future.size() == 0
-            && !(has_state && future.end == source.log_start)
-            && let Some(state) = source.state_at_local_start().map_err(RelocateError::Source)?
+        if !(has_state && future.end == first)
+            && let Some(state) =
+                source.state_at_local_start(first).map_err(RelocateError::Source)?
         {
             // A restart needs a remote offset. The first copy raises the log start offset again.
             let start = source.requested_start.min(Offset(state.offset().0 - 1));

@@ -10,7 +10,7 @@ use crate::epochs::LeaderEpochs;
 use crate::error::LogError;
 use crate::format::{LOG_SUFFIX, SNAPSHOT_SUFFIX, file_name};
 use crate::producer::{ProducerStateManager, decode, encode};
-use crate::recovery::remove_segment;
+use crate::recovery::{remove_segment, replay_segment};
 use crate::segment::Segment;
 use crate::storage::{Storage, sync_dir_entries};
 
@@ -180,23 +180,36 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// The state at the local log start offset, if earlier records are in remote storage. Deleted ones count while their
-    /// transaction is open there: they return if the leader loses its log start offset in a crash.
-    pub(super) fn state_at_local_start(&mut self) -> Result<Option<RestartState>, LogError> {
-        if !self.is_tiered() || self.log_start == Offset::ZERO {
+    /// The state at `start`, the first local batch, if earlier records are in remote storage. Deleted ones count while
+    /// their transaction is open there: they return if the leader loses its log start offset in a crash.
+    pub(super) fn state_at_local_start(
+        &mut self,
+        start: Offset,
+    ) -> Result<Option<RestartState>, LogError> {
+        if !self.is_tiered() || start == Offset::ZERO {
             return Ok(None);
         }
 
-        let has_remote_records = self.log_start_offset() < self.log_start;
-        let snapshot = if has_remote_records {
-            Some(self.snapshot_at_segment(self.segment_index_of(self.log_start))?)
-        } else {
-            self.read_valid_snapshot(self.log_start)?
-        };
-        let Some(snapshot) = snapshot else { return Ok(None) };
+        let index = self.segment_index_of(start);
+        let mut producers = decode(self.snapshot_at_segment(index)?).map_err(io::Error::other)?;
 
-        let state = RestartState::parse(self.log_start, self.epochs.render().as_bytes(), snapshot)
+        // DeleteRecords, or a leader with other segments, has put the start inside the segment.
+        let segment = &mut self.segments[index];
+        if segment.base() < start {
+            let limits = &self.config.decompress_limits;
+            replay_segment(
+                &self.location,
+                segment,
+                Offset::ZERO..start,
+                (&mut producers, false),
+                limits,
+            )?;
+        }
+
+        let state = RestartState::parse(start, self.epochs.render().as_bytes(), encode(&producers))
             .map_err(io::Error::other)?;
+        let has_remote_records = self.log_start_offset() < start;
+
         Ok((has_remote_records || state.first_open_transaction().is_some()).then_some(state))
     }
 }

@@ -1,5 +1,6 @@
 //! Rebuilds the producer state from a snapshot and the batches after it.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -130,7 +131,7 @@ fn replay_from<S: Storage>(
             replay_segment(
                 location,
                 segment,
-                from,
+                from..Offset(u64::MAX),
                 (&mut producers, rebuild_txn_index),
                 rebuild.limits,
             )?;
@@ -229,22 +230,26 @@ fn read_snapshot<S: Storage>(
     Ok(file.and_then(|file| decode(file.into()).ok()))
 }
 
-fn replay_segment<S: Storage>(
+/// Applies the segment's batches that overlap `offsets`.
+pub(crate) fn replay_segment<S: Storage>(
     location: &LogLocation<S>,
     segment: &mut Segment<S::File>,
-    from: Offset,
+    offsets: Range<Offset>,
     (producers, rebuild_txn_index): (&mut ProducerStateManager, bool),
     limits: &DecompressLimits,
 ) -> Result<(), ReadError> {
     let file = segment.file(location)?;
     let mut window = ReadWindow::default();
-    let start = segment.locate(location, from.max(segment.base()), &mut window)?;
+    let start = segment.locate(location, offsets.start.max(segment.base()), &mut window)?;
     let Some(start) = start else { return Ok(()) };
     let (base, size) = (segment.base(), segment.size());
     let mut walk = HeaderScanner::new(Arc::clone(&file), base, start.position, size, &mut window);
     while let Some(located) = walk.next()? {
         let header = located.header;
-        if header.producer_id.is_none() || header.next_offset() <= from {
+        if offsets.end <= header.base_offset {
+            break;
+        }
+        if header.producer_id.is_none() || header.next_offset() <= offsets.start {
             continue;
         }
         if !header.attributes.is_control() {

@@ -194,6 +194,33 @@ fn move_keeps_deleted_remote_records_deleted_and_their_aborts_indexed() {
 }
 
 #[test]
+fn move_keeps_the_aborts_wherever_the_local_log_starts() {
+    for start in (1..=9).map(Offset) {
+        for is_lowered in [false, true] {
+            let mut fixture = log_with_long_transaction();
+            let storage = fixture.storage.clone();
+            let log = fixture.log();
+            let aborted = log.aborted_between(Offset(9), log.end_offset()).unwrap();
+
+            log.delete_records(start, Offset(9)).unwrap();
+            if is_lowered {
+                log.lower_log_start_offset(Offset::ZERO);
+            }
+            let log_start = log.log_start_offset();
+
+            storage.create_dir(Path::new("/other")).unwrap();
+            let relocation =
+                Relocation::begin(log, storage, Path::new("/other"), Uuid([3; 16]), START).unwrap();
+            relocation.replace_current_log(log, Uuid([4; 16]), START).unwrap();
+
+            let moved = log.aborted_between(Offset(9), log.end_offset()).unwrap();
+            assert_eq!(moved, aborted, "start {start}, lowered: {is_lowered}");
+            assert_eq!(log.log_start_offset(), log_start);
+        }
+    }
+}
+
+#[test]
 fn moved_log_remembers_that_its_epochs_were_lost() {
     let mut fixture = log_with_long_transaction();
     fixture.tier();
