@@ -193,6 +193,8 @@ impl<S: Storage> LogDirectories<S> {
             opened.push(dir.inspect_err(|_| opened.iter().for_each(|dir| dir.handle.close()))?);
         }
 
+        DataDir::adopt_checkpoints_of_moved_logs(&opened);
+
         let io_threads = IoThreads::default();
         io_threads.set(ThreadConfig::read(node.layers.load().texts()).io_threads);
         for dir in &opened {

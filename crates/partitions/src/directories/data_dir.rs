@@ -100,7 +100,9 @@ pub(super) struct DataDir<S: Storage> {
     /// Logs that were truncated at a gap that the power loss or a failed write may have caused.
     pub(super) truncated_at_gap: Mutex<BTreeSet<TopicPartition>>,
     /// Whether the previous run closed all logs.
-    clean: bool,
+    pub(super) clean: bool,
+    /// Whether no earlier run of Ottla has used the directory.
+    pub(super) is_new: bool,
     /// A future log was left with unsynced records, so the clean-shutdown marker must not be written.
     pub(super) has_unclosed_log: AtomicBool,
     /// Broker epoch in the clean-shutdown marker, if there was one.
@@ -130,6 +132,12 @@ pub(super) struct UnclaimedLogs {
 }
 
 impl UnclaimedLogs {
+    pub(super) fn contains(&self, name: &TopicPartition) -> bool {
+        self.partitions.contains_key(name)
+            || self.futures.contains_key(name)
+            || self.unreachable.contains(name)
+    }
+
     /// Returns the future logs if `future` is set, otherwise the current logs.
     pub(super) fn logs(&mut self, future: bool) -> &mut BTreeMap<TopicPartition, PathBuf> {
         if future { &mut self.futures } else { &mut self.partitions }
@@ -212,6 +220,7 @@ impl<S: Storage> DataDir<S> {
             boot_id: Mutex::new(boot_id),
             truncated_at_gap: Mutex::default(),
             clean: clean_marker.is_some(),
+            is_new: stored.is_none() && setup.boot_id.is_some(),
             has_unclosed_log: AtomicBool::new(false),
             previous_epoch: clean_marker.and_then(|clean_marker| clean_marker.broker_epoch),
             strays: Mutex::new(std::mem::take(&mut unclaimed.strays)),
@@ -483,10 +492,7 @@ fn scan_logs<S: Storage>(
 
     // A crash just after a deletion leaves its checkpoint entries, which say nothing about a topic that reuses the name.
     for name in deleted {
-        let has_log = unclaimed.partitions.contains_key(&name)
-            || unclaimed.futures.contains_key(&name)
-            || unclaimed.unreachable.contains(&name);
-        if !has_log {
+        if !unclaimed.contains(&name) {
             checkpoints.stop_preserving(&name);
         }
     }

@@ -70,6 +70,7 @@ impl<S: Storage> LogDirectories<S> {
             };
             dir.into_iter()
                 .for_each(|(dir_index, path)| self.delete_log(dir_index, &offline.name, path));
+            self.rename_duplicates(&offline.name);
         }
         let Some(partition) = self.partitions.by_id(id) else { return };
         let name = partition.topic_partition();

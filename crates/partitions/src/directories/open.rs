@@ -110,9 +110,7 @@ impl<S: Storage> LogDirectories<S> {
         };
         let opened: Vec<_> = assessed.filter_map(open).collect();
         opened.iter().for_each(|(partition, _)| self.replace_preserved_checkpoints(partition));
-        if self.strays_renamed.load(Ordering::Acquire) {
-            opened.iter().for_each(|(it, _)| self.rename_duplicates(it.topic_partition()));
-        }
+        opened.iter().for_each(|(it, _)| self.rename_duplicates(it.topic_partition()));
 
         match self.count_awaiting_resources() {
             replicas if previously_waiting < replicas => {
@@ -289,6 +287,13 @@ impl<S: Storage> LogDirectories<S> {
             self.write_checkpoints_soon();
         }
         self.stop_preserving_checkpoints(name);
+
+        // Without a recovery point, recovery would take the gaps of a compacted log for lost writes.
+        let has_closed_segments = partition.with_log(|log| log.closed_segments().next().is_some());
+        if has_closed_segments == Some(true) && !self.ensure_recovery_point(partition, Offset::ZERO)
+        {
+            self.write_checkpoints_soon();
+        }
     }
 
     pub(super) fn stop_preserving_checkpoints(&self, name: &TopicPartition) {
@@ -333,7 +338,11 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Renames the other directories of a partition that [`Self::rename_strays`] has skipped because it was offline. Kafka
     /// refuses to start with two of the same name.
-    fn rename_duplicates(&self, name: &TopicPartition) {
+    pub(super) fn rename_duplicates(&self, name: &TopicPartition) {
+        if !self.strays_renamed.load(Ordering::Acquire) {
+            return;
+        }
+
         for dir in &self.dirs {
             let Some(path) = dir.unclaimed.lock().partitions.remove(name) else { continue };
 

@@ -3,6 +3,7 @@
 mod imports;
 mod isolation;
 mod journal;
+mod offline_moves;
 mod page_cache;
 mod power_loss;
 mod quorum;

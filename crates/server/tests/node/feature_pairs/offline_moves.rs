@@ -1,0 +1,58 @@
+//! Partition directories that an operator moves between the log directories of a stopped broker.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use ottla_testkit::{Node, NodeOptions, TempDir};
+
+use crate::support::running_node;
+
+const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+
+/// Returns the stopped node, and the directories from and to which its partition was moved. The log has three segments,
+/// and starts inside the first one.
+fn move_trimmed_log(root: &TempDir) -> Result<(Node, [PathBuf; 2])> {
+    let [from, to] = ["a", "b"].map(|name| root.path().join(name));
+    let log_dirs = format!("{},{}", from.display(), to.display());
+
+    let mut node = running_node(NodeOptions::default().with_property("log.dirs", &log_dirs))?;
+    node.ottla("topic create t -p 1 -c segment.ms=1", "")?;
+    for values in ["deleted\na\n", "b\n", "c\n"] {
+        node.ottla("produce t", values)?;
+    }
+    node.ottla("topic trim t --before 1 --yes", "")?;
+    node.stop()?;
+
+    std::fs::rename(from.join("t-0"), to.join("t-0"))?;
+    Ok((node, [from, to]))
+}
+
+#[test]
+fn moved_log_keeps_its_start_offset_across_a_crash() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (mut node, _) = move_trimmed_log(&root)?;
+
+    for _ in 0..2 {
+        node.restart()?;
+        ensure!(node.consume("t")? == "a\nb\nc\n");
+        node.kill9()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn log_without_a_recovery_point_gets_one_before_it_is_served() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (mut node, [from, to]) = move_trimmed_log(&root)?;
+    std::fs::remove_file(from.join(RECOVERY_POINTS))?;
+
+    node.restart()?;
+    node.kill9()?;
+
+    ensure!(std::fs::read_to_string(to.join(RECOVERY_POINTS))?.contains("t 0 4"));
+    Ok(())
+}
