@@ -203,7 +203,7 @@ static DISKS: &[Alert] = &[
         expression: promql("% > 0", &[&DIRECTORY_HUNG]),
         summary: "Log directory {{ $labels.logDirectory }} on {{ $labels.instance }} is hung",
         description: "A write or fsync has not returned. The directory's partitions reject records until the disk \
-             responds.",
+             responds. If it has the metadata log, the node also applies no metadata.",
     },
     Alert {
         name: "OttlaDiskFull",

@@ -128,6 +128,9 @@ pub(super) async fn run(
     if report.partitions.is_empty() && exit == Exit::Ok {
         terminal.info("no partition has a gap; segments below a log start offset are not added, but `ottla tier check` lists them as orphaned, and a topic with ottla.tier.source can read them");
     }
+    if !args.dry_run {
+        terminal.info("only the leaders' logs were checked; run the command again if `ottla tier status` shows missing offsets after an election");
+    }
     if report.partitions.iter().any(|it| it.missing_offsets > 0) {
         terminal.warn("some offsets are in no complete segment; check that the file has the brokers' bucket and key prefix, and that no *.superseded object hides one. `ottla tier check` lists them");
         exit = Exit::PartialFailure;

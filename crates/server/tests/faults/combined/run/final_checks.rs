@@ -164,6 +164,11 @@ impl Run {
             self.retry("electing other replicas", async || {
                 recovery::elect_replica(&context, assignments, position).await
             })?;
+
+            // The new leader may have deleted records that are in the old one's active segment.
+            if context.counter("tier_rebuilds") > 0 {
+                self.run_rebuild_command()?;
+            }
             self.retry("reading all partitions", async || recovery::verify_all(&context).await)?;
 
             self.check_coordinators()?;

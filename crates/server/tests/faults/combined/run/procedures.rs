@@ -299,11 +299,15 @@ impl Run {
             self.await_readiness()?;
         }
 
-        let config = self.nodes.processes.properties_file(brokers[0]);
-        self.run_command(&format!("tier rebuild {}", config.display()))?;
+        self.run_rebuild_command()?;
 
         context.add_to_counter("tier_rebuilds", 1);
         self.recover().map(drop)
+    }
+
+    pub(super) fn run_rebuild_command(&mut self) -> Result<()> {
+        let config = self.nodes.processes.properties_file(self.context.members()[0]);
+        self.run_command(&format!("tier rebuild {}", config.display()))
     }
 
     /// Replaces the stopped cluster with an empty one, and restores that from the object store.
