@@ -34,7 +34,8 @@ const RARE_STATES: &[(&str, &str)] = &[
 ];
 
 /// The counters of features that would check nothing if all their attempts failed.
-const REQUIRED_COUNTERS: [&str; 16] = [
+const REQUIRED_COUNTERS: [&str; 17] = [
+    "dead_letters",
     "records_imported",
     "offline_moves",
     "tier_rebuilds",

@@ -18,6 +18,7 @@ pub(super) enum Feature {
     ConfigChanges,
     Transactions,
     ShareConsumers,
+    DeadLetters,
     LargeRecords,
     TieredStorage,
     ConsumerGroups,
@@ -43,6 +44,7 @@ pub(super) enum Feature {
     BrokerConfigChanges,
     StoredEntries,
     ExactlyOnce,
+    GroupChurn,
     PolicyChanges,
     FinalCleanup,
     ReplaceMetadata,
@@ -106,6 +108,7 @@ const NAMES: &[(Feature, &str)] = &[
     (Feature::ConfigChanges, "config-changes"),
     (Feature::Transactions, "transactions"),
     (Feature::ShareConsumers, "share-consumers"),
+    (Feature::DeadLetters, "dead-letters"),
     (Feature::LargeRecords, "large-records"),
     (Feature::TieredStorage, "tiered-storage"),
     (Feature::ConsumerGroups, "consumer-groups"),
@@ -131,6 +134,7 @@ const NAMES: &[(Feature, &str)] = &[
     (Feature::BrokerConfigChanges, "broker-config-changes"),
     (Feature::StoredEntries, "stored-entries"),
     (Feature::ExactlyOnce, "exactly-once"),
+    (Feature::GroupChurn, "group-churn"),
     (Feature::PolicyChanges, "policy-changes"),
     (Feature::FinalCleanup, "final-cleanup"),
     (Feature::ReplaceMetadata, "replace-metadata"),
@@ -293,6 +297,8 @@ impl Feature {
                     | Self::AddPartitions
                     | Self::ShareConsumers
                     | Self::StoredEntries
+                    | Self::GroupChurn
+                    | Self::DeadLetters
                     | Self::TieringToggles
             )
     }

@@ -4,6 +4,7 @@
 //! Everything here runs on the test's thread, which owns the nodes. Every wait also watches for violations.
 
 mod commands;
+mod coordinators;
 mod final_checks;
 mod full_disk;
 mod procedures;
@@ -26,11 +27,11 @@ use super::feature::Feature;
 use super::injector::Injector;
 use super::nodes::Nodes;
 use super::operator::{self, OperatorCommand};
-use super::plan::{Plan, RETENTION_DELAY_MS, TOPICS};
+use super::plan::{Plan, RETENTION_DELAY_MS};
 use super::schedule::{Action, Fault, FaultEffect, LoadPattern, Phase, Step};
 use super::store::StoreState;
 use super::violation::{Violation, ViolationKind};
-use super::workload::{self, admin, entries, exactly_once, share, streams, writer};
+use super::workload::{self, admin, dead_letters, exactly_once, share, writer};
 use super::{imports, interrupt, liveness, metrics, recovery, scaling, security, tiering};
 use procedures::ClusterBackup;
 
@@ -128,6 +129,12 @@ impl Run {
             })?;
         }
 
+        if context.plan.has(Feature::DeadLetters) {
+            self.run_command(dead_letters::UPGRADE)?;
+            self.retry("configuring dead letters", async || {
+                dead_letters::configure(&context).await
+            })?;
+        }
         if context.plan.has(Feature::ExactlyOnce) {
             self.retry("creating the counters", async || {
                 exactly_once::create_topic(&context).await
@@ -359,56 +366,6 @@ impl Run {
 
         context.corrupt_replicas().clear();
         Ok(())
-    }
-
-    fn assign_streams_tasks(&mut self, assignments: &[Assignment]) -> Result<()> {
-        let context = self.context.clone();
-        if !context.plan.has(Feature::StreamsGroups) {
-            return Ok(());
-        }
-
-        let tasks = assignments.iter().filter(|it| it.partition.topic == TOPICS[0]).count();
-        let mut application = streams::Application::new(&mut self.random);
-        self.retry("assigning streams tasks", async || {
-            application.ensure_assigned(&context, tasks).await
-        })
-    }
-
-    fn check_coordinators(&mut self) -> Result<()> {
-        let context = self.context.clone();
-
-        if context.plan.has(Feature::StoredEntries) {
-            self.retry("reading the stored entries", async || entries::verify(&context).await)?;
-        }
-        self.advance_counters()
-    }
-
-    fn advance_counters(&mut self) -> Result<()> {
-        let context = self.context.clone();
-        if !context.plan.has(Feature::ExactlyOnce) {
-            return Ok(());
-        }
-
-        self.retry("incrementing the counters", async || {
-            exactly_once::increment_all(&context).await
-        })?;
-        self.retry("reading the counters", async || exactly_once::verify(&context).await)
-    }
-
-    fn drain_share_group(&mut self) -> Result<()> {
-        let context = self.context.clone();
-        if !context.plan.has(Feature::ShareConsumers) {
-            return Ok(());
-        }
-        let mut members = JoinSet::new();
-        {
-            let _entered = self.runtime.enter();
-            share::spawn(&context, &mut members, &mut self.random);
-        }
-        self.retry("draining the share group", async || {
-            recovery::ensure_delivered(&context).await
-        })?;
-        self.stop_clients(members)
     }
 
     /// Brokers go first, because their controlled shutdown needs the dedicated controllers.

@@ -11,7 +11,7 @@ mod record;
 mod share;
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use ottla_testkit::Random;
@@ -35,6 +35,8 @@ pub(super) struct Checker {
     pub(super) entries: BTreeMap<Entry, bool>,
     /// The highest value of each exactly-once counter whose commit was confirmed.
     pub(super) counter_values: BTreeMap<PartitionIndex, u64>,
+    /// The records whose rejection by the share group was confirmed.
+    pub(super) rejections: BTreeSet<(PartitionIndex, Offset)>,
     /// No broker applies retention before this time.
     pub(super) retention_start: Option<Timestamp>,
     records: Vec<SentRecord>,

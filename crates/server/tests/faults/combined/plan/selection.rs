@@ -33,6 +33,7 @@ const SUBSYSTEMS: [&[Feature]; 5] = [
         Feature::ShareConsumers,
         Feature::StoredEntries,
         Feature::ExactlyOnce,
+        Feature::GroupChurn,
     ],
     &[
         Feature::Reassignments,
@@ -49,7 +50,8 @@ const SUBSYSTEMS: [&[Feature]; 5] = [
 ];
 
 /// The first feature of each pair has no effect without the second.
-const PREREQUISITES: [(Feature, Feature); 3] = [
+const PREREQUISITES: [(Feature, Feature); 4] = [
+    (Feature::DeadLetters, Feature::ShareConsumers),
     (Feature::PolicyChanges, Feature::Compaction),
     (Feature::DelayedRetention, Feature::RetentionTime),
     (Feature::TransactionVersions, Feature::Transactions),
@@ -198,6 +200,9 @@ fn rarity(feature: Feature, operation_rarity: u64) -> u64 {
         Feature::LargeRecords
         | Feature::LargeMetadata
         | Feature::StreamsGroups
+        | Feature::DeadLetters
+        | Feature::GroupChurn
+        | Feature::ExactlyOnce
         | Feature::PlacementCommands
         | Feature::Balancer
         | Feature::InspectionCommands

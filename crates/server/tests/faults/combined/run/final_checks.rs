@@ -12,6 +12,7 @@ use crate::combined::plan::TOPICS;
 use crate::combined::tiering::{self, LocalStarts};
 use crate::combined::violation::ViolationKind;
 use crate::combined::workload::admin::TIER_METADATA_TOPIC;
+use crate::combined::workload::group_churn;
 use crate::combined::{alarms, cleanup, imports, metrics, operator, recovery, replicas, resources};
 
 /// A check of the store can race with a copy or deletion, so it is repeated for this long.
@@ -29,6 +30,11 @@ impl Run {
         if context.plan.has(Feature::FinalCleanup) {
             self.await_cleanup(&assignments)?;
         }
+        if context.plan.has(Feature::GroupChurn) {
+            self.retry("reusing the group ids", async || {
+                group_churn::ensure_reusable(&context).await
+            })?;
+        }
         self.check_resources(&assignments)?;
         self.check_metrics()?;
 
@@ -40,6 +46,10 @@ impl Run {
         self.check_coordinators()?;
 
         self.read_each_replica()?;
+        if context.plan.has(Feature::GroupChurn) {
+            self.retry("listing the groups", async || group_churn::ensure_deleted(&context).await)?;
+        }
+
         let local_starts = self.await_tiering()?;
         self.check_store()?;
 

@@ -4,8 +4,10 @@
 
 pub(super) mod admin;
 pub(super) mod consumer;
+pub(super) mod dead_letters;
 pub(super) mod entries;
 pub(super) mod exactly_once;
+pub(super) mod group_churn;
 pub(super) mod groups;
 pub(super) mod producer;
 pub(super) mod share;
@@ -50,6 +52,11 @@ pub(super) fn spawn(context: &Arc<Context>, random: &mut Random) -> JoinSet<()> 
     }
     if context.plan.has(Feature::ExactlyOnce) {
         exactly_once::spawn(context, &mut tasks, &mut fork());
+    }
+    if context.plan.has(Feature::GroupChurn) {
+        for _ in 0..group_churn::CLIENTS {
+            tasks.spawn(group_churn::run(context.clone(), fork()));
+        }
     }
     if context.plan.has(Feature::StreamsGroups) {
         tasks.spawn(streams::run(context.clone(), fork()));

@@ -15,7 +15,7 @@ use crate::combined::checker::{PartitionId, RecordContent, ShareEpoch};
 use crate::combined::context::Context;
 use crate::combined::plan::TOPICS;
 
-const GROUP: &str = "workers";
+pub(super) const GROUP: &str = "workers";
 pub(crate) const TOPIC: &str = TOPICS[0];
 const MEMBERS: usize = 2;
 const POLL_TIMEOUT: Duration = Duration::from_millis(300);
@@ -65,6 +65,7 @@ async fn poll_and_acknowledge(
 ) -> Result<()> {
     let topic_id = context.stable_topic_id(TOPIC);
     let mut accepted = Vec::new();
+    let mut rejected = Vec::new();
     let deliveries = member.poll(POLL_TIMEOUT).await?;
 
     // A slow member renews some of its locks, and the others expire.
@@ -94,11 +95,17 @@ async fn poll_and_acknowledge(
                 if random.once_in(10) { Acknowledgement::Reject } else { Acknowledgement::Accept };
             member.acknowledge(&delivery, outcome);
             accepted.extend(id);
+
+            // A record that the log start offset has passed gets no dead letter.
+            if outcome == Acknowledgement::Reject && !context.plan.topics[0].is_trimmed {
+                rejected.push((record.partition, record.offset));
+            }
         }
     }
     if member.commit().await.is_ok() {
         let mut checker = context.checker();
         accepted.into_iter().for_each(|id| checker.confirm_acceptance(id));
+        checker.rejections.extend(rejected);
     }
     Ok(())
 }
