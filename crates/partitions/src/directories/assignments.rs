@@ -87,6 +87,11 @@ fn has_writable_isr_peer(state: &PartitionState, image: &ClusterImage, local_nod
 }
 
 impl<S: Storage> LogDirectories<S> {
+    /// The directory that has this id, or this placeholder.
+    pub(super) fn dir_index_of_assignment(&self, id: DirectoryId) -> Option<usize> {
+        self.dir_index_of(id).or_else(|| self.dir_index_of(original_directory_id(id)))
+    }
+
     /// Records whether the new metadata marks a served replica as unable to write. Returns whether that changed.
     pub(crate) fn set_reported_write_blocked(
         &self,
@@ -152,13 +157,16 @@ impl<S: Storage> LogDirectories<S> {
         if is_corrupt || state.directory(node) != Some(DirectoryId::LOST) {
             self.assignments.restored.lock().remove(&partition.id());
         }
+
+        // A move can stall after its target was reported. The placeholder then names the target, which tells a restart that
+        // the future log had caught up.
+        let directory_id = self.reported_move_target(partition).or(dir.id);
+
         let expected = if is_corrupt || self.is_lost_but_in_elr(partition.id(), state) {
             Some(DirectoryId::LOST)
-        } else if let Some(target) = self.reported_move_target(partition) {
-            Some(target)
         } else if dir.handle.is_hung() && has_writable_isr_peer(state, image, node) {
             // The followers may be unable to fetch the last records, so a leader does not wait for that.
-            let placeholder = dir.id.map(write_blocked_directory_id);
+            let placeholder = directory_id.map(write_blocked_directory_id);
             let is_leader = state.leader == Some(node);
             if is_leader && placeholder.is_some() && self.controller_accepts_assignments() {
                 partition.set_resigned_epoch(Some(state.leader_epoch));
@@ -168,9 +176,9 @@ impl<S: Storage> LogDirectories<S> {
             && has_writable_isr_peer(state, image, node)
             && (state.leader != Some(node) || self.may_hand_over_leadership(partition, state))
         {
-            dir.id.map(write_blocked_directory_id)
+            directory_id.map(write_blocked_directory_id)
         } else {
-            dir.id
+            directory_id
         };
         let Some(directory) = expected.filter(|id| state.directory(node) != Some(*id)) else {
             return;

@@ -9,7 +9,6 @@ use ottla_sys::threads::{self, Mutex};
 use ottla_types::{DirectoryId, Offset};
 
 use super::LogDirectories;
-use super::assignments::original_directory_id;
 use super::data_dir::{DataDir, FoundLog, to_open_error};
 use super::open::OpenRequest;
 use crate::partition::{Partition, PartitionConfig};
@@ -36,9 +35,7 @@ impl<S: Storage> LogDirectories<S> {
         // A disk failure during a move may leave two logs; the one in the directory known to the controller has all
         // records.
         let assigned = request.state.directory(self.node.id());
-        let assigned_index = assigned.and_then(|id| {
-            self.dir_index_of(id).or_else(|| self.dir_index_of(original_directory_id(id)))
-        });
+        let assigned_index = assigned.and_then(|id| self.dir_index_of_assignment(id));
         let others = (0..self.dirs.len()).filter(|dir_index| Some(*dir_index) != assigned_index);
         let dirs = assigned_index
             .into_iter()

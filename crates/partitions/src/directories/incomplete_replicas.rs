@@ -10,7 +10,6 @@ use ottla_metadata::{ClusterImage, ImageDelta, LeaderRecovery, PartitionState};
 use ottla_types::{DirectoryId, NodeId, Offset, TopicPartition};
 
 use super::LogDirectories;
-use super::assignments::original_directory_id;
 use super::data_dir::DataDir;
 use super::offline::{OfflineReason, can_refetch_from_leader};
 use super::open::OpenRequest;
@@ -55,9 +54,7 @@ impl<S: Storage> LogDirectories<S> {
         if is_lost && log.is_some() && !is_short && !request.is_retry {
             self.mark_restored(request.id);
         }
-        let is_local_dir = |id| {
-            self.dir_index_of(id).or_else(|| self.dir_index_of(original_directory_id(id))).is_some()
-        };
+        let is_local_dir = |id| self.dir_index_of_assignment(id).is_some();
         let replaced = state.directory(node).is_some_and(|id| id.is_real() && !is_local_dir(id));
         let dir = log.and_then(|(dir_index, _)| self.dirs.get(dir_index));
         let lost_unsynced_data = dir.is_some_and(|dir| dir.lost_power || dir.has_failed_writes());

@@ -527,9 +527,8 @@ impl<S: Storage> LogDirectories<S> {
                 self.confirm_lost((topic, partition));
             }
             let entry = self.partitions.by_id((topic, partition)).and_then(|it| self.move_of(&it));
-            let is_target =
-                |entry: &Arc<Move<S>>| self.dir_index_of(directory) == Some(entry.target);
-            if let Some(entry) = entry.filter(is_target) {
+            let dir_index = self.dir_index_of_assignment(directory);
+            if let Some(entry) = entry.filter(|entry| dir_index == Some(entry.target)) {
                 // The response may be for an assignment that predates this move.
                 entry.accepted.fetch_or(entry.announced.load(Ordering::Acquire), Ordering::AcqRel);
                 self.mover_signal().wake();

@@ -14,7 +14,6 @@ use ottla_metadata::{ClusterImage, ImageDelta, PartitionDelta, PartitionState};
 use ottla_types::{DirectoryId, Offset, TopicPartition};
 
 use super::LogDirectories;
-use super::assignments::original_directory_id;
 use super::data_dir::{FoundLog, to_open_error};
 use super::find_logs::LogOnDisk;
 use super::offline::{OfflinePartition, OfflineReason};
@@ -354,8 +353,7 @@ impl<S: Storage> LogDirectories<S> {
     /// The online directory in which the controller expects the replica.
     fn assigned_dir_index(&self, request: &OpenRequest<'_>) -> Option<usize> {
         let id = request.state.directory(self.node.id())?;
-        let dir_index =
-            self.dir_index_of(id).or_else(|| self.dir_index_of(original_directory_id(id)))?;
+        let dir_index = self.dir_index_of_assignment(id)?;
         self.dirs.get(dir_index).is_some_and(|dir| !dir.is_offline()).then_some(dir_index)
     }
 

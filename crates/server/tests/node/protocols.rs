@@ -3,6 +3,7 @@
 
 mod crash_detection;
 mod hung_metadata;
+mod hung_moves;
 mod isr;
 mod share_groups;
 mod streams_groups;
