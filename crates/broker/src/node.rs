@@ -207,7 +207,7 @@ impl Node {
     fn start_components(options: StartOptions) -> Result<Self, StartError> {
         let clock = Clock::start();
         let Loaded { settings, config, .. } = options.loaded;
-        let FoundDirectories { mut usable, failed } = storage::find_directories(&config)?;
+        let FoundDirectories { mut usable, mut failed } = storage::find_directories(&config)?;
         let NodeSecurity { outgoing, authentication, authorization, certificates } =
             NodeSecurity::load(&config, &settings.texts())?;
         let remote_store = RemoteStore::open(&config, &settings.texts(), &*options.lookup)?;
@@ -231,7 +231,7 @@ impl Node {
             format::identify_directories(&config, &mut usable, requested_id)?;
 
         let layers = Layers::new(settings.texts());
-        let directories = format::take_clean_shutdown_markers(&config, usable)?;
+        let directories = format::take_clean_shutdown_markers(&config, usable, &mut failed)?;
         let identity = NodeIdentity {
             cluster_id,
             node_id: config.node_id,

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ottla_config::BrokerConfig;
-use ottla_log::{FsStorage, LogDirectory};
+use ottla_log::{DirectoryError, FsStorage, LogDirectory, Shortage};
 use ottla_metadata::Bootstrap;
 use ottla_node_context::Clock;
 use ottla_partitions::{ConfiguredDirectory, OpenedDirectory};
@@ -90,17 +90,34 @@ fn default_format_options(
     Ok(Some(FormatOptions::new("", voters, bootstrap)))
 }
 
-/// Removes the clean-shutdown markers, so that a later crash is detected at the next startup.
+/// Removes the clean-shutdown markers, so that a later crash is detected at the next startup. A directory whose disk
+/// fails is added to `failed`, if the node can run without it.
 pub(super) fn take_clean_shutdown_markers(
     config: &BrokerConfig,
     directories: Vec<LogDirectory<FsStorage>>,
+    failed: &mut Vec<(String, std::io::Error)>,
 ) -> Result<Vec<OpenedDirectory>, StorageError> {
     let (data, metadata) = directories
         .into_iter()
         .partition(|log| config.dirs.log_dirs.iter().any(|path| log.path() == Path::new(path)));
 
-    let mut opened = OpenedDirectory::take_markers(data)?;
-    opened.extend(OpenedDirectory::take_markers(metadata)?);
+    let mut on_error = |path: &Path, error| {
+        let is_last = failed.len() + 1 >= config.dirs.log_dirs.len();
+        let is_essential = is_last || path == Path::new(&config.dirs.metadata_log_dir);
+
+        match error {
+            DirectoryError::Disk { source, .. }
+                if !is_essential && Shortage::of(&source).is_none() =>
+            {
+                failed.push((path.display().to_string(), source));
+                Ok(())
+            }
+            other => Err(other),
+        }
+    };
+
+    let mut opened = OpenedDirectory::take_markers(data, &mut on_error)?;
+    opened.extend(OpenedDirectory::take_markers(metadata, &mut on_error)?);
     Ok(opened)
 }
 

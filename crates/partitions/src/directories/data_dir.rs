@@ -52,21 +52,35 @@ impl<S: Storage> OpenedDirectory<S> {
     /// survives a crash and needs no space.
     ///
     /// # Errors
-    /// A disk failed.
-    pub fn take_markers(logs: Vec<LogDirectory<S>>) -> Result<Vec<Self>, DirectoryError> {
-        let mut opened = Vec::new();
+    /// If a disk fails, `on_error` gets its directory. It either returns the error, or the directory is left out.
+    pub fn take_markers(
+        logs: Vec<LogDirectory<S>>,
+        mut on_error: impl FnMut(&Path, DirectoryError) -> Result<(), DirectoryError>,
+    ) -> Result<Vec<Self>, DirectoryError> {
+        let mut found = Vec::new();
         for log in logs {
-            opened.push(Self { clean_marker: log.clean_shutdown_marker()?, log });
+            match log.clean_shutdown_marker() {
+                Ok(clean_marker) => found.push(Self { log, clean_marker }),
+                Err(error) => on_error(log.path(), error)?,
+            }
         }
 
         let epoch = |dir: &Self| dir.clean_marker?.broker_epoch;
-        let last_run = opened.iter().filter_map(epoch).max();
-        for dir in opened.iter().filter(|dir| epoch(dir).is_some() && epoch(dir) < last_run) {
-            dir.log.rename_clean_shutdown_marker(RESTORED_FILE)?;
-        }
+        let last_run = found.iter().filter_map(epoch).max();
+        found.sort_by_key(epoch);
 
-        for dir in &opened {
-            dir.log.take_clean_shutdown_marker()?;
+        let mut opened = Vec::new();
+        for dir in found {
+            let taken = if epoch(&dir).is_some() && epoch(&dir) < last_run {
+                dir.log.rename_clean_shutdown_marker(RESTORED_FILE)
+            } else {
+                dir.log.take_clean_shutdown_marker().map(drop)
+            };
+
+            match taken {
+                Ok(()) => opened.push(dir),
+                Err(error) => on_error(dir.log.path(), error)?,
+            }
         }
         Ok(opened)
     }

@@ -56,3 +56,21 @@ fn log_without_a_recovery_point_gets_one_before_it_is_served() -> Result<()> {
     ensure!(std::fs::read_to_string(to.join(RECOVERY_POINTS))?.contains("t 0 4"));
     Ok(())
 }
+
+#[test]
+fn broker_starts_if_an_emptied_disk_fails_at_its_clean_shutdown_marker() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (mut node, [first, second]) = move_trimmed_log(&root)?;
+    std::fs::rename(second.join("t-0"), first.join("t-0"))?;
+
+    // Reading it fails with EISDIR.
+    let marker = second.join(".kafka_cleanshutdown");
+    std::fs::remove_file(&marker)?;
+    std::fs::create_dir(&marker)?;
+
+    node.restart()?;
+    ensure!(node.consume("t")? == "a\nb\nc\n");
+    node.wait_for_log("the log directory failed", 1)
+}
