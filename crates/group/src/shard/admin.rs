@@ -70,7 +70,8 @@ impl GroupShard {
         }
         let response = Response::DeleteGroups(results);
         if records.is_empty() {
-            self.fx.reply(token, response);
+            // A retry finds no group while its deletion is uncommitted, and clients take that for success.
+            self.fx.reply_when_committed(token, response);
         } else {
             self.fx.append(records, ops, vec![Completion::Reply { token, response }]);
         }

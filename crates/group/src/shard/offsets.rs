@@ -189,7 +189,8 @@ impl GroupShard {
         self.fx.counters.offset_deletions += u64::try_from(records.len()).unwrap_or(u64::MAX);
         let response = Response::OffsetDelete(Ok(results));
         if records.is_empty() {
-            self.fx.reply(token, response);
+            // The tombstones of an earlier attempt may be uncommitted.
+            self.fx.reply_when_committed(token, response);
         } else {
             self.fx.append(records, ops, vec![Completion::Reply { token, response }]);
         }
