@@ -275,7 +275,9 @@ impl Plan {
         let mut draw_property =
             |forced_index: usize, one_in| random.once_in(one_in) || index == forced_index;
         let is_compacted = draw_property(1, 2) && may_be_compacted && self.has(Feature::Compaction);
-        let is_trimmed = draw_property(2, 3);
+        // A follower cannot start from deleted objects, and without any, an import needs the backup of another cluster.
+        let must_keep_objects = index == 0 && self.brokers > 1 && self.has(Feature::ReadOnlyTopic);
+        let is_trimmed = draw_property(2, 3) && !must_keep_objects;
         let is_recreated = draw_property(3, 3) && 0 < index && self.has(Feature::RecreateTopics);
         let drops_tombstones = !random.once_in(4) && is_compacted;
         let sizes: &[u32] = match self.brokers {

@@ -64,7 +64,10 @@ pub(super) fn run_campaign(options: &Options, workers: usize) -> Result<()> {
 
     let campaign = campaign.into_inner().unwrap();
     let coverage = coverage::check(options, campaign.results());
-    campaign.finish().and(coverage)
+    match (campaign.finish(), coverage) {
+        (Err(failures), Err(gaps)) => Err(gaps.context(failures)),
+        (finished, coverage) => finished.and(coverage),
+    }
 }
 
 fn run_seed(simulation: &Simulation) -> Result<Value> {
