@@ -19,8 +19,10 @@ use crate::combined::imports;
 use crate::combined::violation::ViolationKind;
 
 const PARTITION_MAX_BYTES: i32 = 64 << 10;
-const PENDING_READS_MAX: u32 = 20;
 const SCAN_MAX_BYTES: i32 = 4 << 20;
+
+/// At 20 ms each, these outlast the 11 s window of the quota for remote fetches.
+const PENDING_READS_MAX: u32 = 600;
 
 /// The ListOffsets timestamp that selects the record with the highest timestamp.
 const MAX_TIMESTAMP: i64 = -3;
@@ -141,7 +143,7 @@ pub(crate) async fn read_to_end(
             return Ok(read);
         }
 
-        if from == read.range.end && 0 < pending_reads {
+        if from == read.range.end && from.to_wire() < last_stable && pending_reads > 0 {
             pending_reads -= 1;
             continue;
         }
