@@ -46,6 +46,9 @@ pub struct Relocation<S: Storage> {
     deferred_error: Option<Box<(u64, BatchError)>>,
     /// Whether the future log's first snapshot came from the current log. Closing an empty log writes one too.
     has_inherited: bool,
+    /// The current log's start offset, local start offset and truncation count when it had no state to inherit. Finding
+    /// that out can scan a segment.
+    stateless_at: Option<Box<(Offset, Offset, u64)>>,
 }
 
 /// Records to copy, selected under the log's lock and read without it.
@@ -111,7 +114,13 @@ impl<S: Storage> Relocation<S> {
         let future = PartitionLog::create_in(storage, dir, partition, id, start, config, now);
         let future = future.map_err(|error| RelocateError::Target(error.into_io().into()))?;
         let (future, truncations) = (Box::new(future), source.truncations);
-        Ok(Self { future, truncations, deferred_error: None, has_inherited: false })
+        Ok(Self {
+            future,
+            truncations,
+            deferred_error: None,
+            has_inherited: false,
+            stateless_at: None,
+        })
     }
 
     /// Resumes a move after a restart. The future log is truncated to the point where it diverges from the current log
@@ -132,6 +141,7 @@ impl<S: Storage> Relocation<S> {
             truncations,
             deferred_error: None,
             has_inherited: false,
+            stateless_at: None,
         };
         relocation.truncate_to_divergence(source)?;
         Ok(relocation)
@@ -191,22 +201,30 @@ impl<S: Storage> Relocation<S> {
     ) -> Result<(), RelocateError> {
         let future = &mut *self.future;
         future.set_tiering(source.local_retention());
-        if future.size() > 0 || !source.is_tiered() {
+
+        let position = (source.log_start_offset(), source.log_start, source.truncations);
+        if future.size() > 0
+            || !source.is_tiered()
+            || self.stateless_at.as_deref() == Some(&position)
+        {
             return Ok(());
         }
 
         let first = source.first_batch_offset().map_err(source_read_error)?;
         let has_state = self.has_inherited && future.snapshots.first() == Some(&future.end);
-        if !(has_state && future.end == first)
-            && let Some(state) =
-                source.state_at_local_start(first).map_err(RelocateError::Source)?
-        {
-            // A restart needs a remote offset. The first copy raises the log start offset again.
-            let start = source.requested_start.min(Offset(state.offset().0 - 1));
-            let restarted = future.restart_after_remote(start, state, now);
-            restarted.map_err(RelocateError::Target)?;
-            self.has_inherited = true;
+        if has_state && future.end == first {
+            return Ok(());
         }
+
+        let Some(state) = source.state_at_local_start(first).map_err(RelocateError::Source)? else {
+            self.stateless_at = Some(Box::new(position));
+            return Ok(());
+        };
+
+        // A restart needs a remote offset. The first copy raises the log start offset again.
+        let start = source.requested_start.min(Offset(state.offset().0 - 1));
+        future.restart_after_remote(start, state, now).map_err(RelocateError::Target)?;
+        self.has_inherited = true;
         Ok(())
     }
 

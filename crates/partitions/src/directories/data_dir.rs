@@ -52,7 +52,8 @@ impl<S: Storage> OpenedDirectory<S> {
     /// survives a crash and needs no space.
     ///
     /// # Errors
-    /// If a disk fails, `on_error` gets its directory. It either returns the error, or the directory is left out.
+    /// If a disk fails, `on_error` gets its directory. It either returns the error, or the directory is left out. A failed
+    /// rename is always an error, because removing the other markers would erase that evidence.
     pub fn take_markers(
         logs: Vec<LogDirectory<S>>,
         mut on_error: impl FnMut(&Path, DirectoryError) -> Result<(), DirectoryError>,
@@ -67,18 +68,14 @@ impl<S: Storage> OpenedDirectory<S> {
 
         let epoch = |dir: &Self| dir.clean_marker?.broker_epoch;
         let last_run = found.iter().filter_map(epoch).max();
-        found.sort_by_key(epoch);
+        for dir in found.iter().filter(|dir| epoch(dir).is_some() && epoch(dir) < last_run) {
+            dir.log.rename_clean_shutdown_marker(RESTORED_FILE)?;
+        }
 
         let mut opened = Vec::new();
         for dir in found {
-            let taken = if epoch(&dir).is_some() && epoch(&dir) < last_run {
-                dir.log.rename_clean_shutdown_marker(RESTORED_FILE)
-            } else {
-                dir.log.take_clean_shutdown_marker().map(drop)
-            };
-
-            match taken {
-                Ok(()) => opened.push(dir),
+            match dir.log.take_clean_shutdown_marker() {
+                Ok(_) => opened.push(dir),
                 Err(error) => on_error(dir.log.path(), error)?,
             }
         }

@@ -282,15 +282,16 @@ impl<S: Storage> LogDirectories<S> {
     fn replace_preserved_checkpoints(&self, partition: &Partition<S>) {
         let (dir_index, name) = (partition.dir_index(), partition.topic_partition());
         let end = partition.with_log(|log| log.end_offset());
-        if self.lower_checkpoints(dir_index, name, |_| end).is_err() {
-            self.write_checkpoints_soon();
-        }
+        let mut is_written = self.lower_checkpoints(dir_index, name, |_| end).is_ok();
         self.stop_preserving_checkpoints(name);
 
         // Without a recovery point, recovery would take the gaps of a compacted log for lost writes.
         let has_closed_segments = partition.with_log(|log| log.closed_segments().next().is_some());
-        if has_closed_segments == Some(true) && !self.ensure_recovery_point(partition, Offset::ZERO)
-        {
+        if is_written && has_closed_segments == Some(true) {
+            is_written = self.ensure_recovery_point(partition, Offset::ZERO);
+        }
+
+        if !is_written {
             self.write_checkpoints_soon();
         }
     }
@@ -342,7 +343,7 @@ impl<S: Storage> LogDirectories<S> {
             return;
         }
 
-        for dir in &self.dirs {
+        for dir in self.dirs.iter().filter(|dir| !dir.handle.is_hung()) {
             let Some(path) = dir.unclaimed.lock().partitions.remove(name) else { continue };
 
             // Errors are already logged, and the next startup retries.
