@@ -652,10 +652,10 @@ areas! {
     "Transactions" {
         OLDEST_TRANSACTION = Definition::new("ottla_oldest_transaction_seconds", MetricType::Gauge),
             "Seconds since the oldest open transaction of a partition last wrote a record. The value is the maximum \
-             over the partitions led by this broker, or 0 if no transaction is open.";
+             over the partitions led by this broker, or 0 if no transaction is open. Read-only topics are excluded.";
         LATE_TRANSACTIONS = gauge("kafka.server", "ReplicaManager", "PartitionsWithLateTransactionsCount"),
             "Number of partitions led by this broker whose oldest open transaction is hanging: it has written nothing \
-             for transaction.max.timeout.ms plus five minutes.";
+             for transaction.max.timeout.ms plus five minutes. Read-only topics are excluded.";
         TRANSACTION_LOAD_AVG = gauge("kafka.server", "transaction-coordinator-metrics", "partition-load-time-avg").attribute(),
             "Average time to load a transaction state topic partition, in milliseconds, over about one minute.";
         TRANSACTION_LOAD_MAX = gauge("kafka.server", "transaction-coordinator-metrics", "partition-load-time-max").attribute(),

@@ -192,11 +192,14 @@ impl<S: Storage> DataDir<S> {
             let mut checkpoints = Checkpoints::read(&opened.log)?;
             let mut unclaimed = scan_logs(&opened.log, &mut checkpoints)?;
             unclaimed.sizes = opened.log.read_sizes()?;
+            // Without it, a power loss would go unnoticed.
+            let boot_file = opened.log.path().join(BOOT_FILE);
+            let stored_boot_id = opened.log.storage().read_small(&boot_file).map_err(disk)?;
             // Allocate the reserve last, so that it can use the space that `scan_logs` freed by removing deleted logs.
             opened.log.reserve().allocate_at_startup().map_err(disk)?;
-            Ok((opened, (unclaimed, checkpoints)))
+            Ok((opened, (unclaimed, checkpoints, stored_boot_id)))
         });
-        let (opened, (mut unclaimed, checkpoints)) = match read {
+        let (opened, (mut unclaimed, checkpoints, stored)) = match read {
             Ok((opened, read)) => (Some(opened), read),
             Err(DirectoryError::Disk { source, .. }) if Shortage::of(&source).is_none() => {
                 handle.report_error(&source);
@@ -209,10 +212,8 @@ impl<S: Storage> DataDir<S> {
         };
         let clean_marker = opened.as_ref().and_then(|opened| opened.clean_marker);
         let log = opened.map(|opened| opened.log);
-        let stored = log
-            .as_ref()
-            .and_then(|log| log.storage().read_small(&log.path().join(BOOT_FILE)).ok()?);
         let boot_id = setup.boot_id.filter(|id| stored.as_deref() != Some(id)).map(<[u8]>::to_vec);
+        let is_new = log.is_some() && stored.is_none() && setup.boot_id.is_some();
         let may_exist = |name| {
             log.as_ref().is_some_and(|log| {
                 !matches!(log.storage().read_small(&log.path().join(name)), Ok(None))
@@ -231,7 +232,7 @@ impl<S: Storage> DataDir<S> {
             boot_id: Mutex::new(boot_id),
             truncated_at_gap: Mutex::default(),
             clean: clean_marker.is_some(),
-            is_new: stored.is_none() && setup.boot_id.is_some(),
+            is_new,
             has_unclosed_log: AtomicBool::new(false),
             previous_epoch: clean_marker.and_then(|clean_marker| clean_marker.broker_epoch),
             strays: Mutex::new(std::mem::take(&mut unclaimed.strays)),

@@ -61,14 +61,25 @@ fn log_without_a_recovery_point_gets_one_before_it_is_served() -> Result<()> {
 fn broker_starts_if_an_emptied_disk_fails_at_its_clean_shutdown_marker() -> Result<()> {
     simulated!();
 
+    check_unreadable_file(".kafka_cleanshutdown")
+}
+
+#[test]
+fn directory_with_an_unreadable_boot_id_is_offline() -> Result<()> {
+    simulated!();
+
+    check_unreadable_file("ottla-boot-id")
+}
+
+fn check_unreadable_file(name: &str) -> Result<()> {
     let root = TempDir::new("disks")?;
     let (mut node, [first, second]) = move_trimmed_log(&root)?;
     std::fs::rename(second.join("t-0"), first.join("t-0"))?;
 
-    // Reading it fails with EISDIR.
-    let marker = second.join(".kafka_cleanshutdown");
-    std::fs::remove_file(&marker)?;
-    std::fs::create_dir(&marker)?;
+    // Reading it fails with EISDIR, but it can be replaced.
+    let file = second.join(name);
+    std::fs::remove_file(&file)?;
+    std::os::unix::fs::symlink(&first, &file)?;
 
     node.restart()?;
     ensure!(node.consume("t")? == "a\nb\nc\n");
