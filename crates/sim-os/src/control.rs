@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// A device that exists only in a simulation. Each write is one command, as JSON.
 pub(crate) const CONTROL_DEVICE: &str = "/dev/shm/.simulator";
 
+/// A file in `/proc` that exists only in a simulation.
+pub(crate) const HUNG_THREADS_FILE: &str = "hung_threads";
+
 /// A machine, with its own boot id, disks and network links. The test runs on host 0.
 ///
 /// All hosts share the loopback address, so their listeners need different ports.
@@ -54,6 +57,24 @@ pub enum DiskState {
     ShortOfDescriptors,
 }
 
+/// Selects calls by their path, unlike [`DiskState::Hung`], so the directory needs no disk of its own.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Hang {
+    /// The process.
+    pub pid: u32,
+    /// An absolute path. The calls on all paths below it block.
+    pub directory: PathBuf,
+    /// System call numbers, each with the index of its path argument, or `None` if its first argument is a descriptor.
+    pub calls: Vec<(i64, Option<usize>)>,
+}
+
+impl Hang {
+    /// The number of threads that the current hang blocks.
+    pub fn blocked_threads() -> Result<usize> {
+        Ok(std::fs::read_to_string(Path::new("/proc").join(HUNG_THREADS_FILE))?.parse()?)
+    }
+}
+
 /// A command for the supervisor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -64,6 +85,8 @@ pub enum Control {
     Mount(HostId, PathBuf, u64),
     /// Sets the state of the disk that contains this path. It affects only the processes of the disk's host.
     SetDisk(PathBuf, DiskState),
+    /// Blocks selected calls of one process, until the next such command.
+    SetHang(Option<Hang>),
     /// Sets the state of the link from the first host to the second.
     SetLink(HostId, HostId, LinkState),
     /// Ends a host's processes without closing their connections, and discards a random part of its unsynced data.

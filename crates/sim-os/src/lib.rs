@@ -11,7 +11,7 @@ mod simulation;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod supervisor;
 
-pub use control::{Control, DiskState, HostId, LinkState, is_simulated};
+pub use control::{Control, DiskState, Hang, HostId, LinkState, is_simulated};
 pub use simulation::{
     Report, Simulation, Summary, check_support, enter, rerun_simulated, simulate,
     skip_if_unsupported,

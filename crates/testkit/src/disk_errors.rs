@@ -44,7 +44,7 @@ impl DiskCall {
 
     /// The system call numbers, each with the index of its path argument. With `None`, the first argument is a file
     /// descriptor.
-    fn syscall_numbers(self) -> &'static [(i64, Option<usize>)] {
+    pub fn syscall_numbers(self) -> &'static [(i64, Option<usize>)] {
         match self {
             Self::Write => &[
                 (libc::SYS_write, None),

@@ -22,7 +22,7 @@ use super::scheduler::{Scheduler, Step, WaitKey};
 use super::trace::Trace;
 use super::tracee::{Call, Tid};
 use crate::control::CONTROL_DEVICE;
-use crate::{HostId, Simulation};
+use crate::{Hang, HostId, Simulation};
 
 /// 2030-01-01 at midnight in UTC, so that the time of day in a log is the time in the trace.
 const START_TIME: Duration = Duration::from_secs(1_893_456_000);
@@ -47,6 +47,7 @@ pub(super) struct Kernel {
     pub(super) objects: Objects,
     pub(super) network: Network,
     pub(super) disks: Vec<Disk>,
+    pub(super) hang: Option<Hang>,
     pub(super) power_cuts: BTreeMap<HostId, u32>,
     pub(super) rare_changes: RareChanges,
     /// The wall clock at simulated time zero.
@@ -80,6 +81,7 @@ impl Kernel {
             processes: BTreeMap::from([(guest, Process::new(guest, 0)?)]),
             objects: Objects::default(),
             disks: vec![scratch],
+            hang: None,
             power_cuts: BTreeMap::new(),
             rare_changes: RareChanges::default(),
             wall_clock_offset: START_TIME,
@@ -138,7 +140,13 @@ impl Kernel {
 
     /// Handles a call. One that blocks is attempted again whenever its thread is woken.
     fn attempt(&mut self, call: &Call) -> Result<()> {
-        let result = match self.dispatch(call) {
+        let outcome = if self.is_hung(call)? {
+            Err(CallError::Blocked(vec![WaitKey::Disk], None))
+        } else {
+            self.dispatch(call)
+        };
+
+        let result = match outcome {
             Ok(Outcome::Return(value)) => value,
             Err(CallError::Errno(errno)) => -i64::from(errno),
             Err(CallError::Fatal(error)) => return Err(error),

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::WaitStatus;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use syscalls::Sysno;
 
 use super::allocations::Allocator;
 use super::disk::ChangeNumber;
@@ -21,6 +22,8 @@ use crate::HostId;
 
 pub(super) struct Process {
     pub(super) host: HostId,
+    /// `None` for the guest.
+    pub(super) parent: Option<Tid>,
     pub(super) is_paused: bool,
     /// The simulated descriptors. Each is also open in the real kernel, which assigns the numbers and enforces the limit.
     pub(super) descriptors: BTreeMap<i32, ObjectId>,
@@ -59,6 +62,7 @@ impl Process {
         let pidfd = pidfd_open(Pid::from_raw(pid.0).context("invalid pid")?, PidfdFlags::empty())?;
         Ok(Self {
             host,
+            parent: None,
             is_paused: false,
             descriptors: BTreeMap::new(),
             clocks: None,
@@ -134,8 +138,30 @@ impl Kernel {
         for object in std::mem::take(&mut self.process_mut(pid).descriptors).into_values() {
             self.release(object);
         }
-        self.processes.remove(&pid);
+        let parent = self.processes.remove(&pid).and_then(|process| process.parent);
         self.scheduler.wake_all(WaitKey::Child(pid));
+
+        // The real kernel has sent the signal.
+        if let Some(parent) = parent.filter(|parent| self.processes.contains_key(parent))
+            && is_in_signal_set(parent, Signal::SIGCHLD, &["SigCgt"])?
+        {
+            self.interrupt_wait(parent, false)?;
+        }
+        Ok(())
+    }
+
+    /// The next thread of a process that runs gets its pending signal, so one that waits is interrupted.
+    pub(super) fn interrupt_wait(&mut self, pid: Tid, is_fatal: bool) -> Result<()> {
+        let is_interruptible = |call: &Call| {
+            is_fatal || matches!(call.kind, Sysno::futex | Sysno::epoll_wait | Sysno::poll)
+        };
+        let mut calls =
+            self.threads.values().filter_map(|thread| Some(thread.pending.as_ref()?.call));
+
+        if let Some(call) = calls.find(|call| call.pid == pid && is_interruptible(call)) {
+            self.complete(&call, (-libc::EINTR).into())?;
+            self.scheduler.wake(call.tid);
+        }
         Ok(())
     }
 
@@ -158,12 +184,19 @@ pub(super) fn is_fatal(pid: Tid, signal: Signal) -> Result<bool> {
         return Ok(false);
     }
 
-    let mut survived = 0;
+    Ok(!is_in_signal_set(pid, signal, &["SigIgn", "SigCgt"])?)
+}
+
+/// `sets` are fields of `/proc/PID/status`.
+fn is_in_signal_set(pid: Tid, signal: Signal, sets: &[&str]) -> Result<bool> {
+    let mut signals = 0;
     for line in std::fs::read_to_string(pid.proc_path("status"))?.lines() {
-        if let Some(("SigIgn", mask) | ("SigCgt", mask)) = line.split_once(":\t") {
-            survived |= u64::from_str_radix(mask, 16)?;
+        if let Some((name, mask)) = line.split_once(":\t")
+            && sets.contains(&name)
+        {
+            signals |= u64::from_str_radix(mask, 16)?;
         }
     }
 
-    Ok(survived & (1 << (signal as u32 - 1)) == 0)
+    Ok(signals & (1 << (signal as u32 - 1)) != 0)
 }

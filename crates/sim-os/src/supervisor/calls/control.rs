@@ -59,6 +59,10 @@ impl Kernel {
                 self.disks[disk].state = state;
                 self.scheduler.wake_all(WaitKey::Disk);
             }
+            Control::SetHang(hang) => {
+                self.hang = hang;
+                self.scheduler.wake_all(WaitKey::Disk);
+            }
             Control::SetLink(from, to, state) => self.set_link(from, to, state),
             Control::CutPower(host) => {
                 ensure!(

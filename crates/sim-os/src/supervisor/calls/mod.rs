@@ -4,6 +4,7 @@ mod control;
 mod descriptors;
 mod file_status;
 mod files;
+mod hangs;
 mod paths;
 mod polling;
 mod proc_files;
@@ -130,11 +131,10 @@ impl Kernel {
             }
             Sysno::unlink | Sysno::unlinkat | Sysno::rmdir => self.remove_entry(call),
             Sysno::rename | Sysno::renameat => self.rename(call),
-            Sysno::access
-            | Sysno::faccessat
-            | Sysno::faccessat2
-            | Sysno::readlink
-            | Sysno::chmod => self.access_path(call),
+            Sysno::access | Sysno::faccessat | Sysno::faccessat2 | Sysno::chmod => {
+                self.access_path(call)
+            }
+            Sysno::readlink => self.readlink(call),
             Sysno::statx | Sysno::newfstatat | Sysno::stat | Sysno::lstat | Sysno::fstat => {
                 self.stat(call)
             }

@@ -47,6 +47,7 @@ impl Kernel {
         }
 
         let mut process = Process::new(child, self.threads[&call.tid].host_of_children)?;
+        process.parent = Some(call.pid);
         process.clocks = self.processes[&call.pid].clocks;
         process.descriptors = self.processes[&call.pid].descriptors.clone();
         process.descriptors.values().for_each(|id| self.objects.add_reference(*id));
@@ -113,21 +114,10 @@ impl Kernel {
         SUCCESS
     }
 
-    /// The next thread of the process that runs gets the signal, so one that waits is interrupted.
     fn send_signal(&mut self, pid: Tid, signal: Signal) -> Result<()> {
         let is_fatal = is_fatal(pid, signal)?;
+
         kill(pid.raw(), signal)?;
-
-        let is_interruptible = |call: &Call| {
-            is_fatal || matches!(call.kind, Sysno::futex | Sysno::epoll_wait | Sysno::poll)
-        };
-        let mut calls =
-            self.threads.values().filter_map(|thread| Some(thread.pending.as_ref()?.call));
-
-        if let Some(call) = calls.find(|call| call.pid == pid && is_interruptible(call)) {
-            self.complete(&call, (-libc::EINTR).into())?;
-            self.scheduler.wake(call.tid);
-        }
-        Ok(())
+        self.interrupt_wait(pid, is_fatal)
     }
 }
