@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 pub(super) enum Feature {
     DirectoryMoves,
     Reassignments,
+    InternalTopicMoves,
     Compaction,
     RetentionTime,
     RetentionSize,
@@ -20,6 +21,7 @@ pub(super) enum Feature {
     ShareConsumers,
     DeadLetters,
     LargeRecords,
+    RandomTimestamps,
     TieredStorage,
     ConsumerGroups,
     StreamsGroups,
@@ -34,12 +36,14 @@ pub(super) enum Feature {
     Tls,
     Sasl,
     S3,
+    EncryptedSegments,
     DynamicQuorum,
     VoterChanges,
     PlacementCommands,
     Balancer,
     InspectionCommands,
     TransactionVersions,
+    FeatureUpgrades,
     UnusualConfigs,
     BrokerConfigChanges,
     StoredEntries,
@@ -99,6 +103,7 @@ pub(super) type Features = BTreeSet<Feature>;
 const NAMES: &[(Feature, &str)] = &[
     (Feature::DirectoryMoves, "directory-moves"),
     (Feature::Reassignments, "reassignments"),
+    (Feature::InternalTopicMoves, "internal-topic-moves"),
     (Feature::Compaction, "compaction"),
     (Feature::RetentionTime, "retention-time"),
     (Feature::RetentionSize, "retention-size"),
@@ -110,6 +115,7 @@ const NAMES: &[(Feature, &str)] = &[
     (Feature::ShareConsumers, "share-consumers"),
     (Feature::DeadLetters, "dead-letters"),
     (Feature::LargeRecords, "large-records"),
+    (Feature::RandomTimestamps, "random-timestamps"),
     (Feature::TieredStorage, "tiered-storage"),
     (Feature::ConsumerGroups, "consumer-groups"),
     (Feature::StreamsGroups, "streams-groups"),
@@ -124,12 +130,14 @@ const NAMES: &[(Feature, &str)] = &[
     (Feature::Tls, "tls"),
     (Feature::Sasl, "sasl"),
     (Feature::S3, "s3"),
+    (Feature::EncryptedSegments, "encrypted-segments"),
     (Feature::DynamicQuorum, "dynamic-quorum"),
     (Feature::VoterChanges, "voter-changes"),
     (Feature::PlacementCommands, "placement-commands"),
     (Feature::Balancer, "balancer"),
     (Feature::InspectionCommands, "inspection-commands"),
     (Feature::TransactionVersions, "transaction-versions"),
+    (Feature::FeatureUpgrades, "feature-upgrades"),
     (Feature::UnusualConfigs, "unusual-configs"),
     (Feature::BrokerConfigChanges, "broker-config-changes"),
     (Feature::StoredEntries, "stored-entries"),
@@ -220,6 +228,7 @@ impl Feature {
                     | Self::TieringChanges
                     | Self::TieringToggles
                     | Self::ReadOnlyTopic
+                    | Self::EncryptedSegments
                     | Self::StoreOutage
                     | Self::TierRestore
                     | Self::TierRebuild
@@ -278,6 +287,7 @@ impl Feature {
                     | Self::TierRebuild
                     | Self::InspectionCommands
                     | Self::TransactionVersions
+                    | Self::FeatureUpgrades
             )
             && !self.reclaims_disk_space()
             && !self.is_procedure()

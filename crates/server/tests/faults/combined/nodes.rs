@@ -45,6 +45,7 @@ pub(super) struct Nodes {
     pub(super) cluster_id: &'static str,
     controllers: Vec<NodeId>,
     static_voters: String,
+    has_old_feature_levels: bool,
     dir: TempDir,
 }
 
@@ -73,6 +74,7 @@ impl Nodes {
             store: Store::create(plan, dir.path())?,
             security: ClusterSecurity::create(plan, dir.path())?,
             has_dynamic_quorum: false,
+            has_old_feature_levels: plan.has(Feature::FeatureUpgrades),
             cluster_id: CLUSTER_ID,
             controllers: plan.controller_ids(),
             dir,

@@ -40,6 +40,20 @@ const TRANSACTION_VERSION_CHANGES: [&str; 2] = [
     "cluster features --upgrade transaction.version=2",
 ];
 
+/// The options of `storage format` for the oldest release with a dynamic quorum, and all kinds of groups.
+pub(super) const OLD_FEATURE_LEVELS: &str =
+    "-r 3.9 -f group.version=1 -f share.version=1 -f streams.version=1";
+
+/// Most fail in a given state, so that a run spends time at several levels.
+const FEATURE_CHANGES: [&str; 6] = [
+    "cluster features --downgrade eligible.leader.replicas.version=0",
+    "cluster features --upgrade eligible.leader.replicas.version=1",
+    "cluster features --upgrade metadata.version=4.0-IV3",
+    "cluster features --upgrade transaction.version=2",
+    "cluster upgrade finalize --to 4.4 --yes",
+    "cluster upgrade status",
+];
+
 /// Runs a command that needs no running node, and returns its output.
 pub(super) fn run_offline(line: &str) -> Result<String> {
     try_offline(line)?.map_err(|output| anyhow!("ottla {line} failed: {output}"))
@@ -94,6 +108,9 @@ pub(super) fn draw_command(
 ) -> String {
     if feature == Feature::InspectionCommands {
         return (*random.choose(&INSPECTIONS)).to_owned();
+    }
+    if feature == Feature::FeatureUpgrades {
+        return (*random.choose(&FEATURE_CHANGES)).to_owned();
     }
     if feature == Feature::TransactionVersions {
         return TRANSACTION_VERSION_CHANGES[usize::from(random.once_in(4))].to_owned();

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
+use openssl::pkey::PKey;
+use openssl::rsa::Rsa;
 
 use super::plan::Plan;
 use super::violation::ViolationKind;
@@ -116,4 +118,27 @@ rsm.config.storage.s3.api.call.timeout=3000
             ),
         }
     }
+}
+
+/// The lines that enable encryption. The first call creates the key pair in `directory`.
+pub(super) fn encryption_properties(directory: &Path) -> Result<String> {
+    let public = directory.join("tier.pub");
+    let private = directory.join("tier.key");
+
+    if !private.exists() {
+        let key = PKey::from_rsa(Rsa::generate(2048)?)?;
+        std::fs::write(&public, key.public_key_to_pem()?)?;
+        std::fs::write(&private, key.private_key_to_pem_pkcs8()?)?;
+    }
+
+    Ok(format!(
+        "rsm.config.encryption.enabled=true
+rsm.config.encryption.key.pair.id=test
+rsm.config.encryption.key.pairs=test
+rsm.config.encryption.key.pairs.test.public.key.file={}
+rsm.config.encryption.key.pairs.test.private.key.file={}
+",
+        public.display(),
+        private.display()
+    ))
 }

@@ -10,7 +10,7 @@ use ottla_types::{NodeId, Uuid};
 use super::Nodes;
 use crate::combined::feature::Feature;
 use crate::combined::plan::{Plan, RETENTION_DELAY_MS};
-use crate::combined::{operator, security};
+use crate::combined::{operator, security, store};
 
 /// Short timeouts, so that failover and housekeeping happen many times within a run, and small internal topics.
 const CONFIGS: &[(&str, &str)] = &[
@@ -78,6 +78,9 @@ impl Nodes {
 
         if plan.has_store() {
             text += &self.store.properties();
+        }
+        if plan.has(Feature::EncryptedSegments) {
+            text += &store::encryption_properties(self.dir.path())?;
         }
         // After a step of the wall clock, a producer could expire during its retries.
         if !plan.has(Feature::LongOutage) && !plan.has(Feature::ClockSkew) {
@@ -171,11 +174,12 @@ impl Nodes {
         let needs_flag = self.has_dynamic_quorum && self.controllers.contains(&node);
 
         operator::run_offline(&format!(
-            "storage format --ignore-formatted --cluster-id {} --config {} --add-scram {} {}",
+            "storage format --ignore-formatted --cluster-id {} --config {} --add-scram {} {} {}",
             self.cluster_id,
             self.processes.properties_file(node).display(),
             security::BROKER_CREDENTIAL,
             if needs_flag { voters_flag } else { "" },
+            if self.has_old_feature_levels { operator::OLD_FEATURE_LEVELS } else { "" },
         ))
         .map(drop)
     }

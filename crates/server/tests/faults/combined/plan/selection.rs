@@ -50,7 +50,8 @@ const SUBSYSTEMS: [&[Feature]; 5] = [
 ];
 
 /// The first feature of each pair has no effect without the second.
-const PREREQUISITES: [(Feature, Feature); 4] = [
+const PREREQUISITES: [(Feature, Feature); 5] = [
+    (Feature::InternalTopicMoves, Feature::DirectoryMoves),
     (Feature::DeadLetters, Feature::ShareConsumers),
     (Feature::PolicyChanges, Feature::Compaction),
     (Feature::DelayedRetention, Feature::RetentionTime),
@@ -177,6 +178,11 @@ pub(super) fn draw_features(
     if !faults.is_empty() && !features.iter().any(|feature| feature.is_fault()) {
         features.insert(*random.choose(&faults));
     }
+
+    // Without eligible leader replicas, the last member of the ISR must keep its log.
+    if features.iter().any(|it| it.destroys_replicas()) {
+        features.remove(&Feature::FeatureUpgrades);
+    }
     features
 }
 
@@ -185,6 +191,7 @@ fn rarity(feature: Feature, operation_rarity: u64) -> u64 {
     match feature {
         Feature::Kill | Feature::ProxyRestart | Feature::ShortDefaultRetention => 2,
         Feature::UncleanElections | Feature::HungDisk => 3,
+        Feature::EncryptedSegments => 8,
         Feature::DelayedRetention
         | Feature::FailedReads
         | Feature::FlakyDisk
@@ -206,6 +213,7 @@ fn rarity(feature: Feature, operation_rarity: u64) -> u64 {
         | Feature::PlacementCommands
         | Feature::Balancer
         | Feature::InspectionCommands
+        | Feature::FeatureUpgrades
         | Feature::TransactionVersions => 5,
         Feature::Tls | Feature::Sasl | Feature::StaleQuorumRecovery => 8,
         _ if feature.destroys_replicas() || feature.loses_unsynced_data() => 2,

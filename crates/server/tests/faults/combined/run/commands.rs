@@ -57,8 +57,12 @@ impl Run {
 
     /// Starts a random command shortly before most steps, and kills the previous one if it has not succeeded.
     pub(super) fn run_steps_with_commands(&mut self, phase: &Phase) -> Result<()> {
-        let mut features =
-            vec![Feature::VoterChanges, Feature::InspectionCommands, Feature::TransactionVersions];
+        let mut features = vec![
+            Feature::VoterChanges,
+            Feature::InspectionCommands,
+            Feature::TransactionVersions,
+            Feature::FeatureUpgrades,
+        ];
         // The bulk topic must stay on its disk.
         if phase.reclaim.is_none() {
             features.push(Feature::PlacementCommands);

@@ -15,10 +15,12 @@ use ottla_testkit::Random;
 use ottla_types::{ErrorCode, Offset};
 
 use super::pacing_interval;
-use crate::combined::broker_client::{Assignment, BROKER_TIMEOUT_MS, BrokerClient, error_code};
+use crate::combined::broker_client::{
+    Assignment, BROKER_TIMEOUT_MS, BrokerClient, assignments, error_code,
+};
 use crate::combined::context::Context;
 use crate::combined::feature::Feature;
-use crate::combined::plan::{DYNAMIC_BROKER_CONFIGS, TOPICS, TopicPlan};
+use crate::combined::plan::{AUXILIARY_TOPICS, DYNAMIC_BROKER_CONFIGS, TOPICS, TopicPlan};
 
 pub(super) const OPERATIONS: [Feature; 13] = [
     Feature::PolicyChanges,
@@ -49,6 +51,7 @@ pub(crate) const TIER_METADATA_TOPIC: &str = "__remote_log_metadata";
 const YEAR_MS: i64 = 365 * 86_400_000;
 
 const MAX_ADDED_PARTITIONS: u32 = 6;
+const MAX_AUXILIARY_REPLICAS: usize = 3;
 
 pub(super) async fn run(context: Arc<Context>, operation: Feature, random: Random) {
     let mut operator = Operator { context, random };
@@ -217,10 +220,19 @@ impl Operator {
         }
     }
 
+    async fn movable_partitions(&self, client: &mut BrokerClient) -> Result<Vec<Assignment>> {
+        let mut topics = TOPICS.to_vec();
+        if self.context.plan.has(Feature::InternalTopicMoves) {
+            topics.extend(AUXILIARY_TOPICS);
+        }
+
+        Ok(assignments(&client.metadata().await?, &topics))
+    }
+
     async fn move_between_directories(&mut self, client: &mut BrokerClient) -> Result<()> {
         ensure!(!self.context.pauses_directory_moves.load(Ordering::Relaxed), "paused");
         let broker = client.node;
-        let mut hosted = client.assignments().await?;
+        let mut hosted = self.movable_partitions(client).await?;
         hosted.retain(|it| it.replicas.contains(&broker));
         let mut moves = Vec::new();
         for assignment in self.choose_assignments(hosted) {
@@ -236,15 +248,12 @@ impl Operator {
     /// Reassigns random partitions. It keeps the replication factor, so every committed record keeps enough copies.
     async fn reassign(&mut self, client: &mut BrokerClient) -> Result<()> {
         let mut targets = Vec::new();
-        for assignment in self.choose_assignments(client.assignments().await?) {
-            let topic = self
-                .context
-                .plan
-                .topic(assignment.partition.topic)
-                .context("topic is not in the plan")?;
+        for assignment in self.choose_assignments(self.movable_partitions(client).await?) {
+            let topic = self.context.plan.topic(assignment.partition.topic);
             let mut brokers = self.context.plan.broker_ids();
             self.random.shuffle(&mut brokers);
-            brokers.truncate(topic.replication_factor.into());
+            brokers
+                .truncate(topic.map_or(MAX_AUXILIARY_REPLICAS, |it| it.replication_factor.into()));
             targets.push((to_topic_partition(&assignment), Some(brokers)));
         }
         let names = targets.iter().map(|(it, to)| format!("{it} to {:?}", to.as_deref().unwrap()));

@@ -35,17 +35,11 @@ pub(super) fn spawn(context: &Arc<Context>, tasks: &mut JoinSet<()>, random: &mu
     }
 }
 
-fn new_member(context: &Context, group: &str, protocol: GroupProtocol) -> GroupConsumer {
+fn new_member(context: &Context, group: &str, options: GroupOptions) -> GroupConsumer {
     let mut consumer = ConsumerOptions::default();
     consumer.reset = Some(OffsetSpec::Earliest);
 
-    GroupConsumer::new(
-        context.client(),
-        group,
-        vec![TOPIC.to_owned()],
-        consumer,
-        group_options(protocol),
-    )
+    GroupConsumer::new(context.client(), group, vec![TOPIC.to_owned()], consumer, options)
 }
 
 pub(super) fn group_options(protocol: GroupProtocol) -> GroupOptions {
@@ -59,12 +53,23 @@ pub(super) fn group_options(protocol: GroupProtocol) -> GroupOptions {
     options
 }
 
+fn draw_options(number: usize, protocol: GroupProtocol, random: &mut Random) -> GroupOptions {
+    let mut options = group_options(protocol);
+    options.instance_id = random.once_in(4).then(|| format!("instance-{number}"));
+    options.pattern = random.once_in(4).then(|| format!("{TOPIC}|unused-{}", random.below(2)));
+
+    if protocol == GroupProtocol::Consumer && random.once_in(4) {
+        options.remote_assignor = Some("range".to_owned());
+    }
+    options
+}
+
 async fn run(context: Arc<Context>, number: usize, protocol: GroupProtocol, mut random: Random) {
     let mut pace = pacing_interval(400);
 
     loop {
         let lower_bounds = context.checker().group_offsets.lower_bounds();
-        let mut member = new_member(&context, GROUP, protocol);
+        let mut member = new_member(&context, GROUP, draw_options(number, protocol, &mut random));
 
         let uses_transactions = context.plan.has(Feature::Transactions) && random.once_in(2);
         let mut producer =
@@ -173,7 +178,8 @@ async fn commit(context: &Context, member: &mut GroupConsumer) {
 /// Succeeds if the only member of a new group gets its partitions and their offsets.
 pub(crate) async fn ensure_joinable(context: &Context, random: &mut Random) -> Result<()> {
     let protocol = *random.choose(&[GroupProtocol::Eager, GroupProtocol::Consumer]);
-    let mut member = new_member(context, &format!("probe-{:x}", random.next_u64()), protocol);
+    let mut member =
+        new_member(context, &format!("probe-{:x}", random.next_u64()), group_options(protocol));
 
     let started = Instant::now();
     while member.positions().next().is_none() {

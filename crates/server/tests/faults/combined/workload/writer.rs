@@ -14,6 +14,7 @@ use super::load_interval;
 use crate::combined::broker_client::BrokerClient;
 use crate::combined::checker::{PartitionId, RecordContent, RecordId, TransactionId};
 use crate::combined::context::{BURST_REQUESTS, Context, now};
+use crate::combined::feature::Feature;
 use crate::combined::schedule::LoadPattern;
 use crate::combined::violation::ViolationKind;
 
@@ -37,6 +38,9 @@ const MAX_BURST_RECORDS: usize = 250_000;
 
 /// A simulated burst ends soon after the fault of its step, because each request costs CPU time.
 const MAX_SIMULATED_BURST_REQUESTS: u64 = 16;
+
+/// Older records would let their producer id expire during its retries.
+const TIMESTAMP_AGES_MS: [i64; 4] = [0, 300, 1500, 5000];
 
 /// Concurrent writers per broker.
 pub(super) const WRITERS: usize = 4;
@@ -194,6 +198,10 @@ pub(super) fn new_record(
         value,
         headers: Vec::from_iter(header),
     };
+
+    if context.plan.has(Feature::RandomTimestamps) {
+        content.timestamp.0 -= random.choose(&TIMESTAMP_AGES_MS);
+    }
 
     // A unique key is never written again, so a replica that misses its tombstone differs until the end.
     if topic.is_compacted
