@@ -88,6 +88,8 @@ async fn run_member(
 /// member skips no records.
 #[test]
 fn auto_commit_never_exceeds_polled_offsets() -> Result<()> {
+    simulated!();
+
     let cluster = three_nodes_with_topic(2)?;
     let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 0, partitions: 2 };
     let workload = Workload::start(&cluster, TOPIC, load)?;

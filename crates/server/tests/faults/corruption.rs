@@ -123,6 +123,8 @@ fn corrupt_replica_is_repaired_from_other_replicas() -> Result<()> {
 /// leader, and both the old leader and the new replica fetch from it.
 #[test]
 fn corrupt_leader_is_replaced_by_an_intact_replica() -> Result<()> {
+    simulated!();
+
     let cluster = crate::start_cluster(3, &["ottla.scrub.bytes.per.second=0"])?;
     let create = ["topic", "create", TOPIC, "--partitions", "1", "--replication-factor", "2"];
     let small_segments = ["--config", "internal.segment.bytes=4000"];
@@ -195,6 +197,8 @@ fn repaired_replica_rejoins_the_isr_only_after_fetching_its_records() -> Result<
 /// The repair must also replace the records before the corruption: the leader may have removed their tombstones.
 #[test]
 fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
+    simulated!();
+
     let configs = ["ottla.scrub.interval.ms=500", "log.initial.task.delay.ms=0"];
     let cluster = crate::start_cluster(3, &configs)?;
     let create = format!(
@@ -221,6 +225,8 @@ fn compacted_replica_is_repaired_from_the_log_start() -> Result<()> {
 /// After a clean shutdown, a broker does not read the last batch, or notice its corruption, until the next append.
 #[test]
 fn replica_with_a_corrupt_last_batch_is_repaired() -> Result<()> {
+    simulated!();
+
     let cluster = crate::start_cluster(3, &["replica.lag.time.max.ms=4000"])?;
     cluster.run_ottla(&["topic", "create", TOPIC, "-p", "1", "-r", "3"], "")?;
     cluster.wait_in_sync(TOPIC)?;

@@ -85,6 +85,8 @@ fn node_with_full_disk_resigns_leadership_and_rejoins() -> Result<()> {
 /// follower has caught up. It must still hand over leadership.
 #[test]
 fn leader_with_full_disk_resigns_below_min_insync_replicas() -> Result<()> {
+    simulated!();
+
     let cluster = start_with_dedicated_controllers(3, 1)?;
     let Some(disk) = move_data_to_small_disk(&cluster)? else {
         eprintln!(

@@ -34,6 +34,8 @@ fn wait_isr(cluster: &Cluster, via_node: u64, isr: &[u64]) -> Result<()> {
 /// records becomes leader.
 #[test]
 fn leader_below_min_isr_acknowledges_nothing() -> Result<()> {
+    simulated!();
+
     let cluster = start_three_brokers()?;
     create_topic(&cluster, 1, 3)?;
     let workload = Workload::start(&cluster, TOPIC, LOAD)?;
@@ -65,6 +67,8 @@ fn leader_below_min_isr_acknowledges_nothing() -> Result<()> {
 /// records and must not become leader.
 #[test]
 fn election_waits_for_the_last_in_sync_replica() -> Result<()> {
+    simulated!();
+
     let cluster = start_three_brokers()?;
     create_topic(&cluster, 1, 3)?;
     let workload = Workload::start(&cluster, TOPIC, LOAD)?;
@@ -92,6 +96,8 @@ fn election_waits_for_the_last_in_sync_replica() -> Result<()> {
 /// J24: after an unclean election a follower has more records than its leader. It truncates its log and continues.
 #[test]
 fn follower_ahead_of_leader_truncates() -> Result<()> {
+    simulated!();
+
     let cluster = start_three_brokers()?;
     create_topic(&cluster, 1, 3)?;
     let lower_min_isr = ["config", "alter", "topic", TOPIC, "--set", "min.insync.replicas=1"];
@@ -127,6 +133,8 @@ fn follower_ahead_of_leader_truncates() -> Result<()> {
 /// A follower that has registered again may have lost records, so its earlier requests acknowledge nothing (KIP-903).
 #[test]
 fn fetch_with_a_stale_broker_epoch_is_rejected() -> Result<()> {
+    simulated!();
+
     let cluster = crate::start_with_dedicated_controllers(2, 1)?;
     create_topic(&cluster, 1, 2)?;
     // After this write, the leader has opened the partition.
@@ -149,6 +157,8 @@ fn fetch_with_a_stale_broker_epoch_is_rejected() -> Result<()> {
 /// J15: partitions are reassigned while brokers are killed.
 #[test]
 fn reassignment_survives_broker_kills() -> Result<()> {
+    simulated!();
+
     let cluster = crate::start_cluster(4, &[])?;
     create_topic(&cluster, 2, 3)?;
     let load = WorkloadSpec { partitions: 2, ..LOAD };

@@ -40,6 +40,8 @@ fn deposed_leader_acknowledges_nothing() -> Result<()> {
 /// records survive each node being killed more than once.
 #[test]
 fn replicas_are_equal_after_rapid_leader_changes() -> Result<()> {
+    simulated!();
+
     let cluster = three_nodes_with_topic(1)?;
     let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 1 };
     let workload = Workload::start(&cluster, TOPIC, load)?;
@@ -62,6 +64,8 @@ fn replicas_are_equal_after_rapid_leader_changes() -> Result<()> {
 /// J25: a rolling restart of all nodes loses no record that was sent with acks=all.
 #[test]
 fn rolling_restart_loses_no_records() -> Result<()> {
+    simulated!();
+
     let cluster = three_nodes_with_topic(3)?;
     let load = WorkloadSpec { producers: 2, acks_one_producers: 0, consumers: 1, partitions: 3 };
     let workload = Workload::start(&cluster, TOPIC, load)?;

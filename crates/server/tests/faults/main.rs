@@ -1,4 +1,4 @@
-//! Checks the client-visible guarantees while real nodes are killed, paused and partitioned from each other.
+//! Checks the client-visible guarantees while nodes are killed, paused and partitioned from each other.
 //!
 //! Every test ends by reading all records and checking them with the `history` crate or, in [`combined`], with that
 //! module's checker. J01 and so on are rows of the anomaly checklist in docs/testing/anomalies.md.
@@ -10,6 +10,10 @@
     clippy::or_fun_call,
     reason = "test helpers panic on unexpected results"
 )]
+
+#[macro_use]
+#[path = "../node/simulated.rs"]
+mod simulated;
 
 mod clients;
 mod combined;

@@ -12,6 +12,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// record, and it must have it.
 #[test]
 fn one_voter_preserves_committed_metadata() -> Result<()> {
+    simulated!();
+
     let cluster = crate::start_cluster(5, &[])?;
     check_single_voter_preserves_metadata(&cluster, |node| cluster.kill9(node))?;
     cluster.stop()

@@ -49,6 +49,8 @@ fn truncate_unsynced(cluster: &Cluster, node: u64) -> Result<usize> {
 /// follower that was partitioned off last has all acknowledged records.
 #[test]
 fn last_in_sync_replica_losing_power_loses_no_records() -> Result<()> {
+    simulated!();
+
     let cluster = crate::start_with_dedicated_controllers(3, 1)?;
     create_topic(&cluster, 1, 3)?;
     let disable_fsync = ["config", "alter", "topic", TOPIC, "--set", "ottla.durability=os"];
@@ -92,7 +94,8 @@ fn last_in_sync_replica_losing_power_loses_no_records() -> Result<()> {
 /// changes).
 #[test]
 fn without_fsync_a_short_log_is_reported_as_loss_unless_power_was_cut() -> Result<()> {
-    crate::select_binary();
+    simulated!();
+
     let configs = ["ottla.durability=os", "replica.high.watermark.checkpoint.interval.ms=100"];
     let cluster = Cluster::start_with_separate_roles(
         3,

@@ -47,7 +47,8 @@ fn reading_ahead_through_leader_changes_loses_nothing() -> Result<()> {
 #[test]
 fn records_read_ahead_are_not_acknowledged_before_their_sync() -> Result<()> {
     const SYNC_DELAY: Duration = Duration::from_millis(400);
-    crate::select_binary();
+    simulated!();
+
     let cluster = Cluster::start_with_separate_roles(2, 1, &[SMALL_FETCHES])?;
     create_topic(&cluster, 1, 2)?;
     let leader = first_partition_leader(&cluster)?;

@@ -47,6 +47,8 @@ fn corrupt_newest_snapshot(dir: &Path, truncate: bool) -> Result<()> {
 /// its partitions.
 #[test]
 fn node_with_corrupt_metadata_keeps_its_partitions() -> Result<()> {
+    simulated!();
+
     let frequent_snapshots = "metadata.log.max.record.bytes.between.snapshots=2000";
     let cluster = crate::start_cluster(3, &[frequent_snapshots])?;
     create_topic(&cluster, 3, 3)?;
@@ -100,6 +102,8 @@ fn node_with_corrupt_metadata_keeps_its_partitions() -> Result<()> {
 /// new directory id and must be added as a voter again; its partitions remain.
 #[test]
 fn voter_with_lost_metadata_can_be_added_again() -> Result<()> {
+    simulated!();
+
     let cluster = crate::start_cluster(3, &[])?;
     create_topic(&cluster, 3, 3)?;
     let upgrade = ["cluster", "features", "--upgrade", "kraft.version=1"];

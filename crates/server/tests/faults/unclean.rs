@@ -41,7 +41,8 @@ fn produce(cluster: &Cluster, topic: &str, count: u32) -> Result<()> {
 /// preferred partitions again.
 #[test]
 fn unclean_election_happens_only_where_enabled() -> Result<()> {
-    crate::select_binary();
+    simulated!();
+
     let cluster = Cluster::start_with_separate_roles(
         3,
         1,
@@ -111,6 +112,8 @@ fn unclean_election_happens_only_where_enabled() -> Result<()> {
 /// replicas keep their records. In the first round, no node may report possible data loss.
 #[test]
 fn replica_with_complete_log_leads_after_all_nodes_are_killed() -> Result<()> {
+    simulated!();
+
     let cluster = crate::three_nodes_with_topic(3)?;
     for (round, removes_directory) in [(1, false), (2, true)] {
         produce(&cluster, crate::TOPIC, 10)?;

@@ -26,6 +26,8 @@ fn voters(cluster: &Cluster, via_node: u64) -> Option<BTreeSet<u64>> {
 /// removed voter is then added back under the same faults. In the end every node has all committed metadata.
 #[test]
 fn voter_changes_survive_network_partitions_and_kills() -> Result<()> {
+    simulated!();
+
     let cluster = crate::start_cluster(5, &[])?;
     create_topic(&cluster, 2, 3)?;
     let upgrade = ["cluster", "features", "--upgrade", "kraft.version=1"];

@@ -16,6 +16,7 @@ use ottla_testkit::Cluster;
 use ottla_types::{MonoTime, PartitionIndex};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
+use tokio::time::MissedTickBehavior;
 
 /// Request timeout; a paused broker never responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -26,6 +27,9 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(90);
 const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(90);
 
 const RECORDS_PER_SEND: u64 = 10;
+
+/// Code takes no time in a simulation, so unpaced producers would make each simulated second expensive.
+const SIMULATED_SEND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The clients of a workload.
 #[derive(Clone, Copy, Debug)]
@@ -205,7 +209,15 @@ async fn run_producer(shared: Arc<SharedState>, id: ClientId) {
     let new_producer =
         || Producer::new(shared.client().expect("valid bootstrap address"), options.clone());
     let (mut producer, mut created_at) = (new_producer(), Instant::now());
+
+    let is_paced = ottla_sim_os::is_simulated();
+    let mut pace = tokio::time::interval(SIMULATED_SEND_INTERVAL);
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     while !shared.stop_sending.load(Ordering::Relaxed) {
+        if is_paced {
+            pace.tick().await;
+        }
         if shared.lifetime < created_at.elapsed() {
             producer.close().await;
             (producer, created_at) = (new_producer(), Instant::now());

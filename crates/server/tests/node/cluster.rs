@@ -34,6 +34,8 @@ fn has_topic(cluster: &Cluster, node: u64, name: &str) -> bool {
 
 #[test]
 fn three_nodes_agree_on_metadata_after_leader_kills() -> Result<()> {
+    simulated!();
+
     let cluster = start_three_nodes()?;
     cluster.run_ottla(&["topic", "create", "first", "--partitions", "6"], "")?;
     for node in cluster.node_ids() {
@@ -84,6 +86,8 @@ fn all_nodes_have_the_same_metadata_at_an_offset() -> Result<()> {
 
 #[test]
 fn partitioned_or_paused_leader_is_replaced() -> Result<()> {
+    simulated!();
+
     let cluster = start_three_nodes()?;
     for (fault, repair) in
         [("cut", "heal"), ("mute", "heal"), ("break", "heal"), ("pause", "continue")]

@@ -57,6 +57,8 @@ fn writes_resume_after_a_broker_or_the_active_controller_is_killed() -> Result<(
 
 #[test]
 fn broken_connections_and_a_pause_fence_no_broker() -> Result<()> {
+    simulated!();
+
     let cluster = start_cluster()?;
     let controller = cluster.quorum_leader(1).context("no active controller")?;
     let victim = controller % 3 + 1;

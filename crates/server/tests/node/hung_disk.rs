@@ -15,13 +15,14 @@ use ottla_protocol::alter_replica_log_dirs_request::{
 };
 use ottla_protocol::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use ottla_testkit::{
-    DiskCall, HungDisk, Node, NodeOptions, TempDir, free_port, responds_to_api_versions,
-    run_with_timeout, wait_for, wait_until,
+    DiskCall, Node, NodeOptions, TempDir, free_port, responds_to_api_versions, run_with_timeout,
+    wait_for, wait_until,
 };
 use ottla_types::{ErrorCode, PartitionIndex};
 use serde_json::Value;
 
 use crate::brokers::{start_broker, start_controllers};
+use crate::disk_hang::DiskHang;
 use crate::support::{command, create_assigned_topic, http_get, run_json, run_ok};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -124,8 +125,8 @@ impl HungDiskScenario {
     }
 
     /// Starts a hang, and writes to each partition on that disk, ignoring the results.
-    fn hang(&mut self, calls: &'static [DiskCall]) -> Result<HungDisk> {
-        let hang = HungDisk::start(self.broker.process()?.pid(), &self.bad_dir, calls)?;
+    fn hang(&mut self, calls: &'static [DiskCall]) -> Result<DiskHang> {
+        let hang = DiskHang::start(self.broker.process()?.pid(), &self.bad_dir, calls)?;
         let bootstrap = self.peer.bootstrap();
         std::thread::scope(|scope| {
             for group in GROUPS {
@@ -145,7 +146,7 @@ impl HungDiskScenario {
     }
 
     /// Ends the hang, and checks that broker 11 catches up and was never fenced.
-    fn recover(mut self, hang: HungDisk) -> Result<()> {
+    fn recover(mut self, hang: DiskHang) -> Result<()> {
         hang.end()?;
         wait_until("all replicas to be in sync", TIMEOUT, || {
             self.in_sync().is_some_and(|partitions| partitions.len() == PARTITIONS)
@@ -196,11 +197,15 @@ fn healthy_disk_keeps_working_while_all_calls_on_another_hang() -> Result<()> {
 
 #[test]
 fn healthy_disk_keeps_working_while_syncs_on_another_hang() -> Result<()> {
+    simulated!();
+
     check_one_of_two_disks(&[DiskCall::Sync])
 }
 
 #[test]
 fn broker_stays_registered_while_all_request_threads_are_blocked() -> Result<()> {
+    simulated!();
+
     let mut cluster = HungDiskScenario::start(&["bad"], "3000")?;
     let hang = cluster.hang(&DiskCall::ALL)?;
     // This takes the hang timeout, which is longer than the session timeout.
@@ -213,11 +218,13 @@ fn broker_stays_registered_while_all_request_threads_are_blocked() -> Result<()>
 
 #[test]
 fn broker_is_fenced_while_its_metadata_disk_hangs() -> Result<()> {
+    simulated!();
+
     let mut cluster = HungDiskScenario::start(&["data"], "3000")?;
     let metadata_dir = cluster.bad_dir.with_file_name("metadata");
     let mut idle_client = TcpStream::connect(cluster.broker.bootstrap())?;
     idle_client.set_read_timeout(Some(TIMEOUT))?;
-    let hang = HungDisk::start(cluster.broker.process()?.pid(), &metadata_dir, &DiskCall::ALL)?;
+    let hang = DiskHang::start(cluster.broker.process()?.pid(), &metadata_dir, &DiskCall::ALL)?;
     wait_for("the broker to leave every ISR", TIMEOUT, || cluster.in_sync().filter(Vec::is_empty))?;
     let log = cluster.broker.process()?.output();
     ensure!(log.contains("keeps this broker from applying cluster metadata"), "{log}");
@@ -231,10 +238,12 @@ fn broker_is_fenced_while_its_metadata_disk_hangs() -> Result<()> {
 
 #[test]
 fn producer_whose_write_is_blocked_does_not_wait_for_its_request_timeout() -> Result<()> {
+    simulated!();
+
     let cluster = HungDiskScenario::start(&["bad", "good"], "9000")?;
     let mut options = ClientOptions::new(HostPort::parse_list(cluster.peer.bootstrap())?);
     options.connection.request_timeout = 10 * TIMEOUT;
-    let _hang = HungDisk::start(cluster.broker.pid()?, &cluster.bad_dir, &DiskCall::ALL)?;
+    let _hang = DiskHang::start(cluster.broker.pid()?, &cluster.bad_dir, &DiskCall::ALL)?;
 
     tokio::runtime::Runtime::new()?.block_on(async {
         let mut producer = Producer::new(Client::new(options), ProducerOptions::default());
@@ -256,6 +265,8 @@ async fn send_to_all_partitions(producer: &mut Producer, value: &'static str) ->
 
 #[test]
 fn transactions_complete_while_their_markers_and_one_coordinator_hang() -> Result<()> {
+    simulated!();
+
     let mut cluster = HungDiskScenario::start(&["bad", "good"], "9000")?;
     // As with the groups, the two ids have their coordinators on different disks of broker 11.
     cluster.create_topic("__transaction_state", "11:12,11:12")?;
@@ -272,7 +283,7 @@ fn transactions_complete_while_their_markers_and_one_coordinator_hang() -> Resul
         runtime.block_on(send_to_all_partitions(&mut producer, "first"))?;
         producers.push(producer);
     }
-    let hang = HungDisk::start(cluster.broker.process()?.pid(), &cluster.bad_dir, &DiskCall::ALL)?;
+    let hang = DiskHang::start(cluster.broker.process()?.pid(), &cluster.bad_dir, &DiskCall::ALL)?;
     let tasks = producers.into_iter().map(|mut producer| {
         runtime.spawn(async move {
             producer.commit().await?;
@@ -295,12 +306,14 @@ fn transactions_complete_while_their_markers_and_one_coordinator_hang() -> Resul
 
 #[test]
 fn resigned_coordinator_serves_no_offsets_while_it_cannot_apply_metadata() -> Result<()> {
+    simulated!();
+
     let mut cluster = HungDiskScenario::start(&["bad", "good"], "600000")?;
     cluster.create_topic("deleted", "11:12,11:12")?;
     let runtime = tokio::runtime::Runtime::new()?;
     let address = cluster.broker.bootstrap().parse()?;
     let connection = runtime.block_on(Connection::open(address, &ConnectionOptions::default()))?;
-    let hang = HungDisk::start(cluster.broker.process()?.pid(), &cluster.bad_dir, &DiskCall::ALL)?;
+    let hang = DiskHang::start(cluster.broker.process()?.pid(), &cluster.bad_dir, &DiskCall::ALL)?;
     cluster.run(&["topic", "delete", "deleted", "--yes"], "")?;
     wait_until("the deletion to block", TIMEOUT, || 0 < hang.blocked_threads())?;
     // This write makes the directory count as hung.

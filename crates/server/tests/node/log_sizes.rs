@@ -51,6 +51,8 @@ impl StoppedCluster {
 
 #[test]
 fn logs_that_were_compacted_offline_are_served() -> Result<()> {
+    simulated!();
+
     let mut stopped = StoppedCluster::new()?;
     for directory in stopped.directories() {
         run_ok(&["log", "compact", &directory, "--segment-bytes", "1048576"], "")?;
@@ -62,6 +64,8 @@ fn logs_that_were_compacted_offline_are_served() -> Result<()> {
 
 #[test]
 fn log_restored_from_an_incomplete_backup_is_re_replicated() -> Result<()> {
+    simulated!();
+
     let mut stopped = StoppedCluster::new()?;
     // This broker was shut down last, so it is elected first.
     let broker = &mut stopped.brokers[1];
@@ -79,6 +83,8 @@ fn log_restored_from_an_incomplete_backup_is_re_replicated() -> Result<()> {
 #[test]
 fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accepted() -> Result<()>
 {
+    simulated!();
+
     let mut stopped = StoppedCluster::new()?;
     for directory in stopped.directories() {
         std::fs::remove_file(PathBuf::from(directory).join("00000000000000000002.log"))?;
@@ -112,6 +118,8 @@ fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accep
 
 #[test]
 fn a_corrupt_replica_is_not_truncated_while_its_leader_is_dead() -> Result<()> {
+    simulated!();
+
     let mut stopped = StoppedCluster::new()?;
     stopped.start_and_read_offsets()?;
     let [leader, follower] = &mut stopped.brokers[..] else { unreachable!("two brokers") };

@@ -9,25 +9,8 @@
     reason = "test helpers panic on unexpected results"
 )]
 
-/// As a test's first statement, runs it on the simulated kernel, where waiting takes no real time, and a seed replays a
-/// failure. Where that is not supported, the test runs on the real kernel, or with `only` is skipped.
-macro_rules! simulated {
-    (only) => {
-        simulated!();
-        if !ottla_sim_os::is_simulated() {
-            eprintln!("SKIPPED scenario: it needs the simulated kernel");
-            return Ok(());
-        }
-    };
-    () => {
-        if ottla_sim_os::rerun_simulated(&crate::support::binary())? {
-            return Ok(());
-        }
-        if ottla_sim_os::is_simulated() {
-            ottla_testkit::poll_rarely();
-        }
-    };
-}
+#[macro_use]
+mod simulated;
 
 mod bad_input;
 mod brokers;
@@ -42,6 +25,7 @@ mod controllers;
 mod descriptors;
 mod dev;
 mod directories;
+mod disk_hang;
 mod doctor;
 mod environment;
 mod failover;

@@ -153,7 +153,8 @@ fn create_topic_on_1_and_3(cluster: &Cluster, brokers: &[u64]) -> Result<()> {
 
 #[test]
 fn drain_is_idempotent_and_drained_brokers_stay_empty() -> Result<()> {
-    binary();
+    simulated!();
+
     // With these configs and a throttle of one byte per second, a new replica receives only one batch.
     let one_batch = ["replica.fetch.max.bytes=1", "replica.fetch.response.max.bytes=1"];
     let timing = ["replication.quota.window.size.seconds=60", "replica.fetch.backoff.ms=0"];
@@ -191,7 +192,8 @@ fn log_end_offset(cluster: &Cluster, topic: &str) -> Option<f64> {
 /// With a replication quota of one byte per second, averaged over minutes, a new replica receives only one batch.
 #[test]
 fn replication_throttle_slows_only_new_replicas() -> Result<()> {
-    binary();
+    simulated!();
+
     let one_batch = ["replica.fetch.max.bytes=1", "replica.fetch.response.max.bytes=1"];
     // The follower checks its quota again after each backoff.
     let timing = ["replication.quota.window.size.seconds=60", "replica.fetch.backoff.ms=0"];
@@ -242,7 +244,8 @@ fn replication_throttle_slows_only_new_replicas() -> Result<()> {
 
 #[test]
 fn election_restores_preferred_leaders() -> Result<()> {
-    binary();
+    simulated!();
+
     let cluster = Cluster::start(3, &["auto.leader.rebalance.enable=false"])?;
     cluster.run_ottla(&["topic", "create", "t", "-p", "3", "-r", "3"], "")?;
     let partitions = cluster.wait_in_sync("t")?;

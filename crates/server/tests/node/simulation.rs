@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use ottla_sim_os::{Simulation, Summary};
-use ottla_testkit::{NodeOptions, NodeSet, Role, case_count, wait_until};
+use ottla_testkit::{Cluster, NodeOptions, NodeSet, Role, case_count, wait_until};
 
 use crate::support::{binary, node_set};
 
@@ -50,6 +50,24 @@ fn three_nodes_serve_a_producer_and_each_seed_replays() -> Result<()> {
         ensure!(hashes.insert(summary.hash), "seed {seed} repeats the run of another");
     }
     Ok(())
+}
+
+/// `ottla dev` also needs SIGCHLD and the kernel's table of connections.
+#[test]
+fn dev_cluster_with_a_network_partition_replays() -> Result<()> {
+    if ottla_sim_os::enter()?.is_some() {
+        let cluster = Cluster::start_with_separate_roles(1, 1, &[])?;
+        cluster.inject_fault("cut/1")?;
+        ensure!(cluster.run_ottla(&["--timeout", "2", "topic", "create", "t"], "").is_err());
+
+        return cluster.stop();
+    }
+    if ottla_sim_os::skip_if_unsupported() {
+        return Ok(());
+    }
+
+    let (simulation, summary) = run_seed(ottla_testkit::seed(1))?;
+    simulation.check_replay(&summary)
 }
 
 /// The number of calls determines how fast simulated time passes.

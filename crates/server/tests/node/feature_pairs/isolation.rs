@@ -4,9 +4,10 @@ use anyhow::{Result, bail, ensure};
 use ottla_client::{Client, ClientOptions, HostPort, OutgoingRecord, Producer, ProducerOptions};
 use ottla_protocol::MetadataRequest;
 use ottla_sim_os::{Control, LinkState};
-use ottla_testkit::{DiskCall, DiskFiller, HungDisk, Node, Signal, SmallDisk, TempDir, wait_until};
+use ottla_testkit::{DiskCall, DiskFiller, Node, Signal, SmallDisk, TempDir, wait_until};
 
 use super::{TIMEOUT, options, start_cluster, start_on_own_host, wait_for_state};
+use crate::disk_hang::DiskHang;
 use crate::support::{create_assigned_topic, running_node};
 
 pub(super) async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
@@ -44,6 +45,8 @@ fn stalled_marker_does_not_delay_the_commit_on_another_topic() -> Result<()> {
 
 #[test]
 fn retention_and_compaction_continue_beside_a_hung_disk() -> Result<()> {
+    simulated!();
+
     let disks = TempDir::new("disks")?;
     let [bad, good, metadata] = ["bad", "good", "metadata"].map(|name| disks.path().join(name));
     let options = options("ottla.log.dir.hang.timeout.ms=2000")
@@ -54,7 +57,7 @@ fn retention_and_compaction_continue_beside_a_hung_disk() -> Result<()> {
     create_assigned_topic(node.bootstrap(), "t", "1,1", configs)?;
     let healthy = u8::from(bad.join("t-0").exists());
 
-    let _hang = HungDisk::start(node.pid()?, &bad, &DiskCall::ALL)?;
+    let _hang = DiskHang::start(node.pid()?, &bad, &DiskCall::ALL)?;
     ensure!(
         node.ottla(&format!("--timeout 3 produce t -k k --partition {}", 1 - healthy), "a\n")
             .is_err()
@@ -138,6 +141,8 @@ fn logs_that_a_full_disk_cannot_compact_do_not_starve_another_disk() -> Result<(
 
 #[test]
 fn directory_that_fails_during_a_blocked_write_goes_offline() -> Result<()> {
+    simulated!();
+
     let disks = TempDir::new("disks")?;
     let [bad, good, metadata] = ["bad", "good", "metadata"].map(|name| disks.path().join(name));
     let options = options("ottla.log.dir.hang.timeout.ms=600000")
@@ -152,7 +157,7 @@ fn directory_that_fails_during_a_blocked_write_goes_offline() -> Result<()> {
         |partition| node.ottla(&format!("--timeout 2 produce t --partition {partition}"), "a\n");
     produce(failing)?;
 
-    let hang = HungDisk::start(node.pid()?, &bad.join(format!("t-{blocked}")), &DiskCall::ALL)?;
+    let hang = DiskHang::start(node.pid()?, &bad.join(format!("t-{blocked}")), &DiskCall::ALL)?;
     ensure!(produce(blocked).is_err());
 
     // The next segment cannot be created.

@@ -2,11 +2,12 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
-    DiskCall, HungDisk, Node, NodeKind, SmallDisk, TempDir, free_port, wait_for, wait_until,
+    DiskCall, Node, NodeKind, SmallDisk, TempDir, free_port, wait_for, wait_until,
 };
 
 use super::{TIMEOUT, options, recover_quorum, start_cluster, stop_and_back_up};
 use crate::brokers::{start_brokers, start_controllers};
+use crate::disk_hang::DiskHang;
 use crate::support::{
     check_failure, http_get, properties_path, run_json, run_kafka_tool, run_line, run_ok,
     running_node,
@@ -21,12 +22,14 @@ fn find_leader(broker: &Node) -> Option<usize> {
 
 #[test]
 fn broker_leaves_a_controller_whose_disk_hangs() -> Result<()> {
+    simulated!();
+
     let controllers = start_controllers(3, &options(""))?;
     let brokers = start_brokers(1, &controllers[0], &options(""))?;
     let old = wait_for("a leader", TIMEOUT, || find_leader(&brokers[0]))?;
 
     let hung = &controllers[old];
-    let _hang = HungDisk::start(hung.pid()?, &hung.data_dir(), &DiskCall::ALL)?;
+    let _hang = DiskHang::start(hung.pid()?, &hung.data_dir(), &DiskCall::ALL)?;
     wait_for("the next leader", TIMEOUT, || find_leader(&brokers[0]).filter(|it| *it != old))?;
 
     brokers[0].ottla("topic create t", "").map(drop)
@@ -103,13 +106,15 @@ fn nodes_reject_a_second_recovery_until_it_is_repeated() -> Result<()> {
 
 #[test]
 fn liveness_probe_fails_while_the_metadata_disk_hangs() -> Result<()> {
+    simulated!();
+
     let http = format!("127.0.0.1:{}", free_port()?);
     let settings = format!("ottla.http.listener={http} broker.session.timeout.ms=3000");
     let controllers = start_controllers(1, &options(&settings))?;
     let responds = |path, status| http_get(&http, path).is_ok_and(|it| it.0 == status);
     wait_until("the end of the startup", TIMEOUT, || responds("/readyz", 200))?;
 
-    let hang = HungDisk::start(controllers[0].pid()?, &controllers[0].data_dir(), &DiskCall::ALL)?;
+    let hang = DiskHang::start(controllers[0].pid()?, &controllers[0].data_dir(), &DiskCall::ALL)?;
     wait_until("the probe to fail", TIMEOUT, || responds("/livez", 503))?;
 
     hang.end()?;
@@ -118,13 +123,15 @@ fn liveness_probe_fails_while_the_metadata_disk_hangs() -> Result<()> {
 
 #[test]
 fn combined_node_is_not_ready_while_its_metadata_disk_hangs() -> Result<()> {
+    simulated!();
+
     let http = format!("127.0.0.1:{}", free_port()?);
     let settings = "broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500";
     let node = running_node(options(settings).with_property("ottla.http.listener", &http))?;
     let responds = |status| http_get(&http, "/readyz").is_ok_and(|it| it.0 == status);
     wait_until("the end of the startup", TIMEOUT, || responds(200))?;
 
-    let hang = HungDisk::start(node.pid()?, &node.data_dir(), &DiskCall::ALL)?;
+    let hang = DiskHang::start(node.pid()?, &node.data_dir(), &DiskCall::ALL)?;
     wait_until("the probe to fail", TIMEOUT, || responds(503))?;
 
     hang.end()?;

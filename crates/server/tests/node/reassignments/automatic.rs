@@ -6,14 +6,15 @@ use serde_json::json;
 
 use super::TIMEOUT;
 use super::operator::Operator;
-use crate::support::{binary, metric, running_node};
+use crate::support::{metric, running_node};
 
 const ENABLE: &str = "config alter broker --set ottla.balancer.enable=true --set ottla.balancer.interval.ms=200 \
                       --set ottla.balancer.delay.ms=1000 --set ottla.balancer.max.moves.per.broker=1";
 
 #[test]
 fn new_broker_is_filled_across_a_failover_and_evacuated_when_dead() -> Result<()> {
-    binary();
+    simulated!();
+
     let cluster = Cluster::start_on_empty_disk(3, 3, &["broker.heartbeat.interval.ms=200"])?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 6 -r 2")?;

@@ -23,6 +23,8 @@ fn lopsided_cluster() -> Result<Cluster> {
 
 #[test]
 fn killed_balance_is_resumed_and_keeps_the_operators_throttle() -> Result<()> {
+    simulated!();
+
     let (cluster, dir) = (lopsided_cluster()?, TempDir::new("balance")?);
     let operator = Operator(cluster.bootstrap_of(1));
     ensure!(operator.advisories()? == "single_voter,empty_brokers,imbalance");
@@ -54,6 +56,8 @@ fn killed_balance_is_resumed_and_keeps_the_operators_throttle() -> Result<()> {
 
 #[test]
 fn undrain_stops_a_drain_and_the_controller_removes_its_throttle() -> Result<()> {
+    simulated!();
+
     let (cluster, dir) = (lopsided_cluster()?, TempDir::new("drain")?);
     let operator = Operator(cluster.bootstrap_of(1));
     let arguments = operator.arguments("broker drain 1 --throttle 1 --max-moves 1");
@@ -73,6 +77,8 @@ fn undrain_stops_a_drain_and_the_controller_removes_its_throttle() -> Result<()>
 
 #[test]
 fn resuming_without_a_throttle_releases_the_running_moves() -> Result<()> {
+    simulated!();
+
     let cluster = lopsided_cluster()?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("partition move t -p 0 --to 2 --throttle 1 --no-wait")?;
@@ -84,6 +90,8 @@ fn resuming_without_a_throttle_releases_the_running_moves() -> Result<()> {
 
 #[test]
 fn replicas_are_spread_over_a_new_disk() -> Result<()> {
+    simulated!();
+
     let dir = TempDir::on_empty_disk("disks")?;
     let [old, new] = ["a", "b"].map(|name| dir.path().join(name).display().to_string());
     let options = NodeOptions::default().with_property("log.dirs", &format!("{old},{new}"));

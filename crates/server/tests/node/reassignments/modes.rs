@@ -6,11 +6,12 @@ use serde_json::json;
 
 use super::TIMEOUT;
 use super::operator::Operator;
-use crate::support::{binary, check_failure, running_node};
+use crate::support::{check_failure, running_node};
 
 #[test]
 fn broker_in_maintenance_leads_only_as_a_last_resort() -> Result<()> {
-    binary();
+    simulated!();
+
     let cluster = Cluster::start_on_empty_disk(2, 1, &["broker.heartbeat.interval.ms=200"])?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 4 -r 2")?;
@@ -40,7 +41,8 @@ fn broker_in_maintenance_leads_only_as_a_last_resort() -> Result<()> {
 
 #[test]
 fn stopped_broker_is_drained_and_stays_empty_when_it_returns() -> Result<()> {
-    binary();
+    simulated!();
+
     let cluster = Cluster::start_on_empty_disk(3, 1, &[])?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 3 -r 2")?;
@@ -70,7 +72,8 @@ fn stopped_broker_is_drained_and_stays_empty_when_it_returns() -> Result<()> {
 
 #[test]
 fn drain_leaves_the_replicas_of_a_cordoned_broker_in_place() -> Result<()> {
-    binary();
+    simulated!();
+
     let cluster = Cluster::start_on_empty_disk(3, 1, &["broker.heartbeat.interval.ms=200"])?;
     let operator = Operator(cluster.bootstrap_of(1));
     operator.run("topic create t -p 1 -r 2")?;
@@ -85,6 +88,8 @@ fn drain_leaves_the_replicas_of_a_cordoned_broker_in_place() -> Result<()> {
 
 #[test]
 fn drain_fails_if_the_user_cannot_see_a_topic_on_the_broker() -> Result<()> {
+    simulated!();
+
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let options = NodeOptions::default().with_property("authorizer.class.name", authorizer);
     let node = running_node(options.with_property("allow.everyone.if.no.acl.found", "true"))?;
