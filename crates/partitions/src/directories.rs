@@ -193,7 +193,7 @@ impl<S: Storage> LogDirectories<S> {
             opened.push(dir.inspect_err(|_| opened.iter().for_each(|dir| dir.handle.close()))?);
         }
 
-        DataDir::adopt_checkpoints_of_moved_logs(&opened);
+        DataDir::adopt_moved_logs(&opened);
 
         let io_threads = IoThreads::default();
         io_threads.set(ThreadConfig::read(node.layers.load().texts()).io_threads);

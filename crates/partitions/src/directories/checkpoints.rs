@@ -4,6 +4,8 @@
 //! would mistake a stale log start offset for a deletion, and a stale recovery point for corruption. Entries are
 //! removed before another log takes the same name, and lowered before a log is truncated.
 
+mod moved_logs;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
@@ -224,48 +226,6 @@ impl<S: Storage> LogDirectories<S> {
 }
 
 impl<S: Storage> DataDir<S> {
-    /// Copies the entries of the logs that an operator has moved between directories. Without them, deleted records
-    /// would return, and recovery would take the gaps of a compacted log for lost writes.
-    ///
-    /// Only after a clean shutdown is it certain that the entries describe these logs.
-    pub(super) fn adopt_checkpoints_of_moved_logs(dirs: &[Self]) {
-        for source in dirs.iter().filter(|dir| dir.clean && !dir.is_restored()) {
-            let mut missing = source.checkpoints.lock().preserved.clone();
-            missing.retain(|name| !source.unclaimed.lock().contains(name));
-
-            for target in dirs.iter().filter(|dir| dir.clean || dir.is_new) {
-                target.adopt_checkpoints(source, &missing);
-            }
-        }
-    }
-
-    fn adopt_checkpoints(&self, source: &Self, missing: &BTreeSet<TopicPartition>) {
-        let mut moved = missing.clone();
-        moved.retain(|name| self.unclaimed.lock().partitions.contains_key(name));
-        moved.retain(|name| !self.checkpoints.lock().is_preserved(name));
-        if moved.is_empty() {
-            return;
-        }
-
-        tracing::info!(
-            partitions = moved.len(),
-            from = source.path,
-            to = self.path,
-            "found partitions that were moved while the broker was stopped"
-        );
-        self.checkpoints.lock().preserved.extend(moved.clone());
-
-        for which in ALL {
-            let mut entries = Vec::from_iter(source.checkpoints.lock().preserved_entries(which));
-            entries.retain(|(name, _)| moved.contains(name));
-
-            // The error is reported, and the file is written again later. Recovery needs the entries now.
-            if self.write_checkpoint(which, entries.clone()).is_err() {
-                self.checkpoints.lock().file_mut(which).offsets.extend(entries);
-            }
-        }
-    }
-
     /// Writes a checkpoint with the preserved entries and `live`, unless nothing has changed. Later entries win.
     fn write_checkpoint(&self, which: Checkpoint, live: Vec<Entry>) -> Result<(), DirectoryError> {
         let log = self.if_online().ok_or_else(|| self.offline_error())?;

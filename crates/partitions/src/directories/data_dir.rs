@@ -339,6 +339,7 @@ impl<S: Storage> DataDir<S> {
         config: &PartitionConfig,
         now: WallTime,
     ) -> OpenInfo {
+        let clean = self.is_closed_cleanly(&partition);
         let checkpoints = self.checkpoints.lock();
         let offset = |which| checkpoints.get(which, &partition).unwrap_or_default();
         OpenInfo {
@@ -346,7 +347,7 @@ impl<S: Storage> DataDir<S> {
             log_start: offset(Checkpoint::LogStarts),
             partition,
             topic_id: Some(topic_id),
-            clean: self.clean,
+            clean,
             config: config.log.clone(),
             accept_damage: false,
             now,

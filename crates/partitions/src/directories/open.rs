@@ -108,7 +108,7 @@ impl<S: Storage> LogDirectories<S> {
             Some((self.start_serving(&request, placed)?, request.state))
         };
         let opened: Vec<_> = assessed.filter_map(open).collect();
-        opened.iter().for_each(|(partition, _)| self.replace_preserved_checkpoints(partition));
+        self.replace_preserved_checkpoints(opened.iter().map(|(partition, _)| &**partition));
         opened.iter().for_each(|(it, _)| self.rename_duplicates(it.topic_partition()));
 
         match self.count_awaiting_resources() {
@@ -277,23 +277,40 @@ impl<S: Storage> LogDirectories<S> {
         Some(partition)
     }
 
-    /// Lets the open partition's offsets replace the previous run's checkpoint entries. Entries beyond the log end
-    /// offset are rewritten immediately.
-    fn replace_preserved_checkpoints(&self, partition: &Partition<S>) {
-        let (dir_index, name) = (partition.dir_index(), partition.topic_partition());
+    /// Lets the offsets of open partitions replace the previous run's checkpoint entries.
+    fn replace_preserved_checkpoints<'a>(
+        &self,
+        partitions: impl Iterator<Item = &'a Partition<S>>,
+    ) {
+        // A write covers all partitions of its directory, so a retry for each would take quadratic time.
+        let mut failed_dirs = BTreeSet::new();
+
+        for partition in partitions {
+            let dir_index = partition.dir_index();
+            if !failed_dirs.contains(&dir_index) && !self.correct_checkpoints(partition) {
+                failed_dirs.insert(dir_index);
+            }
+            self.stop_preserving_checkpoints(partition.topic_partition());
+        }
+
+        if !failed_dirs.is_empty() {
+            self.write_checkpoints_soon();
+        }
+    }
+
+    /// Rewrites the entries that are beyond the log end offset or missing. Returns whether that succeeded.
+    fn correct_checkpoints(&self, partition: &Partition<S>) -> bool {
         let end = partition.with_log(|log| log.end_offset());
-        let mut is_written = self.lower_checkpoints(dir_index, name, |_| end).is_ok();
-        self.stop_preserving_checkpoints(name);
+        if self
+            .lower_checkpoints(partition.dir_index(), partition.topic_partition(), |_| end)
+            .is_err()
+        {
+            return false;
+        }
 
         // Without a recovery point, recovery would take the gaps of a compacted log for lost writes.
         let has_closed_segments = partition.with_log(|log| log.closed_segments().next().is_some());
-        if is_written && has_closed_segments == Some(true) {
-            is_written = self.ensure_recovery_point(partition, Offset::ZERO);
-        }
-
-        if !is_written {
-            self.write_checkpoints_soon();
-        }
+        has_closed_segments != Some(true) || self.ensure_recovery_point(partition, Offset::ZERO)
     }
 
     pub(super) fn stop_preserving_checkpoints(&self, name: &TopicPartition) {

@@ -114,10 +114,23 @@ fn move_partitions(disks: &[Disk], random: &mut Random) -> Result<Vec<PathBuf>> 
         }
 
         copy_tree(&from, &to)?;
-        std::fs::remove_dir_all(&from)?;
+        match random.below(6) {
+            0 => remove_some_files(&to, random)?,
+            1 => remove_some_files(&from, random)?,
+            _ => std::fs::remove_dir_all(&from)?,
+        }
         moved.push(to);
     }
     Ok(moved)
+}
+
+/// Leaves the source or the target of an interrupted `mv`.
+fn remove_some_files(directory: &Path, random: &mut Random) -> Result<()> {
+    let mut files = ottla_testkit::matching_files(directory, "")?;
+
+    random.shuffle(&mut files);
+    files.truncate(1 + random.index(files.len().max(1)));
+    Ok(files.iter().try_for_each(std::fs::remove_file)?)
 }
 
 fn remove_indexes(disks: &[Disk], random: &mut Random) -> Result<Vec<PathBuf>> {

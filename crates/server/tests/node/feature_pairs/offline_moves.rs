@@ -3,10 +3,13 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Node, NodeOptions, TempDir};
+use ottla_testkit::{Node, NodeOptions, TempDir, copy_tree, matching_files, wait_until};
 
+use super::TIMEOUT;
+use super::isolation::begin_transaction;
 use crate::support::running_node;
 
+const MIDDLE_SEGMENT: &str = "t-0/00000000000000000002.log";
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 
 /// Returns the stopped node, and the directories from and to which its partition was moved. The log has three segments,
@@ -39,6 +42,76 @@ fn moved_log_keeps_its_start_offset_across_a_crash() -> Result<()> {
         ensure!(node.consume("t")? == "a\nb\nc\n");
         node.kill9()?;
     }
+    Ok(())
+}
+
+#[test]
+fn moved_log_keeps_its_start_offset_after_a_repair() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (mut node, [_, to]) = move_trimmed_log(&root)?;
+    node.ottla(&format!("log repair {}", to.join("t-0").display()), "")?;
+
+    node.restart()?;
+    ensure!(node.consume("t")? == "a\nb\nc\n");
+    Ok(())
+}
+
+#[test]
+fn complete_directory_is_served_after_an_interrupted_move() -> Result<()> {
+    simulated!();
+
+    for incomplete in 0..2 {
+        let root = TempDir::new("disks")?;
+        let (mut node, log_dirs) = move_trimmed_log(&root)?;
+        copy_tree(&log_dirs[1].join("t-0"), &log_dirs[0].join("t-0"))?;
+        std::fs::remove_file(log_dirs[incomplete].join(MIDDLE_SEGMENT))?;
+
+        node.restart()?;
+        ensure!(node.consume("t")? == "a\nb\nc\n");
+    }
+    Ok(())
+}
+
+#[test]
+fn missing_segment_of_a_moved_log_is_reported() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (mut node, [_, to]) = move_trimmed_log(&root)?;
+    std::fs::remove_file(to.join(MIDDLE_SEGMENT))?;
+
+    node.restart()?;
+    node.wait_for_log("the log has changed since the clean shutdown", 1)
+}
+
+#[test]
+fn log_from_a_full_disk_keeps_its_aborts() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (mut node, [target, full]) = move_trimmed_log(&root)?;
+    node.restart()?;
+    node.ottla("config alter topic t -s segment.ms=1d", "")?;
+
+    let runtime = tokio::runtime::Runtime::new()?;
+    runtime.block_on(async { anyhow::Ok(begin_transaction(&node, "t").await?.abort().await?) })?;
+    node.ottla("produce t", "d\n")?;
+
+    let consume = "consume t --from-beginning --exit-at-end --read-committed";
+    wait_until("the marker", TIMEOUT, || {
+        node.ottla(consume, "").is_ok_and(|it| it.ends_with("c\nd\n"))
+    })?;
+    node.stop()?;
+
+    // A shutdown on a full disk writes neither.
+    std::fs::remove_file(full.join(".kafka_cleanshutdown"))?;
+    std::fs::remove_file(&matching_files(&full.join("t-0"), ".txnindex")?[0])?;
+    std::fs::rename(full.join("t-0"), target.join("t-0"))?;
+
+    node.restart()?;
+    ensure!(node.ottla(consume, "")?.ends_with("c\nd\n"));
     Ok(())
 }
 

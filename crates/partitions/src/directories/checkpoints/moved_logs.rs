@@ -1,0 +1,167 @@
+//! Logs that an operator has moved between the directories of a stopped broker.
+//!
+//! Their checkpoint entries and sizes stay behind. Without those, deleted records would return, recovery would take the gaps
+//! of a compacted log for lost writes, and an incomplete copy would go unnoticed.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use ottla_log::format::PARTITION_METADATA_FILE;
+use ottla_log::{Checkpoint, Storage};
+use ottla_types::TopicPartition;
+
+use super::ALL;
+use crate::directories::data_dir::DataDir;
+
+impl<S: Storage> DataDir<S> {
+    pub(in crate::directories) fn adopt_moved_logs(dirs: &[Self]) {
+        // After a crash, the directory's own logs may lack entries too.
+        for target in dirs.iter().filter(|dir| dir.clean || dir.is_new) {
+            let mut arrivals = target.unlisted_logs();
+            target.forget_entries_of_future_logs(&arrivals);
+
+            for source in dirs.iter().filter(|dir| dir.path != target.path) {
+                arrivals.iter().for_each(|name| source.rename_remnant(name, target));
+
+                let moved = BTreeSet::from_iter(
+                    arrivals.extract_if(.., |name| source.has_closed_missing_log(name)),
+                );
+                if !moved.is_empty() {
+                    target.adopt_checkpoints(source, &moved);
+                    target.adopt_sizes(source, &moved);
+                    tracing::info!(
+                        partitions = moved.len(),
+                        from = source.path,
+                        to = target.path,
+                        "found partitions that were moved while the broker was stopped"
+                    );
+                }
+            }
+
+            // A copy of a log that is still in its place becomes `-stray`.
+            arrivals.retain(|name| {
+                !dirs
+                    .iter()
+                    .any(|dir| dir.is_closed_cleanly(name) && dir.unclaimed.lock().contains(name))
+            });
+            if let Some(partition) = arrivals.first()
+                && target.clean
+            {
+                tracing::warn!(
+                    dir = target.path, partitions = arrivals.len(), first = %partition,
+                    "found partitions without checkpoints; they need a full recovery, and their deleted records may return"
+                );
+            }
+        }
+    }
+
+    /// The clean-shutdown marker says nothing about a log that was put into the directory afterwards.
+    pub(in crate::directories) fn is_closed_cleanly(&self, name: &TopicPartition) -> bool {
+        let checkpoints = self.checkpoints.lock();
+        self.clean && ALL.into_iter().any(|which| checkpoints.get(which, name).is_some())
+    }
+
+    /// The logs without a high watermark. A recovery point may be from a future log, or from `ottla log`.
+    fn unlisted_logs(&self) -> BTreeSet<TopicPartition> {
+        let unclaimed = self.unclaimed.lock();
+        let checkpoints = self.checkpoints.lock();
+
+        let names = unclaimed.partitions.keys();
+        names
+            .filter(|name| checkpoints.get(Checkpoint::HighWatermarks, name).is_none())
+            .cloned()
+            .collect()
+    }
+
+    fn forget_entries_of_future_logs(&self, names: &BTreeSet<TopicPartition>) {
+        for name in names.iter().filter(|name| self.unclaimed.lock().futures.contains_key(name)) {
+            for file in &mut self.checkpoints.lock().files {
+                file.uncertain |= file.offsets.remove(name).is_some();
+            }
+        }
+    }
+
+    /// Only after a clean shutdown is it certain that the entries are not those of an earlier log.
+    fn has_closed_missing_log(&self, name: &TopicPartition) -> bool {
+        self.is_closed_cleanly(name) && !self.is_restored() && !self.unclaimed.lock().contains(name)
+    }
+
+    /// Between file systems, `mv` copies all files and then removes the originals. If that removal was interrupted, the
+    /// rest must not be taken for the log.
+    fn rename_remnant(&self, name: &TopicPartition, target: &Self) {
+        let path_in = |dir: &Self| dir.unclaimed.lock().partitions.get(name).cloned();
+        let (Some(log), Some(original), Some(copy)) =
+            (self.if_online(), path_in(self), path_in(target))
+        else {
+            return;
+        };
+
+        match is_remnant_of(&**log.storage(), &original, &copy) {
+            Ok(true) => {
+                self.unclaimed.lock().partitions.remove(name);
+                // Errors are already logged, and the next startup retries.
+                let _ = self.rename_to_stray(name, &original);
+            }
+            Ok(false) => {}
+            Err(error) => {
+                tracing::warn!(?original, ?copy, %error, "failed to compare two directories of a partition")
+            }
+        }
+    }
+
+    fn adopt_checkpoints(&self, source: &Self, moved: &BTreeSet<TopicPartition>) {
+        self.checkpoints.lock().preserved.extend(moved.clone());
+
+        for which in ALL {
+            let mut entries = Vec::from_iter(source.checkpoints.lock().preserved_entries(which));
+            entries.retain(|(name, _)| {
+                moved.contains(name) && self.checkpoints.lock().get(which, name).is_none()
+            });
+
+            // The error is reported, and the file is written again later. Recovery needs the entries now.
+            if self.write_checkpoint(which, entries.clone()).is_err() {
+                self.checkpoints.lock().file_mut(which).offsets.extend(entries);
+            }
+        }
+    }
+
+    fn adopt_sizes(&self, source: &Self, moved: &BTreeSet<TopicPartition>) {
+        // They differ if `ottla log` has changed the log since its move.
+        let offsets = |dir: &Self, name: &TopicPartition| {
+            [Checkpoint::RecoveryPoints, Checkpoint::CleanerOffsets]
+                .map(|which| dir.checkpoints.lock().get(which, name))
+        };
+
+        let mut sizes = source.unclaimed.lock().sizes.clone();
+        sizes
+            .retain(|name, _| moved.contains(name) && offsets(self, name) == offsets(source, name));
+        self.unclaimed.lock().sizes.extend(sizes);
+
+        let all_sizes = self.unclaimed.lock().sizes.clone();
+        if let Some(Err(error)) =
+            self.if_online().map(|log| log.write_sizes(self.previous_epoch, all_sizes))
+        {
+            tracing::warn!(dir = self.path, %error, "failed to store the log sizes");
+            self.report_io_error(&error);
+        }
+    }
+}
+
+/// Whether `copy` has all files of `original` with the same lengths, and more.
+fn is_remnant_of(storage: &impl Storage, original: &Path, copy: &Path) -> io::Result<bool> {
+    let topic_id = |path: &Path| storage.read_small(&path.join(PARTITION_METADATA_FILE));
+    let original_id = topic_id(original)?;
+    if original_id.is_some() && original_id != topic_id(copy)? {
+        return Ok(false);
+    }
+
+    let files = |path| {
+        let entries = storage.list(path)?.into_iter();
+        io::Result::Ok(BTreeSet::from_iter(entries.map(|entry| (entry.name, entry.len))))
+    };
+    let remaining = files(original)?;
+    let copied = files(copy)?;
+
+    Ok(remaining.len() < copied.len() && remaining.is_subset(&copied))
+}
