@@ -4,10 +4,10 @@
 //! Both only forward their options to a test in `crates/server/tests/faults`.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args as _, FromArgMatches as _};
 
 use crate::{build, process, workspace};
@@ -31,7 +31,7 @@ pub(crate) struct SimulationArguments {
     #[arg(long)]
     optimized: bool,
     /// Write every system call of one seed to this file.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["minutes", "seeds"])]
+    #[arg(long, value_name = "FILE", value_parser = output_file, conflicts_with_all = ["minutes", "seeds"])]
     trace: Option<PathBuf>,
     /// Number of seeds that run at a time [default: one for each core].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -66,17 +66,17 @@ struct RunArguments {
     /// Seed of the run; with --minutes, the first seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Number of brokers; derived from the seed by default, or 3 with --controllers or a fault count.
+    /// Number of brokers; derived from the seed by default, or 3 with --controllers.
     #[arg(long)]
     brokers: Option<u64>,
     /// Number of dedicated controllers; with none, the brokers are also controllers.
     #[arg(long)]
     controllers: Option<u64>,
     /// Test this ottla binary instead of the workspace's.
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", value_parser = existing_file)]
     binary: Option<PathBuf>,
     /// Append the result of each run to this file, as a line of JSON.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = output_file)]
     record: Option<PathBuf>,
     #[command(flatten)]
     combined: CombinedArguments,
@@ -90,7 +90,7 @@ struct CombinedArguments {
     #[arg(long, value_name = "N")]
     minutes: Option<u64>,
     /// Run at least this many consecutive seeds.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
     /// Continue after a failure, and report the time to the first failure of each kind.
     #[arg(long)]
@@ -101,7 +101,7 @@ struct CombinedArguments {
     /// Save the timeline, logs and disks of each seed even if it passes.
     #[arg(long, conflicts_with = "minutes")]
     save: bool,
-    /// Use exactly these operations and faults, separated by commas; docs/testing/simulation.md lists them.
+    /// Use exactly these operations, procedures and faults, separated by commas; docs/testing/simulation.md lists them.
     #[arg(long, value_name = "NAMES")]
     only: Option<String>,
     /// Exclude these operations and faults.
@@ -122,7 +122,7 @@ struct CombinedArguments {
 #[derive(clap::Args, Default)]
 #[group(conflicts_with = "combined")]
 #[command(
-    next_help_heading = "Fixed fault counts on one replicated topic (any of these options selects this mode)"
+    next_help_heading = "Fixed fault counts on one replicated topic and by default 3 brokers (any of these options selects this mode)"
 )]
 struct FaultCounts {
     /// Nodes to kill with SIGKILL [default: 20].
@@ -145,6 +145,19 @@ struct FaultCounts {
     moves: Option<u64>,
 }
 
+fn existing_file(text: &str) -> Result<PathBuf> {
+    ensure!(Path::new(text).is_file(), "no such file");
+    Ok(text.into())
+}
+
+fn output_file(text: &str) -> Result<PathBuf> {
+    ensure!(
+        std::path::absolute(text)?.parent().is_some_and(Path::is_dir),
+        "its directory does not exist"
+    );
+    Ok(text.into())
+}
+
 /// Runs the test, which prints its own results.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let (test, variables) = test_and_environment(&arguments.run, &arguments.counts)?;
@@ -155,6 +168,8 @@ pub(crate) fn simulate(arguments: &SimulationArguments) -> Result<()> {
     let mut command =
         if arguments.optimized { optimized_simulation() } else { test_command(SIMULATED_TEST) };
 
+    // The backtrace of a failed check shows only the harness.
+    command.env("RUST_LIB_BACKTRACE", "0");
     process::run(command.envs(arguments.environment()?))
 }
 
@@ -250,5 +265,12 @@ mod tests {
         assert_eq!(parse("faults").unwrap().0, COMBINED_TEST);
         assert_eq!(parse("faults --minutes 5 --without pause").unwrap().0, COMBINED_TEST);
         assert!(parse("faults --minutes 5 --kills 1").is_err());
+    }
+
+    #[test]
+    fn unusable_paths_are_rejected_before_the_build() {
+        for option in ["--binary", "--record", "--trace"] {
+            assert!(SimulationArguments::parse(&format!("{option} missing/file")).is_err());
+        }
     }
 }

@@ -102,6 +102,8 @@ pub enum Control {
     SetClockLag(HostId, Duration),
     /// Advances all clocks, as if no thread had run for this long.
     SkipTime(Duration),
+    /// Excludes the rest of the run from its hash, for example because it saves files outside the simulation.
+    FreezeHash,
 }
 
 impl Control {

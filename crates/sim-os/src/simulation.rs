@@ -32,6 +32,8 @@ pub struct Simulation {
     pub binary: Option<PathBuf>,
     /// A file for one line per system call, by default `OTTLA_TRACE`. Tracing does not change the run.
     pub trace: Option<PathBuf>,
+    /// If the run fails, this file gets the stderr of the processes that the guest has started.
+    pub failure_log: Option<PathBuf>,
     /// The index of the CPU to run on, among the allowed ones. By default, the CPU on which the supervisor starts.
     pub cpu: Option<usize>,
     pub(crate) program: PathBuf,
@@ -83,10 +85,15 @@ impl Simulation {
             )]),
             binary: std::env::var_os(BINARY_VARIABLE).map(std::path::absolute).transpose()?,
             trace: std::env::var_os("OTTLA_TRACE").map(std::path::absolute).transpose()?,
+            failure_log: None,
             cpu: None,
             program: std::env::current_exe()?,
             arguments: arguments.map(str::to_owned).into(),
         })
+    }
+
+    fn test(&self) -> &str {
+        self.arguments.first().map_or("", String::as_str)
     }
 
     /// Runs until the guest exits. A failure of the guest is part of the report.
@@ -200,14 +207,17 @@ pub fn simulate(seeds: u64, body: impl FnOnce() -> Result<()>) -> Result<()> {
         return Ok(());
     }
 
-    let (simulation, summary) = run_seeds(seeds, None)?;
+    let mut simulation = Simulation::of_current_test(1)?;
+    let summary = run_seeds(&mut simulation, seeds, "cargo xtask test --package sim-os")?;
     simulation.check_replay(&summary)
 }
 
 /// Runs the current test in a simulation, with `binary` as `OTTLA_BIN`. Returns false if the caller must run the test's
 /// body itself: in that simulation, on a machine that supports none, and if `OTTLA_REAL_KERNEL` is set.
+///
+/// A failure leaves a log in `log_directory`. Followed by the test's name, `command` runs the test again.
 #[allow(clippy::print_stderr, reason = "a failure on the real kernel cannot be replayed")]
-pub fn rerun_simulated(binary: &Path) -> Result<bool> {
+pub fn rerun_simulated(binary: &Path, log_directory: &Path, command: &str) -> Result<bool> {
     if enter()?.is_some() || std::env::var_os("OTTLA_REAL_KERNEL").is_some() {
         return Ok(false);
     }
@@ -218,17 +228,21 @@ pub fn rerun_simulated(binary: &Path) -> Result<bool> {
         return Ok(false);
     }
 
-    run_seeds(1, Some(std::path::absolute(binary)?))?;
+    std::fs::create_dir_all(log_directory)?;
+
+    let mut simulation = Simulation::of_current_test(1)?;
+    simulation.binary = Some(std::path::absolute(binary)?);
+    simulation.failure_log =
+        Some(log_directory.join(simulation.test().replace("::", "-") + ".log"));
+
+    run_seeds(&mut simulation, 1, command)?;
     Ok(true)
 }
 
-/// Returns the last run.
-fn run_seeds(seeds: u64, binary: Option<PathBuf>) -> Result<(Simulation, Summary)> {
+/// Leaves the last seed in `simulation`, and returns its summary.
+fn run_seeds(simulation: &mut Simulation, seeds: u64, command: &str) -> Result<Summary> {
     let number = |name, default| std::env::var(name).map_or(Ok(default), |text| text.parse());
     let first_seed = number(SEED_VARIABLE, 1)?;
-
-    let mut simulation = Simulation::of_current_test(first_seed)?;
-    simulation.binary = binary.or(simulation.binary);
 
     let mut last = None;
     for seed in first_seed..first_seed + number("OTTLA_CASES", seeds)? {
@@ -236,10 +250,18 @@ fn run_seeds(seeds: u64, binary: Option<PathBuf>) -> Result<(Simulation, Summary
 
         let Report { summary, output } = simulation.run()?;
         if let Some(failure) = &summary.failure {
-            anyhow::bail!("{output}\n{failure}; replay with {SEED_VARIABLE}={seed}");
+            let logs = simulation
+                .failure_log
+                .as_ref()
+                .map(|path| format!("node logs: {}\n", path.display()));
+            anyhow::bail!(
+                "{output}\n{failure}\n{}reproduce with: {SEED_VARIABLE}={seed} {command} {}",
+                logs.unwrap_or_default(),
+                simulation.test()
+            );
         }
         ensure!(!output.contains("SKIPPED"), "the test cannot run in a simulation: {output}");
         last = Some(summary);
     }
-    Ok((simulation, last.context("OTTLA_CASES must be at least 1")?))
+    last.context("OTTLA_CASES must be at least 1")
 }

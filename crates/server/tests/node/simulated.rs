@@ -11,12 +11,22 @@ macro_rules! simulated {
         }
     };
     () => {
-        let binary = ottla_testkit::select_ottla_binary(env!("CARGO_BIN_EXE_ottla"));
-        if ottla_sim_os::rerun_simulated(&binary)? {
+        if crate::simulated::rerun()? {
             return Ok(());
         }
-        if ottla_sim_os::is_simulated() {
-            ottla_testkit::poll_rarely();
-        }
     };
+}
+
+/// Returns false if this process must run the test's body.
+pub(crate) fn rerun() -> anyhow::Result<bool> {
+    if ottla_sim_os::is_simulated() {
+        ottla_testkit::poll_rarely();
+    }
+
+    let suite = if env!("CARGO_CRATE_NAME") == "node" { "nodes" } else { "faults" };
+    ottla_sim_os::rerun_simulated(
+        &ottla_testkit::select_ottla_binary(env!("CARGO_BIN_EXE_ottla")),
+        concat!(env!("CARGO_TARGET_TMPDIR"), "/sim").as_ref(),
+        &format!("cargo xtask test --package server --suite {suite}"),
+    )
 }

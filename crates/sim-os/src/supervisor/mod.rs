@@ -42,6 +42,8 @@ pub(crate) fn run(simulation: &Simulation) -> Result<()> {
     std::thread::spawn(watch_progress);
 
     let mut kernel = Kernel::boot(simulation)?;
+    kernel.trace.stderr = simulation.failure_log.as_ref().map(|_| String::new());
+
     let failure = loop {
         HAS_PROGRESSED.store(true, Ordering::Relaxed);
 
@@ -54,6 +56,12 @@ pub(crate) fn run(simulation: &Simulation) -> Result<()> {
             Some(code) => break Some(format!("the test failed with exit code {code}")),
         }
     };
+
+    if let (Some(_), Some(path), Some(text)) =
+        (&failure, &simulation.failure_log, &kernel.trace.stderr)
+    {
+        std::fs::write(path, text)?;
+    }
 
     let summary = Summary {
         failure,

@@ -1,4 +1,4 @@
-//! The hash of a run, and its optional trace file.
+//! The hash of a run, the stderr of its processes, and its optional trace file.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use syscalls::Sysno;
 
 use super::tracee::Call;
 
@@ -16,7 +17,10 @@ const SHOWN_BYTES: usize = 200;
 
 pub(super) struct Trace {
     hasher: DefaultHasher,
+    frozen_hash: Option<u64>,
     calls: u64,
+    /// What all processes have written to stderr, if it is collected.
+    pub(super) stderr: Option<String>,
     file: Option<BufWriter<File>>,
     /// The paths and data of the current call, if there is a file.
     details: String,
@@ -28,7 +32,9 @@ impl Trace {
 
         Ok(Self {
             hasher: DefaultHasher::new(),
+            frozen_hash: None,
             calls: 0,
+            stderr: None,
             file: file.map(BufWriter::new),
             details: String::new(),
         })
@@ -67,6 +73,12 @@ impl Trace {
         self.calls += 1;
         (now, call.tid, call.kind.id(), result).hash(&mut self.hasher);
 
+        if let (Sysno::write, libc::STDERR_FILENO, Some(len @ 1..)) =
+            (call.kind, call.int(0), result)
+        {
+            self.collect_stderr(call, len as usize)?;
+        }
+
         match result {
             Some(result) => self.write_line(now, call, result),
             None => self.write_line(now, call, "?"),
@@ -95,12 +107,31 @@ impl Trace {
         )?)
     }
 
+    /// Starts each line with the pid.
+    fn collect_stderr(&mut self, call: &Call, len: usize) -> Result<()> {
+        let Some(text) = &mut self.stderr else { return Ok(()) };
+
+        for line in
+            String::from_utf8_lossy(&call.tid.read(call.args[1], len)?).split_inclusive('\n')
+        {
+            if text.is_empty() || text.ends_with('\n') {
+                *text += &format!("{:>5} ", call.pid.0);
+            }
+            *text += line;
+        }
+        Ok(())
+    }
+
+    pub(super) fn freeze_hash(&mut self) {
+        self.frozen_hash = Some(self.hasher.finish());
+    }
+
     pub(super) fn calls(&self) -> u64 {
         self.calls
     }
 
     pub(super) fn finish(&mut self) -> Result<u64> {
         self.file.iter_mut().try_for_each(BufWriter::flush)?;
-        Ok(self.hasher.finish())
+        Ok(self.frozen_hash.unwrap_or_else(|| self.hasher.finish()))
     }
 }

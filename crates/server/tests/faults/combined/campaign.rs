@@ -97,7 +97,8 @@ impl<'a> Campaign<'a> {
     pub(super) fn finish(&self) -> Result<()> {
         let total = self.results.len();
         let failed = self.failed_count();
-        eprintln!("{total} seeds in {} s, {failed} failed", self.started.elapsed().as_secs());
+        let noun = if total == 1 { "seed" } else { "seeds" };
+        eprintln!("{total} {noun} in {} s, {failed} failed", self.started.elapsed().as_secs());
 
         for (kind, Failures { time_to_first, seeds }) in &self.failures {
             eprintln!("{kind}: first failure after {} s; seeds {seeds:?}", time_to_first.as_secs());
@@ -135,9 +136,13 @@ pub(super) fn run_plan(plan: &Plan, options: &Options) -> Result<Value> {
     let _replay = ReplayHint::new(options.repeat_command(seed));
     let started = Instant::now();
     let mut run = Run::launch(plan, &crate::binary_under_test())
-        .with_context(|| format!("launching: {}", options.repeat_command(seed)))?;
+        .with_context(|| format!("failed to start the cluster of seed {seed}"))?;
     let outcome = run.execute();
     interrupt::ensure_not_interrupted()?;
+    if plan.is_simulated() {
+        ottla_sim_os::Control::FreezeHash.apply()?;
+    }
+
     let checker = run.context.checker();
     let mut result = json!({
         "seed": seed,

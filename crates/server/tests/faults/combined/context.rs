@@ -189,14 +189,14 @@ impl Context {
         lock(&self.timeline).iter().map(|(line, _)| line.as_str()).collect()
     }
 
-    /// The timeline without the operations, which are many.
+    /// The timeline without the operations, which are many, and without repetitions.
     pub(super) fn fault_timeline(&self) -> String {
         let timeline = lock(&self.timeline);
-        timeline
-            .iter()
-            .filter(|(_, is_operation)| !is_operation)
-            .map(|(line, _)| line.as_str())
-            .collect()
+        let events = timeline.iter().filter(|(_, is_operation)| !is_operation);
+
+        let mut lines = Vec::from_iter(events.map(|(line, _)| line.as_str()));
+        lines.dedup_by_key(|line| line.split_once(' ').map(|(_, event)| event));
+        lines.concat()
     }
 
     pub(super) fn payload(&self, len: usize, random: &mut Random) -> Bytes {

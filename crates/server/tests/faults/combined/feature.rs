@@ -43,7 +43,7 @@ pub(super) enum Feature {
     Balancer,
     InspectionCommands,
     TransactionVersions,
-    FeatureUpgrades,
+    VersionUpgrades,
     UnusualConfigs,
     BrokerConfigChanges,
     StoredEntries,
@@ -137,7 +137,7 @@ const NAMES: &[(Feature, &str)] = &[
     (Feature::Balancer, "balancer"),
     (Feature::InspectionCommands, "inspection-commands"),
     (Feature::TransactionVersions, "transaction-versions"),
-    (Feature::FeatureUpgrades, "feature-upgrades"),
+    (Feature::VersionUpgrades, "version-upgrades"),
     (Feature::UnusualConfigs, "unusual-configs"),
     (Feature::BrokerConfigChanges, "broker-config-changes"),
     (Feature::StoredEntries, "stored-entries"),
@@ -287,7 +287,7 @@ impl Feature {
                     | Self::TierRebuild
                     | Self::InspectionCommands
                     | Self::TransactionVersions
-                    | Self::FeatureUpgrades
+                    | Self::VersionUpgrades
             )
             && !self.reclaims_disk_space()
             && !self.is_procedure()
@@ -350,10 +350,12 @@ impl Feature {
 pub(super) fn parse(list: &str) -> Result<Features> {
     let find = |name| {
         Feature::all().find(|feature| feature.name() == name).with_context(|| {
-            format!(
-                "unknown operation or fault {name:?}; valid: {}",
-                join(&Feature::all().collect())
-            )
+            let nearest = ottla_config::nearest(name, Feature::all().map(|feature| feature.name()));
+            let hint = nearest.map_or_else(
+                || "see docs/testing/simulation.md".to_owned(),
+                |it| format!("did you mean {it}?"),
+            );
+            format!("unknown operation or fault {name:?}; {hint}")
         })
     };
     list.split(',').filter(|name| !name.is_empty()).map(find).collect()
@@ -367,7 +369,7 @@ pub(super) fn join(features: &Features) -> String {
 fn every_name_is_parsed_and_documented() {
     let all: Features = Feature::all().collect();
     assert_eq!(parse(&join(&all)).unwrap(), all);
-    assert!(parse("kill,earthquake").is_err());
+    assert!(parse("kill,pouse").unwrap_err().to_string().ends_with("did you mean pause?"));
     let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testing/simulation.md");
     let manual = std::fs::read_to_string(manual).unwrap();
     for name in Feature::all().map(Feature::name) {

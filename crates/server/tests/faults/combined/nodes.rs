@@ -74,7 +74,7 @@ impl Nodes {
             store: Store::create(plan, dir.path())?,
             security: ClusterSecurity::create(plan, dir.path())?,
             has_dynamic_quorum: false,
-            has_old_feature_levels: plan.has(Feature::FeatureUpgrades),
+            has_old_feature_levels: plan.has(Feature::VersionUpgrades),
             cluster_id: CLUSTER_ID,
             controllers: plan.controller_ids(),
             dir,

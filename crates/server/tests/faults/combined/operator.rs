@@ -109,7 +109,7 @@ pub(super) fn draw_command(
     if feature == Feature::InspectionCommands {
         return (*random.choose(&INSPECTIONS)).to_owned();
     }
-    if feature == Feature::FeatureUpgrades {
+    if feature == Feature::VersionUpgrades {
         return (*random.choose(&FEATURE_CHANGES)).to_owned();
     }
     if feature == Feature::TransactionVersions {

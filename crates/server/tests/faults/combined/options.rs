@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::feature::{self, Features};
+use super::feature::{self, Feature, Features};
 use crate::random::env_number;
 
 /// Constraints on the random plans, and how many seeds to run.
@@ -73,6 +73,13 @@ impl Options {
             binary: std::env::var_os(crate::BINARY_VARIABLE).map(PathBuf::from),
             record: std::env::var_os("OTTLA_RECORD").map(PathBuf::from),
         }))
+    }
+
+    /// Whether `--without` names the feature, or a store that it needs.
+    pub(super) fn excludes(&self, feature: Feature) -> bool {
+        self.without.contains(&feature)
+            || (feature.needs_store() && self.without.contains(&Feature::TieredStorage))
+            || (feature.needs_s3() && self.without.contains(&Feature::S3))
     }
 
     /// The names and values of the command-line options that affect the plan of a seed.

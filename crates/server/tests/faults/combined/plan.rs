@@ -4,10 +4,11 @@
 
 mod configs;
 mod selection;
+mod validation;
 
 use std::fmt;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use ottla_testkit::Random;
 use ottla_types::NodeId;
 
@@ -135,8 +136,7 @@ impl Plan {
             Vec::from_iter(SHAPES.into_iter().filter(fits))
         };
         let shape = options.shape.unwrap_or(*random.choose(&shapes));
-        ensure!(fits(&shape), "--only names an operation or fault that needs more nodes");
-        validate(options, shape)?;
+        validation::validate(options, shape)?;
 
         let (features, skipped) = draw_features(random, options, shape, focus)
             .into_iter()
@@ -325,32 +325,6 @@ impl Plan {
     }
 }
 
-fn validate(options: &Options, shape: (u32, u32)) -> Result<()> {
-    ensure!(
-        options.is_simulated || !options.only.iter().flatten().any(|it| it.needs_simulation()),
-        "--only names a fault that only `cargo xtask sim` can inject"
-    );
-    if options.scales {
-        ensure!(
-            6 <= shape.0 && 0 < shape.1,
-            "--scale needs at least 6 brokers and a dedicated controller"
-        );
-        ensure!(
-            options.only.iter().flatten().all(|it| it.allows_scaling()),
-            "--scale excludes reassignments, the balancer, other commands, procedures and the free-by-* faults"
-        );
-    }
-
-    if let Some(only) = &options.only
-        && only.contains(&Feature::StaleQuorumRecovery)
-    {
-        let lost =
-            Features::from_iter(only.iter().copied().filter(|it| it.needs_latest_metadata()));
-        ensure!(lost.is_empty(), "stale-quorum-recovery excludes {}", feature::join(&lost));
-    }
-    Ok(())
-}
-
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (faults, operations) = self.features.iter().partition(|feature| feature.is_fault());
@@ -368,7 +342,7 @@ impl fmt::Display for Plan {
             phase
                 .single_fault
                 .iter()
-                .try_for_each(|fault| writeln!(f, "    first, and alone: {fault:?}"))?;
+                .try_for_each(|fault| writeln!(f, "    first, and alone: {fault}"))?;
             phase.steps.iter().try_for_each(|step| writeln!(f, "    {step}"))?;
             phase
                 .procedure

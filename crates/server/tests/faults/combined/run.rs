@@ -237,7 +237,7 @@ impl Run {
         let mut random = Random::new(self.random.next_u64());
 
         let fault = &self.aim_at_active_controller(fault)?;
-        context.log(format!("Inject({fault:?}) as the only fault"));
+        context.log(format!("{fault}, as the only fault"));
         self.injector.inject(fault, &mut self.nodes, &context)?;
         context.set_load(LoadPattern::Wide);
         self.watch_until(liveness::FAILOVER_TIME, |_| false)?;

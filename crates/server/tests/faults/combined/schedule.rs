@@ -3,10 +3,10 @@
 //! Every fault is healed within its phase, and the cluster must recover fully before the next phase. Each phase may
 //! therefore destroy the replicas of one broker without losing data.
 
+mod display;
 mod generator;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use ottla_sim_os::{DiskState, LinkState};
@@ -255,16 +255,5 @@ impl Phase {
             Action::Inject(fault) => Some(fault),
             _ => None,
         })
-    }
-}
-
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let progress = if self.awaits_progress { "an acknowledged write and " } else { "" };
-        write!(
-            f,
-            "{:?} under {:?} load, then wait for {progress}{:?}",
-            self.action, self.load, self.delay
-        )
     }
 }

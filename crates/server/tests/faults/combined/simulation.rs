@@ -86,7 +86,11 @@ fn run_seed(simulation: &Simulation) -> Result<Value> {
     result["real_ms"] = json!(real_time.as_millis());
 
     if result["failure"].is_string() {
-        eprintln!("\n{}", output.trim_start().trim_start_matches("running 1 test\n"));
+        eprintln!(
+            "\n{}hash {:016x}",
+            output.trim_start().trim_start_matches("running 1 test\n"),
+            summary.hash
+        );
         return Ok(result);
     }
 

@@ -81,6 +81,7 @@ impl Kernel {
             }
             Control::StepWallClock(step) => self.wall_clock_offset += step,
             Control::SetClockLag(host, lag) => drop(self.clock_lags.insert(host, lag)),
+            Control::FreezeHash => self.trace.freeze_hash(),
             Control::SkipTime(time) => self.scheduler.skip_time(time),
         }
         Ok(())

@@ -50,7 +50,7 @@ const SUBSYSTEMS: [&[Feature]; 5] = [
 ];
 
 /// The first feature of each pair has no effect without the second.
-const PREREQUISITES: [(Feature, Feature); 5] = [
+pub(super) const PREREQUISITES: [(Feature, Feature); 5] = [
     (Feature::InternalTopicMoves, Feature::DirectoryMoves),
     (Feature::DeadLetters, Feature::ShareConsumers),
     (Feature::PolicyChanges, Feature::Compaction),
@@ -71,7 +71,7 @@ pub(super) fn focus_of(seed: u64, options: &Options) -> Option<Feature> {
 
     let is_candidate = |feature: &Feature| {
         (feature.is_fault() || feature.is_procedure())
-            && !options.without.contains(feature)
+            && !options.excludes(*feature)
             && options.shape.is_none_or(|shape| feature.fits_cluster_size(shape.0, shape.1))
     };
     let candidates = Vec::from_iter(Feature::all().filter(is_candidate));
@@ -100,7 +100,7 @@ pub(super) fn draw_features(
     focus: Option<Feature>,
 ) -> Features {
     let is_allowed = |it: &Feature| {
-        !options.without.contains(it)
+        !options.excludes(*it)
             && it.fits_cluster_size(shape.0, shape.1)
             && (options.is_simulated || !it.needs_simulation())
             && (!options.scales || it.allows_scaling())
@@ -181,7 +181,7 @@ pub(super) fn draw_features(
 
     // Without eligible leader replicas, the last member of the ISR must keep its log.
     if features.iter().any(|it| it.destroys_replicas()) {
-        features.remove(&Feature::FeatureUpgrades);
+        features.remove(&Feature::VersionUpgrades);
     }
     features
 }
@@ -213,7 +213,7 @@ fn rarity(feature: Feature, operation_rarity: u64) -> u64 {
         | Feature::PlacementCommands
         | Feature::Balancer
         | Feature::InspectionCommands
-        | Feature::FeatureUpgrades
+        | Feature::VersionUpgrades
         | Feature::TransactionVersions => 5,
         Feature::Tls | Feature::Sasl | Feature::StaleQuorumRecovery => 8,
         _ if feature.destroys_replicas() || feature.loses_unsynced_data() => 2,

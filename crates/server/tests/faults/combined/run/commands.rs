@@ -61,7 +61,7 @@ impl Run {
             Feature::VoterChanges,
             Feature::InspectionCommands,
             Feature::TransactionVersions,
-            Feature::FeatureUpgrades,
+            Feature::VersionUpgrades,
         ];
         // The bulk topic must stay on its disk.
         if phase.reclaim.is_none() {
