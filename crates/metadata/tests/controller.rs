@@ -68,6 +68,42 @@ fn elections_without_elr_match_golden_file() {
 }
 
 #[test]
+fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
+    const OUTAGE: &str = "heartbeat 1 fence\nheartbeat 2 fence";
+    const RESTART: &str = "at 60000\nregister 2 as=2";
+    const ENABLE: &str = "feature eligible.leader.replicas.version to=1";
+    const DISABLE: &str = "feature eligible.leader.replicas.version to=0 type=2";
+    const LOWER: &str = "config topic:t min.insync.replicas=1";
+
+    let cases: [(&str, &[&str], u32); 6] = [
+        ("2", &[OUTAGE, LOWER], 2),
+        ("1,2", &[OUTAGE, LOWER], 1),
+        ("1,2", &[OUTAGE, "config broker: min.insync.replicas=1", LOWER], 2),
+        ("1,2", &[OUTAGE, DISABLE], 2),
+        ("2", &[OUTAGE, RESTART, DISABLE], 2),
+        ("1,2", &[DISABLE, OUTAGE, ENABLE, RESTART], 2),
+    ];
+    for (replicas, steps, leader) in cases {
+        let script = format!(
+            "activate 1\nregister 1\nregister 2\nheartbeat 1\nheartbeat 2\n\
+             create t assign={replicas} set:min.insync.replicas=2\n{}\nheartbeat {leader}",
+            steps.join("\n")
+        );
+
+        let mut runner = ScriptRunner::new(&BTreeMap::new());
+        script.lines().for_each(|line| runner.run_line(line));
+
+        let topic = runner.committed.topics().values().next().unwrap();
+        let state = topic.partitions.values().next().unwrap();
+        assert!(
+            state.leader == Some(NodeId(leader)) && state.elr.is_empty(),
+            "{}",
+            runner.transcript
+        );
+    }
+}
+
+#[test]
 fn reassignments_match_golden_file() {
     check_golden("reassignments", &run(include_str!("testdata/reassignments.script")));
 }

@@ -77,9 +77,10 @@ impl ControllerOperation<'_> {
             return;
         }
         let cleared = self.build_clear_elr_records(&records);
-        for record in records.into_iter().chain(cleared) {
+        for record in records {
             self.push(record);
         }
+        self.clear_elrs_of_online_partitions(cleared);
     }
 
     /// Builds a ClearElrRecord for each record that changes min.insync.replicas, on which ELRs depend (KIP-966).

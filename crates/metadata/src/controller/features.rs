@@ -43,8 +43,10 @@ impl ControllerOperation<'_> {
         }
         if !request.validate_only {
             let elr = Feature::EligibleLeaderReplicas.name();
-            if updates.get(elr).is_some_and(|(level, _)| *level > 0) {
-                self.set_elr_required_configs();
+            match updates.get(elr) {
+                Some((0, _)) => self.move_elrs_to_isrs(),
+                Some(_) => self.set_elr_required_configs(),
+                None => {}
             }
             for (name, (level, _)) in updates {
                 if name != Feature::Kraft.name() {

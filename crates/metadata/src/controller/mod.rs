@@ -14,6 +14,7 @@ mod crash_detector;
 mod dispatch;
 mod election_hints;
 mod features;
+mod offline_elrs;
 mod op;
 mod partition_change;
 mod partitions;

@@ -3,7 +3,8 @@
 //! Source: Kafka's `PartitionChangeBuilder` and KIP-966. Election order: (1) the current leader, if still acceptable;
 //! (2) the first acceptable ISR member; (3) an ELR member, if the ISR is empty; (4) the last known leader, if the ISR
 //! and ELR are empty and it has not reported its log for [unclean recovery](super::recovery); (5) any live replica, if
-//! unclean elections are enabled. A broker in maintenance mode comes last among the replicas that are equally safe.
+//! unclean elections are enabled, or if it is the only replica.
+//! A broker in maintenance mode comes last among the replicas that are equally safe.
 
 use std::collections::BTreeSet;
 
@@ -139,6 +140,10 @@ impl<'a> PartitionChangeBuilder<'a> {
             }
         }
         self.set_leader_fields(&mut record, elected);
+        // A leader that was elected from the ELR may be able to commit records without its other members.
+        if !self.elr.is_empty() && self.isr.len() >= op.min_isr(self.topic) {
+            self.elr.clear();
+        }
         let removes_replica = self.state.replicas.iter().any(|node| !self.replicas.contains(node));
         if record.leader == NO_LEADER_CHANGE && removes_replica {
             record.leader = NodeId::option_to_wire(self.state.leader);
@@ -229,7 +234,13 @@ impl<'a> PartitionChangeBuilder<'a> {
         {
             return (Some(*last), true);
         }
-        if self.election == Election::Unclean {
+
+        // Kafka's controller can leave all three lists empty, and a single replica sends no log report.
+        let is_only_choice = self.state.replicas.len() == 1
+            && self.replicas == self.state.replicas
+            && !self.state.has_eligible_replica()
+            && self.state.last_known_elr.is_empty();
+        if self.election == Election::Unclean || is_only_choice {
             let alive = self.replicas.iter().copied().find(|node| may_lead(*node));
             return (alive, alive.is_some());
         }
@@ -290,6 +301,10 @@ impl<'a> PartitionChangeBuilder<'a> {
                 }
                 (leader, _) if leader >= 0 && !last_known.is_empty() => {
                     record.last_known_elr = Some(Vec::new());
+                }
+                // The partition was offline before the feature was enabled.
+                (NO_LEADER_CHANGE, None) if last_known.is_empty() && self.isr.is_empty() => {
+                    record.last_known_elr = self.state.isr.first().map(|last| vec![last.to_wire()]);
                 }
                 _ => {}
             }

@@ -16,6 +16,7 @@ use super::scaling::THROTTLE;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+const USAGE_EXIT_CODE: i32 = 2;
 const PANIC_EXIT_CODE: i32 = 101;
 const SIGKILL: i32 = 9;
 
@@ -48,7 +49,7 @@ pub(super) const OLD_FEATURE_LEVELS: &str =
 const FEATURE_CHANGES: [&str; 6] = [
     "cluster features --downgrade eligible.leader.replicas.version=0",
     "cluster features --upgrade eligible.leader.replicas.version=1",
-    "cluster features --upgrade metadata.version=4.0-IV3",
+    "cluster features --upgrade metadata.version=25",
     "cluster features --upgrade transaction.version=2",
     "cluster upgrade finalize --to 4.4 --yes",
     "cluster upgrade status",
@@ -181,6 +182,12 @@ impl OperatorCommand {
                 && status.signal().is_none_or(|it| it == SIGKILL),
             "the command crashed: {}",
             process.output_tail()
+        );
+        ensure!(
+            status.code() != Some(USAGE_EXIT_CODE),
+            "ottla {} is invalid: {}",
+            self.line,
+            self.last_output
         );
 
         self.process = None;

@@ -179,9 +179,10 @@ pub(super) fn draw_features(
         features.insert(*random.choose(&faults));
     }
 
-    // Without eligible leader replicas, the last member of the ISR must keep its log.
+    // Without eligible leader replicas, or with a lower minimum, the last member of the ISR must keep its log.
     if features.iter().any(|it| it.destroys_replicas()) {
         features.remove(&Feature::VersionUpgrades);
+        features.remove(&Feature::MinIsrChanges);
     }
     features
 }

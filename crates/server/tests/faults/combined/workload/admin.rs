@@ -22,7 +22,8 @@ use crate::combined::context::Context;
 use crate::combined::feature::Feature;
 use crate::combined::plan::{AUXILIARY_TOPICS, DYNAMIC_BROKER_CONFIGS, TOPICS, TopicPlan};
 
-pub(super) const OPERATIONS: [Feature; 13] = [
+pub(super) const OPERATIONS: [Feature; 14] = [
+    Feature::MinIsrChanges,
     Feature::PolicyChanges,
     Feature::BrokerConfigChanges,
     Feature::LargeMetadata,
@@ -197,6 +198,12 @@ impl Operator {
 
                 self.context.log_operation(format!("setting {key}={value} on all brokers"));
                 set_configs(&self.context, ResourceType::Broker, "", &[(key, value)]).await
+            }
+            Feature::MinIsrChanges => {
+                let topic = self.choose_topic(|topic| !topic.may_lose_records).name;
+                let min_isr = 1 + self.random.below(self.context.plan.min_isr.into());
+
+                self.set_topic_config(topic, "min.insync.replicas", &min_isr.to_string()).await
             }
             Feature::PolicyChanges => {
                 let topic = self.choose_topic(|topic| topic.name == TOPICS[1]);

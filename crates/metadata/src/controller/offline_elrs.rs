@@ -1,0 +1,67 @@
+//! Keeps offline partitions electable when their eligible leader replicas (ELR) are cleared.
+//!
+//! Such a partition has an empty ISR, so only its ELR says which replicas have all committed records. That stays true
+//! while it has no leader. Kafka clears the list regardless.
+
+use std::sync::Arc;
+
+use ottla_types::{PartitionIndex, TopicId};
+
+use super::op::{ControllerOperation, RECORDS_MAX};
+use super::partition_change::{LeaderFilter, PartitionChangeBuilder};
+use crate::generated::PartitionChangeRecord;
+use crate::image::PartitionState;
+use crate::image::topic::nodes_to_wire;
+use crate::record::Record;
+
+impl ControllerOperation<'_> {
+    /// Pushes ClearElrRecords, and gives the offline partitions their lists back.
+    pub(super) fn clear_elrs_of_online_partitions(&mut self, records: Vec<Record>) {
+        if records.is_empty() {
+            return;
+        }
+
+        let before = self.partitions_without_isr();
+        records.into_iter().for_each(|record| self.push(record));
+
+        let pairs = before.into_iter().zip(self.partitions_without_isr());
+        let cleared = pairs.filter(|(old, new)| old != new);
+
+        // The config change must succeed. A partition that does not fit in its batch waits for the logs of all replicas.
+        let capacity = RECORDS_MAX.saturating_sub(self.records.len());
+        for ((topic, partition, state), _) in cleared.take(capacity) {
+            let record = PartitionChangeRecord {
+                topic_id: topic.0,
+                partition_id: partition.to_wire(),
+                eligible_leader_replicas: Some(nodes_to_wire(&state.elr)),
+                last_known_elr: Some(nodes_to_wire(&state.last_known_elr)),
+                ..Default::default()
+            };
+            self.push(Record::versioned(record, self.version.partition_record_version()));
+        }
+    }
+
+    /// Call this before the feature is disabled. Without it, the last in-sync replica stays in the ISR.
+    pub(super) fn move_elrs_to_isrs(&mut self) {
+        for (topic, partition, state) in self.partitions_without_isr() {
+            let last_leader = state.last_known_elr.iter().find(|node| state.elr.contains(node));
+            let Some(node) = last_leader.or_else(|| state.elr.first()) else { continue };
+
+            let mut change = PartitionChangeBuilder::new(&state, topic, partition);
+            change.reset_isr_to(*node, state.recovery);
+
+            if let Some(record) = change.build(self, LeaderFilter::default()) {
+                self.push(record);
+            }
+        }
+    }
+
+    fn partitions_without_isr(&self) -> Vec<(TopicId, PartitionIndex, Arc<PartitionState>)> {
+        let with_state = |(topic, partition): &(TopicId, PartitionIndex)| {
+            let state = self.image.topic_by_id(*topic)?.partitions.get(partition)?;
+            state.isr.is_empty().then(|| (*topic, *partition, state.clone()))
+        };
+
+        self.image.indexes().leaderless().iter().filter_map(with_state).collect()
+    }
+}
