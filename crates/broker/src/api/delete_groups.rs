@@ -10,14 +10,17 @@ use ottla_protocol::delete_groups_request::DeleteGroupsRequest;
 use ottla_protocol::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use ottla_types::PartitionIndex;
 
+use super::share::ensure_state_topic;
 use crate::coordinator_reply::reply_all;
+use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn handle(
-    coordinators: &Arc<Coordinators>,
+    parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: DeleteGroupsRequest,
 ) -> Reply<DeleteGroupsResponse> {
+    let coordinators = &parts.coordinators;
     let (mut groups, mut share_groups) = (Vec::new(), Vec::new());
     let mut seen = HashSet::new();
     let mut rejected = Vec::new();
@@ -35,6 +38,10 @@ pub(crate) fn handle(
     if share_groups.is_empty() {
         return delete(coordinators, groups, rejected);
     }
+
+    // Its creation may have failed while the group had members.
+    ensure_state_topic(parts);
+
     let coordinators = coordinators.clone();
     Reply::Later(Box::pin(async move {
         // Delete the share-partition state before the group, which holds the only list of its partitions.

@@ -39,7 +39,7 @@ fn check_member_id(member: &str) -> Result<(), Rejection> {
 }
 
 /// Requests creation of the share state topic if it does not exist.
-fn ensure_state_topic(parts: &NodeParts) {
+pub(super) fn ensure_state_topic(parts: &NodeParts) {
     if parts.node.image.load().topic(SHARE_TOPIC).is_none() {
         parts.topic_creation.create_missing(Vec::from_iter(TopicName::parse(SHARE_TOPIC)), None);
     }

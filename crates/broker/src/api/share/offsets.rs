@@ -126,6 +126,10 @@ async fn describe_group(
     let to_summarize = to_partition_set(
         keys.filter(|(id, index)| initialized.get(id).is_some_and(|all| all.contains(index))),
     );
+    if !to_summarize.is_empty() {
+        ensure_state_topic(parts);
+    }
+
     let states = parts
         .coordinators
         .shares
@@ -305,6 +309,10 @@ pub(crate) fn delete(
             .map(|it| (find_topic(parts, ctx, &it.topic_name), it.topic_name)),
     );
     let (shares, group) = (parts.coordinators.shares.clone(), GroupId::from(&*request.group_id));
+    if parts.coordinators.groups.is_share_group(&group) {
+        ensure_state_topic(parts);
+    }
+
     Reply::later(async move {
         let ids = topics.iter().filter_map(|(id, _)| id.clone().ok()).collect();
         let results: BTreeMap<_, _> = match shares.delete_group_state(&group, Some(ids)).await {

@@ -7,6 +7,7 @@ use ottla_protocol::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic,
 };
+use ottla_protocol::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use ottla_protocol::read_share_group_state_request::{PartitionData, ReadStateData};
 use ottla_protocol::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
@@ -305,4 +306,27 @@ fn dead_letter_is_written_after_a_crash_of_the_leader() -> Result<()> {
 
     ensure!(Member::join(&leader, "g", 2)?.fetch(9)? == []);
     wait_until("the dead letter", TIMEOUT, || third.consume("dlq.t").is_ok_and(|it| !it.is_empty()))
+}
+
+#[test]
+fn group_can_be_deleted_without_a_state_topic() -> Result<()> {
+    simulated!(only);
+
+    let [_controller, leader, _coordinator] = start_with_records(1, "")?;
+    let mut member = Member::join(&leader, "g", 1)?;
+    member.epoch = LEAVE_EPOCH;
+    member.gets_assignment()?;
+
+    let request = DeleteTopicsRequest {
+        topics: vec![DeleteTopicState {
+            name: Some("__share_group_state".into()),
+            ..Default::default()
+        }],
+        timeout_ms: 5000,
+        ..Default::default()
+    };
+    ensure_code(member.connection.send(&request)?.responses[0].error_code, ErrorCode::None)?;
+    advance(REACTION_TIME);
+
+    leader.ottla("group delete g --yes", "").map(drop)
 }
