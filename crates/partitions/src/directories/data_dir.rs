@@ -52,8 +52,7 @@ impl<S: Storage> OpenedDirectory<S> {
     /// survives a crash and needs no space.
     ///
     /// # Errors
-    /// If a disk fails, `on_error` gets its directory. It either returns the error, or the directory is left out. A failed
-    /// rename is always an error, because removing the other markers would erase that evidence.
+    /// If a disk fails, `on_error` gets its directory. It either returns the error, or the directory is left out.
     pub fn take_markers(
         logs: Vec<LogDirectory<S>>,
         mut on_error: impl FnMut(&Path, DirectoryError) -> Result<(), DirectoryError>,
@@ -68,12 +67,22 @@ impl<S: Storage> OpenedDirectory<S> {
 
         let epoch = |dir: &Self| dir.clean_marker?.broker_epoch;
         let last_run = found.iter().filter_map(epoch).max();
-        for dir in found.iter().filter(|dir| epoch(dir).is_some() && epoch(dir) < last_run) {
-            dir.log.rename_clean_shutdown_marker(RESTORED_FILE)?;
+        let is_outdated = |dir: &Self| epoch(dir).is_some() && epoch(dir) < last_run;
+
+        let mut renamed = Vec::new();
+        for dir in found {
+            // A failing disk has an old marker too, because the last startup could not remove it.
+            if is_outdated(&dir)
+                && let Err(error) = dir.log.rename_clean_shutdown_marker(RESTORED_FILE)
+            {
+                on_error(dir.log.path(), error)?;
+            } else {
+                renamed.push(dir);
+            }
         }
 
         let mut opened = Vec::new();
-        for dir in found {
+        for dir in renamed {
             match dir.log.take_clean_shutdown_marker() {
                 Ok(_) => opened.push(dir),
                 Err(error) => on_error(dir.log.path(), error)?,

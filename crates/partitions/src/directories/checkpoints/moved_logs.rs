@@ -58,20 +58,17 @@ impl<S: Storage> DataDir<S> {
 
     /// The clean-shutdown marker says nothing about a log that was put into the directory afterwards.
     pub(in crate::directories) fn is_closed_cleanly(&self, name: &TopicPartition) -> bool {
-        let checkpoints = self.checkpoints.lock();
-        self.clean && ALL.into_iter().any(|which| checkpoints.get(which, name).is_some())
+        self.clean && self.has_served(name)
     }
 
-    /// The logs without a high watermark. A recovery point may be from a future log, or from `ottla log`.
+    /// Only the high watermark shows that. A recovery point may be from a future log, or from `ottla log`.
+    fn has_served(&self, name: &TopicPartition) -> bool {
+        self.checkpoints.lock().get(Checkpoint::HighWatermarks, name).is_some()
+    }
+
     fn unlisted_logs(&self) -> BTreeSet<TopicPartition> {
         let unclaimed = self.unclaimed.lock();
-        let checkpoints = self.checkpoints.lock();
-
-        let names = unclaimed.partitions.keys();
-        names
-            .filter(|name| checkpoints.get(Checkpoint::HighWatermarks, name).is_none())
-            .cloned()
-            .collect()
+        unclaimed.partitions.keys().filter(|name| !self.has_served(name)).cloned().collect()
     }
 
     fn forget_entries_of_future_logs(&self, names: &BTreeSet<TopicPartition>) {

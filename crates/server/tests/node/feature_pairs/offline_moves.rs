@@ -144,6 +144,23 @@ fn directory_with_an_unreadable_boot_id_is_offline() -> Result<()> {
     check_unreadable_file("ottla-boot-id")
 }
 
+#[test]
+fn broker_starts_if_a_failed_disk_keeps_an_old_marker() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (mut node, [_, failed]) = move_trimmed_log(&root)?;
+    // It is read before the marker is removed.
+    std::fs::create_dir(failed.join("ottla-log-sizes"))?;
+
+    for _ in 0..2 {
+        node.restart()?;
+        ensure!(failed.join(".kafka_cleanshutdown").exists());
+        node.stop()?;
+    }
+    Ok(())
+}
+
 fn check_unreadable_file(name: &str) -> Result<()> {
     let root = TempDir::new("disks")?;
     let (mut node, [first, second]) = move_trimmed_log(&root)?;
