@@ -75,9 +75,10 @@ fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
     const DISABLE: &str = "feature eligible.leader.replicas.version to=0 type=2";
     const LOWER: &str = "config topic:t min.insync.replicas=1";
 
-    let cases: [(&str, &[&str], u32); 6] = [
+    let cases: [(&str, &[&str], u32); 7] = [
         ("2", &[OUTAGE, LOWER], 2),
-        ("1,2", &[OUTAGE, LOWER], 1),
+        ("1,2", &[OUTAGE, "unregister 2", LOWER], 1),
+        ("1,2", &[OUTAGE, "unregister 2", DISABLE], 1),
         ("1,2", &[OUTAGE, "config broker: min.insync.replicas=1", LOWER], 2),
         ("1,2", &[OUTAGE, DISABLE], 2),
         ("2", &[OUTAGE, RESTART, DISABLE], 2),
@@ -101,6 +102,33 @@ fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
             runner.transcript
         );
     }
+}
+
+#[test]
+fn log_comparison_keeps_its_evidence_across_admin_requests() {
+    let setup = "activate 1\nregister 1 dirs=10\nregister 2 dirs=20\nheartbeat 1\nheartbeat 2\n\
+                 create t assign=2,1 set:min.insync.replicas=2\nheartbeat 1 fence\nat 60000";
+    let elects = |steps: &str| {
+        run(&format!("{setup}\n{steps}")).rsplit("\nlog ").next().unwrap().contains("leader=")
+    };
+
+    assert!(elects(
+        "register 1 as=2 dirs=10
+         config topic:t min.insync.replicas=1
+         register 2 as=2 dirs=20
+         log t-0 by=1 epochs=0:5
+         heartbeat 1
+         log t-0 by=2 incomplete unreadable emptied=9223372036854775807
+         heartbeat 2"
+    ));
+    assert!(!elects(
+        "register 1 as=2 dirs=10
+         at 120000
+         unregister 2
+         register 2 as=2 dirs=20 after=3
+         log t-0 by=2 epochs=0:1
+         heartbeat 2"
+    ));
 }
 
 #[test]

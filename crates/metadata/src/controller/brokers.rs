@@ -158,7 +158,8 @@ impl ControllerOperation<'_> {
     fn handle_previous_shutdown(&mut self, request: &RegisterBroker) {
         let node = request.node;
         let registered = self.image.broker(node).map(|broker| broker.epoch);
-        if request.previous_epoch.is_some() && request.previous_epoch < registered {
+        // If the broker was unregistered, nothing shows that its disks are from its last run.
+        if request.previous_epoch.is_some_and(|epoch| registered.is_none_or(|last| epoch < last)) {
             self.record_restored_replicas(node);
         }
 

@@ -55,9 +55,13 @@ impl ElectionHints {
         }
     }
 
-    /// Call this when `min.insync.replicas` may have changed.
-    pub(super) fn clear_formerly_eligible(&mut self) {
-        self.formerly_eligible.clear();
+    /// Call this when `min.insync.replicas` of a topic may have changed; an empty name means all topics. A partition
+    /// without a leader commits nothing in any case.
+    pub(super) fn clear_formerly_eligible(&mut self, image: &ClusterImage, name: &str) {
+        self.formerly_eligible.retain(|key, _| {
+            let is_affected = name.is_empty() || image.topic(name).is_some_and(|it| it.id == key.0);
+            !is_affected || image.indexes().leaderless().contains(key)
+        });
     }
 
     pub(super) fn record_crash_verdict(

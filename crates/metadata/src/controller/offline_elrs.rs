@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ottla_types::{PartitionIndex, TopicId};
+use ottla_types::{DirectoryId, NodeId, PartitionIndex, TopicId};
 
 use super::op::{ControllerOperation, RECORDS_MAX};
 use super::partition_change::{LeaderFilter, PartitionChangeBuilder};
@@ -30,10 +30,17 @@ impl ControllerOperation<'_> {
         // The config change must succeed. A partition that does not fit in its batch waits for the logs of all replicas.
         let capacity = RECORDS_MAX.saturating_sub(self.records.len());
         for ((topic, partition, state), _) in cleared.take(capacity) {
+            // Kafka's controller would keep the other members while the next leader commits records without them.
+            let elr = if self.min_isr(topic) == 1 {
+                Vec::from_iter(self.best_elr_member(&state))
+            } else {
+                state.elr.clone()
+            };
+
             let record = PartitionChangeRecord {
                 topic_id: topic.0,
                 partition_id: partition.to_wire(),
-                eligible_leader_replicas: Some(nodes_to_wire(&state.elr)),
+                eligible_leader_replicas: Some(nodes_to_wire(&elr)),
                 last_known_elr: Some(nodes_to_wire(&state.last_known_elr)),
                 ..Default::default()
             };
@@ -44,16 +51,27 @@ impl ControllerOperation<'_> {
     /// Call this before the feature is disabled. Without it, the last in-sync replica stays in the ISR.
     pub(super) fn move_elrs_to_isrs(&mut self) {
         for (topic, partition, state) in self.partitions_without_isr() {
-            let last_leader = state.last_known_elr.iter().find(|node| state.elr.contains(node));
-            let Some(node) = last_leader.or_else(|| state.elr.first()) else { continue };
+            let Some(node) = self.best_elr_member(&state) else { continue };
 
             let mut change = PartitionChangeBuilder::new(&state, topic, partition);
-            change.reset_isr_to(*node, state.recovery);
+            change.reset_isr_to(node, state.recovery);
 
             if let Some(record) = change.build(self, LeaderFilter::default()) {
                 self.push(record);
             }
         }
+    }
+
+    /// Prefers a replica that only needs its broker to return, and then the last leader.
+    fn best_elr_member(&self, state: &PartitionState) -> Option<NodeId> {
+        let is_usable = |node| {
+            let directory = state.directory(node).unwrap_or(DirectoryId::UNASSIGNED);
+            self.image.broker(node).is_some_and(|broker| broker.has_online_dir(directory))
+        };
+
+        // Kafka's controller keeps the replicas that a reassignment has removed.
+        let members = state.elr.iter().copied().filter(|node| state.replicas.contains(node));
+        members.max_by_key(|node| (is_usable(*node), state.last_known_elr.contains(node)))
     }
 
     fn partitions_without_isr(&self) -> Vec<(TopicId, PartitionIndex, Arc<PartitionState>)> {

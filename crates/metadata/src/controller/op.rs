@@ -74,7 +74,9 @@ impl ControllerOperation<'_> {
             MetadataRecord::UnregisterBroker(record) => {
                 self.sessions.remove(NodeId::from_wire(record.broker_id).unwrap_or_default());
             }
-            MetadataRecord::ClearElr(_) => self.hints.clear_formerly_eligible(),
+            MetadataRecord::ClearElr(record) => {
+                self.hints.clear_formerly_eligible(&self.image, &record.topic_name)
+            }
             MetadataRecord::Config(_) => self.inherited_configs.get_mut().clear(),
             _ => {}
         }
