@@ -36,13 +36,22 @@ pub(super) fn check(plan: &Plan, node_log: &str) -> Result<()> {
             && plan.topics.iter().any(|topic| topic.may_lose_records && line.contains(topic.name))
     };
 
+    // A broker that has crashed before it created a log cannot know that it never had one.
+    let creates_partitions = plan.has(Feature::AddPartitions) || plan.has(Feature::RecreateTopics);
+    let is_new_partition = |line: &str| {
+        creates_partitions && line.contains("may be missing") && line.ends_with(" end=0")
+    };
+
     for (text, is_cause) in ALARMS {
         if plan.features.iter().copied().any(is_cause) {
             continue;
         }
 
         for line in node_log.lines().filter(|line| line.contains(text)) {
-            ensure!(is_unclean_election(line), FalseAlarm.with_detail(line));
+            ensure!(
+                is_unclean_election(line) || is_new_partition(line),
+                FalseAlarm.with_detail(line)
+            );
         }
     }
     Ok(())
