@@ -66,6 +66,17 @@ impl<S: Storage> Partition<S> {
         sent: &Position,
         fetched: &LeaderFetchResponse,
     ) -> bool {
+        // A restarted leader's high watermark may be far below its end.
+        let is_caught_up = sent.last_epoch == Some(sent.leader_epoch)
+            && fetched.high_watermark.is_some_and(|end| sent.offset >= end);
+        let may_have_gaps = !is_caught_up || self.is_or_was_compacted();
+        let gap_end = if may_have_gaps { last_gap_end(sent.offset, fetched) } else { None };
+
+        // After a change of `cleanup.policy`, only the gap shows that the leader has compacted the log.
+        if gap_end.is_some() && !self.is_or_was_compacted() {
+            self.set_cleaned_offset(Offset::ZERO);
+        }
+
         let trusted_leader = &self.tombstones.trusted_leader;
         if sent.offset == sent.log_start || self.starts_compacted_local_log(sent, fetched) {
             self.confirm_tombstones(leader);
@@ -74,13 +85,8 @@ impl<S: Storage> Partition<S> {
             self.tombstones.forget_trusted_leader();
         }
 
-        let gap_end =
-            if self.is_or_was_compacted() { last_gap_end(sent.offset, fetched) } else { None };
         let Some(gap_end) = gap_end else {
-            // A restarted leader's high watermark may be far below its end.
-            if sent.last_epoch == Some(sent.leader_epoch)
-                && fetched.high_watermark.is_some_and(|end| sent.offset >= end)
-            {
+            if is_caught_up {
                 self.tombstones.forget_trusted_leader();
             }
             return false;

@@ -61,6 +61,19 @@ fn consume_from(follower: &Node, id: u32) -> Result<String> {
 fn deleted_key_stays_deleted_on_a_restored_follower() -> Result<()> {
     simulated!();
 
+    // The backup is younger than this.
+    check_restored_follower("delete.retention.ms=86400000")
+}
+
+#[test]
+fn deleted_key_stays_deleted_on_a_restored_follower_after_a_policy_change() -> Result<()> {
+    simulated!();
+
+    check_restored_follower("cleanup.policy=delete")
+}
+
+/// The topic gets `config` just before the restore.
+fn check_restored_follower(config: &str) -> Result<()> {
     let (_controller, mut brokers) = start_cluster(2, &options(""))?;
     let [leader, follower] = brokers.as_mut_slice() else { unreachable!() };
     create_assigned_topic(
@@ -76,8 +89,7 @@ fn deleted_key_stays_deleted_on_a_restored_follower() -> Result<()> {
     leader.ottla("produce t -k deleted --null", "\n")?;
     compact(leader, 4)?;
 
-    // The backup is younger than this.
-    leader.ottla("config alter topic t -s delete.retention.ms=86400000", "")?;
+    leader.ottla(&format!("config alter topic t -s {config}"), "")?;
     restore(follower)?;
 
     let values = consume_from(follower, 12)?;
