@@ -80,8 +80,11 @@ impl NodeProcess {
     pub(crate) fn set_sync_delay(&mut self, delay: Duration) -> io::Result<()> {
         self.sync_delay = delay;
         let input = self.child.as_mut().and_then(|child| child.stdin.as_mut());
-        // A stopped node receives the delay when it starts.
-        input.map_or(Ok(()), |input| write_sync_delay(input, delay))
+        // A node that is stopped, or has just exited, receives the delay when it starts.
+        match input.map(|input| write_sync_delay(input, delay)) {
+            Some(Err(error)) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn send_signal(&mut self, signal: ProcessSignal) -> io::Result<()> {

@@ -103,6 +103,7 @@ pub(super) async fn verify_restored(context: &Context, lost: &LocalStarts) -> Re
         let found = restored.iter().find(|it| it.partition.has_same_name(*partition));
         let found = found.with_context(|| format!("{partition} was not restored"))?;
         let client = &mut BrokerClient::new(context, found.leader.context("no leader")?);
+        context.checker().set_successor(*partition, found.partition);
 
         for isolation in workload::isolation_levels(context) {
             let mut read =

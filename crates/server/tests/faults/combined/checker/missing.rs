@@ -127,7 +127,8 @@ impl Checker {
     fn check_log_start(&mut self, read: &PartitionRead) -> CheckResult {
         let deletable = self.deletable_before(read.partition);
         let model = self.partitions.entry(read.partition).or_default();
-        let (from, sent_bytes) = (model.verified_start.max(deletable), model.sent_bytes);
+        let from = model.verified_start.max(deletable);
+        let sent_bytes = model.sent_bytes + model.successor_bytes;
         if read.log_start <= from {
             return Ok(());
         }

@@ -87,6 +87,8 @@ struct PartitionModel {
     by_key: BTreeMap<Bytes, Vec<RecordId>>,
     /// Sum of [`RecordContent::max_log_bytes`] over all sent records.
     sent_bytes: u64,
+    /// The same for the restored partition that continues this one.
+    successor_bytes: u64,
     /// Highest offset in a finished DeleteRecords request.
     deletable_before: Offset,
     /// Highest log start offset up to which every removal is explained by retention, compaction or DeleteRecords.
@@ -193,6 +195,12 @@ impl Checker {
 
     pub(super) fn confirm_topic_deletion(&mut self, topic: TopicId) {
         self.deletions.insert(topic, TopicDeletion::Confirmed);
+    }
+
+    /// Counts the records that were sent to `restored` towards the `retention.bytes` of `lost`.
+    pub(super) fn set_successor(&mut self, lost: PartitionId, restored: PartitionId) {
+        let bytes = self.partitions.get(&restored).map_or(0, |model| model.sent_bytes);
+        self.partitions.entry(lost).or_default().successor_bytes = bytes;
     }
 
     pub(super) fn committed_start(&self, partition: PartitionId) -> Option<Offset> {
