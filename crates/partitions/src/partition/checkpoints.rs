@@ -87,6 +87,16 @@ impl<S: Storage> Partition<S> {
     }
 }
 
+impl<S: Storage> super::PartitionInner<S> {
+    /// A truncation that has failed midway may have removed records, although the log still has its old offsets. The
+    /// limits then apply until the log is recovered.
+    pub(super) fn keep_limits_of_failed_log(&mut self, limits: Option<Box<CheckpointLimits>>) {
+        if self.replica.as_ref().is_some_and(|replica| replica.log().is_failed()) {
+            self.truncating_to = limits;
+        }
+    }
+}
+
 /// Fills in the end offsets of a log and of its latest leader epochs.
 pub(crate) fn fill_end_offsets<S: Storage>(log: &PartitionLog<S>, report: &mut ReplicaLog) {
     report.end = log.end_offset();

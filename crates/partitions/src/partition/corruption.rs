@@ -65,7 +65,9 @@ impl<S: Storage> Partition<S> {
     /// [`Partition::prepare_truncation`] first. On failure, returns the `from` offset for the next attempt.
     pub(crate) fn truncate_corrupt_tail(&self, from: Offset, now: WallTime) -> Result<(), Offset> {
         let mut state = self.state.lock();
-        (state.truncating_to, state.truncations) = (None, state.truncations + 1);
+        let limits = state.truncating_to.take();
+        state.truncations += 1;
+
         let Some(replica) = &mut state.replica else { return Ok(()) };
         let TruncationOutcome { end, before, .. } = match replica.truncate_corrupt_tail(from, now) {
             Ok(truncated) => truncated,
@@ -74,6 +76,7 @@ impl<S: Storage> Partition<S> {
                 return Err(segment);
             }
             Err(error) => {
+                state.keep_limits_of_failed_log(limits);
                 self.handle_log_error(&mut state, &error);
                 return Err(from);
             }

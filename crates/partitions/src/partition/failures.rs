@@ -143,8 +143,14 @@ impl<S: Storage> Partition<S> {
         };
         let mut state = self.state.lock();
         state.truncations += 1;
-        let PartitionInner { replica: Some(replica), waiting, files, needs_recovery, .. } =
-            &mut *state
+        let PartitionInner {
+            replica: Some(replica),
+            waiting,
+            files,
+            needs_recovery,
+            truncating_to,
+            ..
+        } = &mut *state
         else {
             return Ok(false);
         };
@@ -153,6 +159,7 @@ impl<S: Storage> Partition<S> {
             return Ok(false);
         }
         let changes = replica.replace_log(log);
+        *truncating_to = None;
         (*files, *needs_recovery) = (FileState::Closed, false);
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         self.notify_waiters(waiting, &changes);

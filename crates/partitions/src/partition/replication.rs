@@ -366,11 +366,14 @@ impl<S: Storage> Partition<S> {
         let mut state = self.state.lock();
         let PartitionInner { replica, waiting, truncating_to, truncations, .. } = &mut *state;
         let replica = replica.as_mut().ok_or(FollowError::Moved)?;
-        (*truncating_to, *truncations) = (None, *truncations + 1);
+        let limits = truncating_to.take();
+        *truncations += 1;
+
         let TruncationOutcome { end, before, removed, lost, .. } = match truncate(replica) {
             Ok(truncated) => truncated,
             Err(TruncateError::Moved) => return Err(FollowError::Moved),
             Err(TruncateError::Log(error)) => {
+                state.keep_limits_of_failed_log(limits);
                 // Release reserved space: the next attempt may have to create an empty segment before deleting any.
                 self.release_reserve_for(&error, Priority::Housekeeping, 0);
                 self.handle_log_error(&mut state, &error);
@@ -520,6 +523,21 @@ mod tests {
         partition.set_replication(&replication, &[], MonoTime::ZERO);
 
         partition.fetch_position(NodeId(1)).unwrap()
+    }
+
+    #[test]
+    fn failed_truncation_does_not_raise_the_recovery_point_again() {
+        let dir = TempDir::new("failed-truncation").unwrap();
+        let partition = follower_from(&dir, Offset(2));
+        let recovery_point = || partition.checkpoint_offset(ottla_log::Checkpoint::RecoveryPoints);
+        assert_eq!(recovery_point(), Some(Offset(2)));
+
+        let sent = follow(&partition, 5, false);
+        partition.prepare_truncation(Offset(9), true);
+        std::fs::remove_dir_all(dir.path().join("t-0")).unwrap();
+
+        assert!(partition.truncate_fully_and_start_at(&sent, Offset(9), NOW).is_err());
+        assert_eq!(recovery_point(), Some(Offset::ZERO));
     }
 
     #[test]
