@@ -79,6 +79,8 @@ impl Kernel {
             Sysno::clock_gettime | Sysno::gettimeofday | Sysno::time => self.read_clock(call),
             Sysno::clock_nanosleep => self.clock_nanosleep(call),
             Sysno::sched_yield => self.sched_yield(call),
+            // Rust calls this in the second of two threads that exit the process.
+            Sysno::pause => Err(CallError::Blocked(Vec::new(), None)),
             Sysno::futex => self.futex(call),
 
             Sysno::clone => self.clone_thread_or_process(call),
