@@ -75,7 +75,8 @@ fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
     const DISABLE: &str = "feature eligible.leader.replicas.version to=0 type=2";
     const LOWER: &str = "config topic:t min.insync.replicas=1";
 
-    let cases: [(&str, &[&str], u32); 7] = [
+    let cases: [(&str, &[&str], u32); 8] = [
+        ("1,2", &[OUTAGE, LOWER], 1),
         ("2", &[OUTAGE, LOWER], 2),
         ("1,2", &[OUTAGE, "unregister 2", LOWER], 1),
         ("1,2", &[OUTAGE, "unregister 2", DISABLE], 1),
@@ -102,6 +103,59 @@ fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
             runner.transcript
         );
     }
+}
+
+#[test]
+fn only_one_replica_stays_eligible_with_a_min_isr_of_1_in_a_mixed_quorum() {
+    let script = "activate 1\nregister 1\nregister 2\nheartbeat 1\nheartbeat 2
+                  create t assign=1,2 set:min.insync.replicas=2
+                  heartbeat 1 fence\nheartbeat 2 fence
+                  config topic:t min.insync.replicas=1";
+
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
+    runner.controller.set_has_kafka_voter(true);
+    script.lines().for_each(|line| runner.run_line(line.trim()));
+
+    let topic = runner.committed.topic("t").unwrap();
+    assert_eq!(topic.partitions.values().next().unwrap().elr, [NodeId(2)]);
+}
+
+#[test]
+fn elr_can_be_disabled_with_more_offline_partitions_than_a_batch_holds() {
+    let script = "activate 1\nregister 1\nheartbeat 1
+                  create t partitions=10000 rf=1
+                  heartbeat 1 fence
+                  feature eligible.leader.replicas.version to=0 type=2";
+
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
+    script.lines().for_each(|line| runner.run_line(line.trim()));
+
+    let partitions = &runner.committed.topic("t").unwrap().partitions;
+    assert_eq!(partitions.values().filter(|it| it.isr == [NodeId(1)]).count(), 10_000);
+}
+
+#[test]
+fn formerly_eligible_replica_is_not_trusted_after_its_disk_was_restored_or_replaced() {
+    let elects = |second_start: &str| {
+        let transcript = run(&format!(
+            "activate 1\nregister 1 dirs=10\nregister 2 dirs=20\nheartbeat 1\nheartbeat 2
+             create t assign=2,1 set:min.insync.replicas=2
+             heartbeat 1 fence
+             at 8000\nheartbeat 2\nat 16000\nheartbeat 2
+             register 1 as=2 dirs=10
+             at 24000\nheartbeat 2\nat 32000\nheartbeat 2
+             register 1 as=3 {second_start}
+             at 90000
+             register 2 as=2 dirs=20
+             log t-0 by=1 epochs=0:5
+             heartbeat 1
+             log t-0 by=2 incomplete unreadable emptied=9223372036854775807
+             heartbeat 2"
+        ));
+        transcript.rsplit("\nlog ").next().unwrap().contains("leader=")
+    };
+
+    assert_eq!(["dirs=10", "dirs=10 after=3", "dirs=11"].map(elects), [true, false, false]);
 }
 
 #[test]

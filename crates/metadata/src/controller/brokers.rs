@@ -163,6 +163,11 @@ impl ControllerOperation<'_> {
             self.record_restored_replicas(node);
         }
 
+        // Its disks may have been replaced since.
+        for key in self.hints.partitions_with_formerly_eligible(node) {
+            self.record_formerly_eligible(key, node, &request.log_dirs);
+        }
+
         let clean = request.knows_clean_shutdown
             && registered.is_some()
             && registered == request.previous_epoch;
@@ -190,6 +195,7 @@ impl ControllerOperation<'_> {
 
         let mut keys = self.image.partitions_with_isr_member(node);
         keys.extend(self.image.partitions_with_elr_member(node));
+        keys.extend(self.hints.partitions_with_formerly_eligible(node));
         keys.extend(self.image.indexes().leaderless().iter().copied().filter(has_replica));
 
         for key in keys {

@@ -60,6 +60,8 @@ pub(super) fn split_policy(request: &Request) -> SplitPolicy {
         | Request::ElectLeaders(_) => SplitPolicy::Allowed,
         // The records of 10,000 partitions, the most allowed, fill a batch; topic and config records may overflow it.
         Request::CreateTopics(_) => SplitPolicy::Transaction,
+        // Disabling ELR changes every offline partition.
+        Request::UpdateFeatures(_) => SplitPolicy::Transaction,
         Request::RegisterController(_)
         | Request::DeleteTopics(_)
         | Request::CreatePartitions(_)
@@ -68,7 +70,6 @@ pub(super) fn split_policy(request: &Request) -> SplitPolicy {
         | Request::AlterConfigs(_)
         | Request::ReplaceConfigs(_)
         | Request::AlterQuotas(_)
-        | Request::UpdateFeatures(_)
         | Request::AllocateProducerIds { .. }
         | Request::CreateAcls(_)
         | Request::DeleteAcls(_)

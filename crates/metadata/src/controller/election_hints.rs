@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{BrokerEpoch, DirectoryId, MonoTime, NodeId, Uuid};
+use ottla_types::{BrokerEpoch, DirectoryId, MonoTime, NodeId, PartitionIndex, Uuid};
 
 use super::op::ControllerOperation;
 use super::recovery::{LIVE_REPLICAS_TIMEOUT, PartitionKey};
@@ -28,6 +28,11 @@ pub(super) struct ElectionHints {
 impl ElectionHints {
     pub(super) fn formerly_eligible(&self, key: PartitionKey) -> &[NodeId] {
         self.formerly_eligible.get(&key).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    pub(super) fn partitions_with_formerly_eligible(&self, node: NodeId) -> Vec<PartitionKey> {
+        let entries = self.formerly_eligible.iter().filter(|(_, nodes)| nodes.contains(&node));
+        entries.map(|(key, _)| *key).collect()
     }
 
     /// Call this when a replica turns out to have lost records.
@@ -58,10 +63,16 @@ impl ElectionHints {
     /// Call this when `min.insync.replicas` of a topic may have changed; an empty name means all topics. A partition
     /// without a leader commits nothing in any case.
     pub(super) fn clear_formerly_eligible(&mut self, image: &ClusterImage, name: &str) {
-        self.formerly_eligible.retain(|key, _| {
-            let is_affected = name.is_empty() || image.topic(name).is_some_and(|it| it.id == key.0);
-            !is_affected || image.indexes().leaderless().contains(key)
-        });
+        let is_leaderless = |key: &PartitionKey| image.indexes().leaderless().contains(key);
+
+        if name.is_empty() {
+            self.formerly_eligible.retain(|key, _| is_leaderless(key));
+        } else if let Some(topic) = image.topic(name) {
+            let partitions = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(u32::MAX));
+            self.formerly_eligible
+                .extract_if(partitions, |key, _| !is_leaderless(key))
+                .for_each(drop);
+        }
     }
 
     pub(super) fn record_crash_verdict(
@@ -130,14 +141,16 @@ impl ControllerOperation<'_> {
         reports_due.max(earlier).max(self.crash_unconfirmed_until(state))
     }
 
-    /// Call this before an unclean shutdown removes `node` from the ISR or ELR of a partition. `directories` are those that
-    /// the broker has now.
+    /// Call this before an unclean shutdown removes `node` from the ISR or ELR of a partition, and again at each later
+    /// registration. `directories` are those that the broker has now.
     pub(super) fn record_formerly_eligible(
         &mut self,
         key: PartitionKey,
         node: NodeId,
         directories: &[DirectoryId],
     ) {
+        self.hints.forget_formerly_eligible(key, node);
+
         let state = self.image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
 
         // A replica that cannot write is assigned to the inverted id of its directory.

@@ -31,7 +31,7 @@ impl ControllerOperation<'_> {
         let capacity = RECORDS_MAX.saturating_sub(self.records.len());
         for ((topic, partition, state), _) in cleared.take(capacity) {
             // Kafka's controller would keep the other members while the next leader commits records without them.
-            let elr = if self.min_isr(topic) == 1 {
+            let elr = if self.has_kafka_voter && self.min_isr(topic) == 1 {
                 Vec::from_iter(self.best_elr_member(&state))
             } else {
                 state.elr.clone()
