@@ -80,7 +80,9 @@ impl<S: Storage> Partition<S> {
     /// Undoes [`Partition::prepare_truncation`] without truncating.
     pub(crate) fn cancel_truncation(&self) {
         let mut state = self.state.lock();
-        state.truncating_to = None;
+        let limits = state.truncating_to.take();
+        state.keep_limits_of_failed_log(limits);
+
         if let Some(replica) = &mut state.replica {
             replica.cancel_truncation();
         }

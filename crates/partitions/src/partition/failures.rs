@@ -159,7 +159,12 @@ impl<S: Storage> Partition<S> {
             return Ok(false);
         }
         let changes = replica.replace_log(log);
+        self.lower_cleaned_offset(replica.log().end_offset());
+
+        // A truncation that was prepared for the failed log must lower the checkpoints again.
+        replica.cancel_truncation();
         *truncating_to = None;
+
         (*files, *needs_recovery) = (FileState::Closed, false);
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         self.notify_waiters(waiting, &changes);

@@ -371,7 +371,10 @@ impl<S: Storage> Partition<S> {
 
         let TruncationOutcome { end, before, removed, lost, .. } = match truncate(replica) {
             Ok(truncated) => truncated,
-            Err(TruncateError::Moved) => return Err(FollowError::Moved),
+            Err(TruncateError::Moved) => {
+                state.keep_limits_of_failed_log(limits);
+                return Err(FollowError::Moved);
+            }
             Err(TruncateError::Log(error)) => {
                 state.keep_limits_of_failed_log(limits);
                 // Release reserved space: the next attempt may have to create an empty segment before deleting any.
@@ -536,8 +539,27 @@ mod tests {
         partition.prepare_truncation(Offset(9), true);
         std::fs::remove_dir_all(dir.path().join("t-0")).unwrap();
 
-        assert!(partition.truncate_fully_and_start_at(&sent, Offset(9), NOW).is_err());
-        assert_eq!(recovery_point(), Some(Offset::ZERO));
+        for _attempt in 0..2 {
+            assert!(partition.truncate_fully_and_start_at(&sent, Offset(9), NOW).is_err());
+            partition.cancel_truncation();
+            assert_eq!(recovery_point(), Some(Offset::ZERO));
+        }
+    }
+
+    #[test]
+    fn recovery_cancels_a_prepared_truncation_and_lowers_the_cleaned_offset() {
+        let dir = TempDir::new("recovered-truncation").unwrap();
+        let partition = follower_from(&dir, Offset(2));
+        let sent = follow(&partition, 5, false);
+        partition.set_cleaned_offset(Offset(7));
+
+        partition.take_offline();
+        partition.prepare_truncation(Offset(9), true);
+        assert!(partition.recover(NOW).unwrap());
+
+        assert_eq!(partition.cleaned_offset(), Some(Offset(2)));
+        let result = partition.truncate_fully_and_start_at(&sent, Offset(9), NOW);
+        assert!(matches!(result, Err(FollowError::Moved)), "{result:?}");
     }
 
     #[test]
