@@ -103,6 +103,8 @@ pub struct Partition<S: Storage = FsStorage> {
     must_sync_files: AtomicBool,
     /// Held while syncing the log's files, so that only one sync runs at a time.
     sync_lock: Mutex<()>,
+    /// Held while a move between log directories is started, resumed or cancelled, so that there is at most one.
+    pub(crate) move_lock: Mutex<()>,
     config: ArcSwap<PartitionConfig>,
     compaction: compaction::CompactionState,
     tombstones: tombstones::TombstoneState,
@@ -192,6 +194,7 @@ impl<S: Storage> Partition<S> {
             flush_queued: AtomicBool::new(false),
             must_sync_files: AtomicBool::new(false),
             sync_lock: Mutex::new(()),
+            move_lock: Mutex::new(()),
             config: ArcSwap::new(config),
             compaction: compaction::CompactionState::default(),
             tombstones: tombstones::TombstoneState::new(replica.log().end_offset()),

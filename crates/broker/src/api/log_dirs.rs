@@ -131,7 +131,7 @@ fn alter_replica_dir(
     let hosted = replicas.partitions.find(None, topic);
     match replicas.partition_or_error(hosted.as_ref(), None, topic, partition) {
         Ok(replica) if replica.stats().failed => Err(ErrorCode::KafkaStorageError),
-        // `begin_move` blocks: it writes to disk, and may wait for the recovery of another partition's future log.
+        // `begin_move` blocks: it writes to disk, and may wait for the recovery of the future log.
         Ok(replica) => {
             ottla_net::run_blocking(|| replicas.directories.begin_move(&replica, target))
                 .map_err(MoveError::code)

@@ -27,7 +27,8 @@ use crate::partition::{Partition, PartitionConfig};
 pub enum MoveError {
     /// The path is not one of this broker's directories.
     NoSuchDirectory,
-    /// The directory is offline or full, or another directory that may hold a future log of the replica is offline.
+    /// The directory is offline, hung or full, the replica's directory is hung, or another directory that may hold a future
+    /// log of the replica is offline.
     Offline,
     /// The directory is cordoned.
     Cordoned,
@@ -110,8 +111,6 @@ pub struct MoveView<S: Storage = FsStorage> {
 /// All moves in progress.
 pub(super) struct Moves<S: Storage> {
     active: Mutex<BTreeMap<TopicPartition, Arc<Move<S>>>>,
-    /// Held while a move is started, resumed or cancelled, so that each replica has at most one.
-    change_lock: Mutex<()>,
     /// Preferred directories for replicas that do not exist yet.
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
     signal: MoverSignal,
@@ -119,8 +118,11 @@ pub(super) struct Moves<S: Storage> {
 
 impl<S: Storage> Default for Moves<S> {
     fn default() -> Self {
-        let (active, change_lock, preferred, signal) = Default::default();
-        Self { active, change_lock, preferred, signal }
+        Self {
+            active: Mutex::default(),
+            preferred: Mutex::default(),
+            signal: MoverSignal::default(),
+        }
     }
 }
 
@@ -183,7 +185,7 @@ impl<S: Storage> LogDirectories<S> {
         let dir_index = self.dirs.iter().position(|dir| dir.path == path);
         let dir_index = dir_index.ok_or(MoveError::NoSuchDirectory)?;
         match self.dirs.get(dir_index) {
-            Some(dir) if dir.is_offline() => Err(MoveError::Offline),
+            Some(dir) if dir.is_offline() || dir.handle.is_hung() => Err(MoveError::Offline),
             Some(dir) if dir.is_cordoned() => Err(MoveError::Cordoned),
             _ => Ok(dir_index),
         }
@@ -210,12 +212,16 @@ impl<S: Storage> LogDirectories<S> {
         partition: &Arc<Partition<S>>,
         target: usize,
     ) -> Result<(), MoveError> {
-        self.begin_move_locked(&self.moves.change_lock.lock(), partition, target)
+        if partition.is_hung() {
+            return Err(MoveError::Offline);
+        }
+
+        self.begin_move_locked(&partition.move_lock.lock(), partition, target)
     }
 
     fn begin_move_locked(
         &self,
-        _change_lock: &MutexGuard<'_, ()>,
+        _move_lock: &MutexGuard<'_, ()>,
         partition: &Arc<Partition<S>>,
         target: usize,
     ) -> Result<(), MoveError> {
@@ -299,20 +305,21 @@ impl<S: Storage> LogDirectories<S> {
         self.mover_signal().wake();
     }
 
-    /// Takes the change lock if an earlier run left a future log of `name`. Call this before the partition becomes
+    /// Takes the move lock if an earlier run left a future log. Call this before the partition becomes
     /// visible to requests, or a request could start a second move before the first is resumed.
-    pub(super) fn lock_if_move_interrupted(
+    pub(super) fn lock_if_move_interrupted<'a>(
         &self,
-        name: &TopicPartition,
-    ) -> Option<MutexGuard<'_, ()>> {
+        partition: &'a Partition<S>,
+    ) -> Option<MutexGuard<'a, ()>> {
+        let name = partition.topic_partition();
         let has_future = |dir: &DataDir<S>| dir.unclaimed.lock().futures.contains_key(name);
-        self.dirs.iter().any(has_future).then(|| self.moves.change_lock.lock())
+        self.dirs.iter().any(has_future).then(|| partition.move_lock.lock())
     }
 
     /// Resumes a move from an earlier run. If its future log is unusable, the copy starts over.
     pub(super) fn resume_move(
         &self,
-        change_lock: &MutexGuard<'_, ()>,
+        move_lock: &MutexGuard<'_, ()>,
         partition: &Arc<Partition<S>>,
         config: &PartitionConfig,
     ) {
@@ -342,7 +349,7 @@ impl<S: Storage> LogDirectories<S> {
                 Err(error) => {
                     tracing::warn!(partition = %name, %error, "the future log is unusable; restarting the copy");
                     self.delete_log(target, name, path);
-                    if let Err(error) = self.begin_move_locked(change_lock, partition, target) {
+                    if let Err(error) = self.begin_move_locked(move_lock, partition, target) {
                         tracing::error!(partition = %name, ?error, "failed to restart the replica move; abandoning it");
                     }
                 }

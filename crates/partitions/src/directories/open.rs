@@ -264,12 +264,14 @@ impl<S: Storage> LogDirectories<S> {
         cleaned.into_iter().for_each(|offset| partition.set_cleaned_offset(offset));
         partition.sync_soon();
         partition.track_flush_age();
-        let change_lock = self.lock_if_move_interrupted(&request.name);
+        let move_lock = self.lock_if_move_interrupted(&partition);
         self.partitions.insert(partition.clone());
         self.offline.lock().remove(&request.id);
-        if let Some(change_lock) = change_lock {
-            self.resume_move(&change_lock, &partition, &request.config);
+        if let Some(move_lock) = &move_lock {
+            self.resume_move(move_lock, &partition, &request.config);
         }
+        drop(move_lock);
+
         // If the directory has just failed, its failure handling may have missed this partition.
         if dir.is_offline() {
             partition.take_offline();

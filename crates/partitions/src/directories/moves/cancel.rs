@@ -15,7 +15,7 @@ const MOVE_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 impl<S: Storage> LogDirectories<S> {
     /// Cancels the move of a deleted replica.
     pub(in crate::directories) fn cancel_move_of_deleted(&self, partition: &Partition<S>) {
-        let _changing = self.moves.change_lock.lock();
+        let _move_lock = partition.move_lock.lock();
         if let Some(entry) = self.move_of(partition) {
             self.cancel_move(&entry, &mut entry.state.lock());
         }
