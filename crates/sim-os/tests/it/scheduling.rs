@@ -47,6 +47,20 @@ fn replay_check_names_the_first_call_that_differs() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn calls_after_a_freeze_do_not_change_the_hash() -> Result<()> {
+    let read_real_randomness = || {
+        Control::FreezeHash.apply()?;
+        Ok(std::fs::read_to_string("/dev/../proc/sys/kernel/random/uuid")?)
+    };
+    let Some(reports) = reports(1, read_real_randomness)? else { return Ok(()) };
+
+    let replay = Simulation::of_current_test(0)?.run()?;
+    assert_ne!(replay.output, reports[0].output);
+    assert_eq!(replay.summary.hash, reports[0].summary.hash);
+    Ok(())
+}
+
 /// Checks that some seeds switch threads at `between`, and some do not.
 fn check_lost_update(between: fn(), after: fn()) -> Result<()> {
     check_outcomes(30, &["false", "true"], || {

@@ -137,8 +137,10 @@ fn check_restored_read(context: &Context, mut read: PartitionRead, local_start: 
     );
     context.require(read.range.end >= local_start, ViolationKind::LostRecord.with_detail(detail));
 
-    // Until a partition's first copy after a rollback, the store continues with the discarded records.
-    if context.plan.has(Feature::ClusterRestore) {
+    // Until a partition's first copy after a rollback or an unclean election, the store continues with the discarded records.
+    let has_unclean_elections =
+        context.plan.topic(read.partition.topic).is_some_and(|topic| topic.may_lose_records);
+    if has_unclean_elections || context.plan.has(Feature::ClusterRestore) {
         read.records.retain(|(offset, _)| *offset < local_start);
     }
 
