@@ -54,6 +54,7 @@ pub struct UnrecoveredLog<S: Storage> {
     info: OpenInfo,
     topic_id: Option<TopicId>,
     after_power_loss: bool,
+    compacted_to: Option<Offset>,
     replaceable_from: Option<Offset>,
     discards_torn_tail: bool,
     is_journal_replayed: bool,
@@ -80,6 +81,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 topic_id: found,
                 info,
                 after_power_loss: false,
+                compacted_to: None,
                 replaceable_from: None,
                 discards_torn_tail: false,
                 is_journal_replayed: false,
@@ -94,6 +96,13 @@ impl<S: Storage> UnrecoveredLog<S> {
     #[must_use]
     pub fn after_power_loss(self) -> Self {
         Self { after_power_loss: true, ..self }
+    }
+
+    /// Declares that the log was compacted up to `offset`, so that recovery accepts gaps up to there. Kafka compacts beyond
+    /// its checkpointed recovery point.
+    #[must_use]
+    pub fn compacted_to(self, offset: Option<Offset>) -> Self {
+        Self { compacted_to: offset, ..self }
     }
 
     /// Declares that the caller can get the records from `offset` on again. Recovery then quarantines the log from any
@@ -197,6 +206,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         let topic_id = topic_id.or(info.topic_id);
         let mut planner = planner::RecoveryPlanner::new(location, info, listing)?;
         planner.may_have_gaps &= !after_power_loss;
+        planner.compacted_to = self.compacted_to;
         planner.replaceable_from = self.replaceable_from;
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
         planner.check_segments(run)?;

@@ -34,6 +34,7 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     info: OpenInfo,
     // Whether compaction may have left gaps between segments after the recovery point.
     pub(super) may_have_gaps: bool,
+    pub(super) compacted_to: Option<Offset>,
     pub(super) replaceable_from: Option<Offset>,
     segments: Vec<Segment<S::File>>,
     // Segments with missing indexes, or indexes of an invalid length.
@@ -74,6 +75,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         Ok(Self {
             location,
             may_have_gaps: info.config.compact,
+            compacted_to: None,
             replaceable_from: None,
             info,
             segments: listing.segments,
@@ -232,7 +234,9 @@ impl<S: Storage> RecoveryPlanner<S> {
     // config.
     fn check_gap(&mut self, index: usize, next: Offset, unsynced: bool) -> Result<(), OpenError> {
         let Some(base) = self.segments.get(index + 1).map(Segment::base) else { return Ok(()) };
-        let compacted = self.may_have_gaps || base <= self.info.recovery_point;
+        let compacted = self.may_have_gaps
+            || base <= self.info.recovery_point
+            || self.compacted_to.is_some_and(|end| base <= end);
         let fits = if compacted { next <= base } else { next == base };
         // Allow a gap below the log start offset: an interrupted deletion may have left some segments behind.
         let deleted = base <= self.info.log_start;

@@ -50,7 +50,8 @@ impl<S: Storage> DataDir<S> {
             {
                 tracing::warn!(
                     dir = target.path, partitions = arrivals.len(), first = %partition,
-                    "found partitions without checkpoints; they need a full recovery, and their deleted records may return"
+                    "found partitions without a checkpointed high watermark; recovering them as after a crash. If they were moved here, \
+                     their deleted records may return"
                 );
             }
         }

@@ -26,6 +26,12 @@ impl<S: Storage> DataDir<S> {
             || found.has_shrunk
             || self.truncated_at_gap.lock().contains(&found.info.partition);
 
+        let compacted_to = if found.has_shrunk {
+            None
+        } else {
+            self.checkpoints.lock().get(Checkpoint::CleanerOffsets, &found.info.partition)
+        };
+
         let has_failed_writes = Cell::new(false);
         // It must precede the truncation, after which nothing shows that a write has failed.
         let record_failed_writes = || {
@@ -51,7 +57,7 @@ impl<S: Storage> DataDir<S> {
                 return Ok(None);
             }
             // A `FoundLog` has never been served by this process.
-            let log = log.after_journal_replay().tiered(found.is_tiered);
+            let log = log.after_journal_replay().tiered(found.is_tiered).compacted_to(compacted_to);
             let log = if may_have_lost_writes { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
             log.recover_with(check).map(Some)
@@ -115,8 +121,12 @@ impl<S: Storage> DataDir<S> {
     ) -> bool {
         let OpenError::Corrupt { segment, .. } = error else { return false };
 
-        let committed =
-            self.checkpoints.lock().get(Checkpoint::HighWatermarks, &found.info.partition);
+        // Kafka's high watermark is ahead of its disk.
+        let committed = if self.is_new && !self.clean {
+            None
+        } else {
+            self.checkpoints.lock().get(Checkpoint::HighWatermarks, &found.info.partition)
+        };
         let known_end = found.info.recovery_point.max(committed.unwrap_or_default());
 
         !found.info.clean

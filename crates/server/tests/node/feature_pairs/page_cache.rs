@@ -180,6 +180,44 @@ fn log_is_truncated_at_an_unwritten_page_that_has_left_the_cache() -> Result<()>
 }
 
 #[test]
+fn high_watermark_of_a_crashed_kafka_does_not_prove_a_sync() -> Result<()> {
+    simulated!();
+
+    let mut node = running_node(options("ottla.durability=os"))?;
+    node.ottla("topic create t -p 1", "")?;
+
+    kill_and_change_segment(&mut node, 3, zero_second_batch)?;
+    std::fs::remove_file(node.data_dir().join("ottla-boot-id"))?;
+
+    node.restart()?;
+    ensure!(node.consume("t")? == "a\n");
+    Ok(())
+}
+
+/// Kafka compacts beyond its checkpointed recovery point, and leaves the boot id of an earlier migration in place.
+#[test]
+fn gap_is_accepted_after_a_reboot_only_up_to_the_cleaner_checkpoint() -> Result<()> {
+    simulated!();
+
+    for (cleaned, expected) in [(2, "a\nc\n"), (1, "a\n")] {
+        let mut node =
+            running_node(options("ottla.durability=os log.cleaner.min.compaction.lag.ms=3600000"))?;
+        node.ottla("topic create t -p 1 -c cleanup.policy=compact", "")?;
+
+        kill_and_change_segment(&mut node, 0, |segment| segment[..segment.len() / 2].to_vec())?;
+        std::fs::write(
+            node.data_dir().join("cleaner-offset-checkpoint"),
+            format!("0\n1\nt 0 {cleaned}\n"),
+        )?;
+        std::fs::write(node.data_dir().join("ottla-boot-id"), "an earlier boot")?;
+
+        node.restart()?;
+        ensure!(node.consume("t")? == expected, "{}", node.output_tail());
+    }
+    Ok(())
+}
+
+#[test]
 fn bit_flip_is_not_taken_for_an_unwritten_page() -> Result<()> {
     simulated!();
 
