@@ -75,8 +75,7 @@ fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
     const DISABLE: &str = "feature eligible.leader.replicas.version to=0 type=2";
     const LOWER: &str = "config topic:t min.insync.replicas=1";
 
-    let cases: [(&str, &[&str], u32); 8] = [
-        ("1,2", &[OUTAGE, LOWER], 1),
+    let cases: [(&str, &[&str], u32); 7] = [
         ("2", &[OUTAGE, LOWER], 2),
         ("1,2", &[OUTAGE, "unregister 2", LOWER], 1),
         ("1,2", &[OUTAGE, "unregister 2", DISABLE], 1),
@@ -106,18 +105,34 @@ fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
 }
 
 #[test]
-fn only_one_replica_stays_eligible_with_a_min_isr_of_1_in_a_mixed_quorum() {
-    let script = "activate 1\nregister 1\nregister 2\nheartbeat 1\nheartbeat 2
-                  create t assign=1,2 set:min.insync.replicas=2
-                  heartbeat 1 fence\nheartbeat 2 fence
-                  config topic:t min.insync.replicas=1";
+fn dropped_elr_member_leads_only_while_it_has_all_committed_records() {
+    let cases = [
+        ("log t-0 by=1 epochs=0:5", Some(NodeId(1))),
+        ("log t-0 by=1 incomplete", None),
+        ("at 60000\nregister 1 as=2 dirs=10\nlog t-0 by=1 epochs=0:5", None),
+        ("heartbeat 2\nheartbeat 2 fence\nlog t-0 by=1 epochs=0:5", None),
+    ];
 
-    let mut runner = ScriptRunner::new(&BTreeMap::new());
-    runner.controller.set_has_kafka_voter(true);
-    script.lines().for_each(|line| runner.run_line(line.trim()));
+    for request in [
+        "config topic:t min.insync.replicas=1",
+        "feature eligible.leader.replicas.version to=0 type=2",
+    ] {
+        for (steps, leader) in cases {
+            let script = format!(
+                "activate 1\nregister 1 dirs=10\nregister 2 dirs=20\nheartbeat 1\nheartbeat 2
+                 create t assign=1,2 set:min.insync.replicas=2
+                 heartbeat 1 fence\nheartbeat 2 fence
+                 {request}\n{steps}\nheartbeat 1"
+            );
 
-    let topic = runner.committed.topic("t").unwrap();
-    assert_eq!(topic.partitions.values().next().unwrap().elr, [NodeId(2)]);
+            let mut runner = ScriptRunner::new(&BTreeMap::new());
+            script.lines().for_each(|line| runner.run_line(line.trim()));
+
+            let state = runner.committed.topic("t").unwrap().partitions.values().next().unwrap();
+            assert_eq!(state.leader, leader, "{}", runner.transcript);
+            assert_eq!(state.isr.len() + state.elr.len(), 1, "{}", runner.transcript);
+        }
+    }
 }
 
 #[test]

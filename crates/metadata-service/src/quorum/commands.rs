@@ -103,7 +103,6 @@ impl QuorumDriver {
             return;
         };
         controller.set_wall_time(wall);
-        controller.set_has_kafka_voter(self.has_kafka_guard);
         let mut allowance = mutations.as_ref().map(|it| it.allowance(now)).unwrap_or_default();
         let token = controller.handle_with_quota(now, request, &mut allowance);
         if let Some(quota) = mutations {

@@ -171,6 +171,10 @@ impl ControllerOperation<'_> {
         let clean = request.knows_clean_shutdown
             && registered.is_some()
             && registered == request.previous_epoch;
+        if !clean {
+            self.hints.forget_dropped_elr_member(node);
+        }
+
         let in_isr = self.image.partitions_with_isr_member(node);
         if clean || !self.image.elr_enabled() {
             self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), in_isr);

@@ -131,7 +131,6 @@ pub struct Controller {
     rng: Rng,
     /// Voters of a static quorum; all must be registered before a feature level can change.
     static_voters: Vec<NodeId>,
-    has_kafka_voter: bool,
     /// Wall-clock time, for delegation token lifetimes.
     wall_time: WallTime,
     idle_records_paused: bool,
@@ -153,7 +152,6 @@ impl Controller {
             rules,
             rng,
             static_voters: Vec::new(),
-            has_kafka_voter: false,
             idle_records_paused: false,
             wall_time: WallTime::default(),
             active: None,
@@ -189,11 +187,6 @@ impl Controller {
     /// change, because an unregistered one may not support the new level.
     pub fn set_static_voters(&mut self, voters: Vec<NodeId>) {
         self.static_voters = voters;
-    }
-
-    /// Sets whether the next active controller may be Kafka's, whose election rules differ.
-    pub fn set_has_kafka_voter(&mut self, has_kafka_voter: bool) {
-        self.has_kafka_voter = has_kafka_voter;
     }
 
     /// Sets the wall-clock time; call it before handling a request or a timeout. Only delegation tokens need it.
@@ -450,7 +443,6 @@ impl Controller {
             rng: &mut self.rng,
             kraft_version: active.kraft_version,
             static_voters: &self.static_voters,
-            has_kafka_voter: self.has_kafka_voter,
             allowance: Allowance::default(),
             inherited_configs: RefCell::default(),
         };

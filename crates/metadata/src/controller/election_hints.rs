@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{BrokerEpoch, DirectoryId, MonoTime, NodeId, PartitionIndex, Uuid};
+use ottla_types::{BrokerEpoch, DirectoryId, LeaderEpoch, MonoTime, NodeId, PartitionIndex, Uuid};
 
 use super::op::ControllerOperation;
 use super::recovery::{LIVE_REPLICAS_TIMEOUT, PartitionKey};
@@ -13,6 +13,9 @@ use crate::image::{ClusterImage, LeaderRecovery, PartitionState};
 pub(super) struct ElectionHints {
     /// Replicas that only an unclean shutdown has made ineligible. Nothing has been committed since.
     formerly_eligible: BTreeMap<PartitionKey, Vec<NodeId>>,
+    /// Members of an offline partition's ELR before it was reduced to one. They have all committed records for as long as
+    /// that leader epoch lasts.
+    dropped_elr_members: BTreeMap<(PartitionKey, NodeId), LeaderEpoch>,
     /// Brokers that were fenced as crashed, and when their sessions would have expired.
     crash_verdicts: BTreeMap<NodeId, (BrokerEpoch, MonoTime)>,
     /// Replicas on a disk from before their broker's previous registration. Until they are in sync again, their logs only
@@ -37,9 +40,30 @@ impl ElectionHints {
 
     /// Call this when a replica turns out to have lost records.
     pub(super) fn forget_formerly_eligible(&mut self, key: PartitionKey, node: NodeId) {
+        self.dropped_elr_members.remove(&(key, node));
+
         if let Some(nodes) = self.formerly_eligible.get_mut(&key) {
             nodes.retain(|it| *it != node);
         }
+    }
+
+    pub(super) fn record_dropped_elr(&mut self, key: PartitionKey, state: &PartitionState) {
+        self.dropped_elr_members
+            .extend(state.elr.iter().map(|node| ((key, *node), state.leader_epoch)));
+    }
+
+    pub(super) fn is_dropped_elr_member(
+        &self,
+        key: PartitionKey,
+        node: NodeId,
+        epoch: LeaderEpoch,
+    ) -> bool {
+        self.dropped_elr_members.get(&(key, node)) == Some(&epoch)
+    }
+
+    /// Call this after an unclean shutdown of the broker.
+    pub(super) fn forget_dropped_elr_member(&mut self, node: NodeId) {
+        self.dropped_elr_members.retain(|(_, member), _| *member != node);
     }
 
     pub(super) fn record_restored(&mut self, key: PartitionKey, node: NodeId) {
@@ -102,6 +126,7 @@ impl ElectionHints {
     pub(super) fn prune(&mut self, image: &ClusterImage, now: MonoTime) {
         self.formerly_eligible.retain(|(topic, _), _| image.topic_by_id(*topic).is_some());
         self.restored.retain(|((topic, _), _)| image.topic_by_id(*topic).is_some());
+        self.dropped_elr_members.retain(|(key, _), _| image.indexes().leaderless().contains(key));
         self.crash_verdicts.retain(|_, (_, until)| now < *until);
         self.deferred.retain(|_, until| now < *until);
         self.next_deadline = self.deferred.values().copied().min();

@@ -30,8 +30,10 @@ impl ControllerOperation<'_> {
         // The config change must succeed. A partition that does not fit in its batch waits for the logs of all replicas.
         let capacity = RECORDS_MAX.saturating_sub(self.records.len());
         for ((topic, partition, state), _) in cleared.take(capacity) {
-            // Kafka's controller would keep the other members while the next leader commits records without them.
-            let elr = if self.has_kafka_voter && self.min_isr(topic) == 1 {
+            // The controllers of Kafka and of Ottla 0.1.2 would keep the other members while the next leader commits
+            // records without them.
+            let elr = if self.min_isr(topic) == 1 {
+                self.hints.record_dropped_elr((topic, partition), &state);
                 Vec::from_iter(self.best_elr_member(&state))
             } else {
                 state.elr.clone()
@@ -52,6 +54,7 @@ impl ControllerOperation<'_> {
     pub(super) fn move_elrs_to_isrs(&mut self) {
         for (topic, partition, state) in self.partitions_without_isr() {
             let Some(node) = self.best_elr_member(&state) else { continue };
+            self.hints.record_dropped_elr((topic, partition), &state);
 
             let mut change = PartitionChangeBuilder::new(&state, topic, partition);
             change.reset_isr_to(node, state.recovery);

@@ -43,7 +43,6 @@ pub(super) struct ControllerOperation<'a> {
     /// Level of `kraft.version`, which is not in the image.
     pub(super) kraft_version: i16,
     pub(super) static_voters: &'a [NodeId],
-    pub(super) has_kafka_voter: bool,
     /// How many partitions the client may still create and delete.
     pub(super) allowance: Allowance,
     /// Caches the value that each config has for topics that do not override it, to avoid a slow lookup per partition.

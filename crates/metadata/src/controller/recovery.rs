@@ -204,6 +204,10 @@ impl ControllerOperation<'_> {
     fn choose_leader(&self, key: PartitionKey) -> Option<RecoveryCandidate> {
         let reports = self.recoveries.partitions.get(&key)?;
         let state = leaderless_state(&self.image, key, reports.leader_epoch)?;
+        if let Some(candidate) = self.intact_dropped_elr_member(key, state) {
+            return Some(candidate);
+        }
+
         let waited = self.now.since(reports.waiting_since);
         let log = |node: &NodeId| self.recoveries.reported_log(&self.image, (key, state), *node);
         let is_ready = |node: &NodeId| log(node).is_some() && self.image.is_active(*node);
@@ -260,6 +264,27 @@ impl ControllerOperation<'_> {
             || last_leader.and_then(log).is_some_and(|it| it.condition == LogCondition::Uncertain);
         self.longest_complete_log(key, state, known)
             .or_else(|| self.longest_log(key, state, |it| accepts_loss || possible <= it.end))
+    }
+
+    fn intact_dropped_elr_member(
+        &self,
+        key: PartitionKey,
+        state: &PartitionState,
+    ) -> Option<RecoveryCandidate> {
+        state.replicas.iter().copied().find_map(|node| {
+            let log = self.recoveries.reported_log(&self.image, (key, state), node)?;
+            let broker = self.image.broker(node)?;
+
+            let may_lead = self.hints.is_dropped_elr_member(key, node, state.leader_epoch)
+                && log.condition == LogCondition::Intact
+                && broker.is_active()
+                && broker.has_online_dir(state.directory(node)?);
+            may_lead.then_some(RecoveryCandidate {
+                node,
+                directory: log.directory,
+                recovery: state.recovery,
+            })
+        })
     }
 
     /// The longest log that contains the intact log of a formerly eligible replica, and so all committed records.
