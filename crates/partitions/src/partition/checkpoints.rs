@@ -18,6 +18,8 @@ pub(crate) struct CheckpointLimits {
     /// the segment that contains `end`, because `end` may be inside a batch. It must not be lower, or recovery would
     /// mistake compaction gaps after the recovery point for lost writes.
     guaranteed_end: Offset,
+    /// Whether the truncation has failed midway.
+    is_interrupted: bool,
 }
 
 impl CheckpointLimits {
@@ -54,12 +56,15 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn prepare_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
         let mut state = self.state.lock();
         let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));
-        let mut limits = CheckpointLimits { end: to, guaranteed_end: base.unwrap_or_default() };
-        if let Some(CheckpointLimits { end, guaranteed_end }) =
-            state.truncating_to.as_deref().copied()
-        {
-            limits.end = limits.end.min(end);
-            limits.guaranteed_end = limits.guaranteed_end.min(guaranteed_end);
+        let mut limits = CheckpointLimits {
+            end: to,
+            guaranteed_end: base.unwrap_or_default(),
+            is_interrupted: false,
+        };
+        if let Some(earlier) = &state.truncating_to {
+            limits.end = limits.end.min(earlier.end);
+            limits.guaranteed_end = limits.guaranteed_end.min(earlier.guaranteed_end);
+            limits.is_interrupted = earlier.is_interrupted;
         }
         state.truncating_to = Some(Box::new(limits));
         if let Some(replica) = &mut state.replica {
@@ -81,7 +86,7 @@ impl<S: Storage> Partition<S> {
     pub(crate) fn cancel_truncation(&self) {
         let mut state = self.state.lock();
         let limits = state.truncating_to.take();
-        state.keep_limits_of_failed_log(limits);
+        state.keep_limits_if_interrupted(limits);
 
         if let Some(replica) = &mut state.replica {
             replica.cancel_truncation();
@@ -94,8 +99,14 @@ impl<S: Storage> super::PartitionInner<S> {
     /// limits then apply until the log is recovered.
     pub(super) fn keep_limits_of_failed_log(&mut self, limits: Option<Box<CheckpointLimits>>) {
         if self.replica.as_ref().is_some_and(|replica| replica.log().is_failed()) {
-            self.truncating_to = limits;
+            self.truncating_to =
+                limits.map(|it| Box::new(CheckpointLimits { is_interrupted: true, ..*it }));
         }
+    }
+
+    /// For a truncation that is not attempted.
+    pub(super) fn keep_limits_if_interrupted(&mut self, limits: Option<Box<CheckpointLimits>>) {
+        self.truncating_to = limits.filter(|it| it.is_interrupted);
     }
 }
 

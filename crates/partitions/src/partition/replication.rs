@@ -372,7 +372,7 @@ impl<S: Storage> Partition<S> {
         let TruncationOutcome { end, before, removed, lost, .. } = match truncate(replica) {
             Ok(truncated) => truncated,
             Err(TruncateError::Moved) => {
-                state.keep_limits_of_failed_log(limits);
+                state.keep_limits_if_interrupted(limits);
                 return Err(FollowError::Moved);
             }
             Err(TruncateError::Log(error)) => {
@@ -554,6 +554,13 @@ mod tests {
         partition.set_cleaned_offset(Offset(7));
 
         partition.take_offline();
+        partition.prepare_truncation(Offset(9), true);
+        partition.cancel_truncation();
+        assert_eq!(
+            partition.checkpoint_offset(ottla_log::Checkpoint::RecoveryPoints),
+            Some(Offset(2))
+        );
+
         partition.prepare_truncation(Offset(9), true);
         assert!(partition.recover(NOW).unwrap());
 
