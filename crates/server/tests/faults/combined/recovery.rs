@@ -16,15 +16,22 @@ use super::feature::Feature;
 use super::plan::{AUXILIARY_TOPICS, TOPICS};
 use super::workload::{self, admin, consumer, groups, share, transactions, writer};
 
-/// Succeeds if all topics exist, every partition accepts a write with `acks=all`, and all replicas are in sync.
-pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random) -> Result<()> {
+/// A phase may end between the deletion and the creation of a topic, or with its deletion still in flight.
+pub(super) async fn create_missing_topics(context: &Context) -> Result<()> {
     let existing = BrokerClient::new(context, context.members()[0]).assignments().await?;
+
     for topic in &context.plan.topics {
-        // A phase may end between the deletion and the creation of a topic.
         if !existing.iter().any(|it| it.partition.topic == topic.name) {
             admin::create_topic(context, topic).await?;
         }
     }
+    Ok(())
+}
+
+/// Succeeds if all topics exist, every partition accepts a write with `acks=all`, and all replicas are in sync.
+pub(super) async fn ensure_writable(context: &Arc<Context>, random: &mut Random) -> Result<()> {
+    create_missing_topics(context).await?;
+
     let all = agreed_assignments(context).await?;
     context.set_initial_topic_ids(&all);
     write_to_all(context, &all, random).await?;

@@ -332,7 +332,10 @@ impl Run {
             moves = self
                 .retry("finishing moves", async || recovery::count_moves(&context, moves).await)?;
         }
-        self.retry("reading all partitions", async || recovery::verify_all(&context).await)
+        self.retry("reading all partitions", async || {
+            recovery::create_missing_topics(&context).await?;
+            recovery::verify_all(&context).await
+        })
     }
 
     fn await_readiness(&mut self) -> Result<()> {

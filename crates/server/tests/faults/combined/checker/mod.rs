@@ -37,6 +37,8 @@ pub(super) struct Checker {
     pub(super) counter_values: BTreeMap<PartitionIndex, u64>,
     /// The records whose rejection by the share group was confirmed.
     pub(super) rejections: BTreeSet<(PartitionIndex, Offset)>,
+    /// The records that a member has tried to accept.
+    pub(super) attempted_acceptances: BTreeSet<(PartitionIndex, Offset)>,
     /// No broker applies retention before this time.
     pub(super) retention_start: Option<Timestamp>,
     records: Vec<SentRecord>,

@@ -96,6 +96,10 @@ async fn poll_and_acknowledge(
             member.acknowledge(&delivery, outcome);
             accepted.extend(id);
 
+            if outcome == Acknowledgement::Accept {
+                context.checker().attempted_acceptances.insert((record.partition, record.offset));
+            }
+
             // A record that the log start offset has passed gets no dead letter.
             if outcome == Acknowledgement::Reject && !context.plan.topics[0].is_trimmed {
                 rejected.push((record.partition, record.offset));
@@ -105,6 +109,9 @@ async fn poll_and_acknowledge(
     if member.commit().await.is_ok() {
         let mut checker = context.checker();
         accepted.into_iter().for_each(|id| checker.confirm_acceptance(id));
+
+        // As in Kafka, a late rejection succeeds without effect once the start offset has passed the record.
+        rejected.retain(|record| !checker.attempted_acceptances.contains(record));
         checker.rejections.extend(rejected);
     }
     Ok(())
