@@ -26,7 +26,8 @@ impl<S: Storage> DataDir<S> {
             || found.has_shrunk
             || self.truncated_at_gap.lock().contains(&found.info.partition);
 
-        let compacted_to = if found.has_shrunk {
+        // Kafka lowers the entry at a truncation only while the topic is compacted.
+        let compacted_to = if found.has_shrunk || !found.info.config.compact {
             None
         } else {
             self.checkpoints.lock().get(Checkpoint::CleanerOffsets, &found.info.partition)
