@@ -26,12 +26,7 @@ impl<S: Storage> DataDir<S> {
             || found.has_shrunk
             || self.truncated_at_gap.lock().contains(&found.info.partition);
 
-        // Kafka lowers the entry at a truncation only while the topic is compacted.
-        let compacted_to = if found.has_shrunk || !found.info.config.compact {
-            None
-        } else {
-            self.checkpoints.lock().get(Checkpoint::CleanerOffsets, &found.info.partition)
-        };
+        let compacted_to = self.compacted_to(found);
 
         let has_failed_writes = Cell::new(false);
         // It must precede the truncation, after which nothing shows that a write has failed.
@@ -111,6 +106,16 @@ impl<S: Storage> DataDir<S> {
                 Err(error)
             }
         }
+    }
+
+    /// The offset up to which the cleaner checkpoint explains gaps.
+    fn compacted_to(&self, found: &FoundLog) -> Option<Offset> {
+        // Kafka lowers the entry at a truncation only while the topic is compacted.
+        if found.has_shrunk || !found.info.config.compact {
+            return None;
+        }
+
+        self.checkpoints.lock().get(Checkpoint::CleanerOffsets, &found.info.partition)
     }
 
     /// Whether `error` is at an empty page that no checkpoint shows to have been synced or committed.
