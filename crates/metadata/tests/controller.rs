@@ -108,7 +108,14 @@ fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
 fn dropped_elr_member_leads_only_while_it_has_all_committed_records() {
     let cases = [
         ("log t-0 by=1 epochs=0:5", Some(NodeId(1))),
-        ("log t-0 by=1 incomplete", None),
+        ("at 60000\nregister 1 as=2 dirs=10 after=10\nlog t-0 by=1 epochs=0:5", Some(NodeId(1))),
+        ("log t-0 by=1 epochs=0:5 incomplete", None),
+        ("log t-0 by=1", None),
+        (
+            "at 60000\nregister 1 as=2 dirs=11 after=10
+             assign 1 replica=t-0 dir=11\nlog t-0 by=1 epochs=0:1",
+            None,
+        ),
         ("at 60000\nregister 1 as=2 dirs=10\nlog t-0 by=1 epochs=0:5", None),
         ("heartbeat 2\nheartbeat 2 fence\nlog t-0 by=1 epochs=0:5", None),
     ];
@@ -147,6 +154,22 @@ fn elr_can_be_disabled_with_more_offline_partitions_than_a_batch_holds() {
 
     let partitions = &runner.committed.topic("t").unwrap().partitions;
     assert_eq!(partitions.values().filter(|it| it.isr == [NodeId(1)]).count(), 10_000);
+}
+
+#[test]
+fn dropped_elr_member_is_formerly_eligible_after_a_crash() {
+    let transcript = run("activate 1\nregister 1 dirs=10\nregister 2 dirs=20
+         heartbeat 1\nheartbeat 2
+         create t assign=1,2 set:min.insync.replicas=2
+         heartbeat 1 fence\nheartbeat 2 fence
+         config topic:t min.insync.replicas=1
+         at 60000\nregister 1 as=2 dirs=10\nregister 2 as=2 dirs=20
+         log t-0 by=1 epochs=0:5
+         heartbeat 1
+         log t-0 by=2 incomplete unreadable emptied=9223372036854775807
+         heartbeat 2");
+
+    assert!(transcript.rsplit("\nlog ").next().unwrap().contains("leader=1"), "{transcript}");
 }
 
 #[test]

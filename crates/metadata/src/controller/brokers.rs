@@ -171,9 +171,7 @@ impl ControllerOperation<'_> {
         let clean = request.knows_clean_shutdown
             && registered.is_some()
             && registered == request.previous_epoch;
-        if !clean {
-            self.hints.forget_dropped_elr_member(node);
-        }
+        self.update_dropped_elr_member(node, &request.log_dirs, clean);
 
         let in_isr = self.image.partitions_with_isr_member(node);
         if clean || !self.image.elr_enabled() {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{BrokerEpoch, DirectoryId, LeaderEpoch, MonoTime, NodeId, PartitionIndex, Uuid};
 
 use super::op::ControllerOperation;
-use super::recovery::{LIVE_REPLICAS_TIMEOUT, PartitionKey};
+use super::recovery::{LIVE_REPLICAS_TIMEOUT, PartitionKey, leaderless_state};
 use crate::image::{ClusterImage, LeaderRecovery, PartitionState};
 
 #[derive(Debug, Default)]
@@ -48,8 +48,9 @@ impl ElectionHints {
     }
 
     pub(super) fn record_dropped_elr(&mut self, key: PartitionKey, state: &PartitionState) {
-        self.dropped_elr_members
-            .extend(state.elr.iter().map(|node| ((key, *node), state.leader_epoch)));
+        // Kafka's controller leaves removed replicas in the ELR.
+        let members = state.elr.iter().filter(|node| state.replicas.contains(node));
+        self.dropped_elr_members.extend(members.map(|node| ((key, *node), state.leader_epoch)));
     }
 
     pub(super) fn is_dropped_elr_member(
@@ -59,11 +60,6 @@ impl ElectionHints {
         epoch: LeaderEpoch,
     ) -> bool {
         self.dropped_elr_members.get(&(key, node)) == Some(&epoch)
-    }
-
-    /// Call this after an unclean shutdown of the broker.
-    pub(super) fn forget_dropped_elr_member(&mut self, node: NodeId) {
-        self.dropped_elr_members.retain(|(_, member), _| *member != node);
     }
 
     pub(super) fn record_restored(&mut self, key: PartitionKey, node: NodeId) {
@@ -176,18 +172,47 @@ impl ControllerOperation<'_> {
     ) {
         self.hints.forget_formerly_eligible(key, node);
 
-        let state = self.image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
-
-        // A replica that cannot write is assigned to the inverted id of its directory.
-        let is_present = |id: DirectoryId| {
-            let inverted = DirectoryId(Uuid(id.0.bytes().map(|byte| !byte)));
-            directories.contains(&id) || directories.contains(&inverted)
-        };
-        if state.and_then(|it| it.directory(node)).is_some_and(is_present)
-            && !self.hints.is_restored(key, node)
-        {
+        if self.is_assigned_to_any(key, node, directories) && !self.hints.is_restored(key, node) {
             self.hints.formerly_eligible.entry(key).or_default().push(node);
         }
+    }
+
+    /// Call this when a broker registers. It does not know that it was dropped from an ELR, so it would replace a missing
+    /// log without reporting a loss.
+    pub(super) fn update_dropped_elr_member(
+        &mut self,
+        node: NodeId,
+        directories: &[DirectoryId],
+        was_clean_shutdown: bool,
+    ) {
+        let hints = self.hints.dropped_elr_members.extract_if(.., |(_, it), _| *it == node);
+
+        for ((key, _), epoch) in Vec::from_iter(hints) {
+            let is_current = leaderless_state(&self.image, key, epoch).is_some();
+            if !is_current || !self.is_assigned_to_any(key, node, directories) {
+                continue;
+            }
+
+            if was_clean_shutdown {
+                self.hints.dropped_elr_members.insert((key, node), epoch);
+            } else if self.image.elr_enabled() {
+                self.record_formerly_eligible(key, node, directories);
+            }
+        }
+    }
+
+    fn is_assigned_to_any(
+        &self,
+        key: PartitionKey,
+        node: NodeId,
+        directories: &[DirectoryId],
+    ) -> bool {
+        let state = self.image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
+        let Some(id) = state.and_then(|it| it.directory(node)) else { return false };
+
+        // A replica that cannot write is assigned to the inverted id of its directory.
+        let inverted = DirectoryId(Uuid(id.0.bytes().map(|byte| !byte)));
+        directories.contains(&id) || directories.contains(&inverted)
     }
 
     /// Forgets the formerly eligible replicas of a partition that can commit records without them.

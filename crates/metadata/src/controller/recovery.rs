@@ -155,7 +155,7 @@ impl UncleanRecoveries {
     }
 }
 
-fn leaderless_state(
+pub(super) fn leaderless_state(
     image: &ClusterImage,
     key: PartitionKey,
     epoch: LeaderEpoch,
@@ -275,8 +275,10 @@ impl ControllerOperation<'_> {
             let log = self.recoveries.reported_log(&self.image, (key, state), node)?;
             let broker = self.image.broker(node)?;
 
+            // An empty log may have been created in place of a deleted one.
             let may_lead = self.hints.is_dropped_elr_member(key, node, state.leader_epoch)
                 && log.condition == LogCondition::Intact
+                && log.end > Offset::ZERO
                 && broker.is_active()
                 && broker.has_online_dir(state.directory(node)?);
             may_lead.then_some(RecoveryCandidate {
