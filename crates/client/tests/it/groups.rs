@@ -35,15 +35,28 @@ async fn poll_without_a_coordinator_returns_on_time_then_reports_the_error() {
             _ => default_response(port, 1, api, version, body),
         }
     });
-    let mut options = broker.options();
-    options.api_timeout = Duration::from_millis(400);
-    let client = Client::new(options);
+
+    // Pending operations are sampled, so this one must not time out before it is reported.
+    let client = broker.client();
     let mut waits = client.waits();
     let mut member = group_consumer(client, GroupOptions::default());
     assert_eq!(member.poll(SHORT_POLL).await.unwrap(), []);
-    let reported = with_timeout(waits.next(Duration::from_millis(100))).await.unwrap().to_string();
+
+    let reported = with_timeout(async {
+        loop {
+            let operation = waits.next(Duration::from_millis(100)).await.unwrap();
+            if operation.why.is_some() {
+                break operation.to_string();
+            }
+        }
+    });
+    let reported = reported.await;
     assert!(reported.contains("finding the coordinator of group g"), "{reported}");
     assert!(reported.contains("COORDINATOR_NOT_AVAILABLE"), "{reported}");
+
+    let mut options = broker.options();
+    options.api_timeout = Duration::from_secs(1);
+    let mut member = group_consumer(Client::new(options), GroupOptions::default());
     let error = with_timeout(async {
         loop {
             if let Err(error) = member.poll(SHORT_POLL).await {

@@ -83,17 +83,20 @@ async fn unresponsive_broker_does_not_exhaust_the_timeout() {
     options.bootstrap.insert(0, HostPort::from(silent.local_addr().unwrap()));
     with_timeout(Client::new(options.clone()).metadata(Some(&[]), false)).await.unwrap();
 
-    // With only the unresponsive address, the call fails after the request timeout, and the client reports what it was
-    // waiting for.
+    // With only the unresponsive address, the client reports what it is waiting for.
     options.bootstrap.truncate(1);
-    options.connection.request_timeout = Duration::from_millis(300);
-    let client = Client::new(options);
+    let client = Client::new(options.clone());
     let mut waits = client.waits();
-    let (failed, reported) =
-        tokio::join!(client.metadata(Some(&[]), false), waits.next(Duration::from_millis(50)));
-    assert!(failed.unwrap_err().is_outage());
-    let reported = reported.unwrap().to_string();
+
+    let reported = tokio::select! {
+        result = client.metadata(Some(&[]), false) => panic!("no wait was reported: {result:?}"),
+        reported = waits.next(Duration::from_millis(50)) => reported.unwrap().to_string(),
+    };
     assert!(reported.starts_with("waiting for 127.0.0.1:"), "{reported}");
+
+    options.connection.request_timeout = Duration::from_millis(300);
+    let failed = with_timeout(Client::new(options).metadata(Some(&[]), false)).await;
+    assert!(failed.unwrap_err().is_outage());
 }
 
 #[tokio::test]
