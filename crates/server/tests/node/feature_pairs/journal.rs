@@ -152,8 +152,8 @@ fn journal_is_created_despite_a_lack_of_descriptors() -> Result<()> {
 
     let mut node = node_with_own_disk()?;
 
-    // Only some attempts to open a file fail. A clean shutdown removes the journal.
-    for _ in 0..3 {
+    // The shortage hits the journal's creation in about one round of four. A clean shutdown removes the journal.
+    for _ in 0..16 {
         Control::SetDisk(node.data_dir(), DiskState::ShortOfDescriptors).apply()?;
         for _ in 0..3 {
             drop(write_to_all(&node, "uncertain"));
