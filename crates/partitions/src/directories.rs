@@ -135,6 +135,8 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     corrupt: Mutex<BTreeMap<PartitionId, corruption::RepairStage>>,
     /// Served replicas whose log may be missing committed records. An entry is removed once the partition has a leader.
     incomplete: Mutex<BTreeMap<PartitionId, LogCondition>>,
+    /// Replicas that were in `incomplete`, and have not been in sync since. Their leader may fail before they are.
+    catching_up: Mutex<BTreeSet<PartitionId>>,
     /// Replicated partitions that have no leader.
     leaderless: Mutex<BTreeSet<PartitionId>>,
     leader_checks: leader_checks::LeaderChecks,
@@ -220,6 +222,7 @@ impl<S: Storage> LogDirectories<S> {
             offline: Mutex::default(),
             corrupt: Mutex::default(),
             incomplete: Mutex::default(),
+            catching_up: Mutex::default(),
             leaderless: Mutex::default(),
             leader_checks: leader_checks::LeaderChecks::default(),
             retry: Mutex::default(),

@@ -138,8 +138,7 @@ impl<S: Storage> LogDirectories<S> {
                     return None;
                 }
                 Some(partition) => {
-                    let condition = self.incomplete.lock().get(&id).copied();
-                    report.condition = condition.unwrap_or(LogCondition::Intact);
+                    report.condition = self.condition_of_served_log(id);
                     partition.fill_log_report(&mut report).then(|| partition.dir_index())?
                 }
                 None => self.fill_incomplete_log_report(id, &mut report)?,
@@ -148,6 +147,34 @@ impl<S: Storage> LogDirectories<S> {
             state.leader.is_none().then_some(report)
         };
         leaderless.into_iter().filter_map(report).collect()
+    }
+
+    fn condition_of_served_log(&self, id: PartitionId) -> LogCondition {
+        if let Some(condition) = self.incomplete.lock().get(&id) {
+            return *condition;
+        }
+
+        if self.catching_up.lock().contains(&id) {
+            return LogCondition::Uncertain;
+        }
+        LogCondition::Intact
+    }
+
+    /// Call this when a partition has a leader, or was deleted. Returns whether its replica was incomplete.
+    fn end_wait_for_leader(&self, id: PartitionId, state: Option<&PartitionState>) -> bool {
+        let node = self.node.id();
+        let is_behind =
+            state.is_some_and(|it| it.replicas.contains(&node) && !it.isr.contains(&node));
+
+        let mut incomplete = self.incomplete.lock();
+        let was_incomplete = incomplete.remove(&id).is_some();
+        if !is_behind {
+            self.catching_up.lock().remove(&id);
+        } else if was_incomplete {
+            self.catching_up.lock().insert(id);
+        }
+
+        was_incomplete
     }
 
     /// If a replica stays offline until it is repaired, the offset up to which it is known to have had committed
@@ -204,7 +231,7 @@ impl<S: Storage> LogDirectories<S> {
                 continue;
             }
             // If another broker is leader, this replica fetches the missing records.
-            let was_incomplete = self.incomplete.lock().remove(&key).is_some();
+            let was_incomplete = self.end_wait_for_leader(key, new);
             let Some(new) = new.filter(|new| new.leader == Some(node)) else { continue };
             // With no eligible replica, the controller omits `Recovering` only if it has proof that the elected replica
             // is complete.

@@ -186,6 +186,44 @@ fn intact_follower_is_elected_if_the_last_leader_is_corrupt() -> Result<()> {
 }
 
 #[test]
+fn follower_that_lost_power_is_not_trusted_until_it_has_caught_up() -> Result<()> {
+    simulated!();
+
+    let settings = "ottla.durability=os broker.session.timeout.ms=60000 \
+                    replica.high.watermark.checkpoint.interval.ms=600000";
+    let (controller, mut brokers) = start_cluster(4, &options(settings))?;
+    let [leader, follower, ..] = brokers.as_mut_slice() else { unreachable!() };
+    create_assigned_topic(leader.bootstrap(), "t", "11:12", "min.insync.replicas=2")?;
+
+    let segment = |node: &Node| node.data_dir().join("t-0/00000000000000000000.log");
+    leader.ottla("produce t", "a\n")?;
+    let first_batch = std::fs::read(segment(follower))?;
+    leader.ottla("produce t", "b\n")?;
+
+    follower.kill9()?;
+    controller.wait_for_log("fencing a", 1)?;
+    std::fs::write(segment(follower), first_batch)?;
+    std::fs::write(follower.data_dir().join("ottla-boot-id"), "an earlier boot")?;
+
+    // The follower sees a leader, but cannot fetch from it.
+    leader.process()?.signal(Signal::STOP)?;
+    follower.restart()?;
+    leader.kill9()?;
+    controller.wait_for_log("fencing a", 2)?;
+
+    let intact = std::fs::read(segment(leader))?;
+    std::fs::File::options().write(true).open(segment(leader))?.write_all_at(b"?", 65)?;
+    leader.restart()?;
+    let read = follower.ottla("--timeout 10 consume t --from-beginning --exit-at-end", "");
+    ensure!(read.is_err(), "the follower was elected with {read:?}");
+
+    leader.stop()?;
+    std::fs::write(segment(leader), intact)?;
+    leader.restart()?;
+    wait_until("the records", TIMEOUT, || follower.consume("t").is_ok_and(|it| it == "a\nb\n"))
+}
+
+#[test]
 fn single_replica_accepts_writes_while_it_moves() -> Result<()> {
     simulated!();
 
