@@ -359,6 +359,21 @@ impl<E: IndexEntry> SparseIndex<E> {
         Ok(())
     }
 
+    /// Writes a rebuilt index atomically and durably, unless its file already has the same entries.
+    pub(crate) fn replace_file<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
+        self.keep_file_if_equal(storage, dir)?;
+        if !self.is_dirty() {
+            return Ok(());
+        }
+
+        let path = self.path(dir);
+        if let IndexState::Memory { entries, file } = &mut self.state {
+            storage.replace_small(&path, &encode(self.base, entries.iter()))?;
+            *file = FileState::from_entries(entries);
+        }
+        Ok(())
+    }
+
     /// Writes the entries that the file lacks. Without entries, the file is created only if [`IndexEntry::REQUIRED`].
     pub(crate) fn persist<S: Storage>(&mut self, storage: &S, dir: &Path) -> io::Result<()> {
         let is_missing = matches!(self.state, IndexState::Memory { file: FileState::Missing, .. });

@@ -452,6 +452,18 @@ impl<F: StorageFile> Segment<F> {
         self.close_files(location)
     }
 
+    /// Like [`Segment::store_rebuilt_indexes`], but a crash or a failed fsync leaves no incomplete index.
+    pub(crate) fn replace_indexes<S: Storage<File = F>>(
+        &mut self,
+        location: &LogLocation<S>,
+    ) -> io::Result<()> {
+        // First, because the next recovery notices if one of the others is missing.
+        self.aborted.replace_file(&*location.storage, &location.dir)?;
+        self.index.replace_file(&*location.storage, &location.dir)?;
+        self.time_index.replace_file(&*location.storage, &location.dir)?;
+        self.close_files(location)
+    }
+
     pub(crate) fn persist_indexes<S: Storage<File = F>>(
         &mut self,
         location: &LogLocation<S>,

@@ -18,7 +18,7 @@ use crate::format::{INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name
 use crate::index::IndexEntry as _;
 use crate::recovery::{ProducerRebuildArgs, SegmentCheck, read_epochs, rebuild_producers};
 use crate::segment::Segment;
-use crate::storage::Storage;
+use crate::storage::{Storage, ignore_shortage};
 use crate::verify::{Remedy, SegmentList, VerificationReport, verify_segments};
 
 /// A job that verifies a log's closed and synced segments.
@@ -172,7 +172,9 @@ impl<S: Storage> PartitionLog<S> {
                 continue;
             }
             let sealed = checked.map_err(OpenError::into_io).and_then(|_| {
-                segment.seal(&self.location)?;
+                segment.complete_time_index(&self.location)?;
+                // Without space for a second copy, closing writes the indexes in place.
+                ignore_shortage(segment.replace_indexes(&self.location))?;
                 segment.close_files(&self.location)
             });
             self.segments.insert(at, segment);

@@ -37,6 +37,8 @@ pub(super) enum RecoveryStep {
     SyncDir,
     /// Writes the rebuilt indexes of a segment.
     WriteIndexes(Offset),
+    /// Atomically writes the rebuilt indexes of a closed segment that the next recovery would not check again.
+    ReplaceIndexes(Offset),
     /// Copies a segment's bytes to a quarantine file before they are truncated.
     Quarantine { segment: Offset, from: u64, to: u64 },
     /// Removes a segment from the log. A non-empty log file is renamed to a quarantine file.
@@ -90,6 +92,10 @@ impl RecoveryStep {
             Self::Remove(path) => if_exists(storage.remove_file(path)).map(drop),
             Self::Rename { from, to } => storage.rename(from, to),
             Self::SyncDir => sync_dir_entries(&**storage, dir),
+            Self::ReplaceIndexes(base) => match segment_index(segments, *base) {
+                Some(at) => segments[at].replace_indexes(location),
+                None => Ok(()),
+            },
             Self::WriteIndexes(base) => write_indexes(location, segments, *base),
             Self::Quarantine { segment, from, to } => {
                 let quarantined = quarantine(location, *segment, *from, *to)?;
@@ -125,9 +131,9 @@ impl RecoveryStep {
     fn error_path(&self, dir: &Path) -> PathBuf {
         match self {
             Self::Remove(path) | Self::RemoveJournalMarker { marker: path, .. } => path.clone(),
-            Self::WriteIndexes(segment) | Self::Truncate { segment, .. } => {
-                dir.join(file_name(*segment, LOG_SUFFIX))
-            }
+            Self::WriteIndexes(segment)
+            | Self::ReplaceIndexes(segment)
+            | Self::Truncate { segment, .. } => dir.join(file_name(*segment, LOG_SUFFIX)),
             Self::WriteTopicId(_)
             | Self::MarkEpochsAsLost
             | Self::Rename { .. }

@@ -53,6 +53,8 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     without_producers: Vec<Offset>,
     // The base and end offsets of the segment that was checked last.
     last_checked: Option<(Offset, Offset)>,
+    // After a crash, recovery does not check the indexes of the segments before this base offset.
+    trusted_before: Offset,
     dir_unsynced: bool,
     pub(super) steps: Vec<RecoveryStep>,
     report: RecoveryReport,
@@ -88,6 +90,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             rebuild_txn_index_from: listing.rebuild_txn_index_from,
             without_producers: Vec::new(),
             last_checked: None,
+            trusted_before: Offset::ZERO,
             epochs: epochs.unwrap_or_default(),
             dir_unsynced: !listing.steps.is_empty(),
             steps: listing.steps,
@@ -110,6 +113,9 @@ impl<S: Storage> RecoveryPlanner<S> {
         } else {
             after.saturating_sub(1).min(non_empty)
         };
+        let first_untrusted = self.segments.get(first_unflushed).or_else(|| self.segments.last());
+        self.trusted_before = first_untrusted.map_or(Offset::ZERO, Segment::base);
+
         if first_unflushed < self.segments.len() {
             // The epochs after this point are taken from the batches.
             let from = self.segments[first_unflushed].base();
@@ -182,6 +188,7 @@ impl<S: Storage> RecoveryPlanner<S> {
     ) -> Result<(), OpenError> {
         // After a crash, the active segment is sealed before its time index is trusted, so an empty one may stay empty.
         let is_active = !self.info.clean && index + 1 == self.segments.len();
+        let trusted_before = self.trusted_before;
         let Self { location, segments, report, epochs, steps, .. } = self;
         let segment = &mut segments[index];
         let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
@@ -207,7 +214,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         {
             segment.note_empty_index_files();
         }
-        steps.push(RecoveryStep::WriteIndexes(segment.base()));
+        steps.push(store_indexes_step(segment.base(), trusted_before));
         self.last_checked = Some((segment.base(), checked.next));
         let CheckResult { position, next, len, written, .. } = checked;
         let next_base = self.segments.get(index + 1).map(Segment::base);
@@ -336,7 +343,9 @@ impl<S: Storage> RecoveryPlanner<S> {
             // All records are below the log start offset, so the log is fully truncated, as in Kafka. The records are
             // quarantined, because the checkpoint may belong to an earlier log with the same name.
             let removed = std::mem::take(&mut self.segments);
-            self.steps.retain(|step| !matches!(step, RecoveryStep::WriteIndexes(_)));
+            self.steps.retain(|step| {
+                !matches!(step, RecoveryStep::WriteIndexes(_) | RecoveryStep::ReplaceIndexes(_))
+            });
             self.steps.extend(
                 removed.iter().map(|removed| RecoveryStep::QuarantineSegment(removed.base())),
             );
@@ -374,7 +383,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         if let Some(rebuild_txn_index_from) = self.rebuild_txn_index_from {
             let rebuilt =
                 segments.iter().map(Segment::base).filter(|base| rebuild_txn_index_from <= *base);
-            steps.extend(rebuilt.map(RecoveryStep::WriteIndexes));
+            steps.extend(rebuilt.map(|base| store_indexes_step(base, self.trusted_before)));
         }
         let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
         segments.shrink_to_fit();
@@ -483,5 +492,13 @@ impl<S: Storage> RecoveryPlanner<S> {
             }
             Some(last) => Ok(last.header.next_offset()),
         }
+    }
+}
+
+fn store_indexes_step(base: Offset, trusted_before: Offset) -> RecoveryStep {
+    if base < trusted_before {
+        RecoveryStep::ReplaceIndexes(base)
+    } else {
+        RecoveryStep::WriteIndexes(base)
     }
 }

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::{DIR, Log, PARENT, partition, reopen, wall_time};
-use ottla_log::storage::SimStorage;
+use crate::common::{DIR, Log, PARENT, partition, reopen, try_open, wall_time};
+use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
     AbortedTransaction, LogConfig, OpenInfo, PartitionLog, Storage, StorageFile, UnrecoveredLog,
 };
@@ -144,6 +144,40 @@ fn recovery_rebuilds_the_transaction_index() {
         let after = read_files(&storage);
         for (name, content) in golden.iter().filter(|(name, _)| is_txn(name)) {
             assert_eq!(after.get(name), Some(content), "{label}: {name}");
+        }
+    }
+}
+
+#[test]
+fn power_loss_during_a_rebuild_leaves_no_wrong_index_in_an_old_segment() {
+    let golden = golden_files();
+
+    for suffix in ["txnindex", "index", "timeindex"] {
+        let mut found = golden.clone();
+        found.get_mut(&format!("00000000000000000004.{suffix}")).expect("exists").pop();
+
+        for step in 0.. {
+            let storage = disk_with_files(&found).crash(CrashMode::Everything);
+            storage.lose_power_at_step(storage.crash_point_count() + step);
+            let is_complete = try_open(&storage, &config(), true, END_OFFSET, false).is_ok();
+
+            for mode in (0..8).map(CrashMode::Subset).chain([CrashMode::Names]) {
+                let crashed = storage.crash(mode);
+                reopen(&crashed, &config(), false, END_OFFSET).0.close().expect("closes");
+
+                let after = read_files(&crashed);
+                for (name, content) in golden.iter().filter(|(name, _)| name.ends_with("index")) {
+                    assert_eq!(
+                        after.get(name),
+                        Some(content),
+                        "{suffix}, step {step}, {mode:?}: {name}"
+                    );
+                }
+            }
+
+            if is_complete && step > 0 {
+                break;
+            }
         }
     }
 }
