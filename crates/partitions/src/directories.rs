@@ -135,7 +135,7 @@ pub struct LogDirectories<S: Storage = FsStorage> {
     corrupt: Mutex<BTreeMap<PartitionId, corruption::RepairStage>>,
     /// Served replicas whose log may be missing committed records. An entry is removed once the partition has a leader.
     incomplete: Mutex<BTreeMap<PartitionId, LogCondition>>,
-    /// Replicas that were in `incomplete`, and have not been in sync since. Their leader may fail before they are.
+    /// Followers that may have lost records, and have not been in sync since. Their leader may fail before they are.
     catching_up: Mutex<BTreeSet<PartitionId>>,
     /// Replicated partitions that have no leader.
     leaderless: Mutex<BTreeSet<PartitionId>>,

@@ -72,6 +72,9 @@ impl<S: Storage> LogDirectories<S> {
             self.incomplete.lock().insert(request.id, LogCondition::Incomplete);
         } else if has_gap || lost_unsynced_data && request.config.durability == Durability::Os {
             self.incomplete.lock().insert(request.id, LogCondition::Uncertain);
+        } else if log.is_none() && state.leader.is_some() {
+            // The replica may have been eligible until this restart, with records that no checkpoint had covered yet.
+            self.catching_up.lock().insert(request.id);
         }
         false
     }
