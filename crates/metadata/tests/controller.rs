@@ -157,19 +157,47 @@ fn elr_can_be_disabled_with_more_offline_partitions_than_a_batch_holds() {
 }
 
 #[test]
-fn dropped_elr_member_is_formerly_eligible_after_a_crash() {
-    let transcript = run("activate 1\nregister 1 dirs=10\nregister 2 dirs=20
-         heartbeat 1\nheartbeat 2
-         create t assign=1,2 set:min.insync.replicas=2
-         heartbeat 1 fence\nheartbeat 2 fence
-         config topic:t min.insync.replicas=1
-         at 60000\nregister 1 as=2 dirs=10\nregister 2 as=2 dirs=20
-         log t-0 by=1 epochs=0:5
-         heartbeat 1
-         log t-0 by=2 incomplete unreadable emptied=9223372036854775807
-         heartbeat 2");
+fn dropped_elr_member_is_formerly_eligible_after_a_crash_in_the_same_leader_epoch() {
+    for (steps, is_elected) in [("at 1", true), ("heartbeat 2\nheartbeat 2 fence", false)] {
+        let transcript = run(&format!(
+            "activate 1\nregister 1 dirs=10\nregister 2 dirs=20
+             heartbeat 1\nheartbeat 2
+             create t assign=1,2 set:min.insync.replicas=2
+             heartbeat 1 fence\nheartbeat 2 fence
+             config topic:t min.insync.replicas=1\n{steps}
+             at 60000\nregister 1 as=2 dirs=10\nregister 2 as=2 dirs=20
+             log t-0 by=1 epochs=0:5
+             heartbeat 1
+             log t-0 by=2 incomplete unreadable emptied=9223372036854775807
+             heartbeat 2"
+        ));
 
-    assert!(transcript.rsplit("\nlog ").next().unwrap().contains("leader=1"), "{transcript}");
+        let last_step = transcript.rsplit("\nlog ").next().unwrap();
+        assert_eq!(last_step.contains("leader=1"), is_elected, "{transcript}");
+    }
+}
+
+#[test]
+fn dropped_elr_member_that_once_crashed_leads_after_a_clean_restart() {
+    let mut runner = ScriptRunner::new(&BTreeMap::new());
+    let script = "activate 1\nregister 1 dirs=10\nregister 2 dirs=20\nregister 3 dirs=30
+         heartbeat 1\nheartbeat 2\nheartbeat 3
+         create t assign=2,1,3 set:min.insync.replicas=3
+         heartbeat 3 fence\nheartbeat 1 fence
+         at 8000\nheartbeat 2\nat 16000\nheartbeat 2
+         register 1 as=2 dirs=10\nheartbeat 1
+         isr t-0 by=2 to=2,1
+         heartbeat 1 fence\nheartbeat 2 fence
+         feature eligible.leader.replicas.version to=0 type=2\nat 60000";
+    script.lines().for_each(|line| runner.run_line(line.trim()));
+
+    let epoch = runner.committed.broker(NodeId(1)).unwrap().epoch;
+    runner.run_line(&format!("register 1 as=3 dirs=10 after={}", epoch.0));
+    runner.run_line("log t-0 by=1 epochs=0:5");
+    runner.run_line("heartbeat 1");
+
+    let state = runner.committed.topic("t").unwrap().partitions.values().next().unwrap();
+    assert_eq!(state.leader, Some(NodeId(1)), "{}", runner.transcript);
 }
 
 #[test]

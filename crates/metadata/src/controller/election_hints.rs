@@ -41,7 +41,10 @@ impl ElectionHints {
     /// Call this when a replica turns out to have lost records.
     pub(super) fn forget_formerly_eligible(&mut self, key: PartitionKey, node: NodeId) {
         self.dropped_elr_members.remove(&(key, node));
+        self.remove_formerly_eligible(key, node);
+    }
 
+    fn remove_formerly_eligible(&mut self, key: PartitionKey, node: NodeId) {
         if let Some(nodes) = self.formerly_eligible.get_mut(&key) {
             nodes.retain(|it| *it != node);
         }
@@ -170,7 +173,7 @@ impl ControllerOperation<'_> {
         node: NodeId,
         directories: &[DirectoryId],
     ) {
-        self.hints.forget_formerly_eligible(key, node);
+        self.hints.remove_formerly_eligible(key, node);
 
         if self.is_assigned_to_any(key, node, directories) && !self.hints.is_restored(key, node) {
             self.hints.formerly_eligible.entry(key).or_default().push(node);
