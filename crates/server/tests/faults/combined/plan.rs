@@ -171,6 +171,8 @@ impl Plan {
         plan.broker_configs = draw_broker_configs(&plan, random);
         plan.topics = (0..TOPICS.len()).map(|index| plan.draw_topic(random, index)).collect();
         let default_phases = match focus {
+            // Each phase has one victim, and it matters which replicas that broker has led.
+            Some(focus) if focus.destroys_replicas() && focus.is_fault() => 4,
             Some(focus) if shape != (1, 0) && !focus.destroys_replicas() => 1,
             _ if options.scales || options.is_simulated => 2,
             _ => 3,

@@ -12,7 +12,7 @@ use super::broker_client::{BrokerClient, assignments};
 use super::checker::PartitionId;
 use super::context::{Context, now};
 use super::schedule::{FullDiskRemedy, FullDiskScenario};
-use super::workload::admin::{create_unless_exists, set_configs};
+use super::workload::admin::{TIER_METADATA_TOPIC, create_unless_exists, set_configs};
 use super::workload::writer::Acks;
 
 const TOPIC: &str = "bulk";
@@ -34,7 +34,7 @@ const CONFIG_CHANGES: u32 = 32;
 #[derive(Clone, Debug)]
 pub(super) struct BulkTopic {
     reclaim: FullDiskScenario,
-    /// The disk to fill: the metadata log's disk if it has any of the partitions, else the disk that has the most.
+    /// The disk to fill: preferably one to which the remedy must write, else the one that has the most partitions.
     pub(super) disk: usize,
     partitions: Vec<PartitionId>,
 }
@@ -67,7 +67,7 @@ impl BulkTopic {
             "topic {TOPIC} has only {found} partition directories so far"
         );
         let best = on_disks.into_iter().enumerate().max_by_key(|(disk, it)| {
-            (!it.is_empty() && *disk == 0 && !context.plan.has_metadata_dir, it.len())
+            (!it.is_empty() && is_written_by_remedy(context, reclaim, *disk), it.len())
         });
         let (disk, partitions) = best.context("no log directory")?;
         Ok(Self { reclaim, disk, partitions })
@@ -114,6 +114,15 @@ impl BulkTopic {
             }
         }
     }
+}
+
+fn is_written_by_remedy(context: &Context, reclaim: FullDiskScenario, disk: usize) -> bool {
+    if reclaim.remedy == FullDiskRemedy::Tiering {
+        let log_dir = &context.log_dirs[&reclaim.broker][disk];
+        return log_dir.join(format!("{TIER_METADATA_TOPIC}-0")).is_dir();
+    }
+
+    disk == 0 && !context.plan.has_metadata_dir
 }
 
 /// Changes a topic config often enough that the metadata log needs more disk blocks. Safe to retry.

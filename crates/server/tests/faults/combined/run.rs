@@ -143,9 +143,11 @@ impl Run {
             self.advance_counters()?;
         }
 
-        // A stale recovery would lose the topic if a broker created it after the backup.
+        // A stale recovery would lose the topic if a broker created it after the backup. `free-by-tiering` fills its disk.
         if context.plan.has_store()
-            && (context.plan.has(Feature::StaleQuorumRecovery) || self.random.once_in(2))
+            && (context.plan.has(Feature::StaleQuorumRecovery)
+                || context.plan.has(Feature::FreeByTiering)
+                || self.random.once_in(2))
         {
             self.retry("creating the remote log metadata topic", async || {
                 admin::create_tier_metadata_topic(&context).await

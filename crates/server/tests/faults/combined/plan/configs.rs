@@ -100,6 +100,13 @@ pub(super) fn draw_broker_configs(
 
     let mut configs =
         Vec::from_iter(choices.into_iter().map(|(key, values)| (key, *random.choose(values))));
+
+    // The log is then trimmed only if it has a snapshot, and as in production, that snapshot is usually old.
+    if plan.has(Feature::LargeMetadata) {
+        configs.retain(|(key, _)| !key.starts_with("metadata.log.max."));
+        configs.push(("metadata.log.max.record.bytes.between.snapshots", "2097152"));
+    }
+
     if plan.has(Feature::UnusualConfigs) {
         let mut unusual = UNUSUAL_CONFIGS.to_vec();
         random.shuffle(&mut unusual);

@@ -151,6 +151,14 @@ pub(super) fn draw_features(
         }
     }
 
+    // A node without metadata starts from a snapshot only if the log has been trimmed.
+    if features.contains(&Feature::ReplaceMetadata)
+        && focus.is_some()
+        && is_allowed(&Feature::LargeMetadata)
+    {
+        features.insert(Feature::LargeMetadata);
+    }
+
     for (feature, prerequisite) in PREREQUISITES {
         if features.contains(&feature) && is_allowed(&prerequisite) {
             features.insert(prerequisite);

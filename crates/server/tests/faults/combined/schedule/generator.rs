@@ -50,7 +50,7 @@ pub(in crate::combined) fn draw_phase(
 ) -> Phase {
     let (reclaims, mut faults): (Vec<Feature>, Vec<Feature>) =
         plan.features.iter().filter(|it| it.is_fault()).partition(|it| it.reclaims_disk_space());
-    let reclaim = (!reclaims.is_empty() && (faults.is_empty() || random.once_in(2)))
+    let reclaim = (!reclaims.is_empty() && (faults.len() <= 1 || random.once_in(2)))
         .then(|| draw_reclaim(plan, &reclaims, random));
     let mut loads = random.choose(&LOAD_MIXES).to_vec();
     if reclaim.is_some() {
@@ -368,6 +368,8 @@ impl PhaseGenerator<'_> {
             Feature::Kill | Feature::Panic => Vec::new(),
             Feature::KillAll => self.plan.node_ids(),
             Feature::PowerCut if self.random.once_in(2) => self.plan.node_ids(),
+            // With a surviving leader, a lost replica is simply fetched again.
+            _ if feature.destroys_replicas() && self.random.once_in(2) => self.plan.broker_ids(),
             _ if self.random.once_in(2) => self.plan.broker_ids(),
             _ => Vec::new(),
         };

@@ -168,7 +168,8 @@ pub(crate) async fn write_large_metadata(context: &Context) -> Result<()> {
 pub(crate) async fn create_tier_metadata_topic(context: &Context) -> Result<()> {
     let topic = NewTopic {
         name: TIER_METADATA_TOPIC.to_owned(),
-        partitions: Some(2),
+        // A second partition would be on a disk with free space.
+        partitions: Some(if context.plan.has(Feature::FreeByTiering) { 1 } else { 2 }),
         replication_factor: Some(context.plan.brokers.min(3).try_into()?),
         ..NewTopic::default()
     };
