@@ -77,7 +77,10 @@ pub(super) fn classify_files<S: Storage>(
         if txn.is_some() && !has_valid_len(txn, TXN_ENTRY_LEN) {
             rebuild_txn_index_from = rebuild_txn_index_from.or(Some(*base));
         }
-        let lens = [index, time, txn].map(|entry| entry.map_or(0, |entry| entry.len));
+        let mut lens = [index, time, txn].map(|entry| entry.map_or(0, |entry| entry.len));
+        // A transaction index without a whole entry would count as missing, and never be rewritten.
+        lens[2] = lens[2].next_multiple_of(TXN_ENTRY_LEN as u64);
+
         let mut segment = Segment::from_existing_files(*base, log.len, lens, log.modified);
         segment.use_swap_names([index, time, txn].map(|entry| entry.is_some_and(|e| is_swap(e))));
         if is_swap(log) {

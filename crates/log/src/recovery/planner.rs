@@ -188,7 +188,6 @@ impl<S: Storage> RecoveryPlanner<S> {
     ) -> Result<(), OpenError> {
         // After a crash, the active segment is sealed before its time index is trusted, so an empty one may stay empty.
         let is_active = !self.info.clean && index + 1 == self.segments.len();
-        let trusted_before = self.trusted_before;
         let Self { location, segments, report, epochs, steps, .. } = self;
         let segment = &mut segments[index];
         let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
@@ -201,20 +200,29 @@ impl<S: Storage> RecoveryPlanner<S> {
         }
         report.checked_bytes += checked.position;
         report.rebuilt_segments += 1;
+
+        let is_unindexed = self.unindexed.binary_search(&segment.base()).is_ok();
         if !checked.has_producers {
             self.without_producers.push(segment.base());
+        } else if is_unindexed {
+            // The transaction index may be lost too, which looks like a segment without aborts.
+            self.rebuild_txn_index_from =
+                self.rebuild_txn_index_from.into_iter().chain([segment.base()]).min();
         }
+
         // Have the rebuilt indexes synced, because startup after a clean shutdown trusts them.
         segment.set_unsynced(true);
         self.dir_unsynced = true;
         if !is_active || !checked.was_empty[1] {
             segment.complete_time_index(location).map_err(|source| disk_error(&path, source))?;
         }
-        if checked.was_empty == [true; 2] && self.unindexed.binary_search(&segment.base()).is_err()
-        {
+        if checked.was_empty == [true; 2] && !is_unindexed {
             segment.note_empty_index_files();
         }
-        steps.push(store_indexes_step(segment.base(), trusted_before));
+        if segment.base() >= self.trusted_before {
+            steps.push(RecoveryStep::WriteIndexes(segment.base()));
+        }
+
         self.last_checked = Some((segment.base(), checked.next));
         let CheckResult { position, next, len, written, .. } = checked;
         let next_base = self.segments.get(index + 1).map(Segment::base);
@@ -340,22 +348,13 @@ impl<S: Storage> RecoveryPlanner<S> {
         self.check_nothing_is_missing(end)?;
         self.report.ends_before = Some(self.info.recovery_point).filter(|point| end < *point);
         if self.segments.is_empty() || end < log_start {
-            // All records are below the log start offset, so the log is fully truncated, as in Kafka. The records are
-            // quarantined, because the checkpoint may belong to an earlier log with the same name.
-            let removed = std::mem::take(&mut self.segments);
-            self.steps.retain(|step| {
-                !matches!(step, RecoveryStep::WriteIndexes(_) | RecoveryStep::ReplaceIndexes(_))
-            });
-            self.steps.extend(
-                removed.iter().map(|removed| RecoveryStep::QuarantineSegment(removed.base())),
-            );
-            self.steps.push(RecoveryStep::CreateSegment(log_start));
-            self.segments.push(Segment::new(log_start, self.info.now));
-            (end, self.dir_unsynced) = (log_start, true);
+            self.plan_full_truncation(log_start);
+            end = log_start;
         }
 
         self.complete_epochs(log_start..end, is_tiered).map_err(to_open_error)?;
         let has_lost_epochs = is_tiered && self.track_lost_epochs(log_start);
+        let index_steps = self.final_index_steps();
 
         let Self {
             location, info, mut segments, snapshots: listed, epochs, mut steps, report, ..
@@ -380,11 +379,8 @@ impl<S: Storage> RecoveryPlanner<S> {
             return Err(errors::unknown_transaction_starts(&dir));
         }
         steps.extend(remove_unusable_snapshots(&dir, &segments, &listed, &snapshots));
-        if let Some(rebuild_txn_index_from) = self.rebuild_txn_index_from {
-            let rebuilt =
-                segments.iter().map(Segment::base).filter(|base| rebuild_txn_index_from <= *base);
-            steps.extend(rebuilt.map(|base| store_indexes_step(base, self.trusted_before)));
-        }
+        steps.extend(index_steps);
+
         let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
         segments.shrink_to_fit();
         // A clean shutdown skips a log that never held a record, so such a log may never have been synced.
@@ -411,6 +407,39 @@ impl<S: Storage> RecoveryPlanner<S> {
             end_unverified: clean_shutdown_end.is_some(),
         };
         Ok(RecoveryPlan { steps, parts, report })
+    }
+
+    // If all records are below the log start offset, the log is fully truncated, as in Kafka. The records are
+    // quarantined, because the checkpoint may belong to an earlier log with the same name.
+    fn plan_full_truncation(&mut self, log_start: Offset) {
+        self.steps.retain(|step| !matches!(step, RecoveryStep::WriteIndexes(_)));
+        for removed in std::mem::take(&mut self.segments) {
+            self.steps.push(RecoveryStep::QuarantineSegment(removed.base()));
+        }
+
+        self.steps.push(RecoveryStep::CreateSegment(log_start));
+        self.segments.push(Segment::new(log_start, self.info.now));
+        self.dir_unsynced = true;
+    }
+
+    // An invalid index is the only sign that an old segment, and the transaction indexes after it, need recovery. So
+    // these steps come last, and in descending order.
+    fn final_index_steps(&self) -> Vec<RecoveryStep> {
+        let last = self.segments.last().map_or(Offset::ZERO, Segment::base);
+        let trusted_before = self.trusted_before.min(last);
+        let mut steps = Vec::new();
+
+        for base in self.segments.iter().map(Segment::base).rev() {
+            let is_replayed = self.rebuild_txn_index_from.is_some_and(|from| base >= from);
+            let is_unindexed = self.unindexed.binary_search(&base).is_ok();
+
+            if base < trusted_before && (is_replayed || is_unindexed) {
+                steps.push(RecoveryStep::ReplaceIndexes(base));
+            } else if is_replayed {
+                steps.push(RecoveryStep::WriteIndexes(base));
+            }
+        }
+        steps
     }
 
     // Makes the leader epochs match the log, whose local part has these offsets.
@@ -492,13 +521,5 @@ impl<S: Storage> RecoveryPlanner<S> {
             }
             Some(last) => Ok(last.header.next_offset()),
         }
-    }
-}
-
-fn store_indexes_step(base: Offset, trusted_before: Offset) -> RecoveryStep {
-    if base < trusted_before {
-        RecoveryStep::ReplaceIndexes(base)
-    } else {
-        RecoveryStep::WriteIndexes(base)
     }
 }

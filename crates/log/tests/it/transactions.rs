@@ -13,7 +13,8 @@ use std::sync::Arc;
 use crate::common::{DIR, Log, PARENT, partition, reopen, try_open, wall_time};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
-    AbortedTransaction, LogConfig, OpenInfo, PartitionLog, Storage, StorageFile, UnrecoveredLog,
+    AbortedTransaction, LogConfig, OpenError, OpenInfo, PartitionLog, Shortage, Storage,
+    StorageFile, UnrecoveredLog,
 };
 use ottla_record::{Batch, Batches, ControlType, DecompressLimits};
 use ottla_types::{Offset, ProducerId};
@@ -148,38 +149,83 @@ fn recovery_rebuilds_the_transaction_index() {
     }
 }
 
+/// Kafka's files, with indexes of old segments lost or cut short in several ways.
+fn files_with_invalid_indexes() -> Vec<(&'static str, BTreeMap<String, Vec<u8>>)> {
+    let cut_short = |suffix: &str| {
+        let mut files = golden_files();
+        files.get_mut(&format!("00000000000000000004.{suffix}")).expect("exists").pop();
+        files
+    };
+    let mut cases = Vec::from(["txnindex", "index", "timeindex"].map(|it| (it, cut_short(it))));
+
+    let mut files = cut_short("txnindex");
+    files.remove("00000000000000000015.txnindex").expect("exists");
+    cases.push(("later txnindex", files));
+
+    let mut files = golden_files();
+    files.retain(|name, _| !name.ends_with("index"));
+    cases.push(("rm *index", files));
+    cases
+}
+
+fn assert_recovers_kafkas_indexes(storage: &SimStorage, context: &str) {
+    reopen(storage, &config(), false, END_OFFSET).0.close().expect("closes");
+
+    let after = read_files(storage);
+    for (name, content) in golden_files().iter().filter(|(name, _)| name.ends_with("index")) {
+        assert_eq!(after.get(name), Some(content), "{context}: {name}");
+    }
+}
+
 #[test]
 fn power_loss_during_a_rebuild_leaves_no_wrong_index_in_an_old_segment() {
-    let golden = golden_files();
+    for (case, found) in files_with_invalid_indexes() {
+        let undisturbed = disk_with_files(&found).crash(CrashMode::Everything);
+        reopen(&undisturbed, &config(), true, END_OFFSET);
 
-    for suffix in ["txnindex", "index", "timeindex"] {
-        let mut found = golden.clone();
-        found.get_mut(&format!("00000000000000000004.{suffix}")).expect("exists").pop();
-
-        for step in 0.. {
+        for step in 1..=undisturbed.crash_point_count() + 1 {
             let storage = disk_with_files(&found).crash(CrashMode::Everything);
-            storage.lose_power_at_step(storage.crash_point_count() + step);
-            let is_complete = try_open(&storage, &config(), true, END_OFFSET, false).is_ok();
+            storage.lose_power_at_step(step);
+            drop(try_open(&storage, &config(), true, END_OFFSET, false));
 
             for mode in (0..8).map(CrashMode::Subset).chain([CrashMode::Names]) {
-                let crashed = storage.crash(mode);
-                reopen(&crashed, &config(), false, END_OFFSET).0.close().expect("closes");
-
-                let after = read_files(&crashed);
-                for (name, content) in golden.iter().filter(|(name, _)| name.ends_with("index")) {
-                    assert_eq!(
-                        after.get(name),
-                        Some(content),
-                        "{suffix}, step {step}, {mode:?}: {name}"
-                    );
-                }
-            }
-
-            if is_complete && step > 0 {
-                break;
+                let context = format!("{case}, step {step}, {mode:?}");
+                assert_recovers_kafkas_indexes(&storage.crash(mode), &context);
             }
         }
     }
+}
+
+#[test]
+fn rebuild_that_runs_out_of_space_succeeds_once_space_is_freed() {
+    for (case, found) in files_with_invalid_indexes() {
+        for free in (0..600).step_by(20) {
+            let storage = disk_with_files(&found);
+            storage.set_capacity(Some(storage.used() + free));
+
+            match try_open(&storage, &config(), true, END_OFFSET, false) {
+                Ok(_) => assert_ne!(free, 0, "{case}"),
+                Err(OpenError::Disk { source, .. }) => {
+                    assert_eq!(Shortage::of(&source), Some(Shortage::Space), "{case}");
+                }
+                Err(error) => panic!("{case}: {error}"),
+            }
+
+            storage.set_capacity(None);
+            assert_recovers_kafkas_indexes(&storage, &format!("{case}, {free} bytes free"));
+        }
+    }
+}
+
+#[test]
+fn partial_entry_in_a_segment_without_aborts_is_removed() {
+    let name = "00000000000000000000.txnindex";
+    let mut found = golden_files();
+    found.insert(name.to_owned(), vec![0; 20]);
+    let storage = disk_with_files(&found);
+
+    assert_recovers_kafkas_indexes(&storage, "partial entry");
+    assert!(read_files(&storage)[name].is_empty());
 }
 
 #[test]

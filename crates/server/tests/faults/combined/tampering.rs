@@ -144,6 +144,16 @@ fn remove_indexes(disks: &[Disk], random: &mut Random) -> Result<Vec<PathBuf>> {
 
     random.shuffle(&mut files);
     files.truncate(files.len() / 3);
+
+    // A broker can notice the loss of a transaction index only if another index of the segment is missing too.
+    let txn_indexes: Vec<_> = files
+        .iter()
+        .filter(|file| file.extension().is_some_and(|it| it == "index"))
+        .map(|file| file.with_extension("txnindex"))
+        .filter(|file| file.exists())
+        .collect();
+    files.extend(txn_indexes);
+
     files.iter().try_for_each(std::fs::remove_file)?;
     Ok(files)
 }
