@@ -16,6 +16,7 @@ use crate::epochs::LeaderEpochs;
 use crate::error::{LogError, OpenError};
 use crate::format::{INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, file_name, offset_in_name};
 use crate::index::IndexEntry as _;
+use crate::partition::sync_if_exists;
 use crate::recovery::{ProducerRebuildArgs, SegmentCheck, read_epochs, rebuild_producers};
 use crate::segment::Segment;
 use crate::storage::{Storage, ignore_shortage};
@@ -165,18 +166,15 @@ impl<S: Storage> PartitionLog<S> {
             let unchanged =
                 Segment::from_existing_files(base, old.size(), old.index_bytes(), old.modified());
             let (mut segment, checked) = SegmentCheck::new(&self.location, old, interval).finish();
-            if checked.as_ref().is_ok_and(|checked| checked.corruption.is_some()) {
-                // Keep the old segment: the rebuilt one would hide everything after the corruption from reads and
-                // scrubs.
+            if !checked.as_ref().is_ok_and(|checked| checked.corruption.is_none()) {
+                // Keep the old segment: the rebuilt one would hide everything after the corruption or the read error
+                // from reads and scrubs.
                 self.segments.insert(at, unchanged);
+                checked.map_err(OpenError::into_io).inspect_err(|_| self.health.fail())?;
                 continue;
             }
-            let sealed = checked.map_err(OpenError::into_io).and_then(|_| {
-                segment.complete_time_index(&self.location)?;
-                // Without space for a second copy, closing writes the indexes in place.
-                ignore_shortage(segment.replace_indexes(&self.location))?;
-                segment.close_files(&self.location)
-            });
+
+            let sealed = self.store_scrubbed_indexes(&mut segment);
             self.segments.insert(at, segment);
             sealed.inspect_err(|_| self.health.fail())?;
             let txn_index = self.location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
@@ -186,6 +184,20 @@ impl<S: Storage> PartitionLog<S> {
             rebuilt += 1;
         }
         Ok(rebuilt)
+    }
+
+    fn store_scrubbed_indexes(&self, segment: &mut Segment<S::File>) -> io::Result<()> {
+        segment.complete_time_index(&self.location)?;
+        if ignore_shortage(segment.replace_indexes(&self.location))?.is_some() {
+            return Ok(());
+        }
+
+        // Without space for a second copy, write the indexes in place. A flush does not visit old segments.
+        segment.close_files(&self.location)?;
+        for path in segment.index_paths(&self.location) {
+            sync_if_exists(&*self.location.storage, &path)?;
+        }
+        Ok(())
     }
 
     /// Rebuilds the transaction index of the closed segment `segments[at]`, replaying from the last snapshot before it.

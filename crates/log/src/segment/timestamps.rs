@@ -16,7 +16,7 @@ use crate::error::ReadError;
 use crate::index::TimeEntry;
 use crate::partition::sync_if_exists;
 use crate::read_window::ReadWindow;
-use crate::storage::{Storage, StorageFile};
+use crate::storage::{Storage, StorageFile, ignore_shortage};
 
 /// How far the largest indexed timestamp of a large segment may be below the cutoff `since` before the time index is
 /// checked against the batches.
@@ -182,6 +182,9 @@ impl<F: StorageFile> Segment<F> {
             self.time_index.reset();
             entries.into_iter().chain(max).for_each(|entry| self.time_index.push(entry));
             self.max_timestamp = Some(max);
+
+            // Without space for a second copy, unloading writes the index in place.
+            ignore_shortage(self.time_index.replace_file(&*location.storage, &location.dir))?;
             self.time_index.unload(&*location.storage, &location.dir)?;
             // A flush does not visit old segments.
             sync_if_exists(&*location.storage, &self.time_index.path(&location.dir))?;
