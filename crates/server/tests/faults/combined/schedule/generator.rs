@@ -50,13 +50,15 @@ pub(in crate::combined) fn draw_phase(
 ) -> Phase {
     let (reclaims, mut faults): (Vec<Feature>, Vec<Feature>) =
         plan.features.iter().filter(|it| it.is_fault()).partition(|it| it.reclaims_disk_space());
-    let reclaim = (!reclaims.is_empty() && (faults.len() <= 1 || random.once_in(2)))
+
+    // Healing a fault that fills a disk frees space, and re-replication needs more space than the remedy frees.
+    let allows_reclaim = |fault: &Feature| !fault.fills_a_disk() && !fault.destroys_replicas();
+    let always_reclaims = faults.len() <= 1 && faults.iter().all(allows_reclaim);
+    let reclaim = (!reclaims.is_empty() && (always_reclaims || random.once_in(2)))
         .then(|| draw_reclaim(plan, &reclaims, random));
     let mut loads = random.choose(&LOAD_MIXES).to_vec();
     if reclaim.is_some() {
-        // Exclude faults that fill a disk, because healing them frees space, and faults that destroy replicas, because
-        // re-replication needs more space than the remedy frees.
-        faults.retain(|feature| !feature.fills_a_disk() && !feature.destroys_replicas());
+        faults.retain(allows_reclaim);
     } else if plan.has(Feature::LargeRecords) && !random.once_in(3) {
         loads = vec![LoadPattern::Heavy, LoadPattern::Heavy, LoadPattern::Heavy, LoadPattern::Wide];
     }
