@@ -41,6 +41,8 @@ pub(crate) struct CheckResult {
     pub(super) epochs: Vec<EpochBoundary>,
     /// Whether any complete batch has a producer id.
     pub(super) has_producers: bool,
+    /// Whether any complete batch is a transaction marker.
+    pub(super) has_markers: bool,
     /// Whether the offset index and the time index were empty before they were rebuilt.
     pub(super) was_empty: [bool; 2],
     /// End of the last complete batch in the file.
@@ -139,6 +141,7 @@ impl<S: Storage> SegmentCheck<S> {
         segment.reset();
         let mut epochs: Vec<EpochBoundary> = Vec::new();
         let mut has_producers = false;
+        let mut has_markers = false;
         let mut first_unsynced = None;
         let corruption = loop {
             let position = walk.position();
@@ -149,6 +152,7 @@ impl<S: Storage> SegmentCheck<S> {
                     let header = walk.with_corrected_max_timestamp(header);
                     segment.index_batch(&header, header.total_len() as u64, self.index_interval);
                     has_producers |= header.producer_id.is_some();
+                    has_markers |= header.producer_id.is_some() && header.attributes.is_control();
                     if self.unsynced_from.is_some_and(|from| from < header.next_offset()) {
                         first_unsynced.get_or_insert((position, header.base_offset));
                     }
@@ -174,6 +178,7 @@ impl<S: Storage> SegmentCheck<S> {
         Ok(CheckResult {
             epochs,
             has_producers,
+            has_markers,
             was_empty,
             position,
             next,

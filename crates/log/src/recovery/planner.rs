@@ -204,7 +204,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         let is_unindexed = self.unindexed.binary_search(&segment.base()).is_ok();
         if !checked.has_producers {
             self.without_producers.push(segment.base());
-        } else if is_unindexed {
+        } else if is_unindexed && checked.has_markers {
             // The transaction index may be lost too, which looks like a segment without aborts.
             self.rebuild_txn_index_from =
                 self.rebuild_txn_index_from.into_iter().chain([segment.base()]).min();
