@@ -166,7 +166,9 @@ fn second_signal_exits_immediately() {
 fn fill_socket_buffers(client: &mut TcpStream) -> Result<()> {
     // ApiVersions, version 0, without a client id.
     const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
-    client.set_write_timeout(Some(Duration::from_millis(500)))?;
+
+    // Long enough that a broker on a loaded machine is not mistaken for one that has stopped reading.
+    client.set_write_timeout(Some(Duration::from_secs(3)))?;
     let requests = REQUEST.repeat(1000);
     for _ in 0..10_000 {
         if client.write_all(&requests).is_err() {
