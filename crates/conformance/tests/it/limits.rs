@@ -357,7 +357,8 @@ fn connection_creation_rate_is_limited() -> Result<()> {
     let mut open: Vec<_> = (0..40).map(|_| fixture.connect()).collect::<Result<_>>()?;
     for stream in &mut open {
         stream.write_all(&request)?;
-        stream.set_read_timeout(Some(Duration::from_millis(20)))?;
+        // Half the delay of a throttled connection.
+        stream.set_read_timeout(Some(Duration::from_millis(500)))?;
     }
     // As in Kafka, the connection rate is averaged over ten seconds, so an initial burst is accepted without delay.
     // After that, one connection per second is accepted.

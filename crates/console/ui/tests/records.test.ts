@@ -160,8 +160,13 @@ browserTest("a scan reports deleted records and a recreated topic", async (page)
   await click(page, "Load more");
   await see(page, "the oldest records were deleted during the scan");
   await see(page, "100 records, oldest first");
-  await node.run("topic delete changing --yes");
-  await create();
+
+  // A refresh that finds no topic would restart the scan, so the page's requests wait.
+  let recreated = Promise.resolve();
+  await page.route("**/*", (route) => recreated.then(() => route.fallback()));
+  recreated = node.run("topic delete changing --yes").then(create);
+  await recreated;
+
   await click(page, "Load more");
   await see(page, "The topic was deleted and created again");
 });

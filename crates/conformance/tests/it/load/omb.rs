@@ -49,10 +49,10 @@ fn open_messaging_workloads_run() -> Result<()> {
 #[test]
 fn backlog_test_runs_until_the_backlog_is_drained() -> Result<()> {
     let node = start_node()?;
-    // The backlog of 1,073 records takes a second to build.
+    // The backlog of 1,073 records takes a second to build, if the consumer has caught up during the warm-up.
     let workload = "{name: w, topics: 1, partitionsPerTopic: 1, messageSize: 100, subscriptionsPerTopic: 1, \
         consumerPerSubscription: 1, producersPerTopic: 1, producerRate: 1000, consumerBacklogSizeGB: 0.0001, \
-        backlogDrainRatio: 0.9, warmupDurationMinutes: 0.01, testDurationMinutes: 0.02}";
+        backlogDrainRatio: 0.9, warmupDurationMinutes: 0.05, testDurationMinutes: 0.02}";
     let load = LoadFixture::new(node.bootstrap(), workload)?;
     load.write("d.yaml", "{name: d, driverClass: kafka, replicationFactor: 1}")?;
     let args = "run --omb-workload plan.yaml --omb-driver d.yaml --json";
@@ -62,8 +62,8 @@ fn backlog_test_runs_until_the_backlog_is_drained() -> Result<()> {
         metrics["kafka_e2e_latency"]["max"].as_f64() > Some(800.0),
         "the consumer did not pause: {summary}"
     );
-    // Without the wait for the drain, the run would end after 2,873 records.
-    ensure!(summary["scenarios"]["workload"]["scheduled"].as_u64() > Some(2900), "{summary}");
+    // Without the wait for the drain, the run would end after 5,273 records.
+    ensure!(summary["scenarios"]["workload"]["scheduled"].as_u64() > Some(5300), "{summary}");
     assert_eq!(metrics["kafka_records_undelivered"]["thresholds"]["count<=1000"], false);
     Ok(())
 }
