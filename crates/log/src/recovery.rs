@@ -56,6 +56,7 @@ pub struct UnrecoveredLog<S: Storage> {
     after_power_loss: bool,
     compacted_to: Option<Offset>,
     replaceable_from: Option<Offset>,
+    trusted_before: Option<Offset>,
     discards_torn_tail: bool,
     is_journal_replayed: bool,
     is_tiered: bool,
@@ -83,6 +84,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 after_power_loss: false,
                 compacted_to: None,
                 replaceable_from: None,
+                trusted_before: None,
                 discards_torn_tail: false,
                 is_journal_replayed: false,
                 is_tiered: false,
@@ -110,6 +112,14 @@ impl<S: Storage> UnrecoveredLog<S> {
     #[must_use]
     pub fn replaceable_from(self, offset: Option<Offset>) -> Self {
         Self { replaceable_from: offset, ..self }
+    }
+
+    /// Declares that the next recovery may trust the segments that start before `offset`, although this one checks them,
+    /// for example because [`OpenInfo::recovery_point`] is below the checkpointed one. Their indexes are then replaced
+    /// atomically.
+    #[must_use]
+    pub fn trusted_before(self, offset: Option<Offset>) -> Self {
+        Self { trusted_before: offset, ..self }
     }
 
     /// Makes recovery truncate a torn tail without saving a copy, for a disk that has no space for one. Has no effect
@@ -208,6 +218,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         planner.may_have_gaps &= !after_power_loss;
         planner.compacted_to = self.compacted_to;
         planner.replaceable_from = self.replaceable_from;
+        planner.trusted_before = self.trusted_before.unwrap_or_default();
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
         planner.check_segments(run)?;
         planner.finish(topic_id, self.is_tiered)

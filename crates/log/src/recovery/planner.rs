@@ -10,6 +10,7 @@ use crate::epochs::LeaderEpochs;
 use crate::error::{CorruptDetail, OpenError, ReadError};
 use crate::format::{EPOCHS_FILE, LOG_SUFFIX, LOST_EPOCHS_FILE, file_name};
 use crate::partition::LogParts;
+use crate::producer::ProducerStateManager;
 use crate::segment::{LogLocation, Segment};
 use crate::storage::Storage;
 
@@ -18,7 +19,7 @@ use super::epochs::read_epochs_before;
 use super::errors::read_error;
 use super::files::DirContents;
 use super::plan::{RecoveryPlan, RecoveryStep};
-use super::producers::{remove_unusable_snapshots, usable_snapshots};
+use super::producers::{rebuild_lost_txn_indexes, remove_unusable_snapshots, usable_snapshots};
 use super::{
     OpenInfo, ProducerRebuildArgs, RecoveryReport, SegmentCheck, disk_error, errors, read_epochs,
     rebuild_producers, replace_lost_start_snapshot,
@@ -49,12 +50,17 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     epochs_end: Offset,
     // The first segment whose transaction index must be rebuilt; so must those of all later segments.
     rebuild_txn_index_from: Option<Offset>,
+    // Unindexed segments with transaction markers. Their transaction index may be lost too, which looks like a segment
+    // without aborts.
+    lost_txn_indexes: Vec<Offset>,
     // Checked segments that have no batches with a producer id.
     without_producers: Vec<Offset>,
     // The base and end offsets of the segment that was checked last.
     last_checked: Option<(Offset, Offset)>,
-    // After a crash, recovery does not check the indexes of the segments before this base offset.
-    trusted_before: Offset,
+    // After a crash, recovery does not check the indexes of the segments that start before this offset.
+    pub(super) trusted_before: Offset,
+    // The checked segments among those.
+    checked_trusted: Vec<Offset>,
     dir_unsynced: bool,
     pub(super) steps: Vec<RecoveryStep>,
     report: RecoveryReport,
@@ -88,9 +94,11 @@ impl<S: Storage> RecoveryPlanner<S> {
             stored_epochs: epochs.clone(),
             epochs_end: Offset::ZERO,
             rebuild_txn_index_from: listing.rebuild_txn_index_from,
+            lost_txn_indexes: Vec::new(),
             without_producers: Vec::new(),
             last_checked: None,
             trusted_before: Offset::ZERO,
+            checked_trusted: Vec::new(),
             epochs: epochs.unwrap_or_default(),
             dir_unsynced: !listing.steps.is_empty(),
             steps: listing.steps,
@@ -114,7 +122,8 @@ impl<S: Storage> RecoveryPlanner<S> {
             after.saturating_sub(1).min(non_empty)
         };
         let first_untrusted = self.segments.get(first_unflushed).or_else(|| self.segments.last());
-        self.trusted_before = first_untrusted.map_or(Offset::ZERO, Segment::base);
+        self.trusted_before =
+            first_untrusted.map_or(Offset::ZERO, Segment::base).max(self.trusted_before);
 
         if first_unflushed < self.segments.len() {
             // The epochs after this point are taken from the batches.
@@ -205,9 +214,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         if !checked.has_producers {
             self.without_producers.push(segment.base());
         } else if is_unindexed && checked.has_markers {
-            // The transaction index may be lost too, which looks like a segment without aborts.
-            self.rebuild_txn_index_from =
-                self.rebuild_txn_index_from.into_iter().chain([segment.base()]).min();
+            self.lost_txn_indexes.push(segment.base());
         }
 
         // Have the rebuilt indexes synced, because startup after a clean shutdown trusts them.
@@ -219,7 +226,9 @@ impl<S: Storage> RecoveryPlanner<S> {
         if checked.was_empty == [true; 2] && !is_unindexed {
             segment.note_empty_index_files();
         }
-        if segment.base() >= self.trusted_before {
+        if segment.base() < self.trusted_before {
+            self.checked_trusted.push(segment.base());
+        } else {
             steps.push(RecoveryStep::WriteIndexes(segment.base()));
         }
 
@@ -354,33 +363,11 @@ impl<S: Storage> RecoveryPlanner<S> {
 
         self.complete_epochs(log_start..end, is_tiered).map_err(to_open_error)?;
         let has_lost_epochs = is_tiered && self.track_lost_epochs(log_start);
-        let index_steps = self.final_index_steps();
 
-        let Self {
-            location, info, mut segments, snapshots: listed, epochs, mut steps, report, ..
-        } = self;
-        let mut snapshots =
-            usable_snapshots(&location, &listed, &info, end).map_err(|it| disk_error(&dir, it))?;
-        let limits = &info.config.decompress_limits;
-        let start = if is_tiered { info.log_start } else { log_start };
-        let initial = replace_lost_start_snapshot(&location, &mut segments, start)
-            .map_err(|error| disk_error(&dir, error))?;
-        let replay = ProducerRebuildArgs {
-            initial: initial.as_ref(),
-            rebuild_txn_index_from: self.rebuild_txn_index_from,
-            without_producers: &self.without_producers,
-            end,
-            limits,
-        };
-        let producers = rebuild_producers(&location, &mut segments, &mut snapshots, replay)
-            .map_err(to_open_error)?;
-        let has_lost_both = initial.is_some() && self.unindexed.first() == first.as_ref();
-        if has_lost_both && producers.has_seen_marker() && !info.accept_damage {
-            return Err(errors::unknown_transaction_starts(&dir));
-        }
-        steps.extend(remove_unusable_snapshots(&dir, &segments, &listed, &snapshots));
-        steps.extend(index_steps);
+        let start = if is_tiered { self.info.log_start } else { log_start };
+        let (producers, snapshots) = self.rebuild_transaction_state(start..end)?;
 
+        let Self { location, info, mut segments, epochs, steps, report, .. } = self;
         let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
         segments.shrink_to_fit();
         // A clean shutdown skips a log that never held a record, so such a log may never have been synced.
@@ -417,29 +404,66 @@ impl<S: Storage> RecoveryPlanner<S> {
             self.steps.push(RecoveryStep::QuarantineSegment(removed.base()));
         }
 
+        self.lost_txn_indexes.clear();
+
         self.steps.push(RecoveryStep::CreateSegment(log_start));
         self.segments.push(Segment::new(log_start, self.info.now));
         self.dir_unsynced = true;
     }
 
+    // Rebuilds the producer state and the transaction indexes of a log with these offsets, and plans to store the
+    // indexes. Also returns the usable snapshots.
+    fn rebuild_transaction_state(
+        &mut self,
+        offsets: Range<Offset>,
+    ) -> Result<(ProducerStateManager, Vec<Offset>), OpenError> {
+        let Self { location, info, segments, .. } = self;
+        let dir = &location.dir;
+
+        let mut snapshots = usable_snapshots(location, &self.snapshots, info, offsets.end)
+            .map_err(|error| disk_error(dir, error))?;
+        let initial = replace_lost_start_snapshot(location, segments, offsets.start)
+            .map_err(|error| disk_error(dir, error))?;
+        let replay = ProducerRebuildArgs {
+            initial: initial.as_ref(),
+            rebuild_txn_index_from: self.rebuild_txn_index_from,
+            without_producers: &self.without_producers,
+            end: offsets.end,
+            limits: &info.config.decompress_limits,
+        };
+
+        let lost = &self.lost_txn_indexes;
+        let replayed = rebuild_lost_txn_indexes(location, segments, &mut snapshots, lost, replay)
+            .map_err(|error| read_error(dir, error))?;
+        let producers = rebuild_producers(location, segments, &mut snapshots, replay)
+            .map_err(|error| read_error(dir, error))?;
+
+        let first = segments.first().map(Segment::base);
+        let has_lost_both = initial.is_some() && self.unindexed.first() == first.as_ref();
+        let has_markers = producers.has_seen_marker() || !lost.is_empty();
+        if has_lost_both && has_markers && !info.accept_damage {
+            return Err(errors::unknown_transaction_starts(dir));
+        }
+
+        self.steps.extend(remove_unusable_snapshots(dir, segments, &self.snapshots, &snapshots));
+        self.plan_final_index_steps(&replayed);
+        Ok((producers, snapshots))
+    }
+
     // An invalid index is the only sign that an old segment, and the transaction indexes after it, need recovery. So
     // these steps come last, and in descending order.
-    fn final_index_steps(&self) -> Vec<RecoveryStep> {
-        let last = self.segments.last().map_or(Offset::ZERO, Segment::base);
-        let trusted_before = self.trusted_before.min(last);
-        let mut steps = Vec::new();
-
+    fn plan_final_index_steps(&mut self, replayed: &[Offset]) {
         for base in self.segments.iter().map(Segment::base).rev() {
-            let is_replayed = self.rebuild_txn_index_from.is_some_and(|from| base >= from);
-            let is_unindexed = self.unindexed.binary_search(&base).is_ok();
+            let is_replayed = self.rebuild_txn_index_from.is_some_and(|from| base >= from)
+                || replayed.binary_search(&base).is_ok();
+            let is_checked = self.checked_trusted.binary_search(&base).is_ok();
 
-            if base < trusted_before && (is_replayed || is_unindexed) {
-                steps.push(RecoveryStep::ReplaceIndexes(base));
+            if base < self.trusted_before && (is_replayed || is_checked) {
+                self.steps.push(RecoveryStep::ReplaceIndexes(base));
             } else if is_replayed {
-                steps.push(RecoveryStep::WriteIndexes(base));
+                self.steps.push(RecoveryStep::WriteIndexes(base));
             }
         }
-        steps
     }
 
     // Makes the leader epochs match the log, whose local part has these offsets.

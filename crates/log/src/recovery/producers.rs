@@ -80,6 +80,36 @@ pub(crate) fn rebuild_producers<S: Storage>(
     replay_from(location, segments, &[], (initial, Offset::ZERO), rebuild)
 }
 
+/// Rebuilds the transaction indexes of the `lost` segments that `rebuild` does not cover, and returns the segments whose
+/// index it has rebuilt. Each replay starts at the nearest snapshot and stops after the last segment that needs it,
+/// because the other segments are not verified, and deleted ones may have left gaps.
+pub(super) fn rebuild_lost_txn_indexes<S: Storage>(
+    location: &LogLocation<S>,
+    segments: &mut [Segment<S::File>],
+    snapshots: &mut Vec<Offset>,
+    lost: &[Offset],
+    rebuild: ProducerRebuildArgs<'_>,
+) -> Result<Vec<Offset>, ReadError> {
+    let is_uncovered = |base: &Offset| rebuild.rebuild_txn_index_from.is_none_or(|it| *base < it);
+    let lost = &lost[..lost.partition_point(is_uncovered)];
+
+    // Segments that would start from the same snapshot share a replay, so that no batch is read twice.
+    let snapshots_until = |base: &Offset| snapshots.partition_point(|at| at <= base);
+    let groups = Vec::from_iter(lost.chunk_by(|a, b| snapshots_until(a) == snapshots_until(b)));
+
+    let mut rebuilt = Vec::new();
+    for group in groups {
+        let (Some(first), Some(last)) = (group.first(), group.last()) else { continue };
+        let from = segments.partition_point(|segment| segment.base() < *first);
+        let until = segments.partition_point(|segment| segment.base() <= *last);
+
+        let replay = ProducerRebuildArgs { rebuild_txn_index_from: Some(*first), ..rebuild };
+        rebuild_producers(location, &mut segments[..until], snapshots, replay)?;
+        rebuilt.extend(segments[from..until].iter().map(Segment::base));
+    }
+    Ok(rebuilt)
+}
+
 /// Whether the first batch of the oldest open transaction is gone. Compaction stops at an open transaction, so this one
 /// has ended, and only a snapshot remembers it. Its marker may be gone too, but not before all of its records.
 fn has_compacted_open_transaction<S: Storage>(

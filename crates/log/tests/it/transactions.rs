@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::{DIR, Log, PARENT, partition, reopen, try_open, wall_time};
+use crate::common::{
+    DIR, Log, PARENT, open_info, open_with_info, partition, reopen, try_open, wall_time,
+};
 use ottla_log::storage::{CrashMode, SimStorage};
 use ottla_log::{
     AbortedTransaction, LogConfig, OpenError, OpenInfo, PartitionLog, Shortage, Storage,
-    StorageFile, UnrecoveredLog,
+    StorageFile,
 };
 use ottla_record::{Batch, Batches, ControlType, DecompressLimits};
 use ottla_types::{Offset, ProducerId};
@@ -164,36 +166,93 @@ fn files_with_invalid_indexes() -> Vec<(&'static str, BTreeMap<String, Vec<u8>>)
 
     let mut files = golden_files();
     files.retain(|name, _| !name.ends_with("index"));
-    cases.push(("rm *index", files));
+    cases.push(("rm *index", files.clone()));
+
+    files.retain(|name, _| !name.ends_with(".snapshot"));
+    cases.push(("rm *index *.snapshot", files));
     cases
 }
 
 fn assert_recovers_kafkas_indexes(storage: &SimStorage, context: &str) {
     reopen(storage, &config(), false, END_OFFSET).0.close().expect("closes");
+    assert_has_kafkas_indexes(storage, context);
+}
 
+fn assert_has_kafkas_indexes(storage: &SimStorage, context: &str) {
     let after = read_files(storage);
     for (name, content) in golden_files().iter().filter(|(name, _)| name.ends_with("index")) {
         assert_eq!(after.get(name), Some(content), "{context}: {name}");
     }
 }
 
-#[test]
-fn power_loss_during_a_rebuild_leaves_no_wrong_index_in_an_old_segment() {
+/// Cuts the power at each step of `rebuild`, and passes what is left on the disk to `check`.
+fn check_power_loss_at_each_step(
+    rebuild: impl Fn(&SimStorage) -> Result<(), OpenError>,
+    check: impl Fn(&SimStorage, &str),
+) {
     for (case, found) in files_with_invalid_indexes() {
         let undisturbed = disk_with_files(&found).crash(CrashMode::Everything);
-        reopen(&undisturbed, &config(), true, END_OFFSET);
+        rebuild(&undisturbed).expect("recovers");
 
         for step in 1..=undisturbed.crash_point_count() + 1 {
             let storage = disk_with_files(&found).crash(CrashMode::Everything);
             storage.lose_power_at_step(step);
-            drop(try_open(&storage, &config(), true, END_OFFSET, false));
+            drop(rebuild(&storage));
 
             for mode in (0..8).map(CrashMode::Subset).chain([CrashMode::Names]) {
-                let context = format!("{case}, step {step}, {mode:?}");
-                assert_recovers_kafkas_indexes(&storage.crash(mode), &context);
+                check(&storage.crash(mode), &format!("{case}, step {step}, {mode:?}"));
             }
         }
     }
+}
+
+#[test]
+fn power_loss_during_a_rebuild_leaves_no_wrong_index_in_an_old_segment() {
+    check_power_loss_at_each_step(
+        |storage| try_open(storage, &config(), true, END_OFFSET, false).map(drop),
+        assert_recovers_kafkas_indexes,
+    );
+}
+
+#[test]
+fn power_loss_during_an_offline_rebuild_leaves_no_wrong_index() {
+    let rebuild = |storage: &SimStorage| {
+        let log = open_with_info(storage, open_info(&config(), false, 0))?;
+        log.trusted_before(Some(Offset(END_OFFSET))).recover().map(drop)
+    };
+
+    check_power_loss_at_each_step(rebuild, |storage, context| {
+        reopen(storage, &config(), true, END_OFFSET).0.close().expect("closes");
+        assert_has_kafkas_indexes(storage, context);
+    });
+}
+
+#[test]
+fn lost_indexes_are_rebuilt_without_reading_later_segments() {
+    // The positions of an aborted batch's version, and of the last byte of its producer id.
+    for position in [344 + 16, 344 + 50] {
+        let mut found = golden_files();
+        found.retain(|name, _| !(name.contains("04.") && name.ends_with("index")));
+        found.get_mut("00000000000000000015.log").expect("exists")[position] ^= 0x40;
+        let storage = disk_with_files(&found);
+
+        assert_recovers_kafkas_indexes(&storage, &format!("corrupt byte {position}"));
+    }
+}
+
+#[test]
+fn deleted_segment_that_reappears_without_its_index_reopens_no_transaction() {
+    // The transaction at offset 13 ends in segment 15, which stays deleted. The log ends before that producer's next one.
+    let mut found = golden_files();
+    found.retain(|name, _| !name.contains("15.") && !name.ends_with("04.index"));
+    found.get_mut("00000000000000000026.log").expect("exists").truncate(393);
+
+    let info = OpenInfo { log_start: Offset(26), ..open_info(&config(), false, 31) };
+    let log = open_with_info(&disk_with_files(&found), info).expect("opens");
+    let (mut log, _) = log.recover().expect("recovers");
+
+    assert_eq!(log.end_offset(), Offset(31));
+    assert_eq!(log.first_unstable_offset(log.end_offset()), None);
 }
 
 #[test]
@@ -312,19 +371,8 @@ fn accepting_corruption_in_an_old_segment_truncates_its_transaction_index() {
     assert!(files.contains_key("00000000000000000004.txnindex"));
     files.remove("00000000000000000004.index").expect("has an index");
     files.get_mut("00000000000000000004.log").expect("has a segment")[150] ^= 1;
-    let info = OpenInfo {
-        partition: partition(),
-        topic_id: None,
-        clean: false,
-        recovery_point: Offset(END_OFFSET),
-        log_start: Offset::ZERO,
-        config: config(),
-        accept_damage: true,
-        now: wall_time(0),
-    };
-    let found =
-        UnrecoveredLog::open(Arc::new(disk_with_files(&files)), DIR.into(), info).expect("opens");
-    let (mut log, _) = found.recover().expect("recovers");
+    let storage = disk_with_files(&files);
+    let (mut log, _) = try_open(&storage, &config(), false, END_OFFSET, true).expect("recovers");
     assert_eq!(log.segment_count(), 2);
     let expected = derive_aborted(&batches(&mut log));
     assert_eq!(log.aborted_between(Offset(0), Offset(END_OFFSET)).expect("reads"), expected);

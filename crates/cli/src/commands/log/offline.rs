@@ -84,8 +84,10 @@ impl OfflinePartition {
         };
         let storage = Arc::clone(self.directory.storage());
         // The topic may be tiered, so keep the leader epochs from before the first local segment.
-        let recovered =
-            UnrecoveredLog::open(storage, self.dir.clone(), info)?.tiered(true).recover()?;
+        let log = UnrecoveredLog::open(storage, self.dir.clone(), info)?.tiered(true);
+        // The clean-shutdown marker stays in place, so the broker may trust every segment.
+        let recovered = log.trusted_before(Some(Offset(u64::MAX))).recover()?;
+
         self.directory.retain_sizes(|other| *other != self.partition)?;
         Ok(recovered)
     }

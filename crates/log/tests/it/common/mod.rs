@@ -65,22 +65,32 @@ pub(crate) fn try_create(
     )
 }
 
+pub(crate) fn open_info(config: &Arc<LogConfig>, clean: bool, recovery_point: u64) -> OpenInfo {
+    OpenInfo {
+        partition: partition(),
+        topic_id: None,
+        clean,
+        recovery_point: Offset(recovery_point),
+        log_start: Offset(0),
+        config: Arc::clone(config),
+        accept_damage: false,
+        now: wall_time(0),
+    }
+}
+
+pub(crate) fn open_with_info(
+    storage: &SimStorage,
+    info: OpenInfo,
+) -> Result<UnrecoveredLog<SimStorage>, OpenError> {
+    UnrecoveredLog::open(Arc::new(storage.clone()), PathBuf::from(DIR), info)
+}
+
 pub(crate) fn open_with_topic_id(
     storage: &SimStorage,
     config: &Arc<LogConfig>,
     topic_id: Option<TopicId>,
 ) -> Result<UnrecoveredLog<SimStorage>, OpenError> {
-    let info = OpenInfo {
-        partition: partition(),
-        topic_id,
-        clean: true,
-        recovery_point: Offset(0),
-        log_start: Offset(0),
-        config: Arc::clone(config),
-        accept_damage: false,
-        now: wall_time(0),
-    };
-    UnrecoveredLog::open(Arc::new(storage.clone()), PathBuf::from(DIR), info)
+    open_with_info(storage, OpenInfo { topic_id, ..open_info(config, true, 0) })
 }
 
 pub(crate) fn try_open(
@@ -90,17 +100,8 @@ pub(crate) fn try_open(
     recovery_point: u64,
     accept_corruption: bool,
 ) -> Result<(Log, RecoveryReport), OpenError> {
-    let info = OpenInfo {
-        partition: partition(),
-        topic_id: None,
-        clean,
-        recovery_point: Offset(recovery_point),
-        log_start: Offset(0),
-        config: Arc::clone(config),
-        accept_damage: accept_corruption,
-        now: wall_time(0),
-    };
-    UnrecoveredLog::open(Arc::new(storage.clone()), PathBuf::from(DIR), info)?.recover()
+    let info = open_info(config, clean, recovery_point);
+    open_with_info(storage, OpenInfo { accept_damage: accept_corruption, ..info })?.recover()
 }
 
 pub(crate) fn reopen(

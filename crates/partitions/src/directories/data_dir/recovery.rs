@@ -28,6 +28,11 @@ impl<S: Storage> DataDir<S> {
 
         let compacted_to = self.compacted_to(found);
 
+        // A repair starts below the checkpoint, at which the next recovery would start again.
+        let checkpointed =
+            self.checkpoints.lock().get(Checkpoint::RecoveryPoints, &found.info.partition);
+        let trusted_before = checkpointed.filter(|offset| *offset > found.info.recovery_point);
+
         let has_failed_writes = Cell::new(false);
         // It must precede the truncation, after which nothing shows that a write has failed.
         let record_failed_writes = || {
@@ -54,6 +59,7 @@ impl<S: Storage> DataDir<S> {
             }
             // A `FoundLog` has never been served by this process.
             let log = log.after_journal_replay().tiered(found.is_tiered).compacted_to(compacted_to);
+            let log = log.trusted_before(trusted_before);
             let log = if may_have_lost_writes { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
             log.recover_with(check).map(Some)
