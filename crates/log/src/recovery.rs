@@ -57,6 +57,7 @@ pub struct UnrecoveredLog<S: Storage> {
     compacted_to: Option<Offset>,
     replaceable_from: Option<Offset>,
     trusted_before: Option<Offset>,
+    is_marked_clean: bool,
     discards_torn_tail: bool,
     is_journal_replayed: bool,
     is_tiered: bool,
@@ -85,6 +86,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 compacted_to: None,
                 replaceable_from: None,
                 trusted_before: None,
+                is_marked_clean: false,
                 discards_torn_tail: false,
                 is_journal_replayed: false,
                 is_tiered: false,
@@ -114,12 +116,19 @@ impl<S: Storage> UnrecoveredLog<S> {
         Self { replaceable_from: offset, ..self }
     }
 
-    /// Declares that the next recovery may trust the segments that start before `offset`, although this one checks them,
-    /// for example because [`OpenInfo::recovery_point`] is below the checkpointed one. Their indexes are then replaced
-    /// atomically.
+    /// Declares the checkpointed recovery point. If [`OpenInfo::recovery_point`] is lower, the next recovery trusts
+    /// segments that this one checks, so their indexes are replaced atomically.
     #[must_use]
-    pub fn trusted_before(self, offset: Option<Offset>) -> Self {
-        Self { trusted_before: offset, ..self }
+    pub fn checkpointed_at(self, offset: Option<Offset>) -> Self {
+        let trusted_before = offset.filter(|offset| *offset > self.info.recovery_point);
+        Self { trusted_before, ..self }
+    }
+
+    /// Sets whether the log directory keeps its clean-shutdown marker during this recovery. The next one then trusts
+    /// every segment, so all indexes are replaced atomically.
+    #[must_use]
+    pub fn marked_clean(self, is_marked_clean: bool) -> Self {
+        Self { is_marked_clean, ..self }
     }
 
     /// Makes recovery truncate a torn tail without saving a copy, for a disk that has no space for one. Has no effect
@@ -219,6 +228,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         planner.compacted_to = self.compacted_to;
         planner.replaceable_from = self.replaceable_from;
         planner.trusted_before = self.trusted_before.unwrap_or_default();
+        planner.is_marked_clean = self.is_marked_clean;
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
         planner.check_segments(run)?;
         planner.finish(topic_id, self.is_tiered)

@@ -92,12 +92,11 @@ impl RecoveryStep {
             Self::Remove(path) => if_exists(storage.remove_file(path)).map(drop),
             Self::Rename { from, to } => storage.rename(from, to),
             Self::SyncDir => sync_dir_entries(&**storage, dir),
-            Self::ReplaceIndexes(base) => {
-                store_indexes(segments, *base, |segment| segment.replace_indexes(location))
-            }
-            Self::WriteIndexes(base) => {
-                store_indexes(segments, *base, |segment| segment.store_rebuilt_indexes(location))
-            }
+            Self::ReplaceIndexes(base) => match segment_index(segments, *base) {
+                Some(at) => segments[at].replace_indexes(location),
+                None => Ok(()),
+            },
+            Self::WriteIndexes(base) => write_indexes(location, segments, *base),
             Self::Quarantine { segment, from, to } => {
                 let quarantined = quarantine(location, *segment, *from, *to)?;
                 report.truncated_bytes += quarantined.1;
@@ -151,13 +150,13 @@ fn segment_index<F: StorageFile>(segments: &[Segment<F>], base: Offset) -> Optio
 }
 
 /// Writes a segment's indexes. A resource shortage is tolerated for the last segment, which then keeps them in memory.
-fn store_indexes<F: StorageFile>(
-    segments: &mut [Segment<F>],
+fn write_indexes<S: Storage>(
+    location: &LogLocation<S>,
+    segments: &mut [Segment<S::File>],
     base: Offset,
-    store: impl FnOnce(&mut Segment<F>) -> io::Result<()>,
 ) -> io::Result<()> {
     let Some(at) = segment_index(segments, base) else { return Ok(()) };
-    let stored = store(&mut segments[at]);
+    let stored = segments[at].store_rebuilt_indexes(location);
     if at + 1 == segments.len() { ignore_shortage(stored).map(drop) } else { stored }
 }
 

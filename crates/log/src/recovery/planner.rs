@@ -59,7 +59,9 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     last_checked: Option<(Offset, Offset)>,
     // After a crash, recovery does not check the indexes of the segments that start before this offset.
     pub(super) trusted_before: Offset,
-    // The checked segments among those.
+    // Whether the next recovery may find a clean-shutdown marker, and so trust even the active segment.
+    pub(super) is_marked_clean: bool,
+    // The checked segments that the next recovery may trust.
     checked_trusted: Vec<Offset>,
     dir_unsynced: bool,
     pub(super) steps: Vec<RecoveryStep>,
@@ -98,6 +100,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             without_producers: Vec::new(),
             last_checked: None,
             trusted_before: Offset::ZERO,
+            is_marked_clean: false,
             checked_trusted: Vec::new(),
             epochs: epochs.unwrap_or_default(),
             dir_unsynced: !listing.steps.is_empty(),
@@ -226,7 +229,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         if checked.was_empty == [true; 2] && !is_unindexed {
             segment.note_empty_index_files();
         }
-        if segment.base() < self.trusted_before {
+        if self.is_marked_clean || segment.base() < self.trusted_before {
             self.checked_trusted.push(segment.base());
         } else {
             steps.push(RecoveryStep::WriteIndexes(segment.base()));
@@ -453,14 +456,20 @@ impl<S: Storage> RecoveryPlanner<S> {
     // An invalid index is the only sign that an old segment, and the transaction indexes after it, need recovery. So
     // these steps come last, and in descending order.
     fn plan_final_index_steps(&mut self, replayed: &[Offset]) {
+        let last = self.segments.last().map_or(Offset::ZERO, Segment::base);
+        let trusted_before = self.trusted_before.min(last);
+
         for base in self.segments.iter().map(Segment::base).rev() {
             let is_replayed = self.rebuild_txn_index_from.is_some_and(|from| base >= from)
                 || replayed.binary_search(&base).is_ok();
             let is_checked = self.checked_trusted.binary_search(&base).is_ok();
+            if !is_replayed && !is_checked {
+                continue;
+            }
 
-            if base < self.trusted_before && (is_replayed || is_checked) {
+            if self.is_marked_clean || base < trusted_before {
                 self.steps.push(RecoveryStep::ReplaceIndexes(base));
-            } else if is_replayed {
+            } else {
                 self.steps.push(RecoveryStep::WriteIndexes(base));
             }
         }

@@ -1,5 +1,6 @@
 //! Rebuilds the producer state from a snapshot and the batches after it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -63,9 +64,7 @@ pub(crate) fn rebuild_producers<S: Storage>(
     snapshots: &mut Vec<Offset>,
     rebuild: ProducerRebuildArgs<'_>,
 ) -> Result<ProducerStateManager, ReadError> {
-    // A snapshot from before the first segment would contain state for deleted records.
-    let first = segments.first().map_or(Offset::ZERO, Segment::base);
-    snapshots.retain(|at| first <= *at);
+    forget_snapshots_before_start(segments, snapshots);
 
     if let Some(snapshot) =
         load_newest_snapshot(location, snapshots, rebuild.rebuild_txn_index_from)?
@@ -92,22 +91,38 @@ pub(super) fn rebuild_lost_txn_indexes<S: Storage>(
 ) -> Result<Vec<Offset>, ReadError> {
     let is_uncovered = |base: &Offset| rebuild.rebuild_txn_index_from.is_none_or(|it| *base < it);
     let lost = &lost[..lost.partition_point(is_uncovered)];
+    forget_snapshots_before_start(segments, snapshots);
 
-    // Segments that would start from the same snapshot share a replay, so that no batch is read twice.
-    let snapshots_until = |base: &Offset| snapshots.partition_point(|at| at <= base);
-    let groups = Vec::from_iter(lost.chunk_by(|a, b| snapshots_until(a) == snapshots_until(b)));
+    // Segments that start from the same snapshot share a replay, so that no batch is read twice.
+    let mut groups = BTreeMap::new();
+    for &base in lost {
+        let start = load_newest_snapshot(location, snapshots, Some(base))?.map(|(_, at)| at);
+        groups.entry(start).or_insert((base, base)).1 = base;
+    }
 
     let mut rebuilt = Vec::new();
-    for group in groups {
-        let (Some(first), Some(last)) = (group.first(), group.last()) else { continue };
-        let from = segments.partition_point(|segment| segment.base() < *first);
-        let until = segments.partition_point(|segment| segment.base() <= *last);
+    for (first, last) in groups.into_values() {
+        let from = segments.partition_point(|segment| segment.base() < first);
+        let until = segments.partition_point(|segment| segment.base() <= last);
 
-        let replay = ProducerRebuildArgs { rebuild_txn_index_from: Some(*first), ..rebuild };
-        rebuild_producers(location, &mut segments[..until], snapshots, replay)?;
+        // If compaction has removed a transaction that is open in the snapshot, it only lowers last stable offsets.
+        let start = load_newest_snapshot(location, snapshots, Some(first))?
+            .unwrap_or_else(|| (rebuild.initial.cloned().unwrap_or_default(), Offset::ZERO));
+        let replay = ProducerRebuildArgs { rebuild_txn_index_from: Some(first), ..rebuild };
+        replay_from(location, &mut segments[..until], &[], start, replay)?;
+
         rebuilt.extend(segments[from..until].iter().map(Segment::base));
     }
     Ok(rebuilt)
+}
+
+/// A snapshot from before the first segment would contain state for deleted records.
+fn forget_snapshots_before_start<F: StorageFile>(
+    segments: &[Segment<F>],
+    snapshots: &mut Vec<Offset>,
+) {
+    let first = segments.first().map_or(Offset::ZERO, Segment::base);
+    snapshots.retain(|at| *at >= first);
 }
 
 /// Whether the first batch of the oldest open transaction is gone. Compaction stops at an open transaction, so this one

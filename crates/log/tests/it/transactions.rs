@@ -168,6 +168,11 @@ fn files_with_invalid_indexes() -> Vec<(&'static str, BTreeMap<String, Vec<u8>>)
     files.retain(|name, _| !name.ends_with("index"));
     cases.push(("rm *index", files.clone()));
 
+    for (_, content) in files.iter_mut().filter(|(name, _)| name.ends_with(".snapshot")) {
+        content.truncate(1);
+    }
+    cases.push(("rm *index, corrupt snapshots", files.clone()));
+
     files.retain(|name, _| !name.ends_with(".snapshot"));
     cases.push(("rm *index *.snapshot", files));
     cases
@@ -215,10 +220,20 @@ fn power_loss_during_a_rebuild_leaves_no_wrong_index_in_an_old_segment() {
 }
 
 #[test]
+fn power_loss_during_a_recovery_below_the_checkpoint_leaves_no_wrong_index() {
+    let rebuild = |storage: &SimStorage| {
+        let log = open_with_info(storage, open_info(&config(), false, 0))?;
+        log.checkpointed_at(Some(Offset(END_OFFSET))).recover().map(drop)
+    };
+
+    check_power_loss_at_each_step(rebuild, assert_recovers_kafkas_indexes);
+}
+
+#[test]
 fn power_loss_during_an_offline_rebuild_leaves_no_wrong_index() {
     let rebuild = |storage: &SimStorage| {
         let log = open_with_info(storage, open_info(&config(), false, 0))?;
-        log.trusted_before(Some(Offset(END_OFFSET))).recover().map(drop)
+        log.marked_clean(true).recover().map(drop)
     };
 
     check_power_loss_at_each_step(rebuild, |storage, context| {
@@ -238,6 +253,25 @@ fn lost_indexes_are_rebuilt_without_reading_later_segments() {
 
         assert_recovers_kafkas_indexes(&storage, &format!("corrupt byte {position}"));
     }
+}
+
+#[test]
+fn lost_index_is_rebuilt_without_reading_earlier_segments_of_a_compacted_log() {
+    // Snapshot 15 has an open transaction from offset 12 on, whose only batch is removed here.
+    let mut found = golden_files();
+    let earlier = found.get_mut("00000000000000000004.log").expect("exists");
+    earlier.drain(664..743);
+    found.get_mut("00000000000000000004.index").expect("exists").clear();
+
+    // A corrupt version, and a lost index.
+    found.get_mut("00000000000000000000.log").expect("exists")[16] ^= 0x40;
+    found.remove("00000000000000000015.index").expect("exists");
+    let storage = disk_with_files(&found);
+
+    reopen(&storage, &config(), true, END_OFFSET);
+
+    let name = "00000000000000000015.txnindex";
+    assert_eq!(read_files(&storage)[name], found[name]);
 }
 
 #[test]

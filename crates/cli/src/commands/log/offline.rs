@@ -84,9 +84,11 @@ impl OfflinePartition {
         };
         let storage = Arc::clone(self.directory.storage());
         // The topic may be tiered, so keep the leader epochs from before the first local segment.
-        let log = UnrecoveredLog::open(storage, self.dir.clone(), info)?.tiered(true);
-        // The clean-shutdown marker stays in place, so the broker may trust every segment.
-        let recovered = log.trusted_before(Some(Offset(u64::MAX))).recover()?;
+        let recovered = UnrecoveredLog::open(storage, self.dir.clone(), info)?
+            .tiered(true)
+            .checkpointed_at(self.read_checkpoint(Checkpoint::RecoveryPoints)?)
+            .marked_clean(self.directory.clean_shutdown_marker()?.is_some())
+            .recover()?;
 
         self.directory.retain_sizes(|other| *other != self.partition)?;
         Ok(recovered)

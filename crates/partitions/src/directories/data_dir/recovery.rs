@@ -27,11 +27,8 @@ impl<S: Storage> DataDir<S> {
             || self.truncated_at_gap.lock().contains(&found.info.partition);
 
         let compacted_to = self.compacted_to(found);
-
-        // A repair starts below the checkpoint, at which the next recovery would start again.
         let checkpointed =
             self.checkpoints.lock().get(Checkpoint::RecoveryPoints, &found.info.partition);
-        let trusted_before = checkpointed.filter(|offset| *offset > found.info.recovery_point);
 
         let has_failed_writes = Cell::new(false);
         // It must precede the truncation, after which nothing shows that a write has failed.
@@ -59,7 +56,7 @@ impl<S: Storage> DataDir<S> {
             }
             // A `FoundLog` has never been served by this process.
             let log = log.after_journal_replay().tiered(found.is_tiered).compacted_to(compacted_to);
-            let log = log.trusted_before(trusted_before);
+            let log = log.checkpointed_at(checkpointed);
             let log = if may_have_lost_writes { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
             log.recover_with(check).map(Some)
