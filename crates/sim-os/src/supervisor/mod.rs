@@ -39,6 +39,7 @@ static HAS_PROGRESSED: AtomicBool = AtomicBool::new(false);
 
 /// Runs the guest to its end, and prints the summary.
 pub(crate) fn run(simulation: &Simulation) -> Result<()> {
+    sandbox::close_inherited_descriptors()?;
     std::thread::spawn(watch_progress);
 
     let mut kernel = Kernel::boot(simulation)?;

@@ -4,11 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::os::fd::RawFd;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
+use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sys::personality::{self, Persona};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -26,6 +28,9 @@ pub(super) const SCRATCH_DIRECTORY: &str = "/dev/shm";
 
 /// Fixed, because a node sizes its caches by it.
 const DESCRIPTOR_LIMIT: u64 = 4096;
+
+/// Fixed, because it determines where mappings start.
+const STACK_BYTES: u64 = 8 << 20;
 
 /// These calls never block, and their results depend only on earlier calls. All others stop in the supervisor.
 const UNTRACED_CALLS: &[Sysno] = &[
@@ -58,6 +63,24 @@ const UNTRACED_CALLS: &[Sysno] = &[
     Sysno::umask,
     Sysno::uname,
 ];
+
+/// A descriptor that a shell or a CI system has leaked would reach all guests, and change the run. The supervisor must not
+/// have opened any yet.
+pub(super) fn close_inherited_descriptors() -> Result<()> {
+    let mut descriptors = Vec::new();
+    for entry in std::fs::read_dir("/proc/self/fd")? {
+        descriptors.push(entry?.file_name().to_string_lossy().parse::<RawFd>()?);
+    }
+
+    for descriptor in descriptors.into_iter().filter(|it| *it > libc::STDERR_FILENO) {
+        match nix::unistd::close(descriptor) {
+            // The listing included its own descriptor.
+            Ok(()) | Err(Errno::EBADF) => {}
+            Err(error) => return Err(error).context("failed to close an inherited descriptor"),
+        }
+    }
+    Ok(())
+}
 
 pub(super) fn prepare(cpu: Option<usize>) -> Result<()> {
     // Hides the machine's CPUs and cgroups.
@@ -132,6 +155,7 @@ pub(super) fn spawn_guest(simulation: &Simulation) -> Result<i32> {
     let confine = move || {
         let limit = |value| Rlimit { current: Some(value), maximum: Some(value) };
         setrlimit(Resource::Nofile, limit(DESCRIPTOR_LIMIT))?;
+        setrlimit(Resource::Stack, limit(STACK_BYTES))?;
         setrlimit(Resource::Core, limit(0))?;
 
         rustix::thread::clear_ambient_capability_set()?;

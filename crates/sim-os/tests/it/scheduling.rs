@@ -35,6 +35,26 @@ fn seed_determines_clocks_hash_order_addresses_and_pids() -> Result<()> {
 }
 
 #[test]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+fn descriptors_and_stack_limit_of_the_caller_do_not_change_a_run() -> Result<()> {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    let observe = || {
+        let descriptors = std::fs::read_dir("/proc/self/fd")?.count();
+        Ok(format!("{descriptors} {:?}", getrlimit(Resource::Stack)))
+    };
+    let Some(reports) = reports(1, observe)? else { return Ok(()) };
+
+    let _leaked = rustix::io::dup(std::io::stdin())?;
+    setrlimit(Resource::Stack, Rlimit { current: Some(4 << 20), ..getrlimit(Resource::Stack) })?;
+
+    let replay = Simulation::of_current_test(0)?.run()?;
+    assert_eq!(replay.summary.failure, None);
+    assert_eq!((&replay.output, &replay.summary), (&reports[0].output, &reports[0].summary));
+    Ok(())
+}
+
+#[test]
 fn replay_check_names_the_first_call_that_differs() -> Result<()> {
     // The supervisor does not recognize this spelling of a path in `/proc`.
     let read_real_randomness =
