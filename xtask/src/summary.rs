@@ -83,6 +83,13 @@ impl Summary {
         self.add_to_step(step, counts, duration);
     }
 
+    /// Repeats why a test has failed, because CI systems often show only the end of a log. Ignores a test that has passed.
+    pub(crate) fn explain_failure(&mut self, id: &str, reason: &str) {
+        if let Some(failure) = self.failures.iter_mut().find(|failure| *failure == id) {
+            *failure += &format!("\n  {reason}");
+        }
+    }
+
     /// Adds the checks that another thread has run.
     pub(crate) fn prepend_checks(&mut self, checks: Self) {
         self.steps.splice(..0, checks.steps);

@@ -157,6 +157,18 @@ pub(super) fn skip_reasons(output: &str) -> impl Iterator<Item = &str> {
     output.lines().filter_map(|line| Some(line.split_once("SKIPPED ")?.1))
 }
 
+/// The start of a failed test's last error or panic message, on one line.
+pub(super) fn failure_reason(output: &str) -> Option<String> {
+    const CHARACTERS_MAX: usize = 600;
+
+    let start = output.rfind("Error: ").max(output.rfind("panicked at "))?;
+    let is_trailer = |line: &str| line.ends_with("backtrace:") || line.starts_with("test ");
+    let lines = output[start..].lines().take_while(|line| !is_trailer(line));
+
+    let words = Vec::from_iter(lines.flat_map(str::split_whitespace));
+    Some(words.join(" ").chars().take(CHARACTERS_MAX).collect())
+}
+
 fn count(has_succeeded: bool, output: &str) -> Counts {
     let reported = output.lines().rev().find_map(summary::parse_counts);
     let mut counts = reported.unwrap_or_else(|| Counts::of_check(has_succeeded));
@@ -192,6 +204,17 @@ pub(super) mod tests {
         ] {
             let cases = parse_listing(&program(target), listing);
             assert_eq!(Vec::from_iter(cases.iter().map(|case| &case.id)), expected);
+        }
+    }
+
+    #[test]
+    fn failure_reason_has_the_causes_without_the_backtrace() {
+        for (output, expected) in [
+            ("a\nError: b\n\nCaused by:\n  c\nStack backtrace:\n 0", Some("Error: b Caused by: c")),
+            ("Error: a\nthread panicked at b:\nc\ntest d ... FAILED", Some("panicked at b: c")),
+            ("signal: 9", None),
+        ] {
+            assert_eq!(failure_reason(output).as_deref(), expected);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use super::case::{TestCase, TestResult, skip_reasons};
+use super::case::{TestCase, TestResult, failure_reason, skip_reasons};
 use super::suites;
 use crate::summary::Summary;
 
@@ -80,6 +80,10 @@ fn report(case: &TestCase, result: &TestResult, summary: &mut Summary) {
         summary.add_note(format!("SKIPPED {}: {reason}", case.id));
     }
     summary.record_test(&case.step, &case.id, result.counts, result.duration);
+
+    if let Some(reason) = failure_reason(&result.output) {
+        summary.explain_failure(&case.id, &reason);
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use ottla_testkit::ReplayHint;
 use serde_json::{Value, json};
 
@@ -105,8 +105,10 @@ impl<'a> Campaign<'a> {
             eprintln!("  reproduce with: {}", self.options.repeat_command(seeds[0]));
         }
 
-        ensure!(failed == 0, "{failed} of {total} seeds failed");
-        Ok(())
+        match self.results.iter().find_map(|result| result["detail"].as_str()) {
+            Some(detail) => bail!("{failed} of {total} seeds failed, the first with: {detail}"),
+            None => Ok(()),
+        }
     }
 }
 
