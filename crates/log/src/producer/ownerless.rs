@@ -31,8 +31,4 @@ impl ProducerStateManager {
             |producer: &ProducerId| self.entries.get(producer).is_some_and(|it| it.epoch.is_none());
         self.open_transactions().map(|(producer, _)| producer).filter(has_no_epoch)
     }
-
-    pub(crate) fn has_seen_marker(&self) -> bool {
-        self.entries.values().any(|entry| 0 <= entry.coordinator_epoch)
-    }
 }

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use ottla_types::Offset;
+
 use crate::error::{CorruptDetail, OpenError, ReadError};
 
 pub(crate) fn disk_error(path: &Path, source: io::Error) -> OpenError {
@@ -24,8 +26,11 @@ pub(super) fn read_error(dir: &Path, error: ReadError) -> OpenError {
 }
 
 /// A tiered log has transactions, and has lost both sources of where they began.
-pub(super) fn unknown_transaction_starts(dir: &Path) -> OpenError {
-    let reason = "the first segment has lost its producer snapshot and its indexes, so aborted records in remote storage \
-                  could become visible; remove this directory if another replica is in sync, or else run `ottla log repair`";
-    OpenError::Malformed { path: dir.to_path_buf(), reason: reason.to_owned() }
+pub(super) fn unknown_transaction_starts(dir: &Path, segment: Offset) -> OpenError {
+    let reason = format!(
+        "segment {segment} has lost an index, and no producer snapshot precedes it, so aborted records in remote storage \
+         could become visible; remove this directory if another replica is in sync, or else accept that risk with \
+         `ottla log repair --accept-damage`"
+    );
+    OpenError::Malformed { path: dir.to_path_buf(), reason }
 }

@@ -19,7 +19,9 @@ use super::epochs::read_epochs_before;
 use super::errors::read_error;
 use super::files::DirContents;
 use super::plan::{RecoveryPlan, RecoveryStep};
-use super::producers::{rebuild_lost_txn_indexes, remove_unusable_snapshots, usable_snapshots};
+use super::producers::{
+    load_oldest_snapshot, rebuild_lost_txn_indexes, remove_unusable_snapshots, usable_snapshots,
+};
 use super::{
     OpenInfo, ProducerRebuildArgs, RecoveryReport, SegmentCheck, disk_error, errors, read_epochs,
     rebuild_producers, replace_lost_start_snapshot,
@@ -50,6 +52,8 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     epochs_end: Offset,
     // The first segment whose transaction index must be rebuilt; so must those of all later segments.
     rebuild_txn_index_from: Option<Offset>,
+    // The first segment whose transaction index has an invalid length.
+    first_invalid_txn_index: Option<Offset>,
     // Unindexed segments with transaction markers. Their transaction index may be lost too, which looks like a segment
     // without aborts.
     lost_txn_indexes: Vec<Offset>,
@@ -96,6 +100,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             stored_epochs: epochs.clone(),
             epochs_end: Offset::ZERO,
             rebuild_txn_index_from: listing.rebuild_txn_index_from,
+            first_invalid_txn_index: listing.rebuild_txn_index_from,
             lost_txn_indexes: Vec::new(),
             without_producers: Vec::new(),
             last_checked: None,
@@ -407,6 +412,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             self.steps.push(RecoveryStep::QuarantineSegment(removed.base()));
         }
 
+        self.first_invalid_txn_index = None;
         self.lost_txn_indexes.clear();
 
         self.steps.push(RecoveryStep::CreateSegment(log_start));
@@ -427,6 +433,22 @@ impl<S: Storage> RecoveryPlanner<S> {
             .map_err(|error| disk_error(dir, error))?;
         let initial = replace_lost_start_snapshot(location, segments, offsets.start)
             .map_err(|error| disk_error(dir, error))?;
+
+        // Until the next snapshot, only the transaction indexes show which aborted transactions began in remote storage.
+        let lost = &self.lost_txn_indexes;
+        let first_lost =
+            lost.first().copied().into_iter().chain(self.first_invalid_txn_index).min();
+        if let Some(first_lost) = first_lost
+            && initial.is_some()
+            && !info.accept_damage
+        {
+            let oldest =
+                load_oldest_snapshot(location, segments).map_err(|error| disk_error(dir, error))?;
+            if oldest.is_none_or(|(_, at)| at > first_lost) {
+                return Err(errors::unknown_transaction_starts(dir, first_lost));
+            }
+        }
+
         let replay = ProducerRebuildArgs {
             initial: initial.as_ref(),
             rebuild_txn_index_from: self.rebuild_txn_index_from,
@@ -435,18 +457,10 @@ impl<S: Storage> RecoveryPlanner<S> {
             limits: &info.config.decompress_limits,
         };
 
-        let lost = &self.lost_txn_indexes;
         let replayed = rebuild_lost_txn_indexes(location, segments, &mut snapshots, lost, replay)
             .map_err(|error| read_error(dir, error))?;
         let producers = rebuild_producers(location, segments, &mut snapshots, replay)
             .map_err(|error| read_error(dir, error))?;
-
-        let first = segments.first().map(Segment::base);
-        let has_lost_both = initial.is_some() && self.unindexed.first() == first.as_ref();
-        let has_markers = producers.has_seen_marker() || !lost.is_empty();
-        if has_lost_both && has_markers && !info.accept_damage {
-            return Err(errors::unknown_transaction_starts(dir));
-        }
 
         self.steps.extend(remove_unusable_snapshots(dir, segments, &self.snapshots, &snapshots));
         self.plan_final_index_steps(&replayed);

@@ -33,8 +33,9 @@ pub(crate) struct ProducerRebuildArgs<'a> {
 }
 
 /// For a log whose earlier records are in remote storage: if the snapshot at its first segment is missing or corrupt,
-/// returns the transactions that are open there and were aborted later. Without them, a rebuilt transaction index would
-/// expose their remote records. No other transaction matters, because only completed ones are copied.
+/// returns the transactions that are open there, as far as the next snapshot and the transaction indexes show. Without
+/// them, a rebuilt transaction index would expose their remote records. Only the aborted ones matter, because open ones
+/// are not copied.
 pub(crate) fn replace_lost_start_snapshot<S: Storage>(
     location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
@@ -46,13 +47,31 @@ pub(crate) fn replace_lost_start_snapshot<S: Storage>(
     if read_snapshot(location, first)?.is_some() {
         return Ok(None);
     }
+
     let mut open = Vec::new();
+    if let Some((next, _)) = load_oldest_snapshot(location, segments)? {
+        open.extend(next.open_transactions().filter(|(_, start)| *start < first));
+    }
+
     for segment in segments {
         let earlier =
             segment.aborted_transactions(location)?.iter().filter(|it| it.first_offset < first);
         open.extend(earlier.map(|it| (it.producer_id, it.first_offset)));
     }
     Ok(Some(ProducerStateManager::with_ownerless_transactions(open)))
+}
+
+/// The first readable snapshot that is at the base offset of a segment.
+pub(super) fn load_oldest_snapshot<S: Storage>(
+    location: &LogLocation<S>,
+    segments: &[Segment<S::File>],
+) -> std::io::Result<Option<(ProducerStateManager, Offset)>> {
+    for base in segments.iter().map(Segment::base) {
+        if let Some(producers) = read_snapshot(location, base)? {
+            return Ok(Some((producers, base)));
+        }
+    }
+    Ok(None)
 }
 
 /// Rebuilds the producer state at the log end offset from the newest usable snapshot and the batches after it. An

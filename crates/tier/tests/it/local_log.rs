@@ -89,6 +89,33 @@ fn lost_start_snapshot_exposes_no_aborted_record() {
 }
 
 #[test]
+fn later_segment_without_its_indexes_exposes_no_aborted_record() {
+    // The local segments start at 5, 7, 9 and 10. The abort marker is at offset 9.
+    let recover_without = |files: &[(u64, &str)]| {
+        let mut fixture = log_with_long_transaction();
+        fixture.roll();
+        fixture.copy_all();
+
+        let deleted = fixture.replica.log_mut().delete_local_segment(fixture.now.wall, Offset(10));
+        deleted.unwrap().unwrap().remove().unwrap();
+
+        for (base, suffix) in files {
+            let path = format!("/data/t-0/{base:020}.{suffix}");
+            fixture.storage.remove_file(Path::new(&path)).unwrap();
+        }
+        try_recover(&fixture.storage)
+    };
+
+    let mut files = vec![(5, "snapshot"), (7, "snapshot"), (9, "index"), (9, "txnindex")];
+    let aborted = recover_without(&files).unwrap().aborted_between(Offset(0), Offset(1)).unwrap();
+    assert_eq!(Vec::from_iter(aborted.iter().map(|it| it.first_offset)), [Offset(0)]);
+
+    files.push((9, "snapshot"));
+    let error = recover_without(&files).err().unwrap().to_string();
+    assert!(error.contains("segment 9") && error.contains("--accept-damage"), "{error}");
+}
+
+#[test]
 fn skipping_remote_records_survives_power_loss_at_every_step() {
     let mut source = log_with_long_transaction();
     source.tier();
