@@ -58,6 +58,7 @@ pub struct UnrecoveredLog<S: Storage> {
     replaceable_from: Option<Offset>,
     trusted_before: Option<Offset>,
     is_marked_clean: bool,
+    accepts_unknown_transactions: bool,
     discards_torn_tail: bool,
     is_journal_replayed: bool,
     is_tiered: bool,
@@ -87,6 +88,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 replaceable_from: None,
                 trusted_before: None,
                 is_marked_clean: false,
+                accepts_unknown_transactions: false,
                 discards_torn_tail: false,
                 is_journal_replayed: false,
                 is_tiered: false,
@@ -129,6 +131,13 @@ impl<S: Storage> UnrecoveredLog<S> {
     #[must_use]
     pub fn marked_clean(self, is_marked_clean: bool) -> Self {
         Self { is_marked_clean, ..self }
+    }
+
+    /// Sets whether a tiered log opens although it has lost where its transactions began, which can expose aborted records
+    /// in remote storage. [`OpenInfo::accept_damage`] does not imply this, because replication would not repair it.
+    #[must_use]
+    pub fn accepting_unknown_transactions(self, accepts: bool) -> Self {
+        Self { accepts_unknown_transactions: accepts, ..self }
     }
 
     /// Makes recovery truncate a torn tail without saving a copy, for a disk that has no space for one. Has no effect
@@ -229,6 +238,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         planner.replaceable_from = self.replaceable_from;
         planner.trusted_before = self.trusted_before.unwrap_or_default();
         planner.is_marked_clean = self.is_marked_clean;
+        planner.accepts_unknown_transactions = self.accepts_unknown_transactions;
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
         planner.check_segments(run)?;
         planner.finish(topic_id, self.is_tiered)

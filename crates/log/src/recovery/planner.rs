@@ -39,6 +39,7 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     pub(super) may_have_gaps: bool,
     pub(super) compacted_to: Option<Offset>,
     pub(super) replaceable_from: Option<Offset>,
+    pub(super) accepts_unknown_transactions: bool,
     segments: Vec<Segment<S::File>>,
     // Segments with missing indexes, or indexes of an invalid length.
     unindexed: Vec<Offset>,
@@ -91,6 +92,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             may_have_gaps: info.config.compact,
             compacted_to: None,
             replaceable_from: None,
+            accepts_unknown_transactions: false,
             info,
             segments: listing.segments,
             unindexed: listing.unindexed,
@@ -372,7 +374,12 @@ impl<S: Storage> RecoveryPlanner<S> {
         self.complete_epochs(log_start..end, is_tiered).map_err(to_open_error)?;
         let has_lost_epochs = is_tiered && self.track_lost_epochs(log_start);
 
-        let start = if is_tiered { self.info.log_start } else { log_start };
+        // The offline tools treat every log as tiered, but only a log with remote records has earlier leader epochs.
+        let has_earlier_epochs =
+            self.epochs.entries().first().is_some_and(|(_, start)| *start < log_start);
+        let has_remote_records = is_tiered && (has_earlier_epochs || has_lost_epochs);
+
+        let start = if has_remote_records { self.info.log_start } else { log_start };
         let (producers, snapshots) = self.rebuild_transaction_state(start..end)?;
 
         let Self { location, info, mut segments, epochs, steps, report, .. } = self;
@@ -440,7 +447,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             lost.first().copied().into_iter().chain(self.first_invalid_txn_index).min();
         if let Some(first_lost) = first_lost
             && initial.is_some()
-            && !info.accept_damage
+            && !self.accepts_unknown_transactions
         {
             let oldest =
                 load_oldest_snapshot(location, segments).map_err(|error| disk_error(dir, error))?;

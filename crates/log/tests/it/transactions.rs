@@ -290,6 +290,27 @@ fn deleted_segment_that_reappears_without_its_index_reopens_no_transaction() {
 }
 
 #[test]
+fn unknown_transaction_starts_reject_only_a_log_with_remote_records() {
+    let recover = |epochs: &str, accepts_unknown_transactions| {
+        let mut found = golden_files();
+        found.retain(|name, _| !name.contains("00.") && !name.ends_with(".snapshot"));
+        found.get_mut("00000000000000000004.txnindex").expect("exists").pop();
+        found.insert("leader-epoch-checkpoint".to_owned(), epochs.into());
+
+        let info = OpenInfo { accept_damage: true, ..open_info(&config(), true, END_OFFSET) };
+        let log = open_with_info(&disk_with_files(&found), info)?.tiered(true);
+        log.accepting_unknown_transactions(accepts_unknown_transactions).recover().map(drop)
+    };
+
+    let from_remote_records = "0\n1\n0 0\n";
+    assert!(matches!(recover(from_remote_records, false), Err(OpenError::Malformed { .. })));
+    recover(from_remote_records, true).expect("the risk is accepted");
+
+    let from_first_segment = "0\n1\n0 4\n";
+    recover(from_first_segment, false).expect("the log has no remote records");
+}
+
+#[test]
 fn rebuild_that_runs_out_of_space_succeeds_once_space_is_freed() {
     for (case, found) in files_with_invalid_indexes() {
         for free in (0..600).step_by(20) {

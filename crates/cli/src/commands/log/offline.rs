@@ -86,6 +86,7 @@ impl OfflinePartition {
         // The topic may be tiered, so keep the leader epochs from before the first local segment.
         let recovered = UnrecoveredLog::open(storage, self.dir.clone(), info)?
             .tiered(true)
+            .accepting_unknown_transactions(accept_corruption)
             .checkpointed_at(self.read_checkpoint(Checkpoint::RecoveryPoints)?)
             .marked_clean(self.directory.clean_shutdown_marker()?.is_some())
             .recover()?;
