@@ -62,6 +62,7 @@ pub struct UnrecoveredLog<S: Storage> {
     discards_torn_tail: bool,
     is_journal_replayed: bool,
     is_tiered: bool,
+    is_tiering_unknown: bool,
 }
 
 impl<S: Storage> UnrecoveredLog<S> {
@@ -82,16 +83,17 @@ impl<S: Storage> UnrecoveredLog<S> {
             _ => Ok(Self {
                 location: LogLocation { storage, dir },
                 topic_id: found,
+                accepts_unknown_transactions: info.accept_damage,
                 info,
                 after_power_loss: false,
                 compacted_to: None,
                 replaceable_from: None,
                 trusted_before: None,
                 is_marked_clean: false,
-                accepts_unknown_transactions: false,
                 discards_torn_tail: false,
                 is_journal_replayed: false,
                 is_tiered: false,
+                is_tiering_unknown: false,
             }),
         }
     }
@@ -134,7 +136,7 @@ impl<S: Storage> UnrecoveredLog<S> {
     }
 
     /// Sets whether a tiered log opens although it has lost where its transactions began, which can expose aborted records
-    /// in remote storage. [`OpenInfo::accept_damage`] does not imply this, because replication would not repair it.
+    /// in remote storage. The default is [`OpenInfo::accept_damage`].
     #[must_use]
     pub fn accepting_unknown_transactions(self, accepts: bool) -> Self {
         Self { accepts_unknown_transactions: accepts, ..self }
@@ -159,7 +161,14 @@ impl<S: Storage> UnrecoveredLog<S> {
     /// [`PartitionLog::set_tiering`] sets a limit.
     #[must_use]
     pub fn tiered(self, is_tiered: bool) -> Self {
-        Self { is_tiered, ..self }
+        Self { is_tiered, is_tiering_unknown: false, ..self }
+    }
+
+    /// Like [`UnrecoveredLog::tiered`], for a caller that lacks the topic's config. Only the leader epochs then show
+    /// whether transactions may have begun in remote storage.
+    #[must_use]
+    pub fn possibly_tiered(self) -> Self {
+        Self { is_tiered: true, is_tiering_unknown: true, ..self }
     }
 
     /// Id of the topic that the directory belongs to.
@@ -239,6 +248,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         planner.trusted_before = self.trusted_before.unwrap_or_default();
         planner.is_marked_clean = self.is_marked_clean;
         planner.accepts_unknown_transactions = self.accepts_unknown_transactions;
+        planner.is_tiering_unknown = self.is_tiering_unknown;
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
         planner.check_segments(run)?;
         planner.finish(topic_id, self.is_tiered)

@@ -29,8 +29,8 @@ pub(super) fn read_error(dir: &Path, error: ReadError) -> OpenError {
 pub(super) fn unknown_transaction_starts(dir: &Path, segment: Offset) -> OpenError {
     let reason = format!(
         "segment {segment} has lost an index, and no producer snapshot precedes it, so aborted records in remote storage \
-         could become visible; remove this directory if another replica is in sync, or else accept that risk with \
-         `ottla log repair --accept-damage`"
+         could become visible; a broker replicates the log again once another replica leads; if there is none, accept \
+         that risk with `ottla log repair --accept-damage`"
     );
     OpenError::Malformed { path: dir.to_path_buf(), reason }
 }

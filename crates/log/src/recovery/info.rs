@@ -47,4 +47,6 @@ pub struct RecoveryReport {
     /// records are then missing, which a power failure cannot cause. If the log ends below the recovery point in the
     /// middle of a batch, recovery reports corruption instead.
     pub ends_before: Option<Offset>,
+    /// Whether a tiered log has lost where its transactions began, so that aborted remote records may be visible.
+    pub has_unknown_transactions: bool,
 }

@@ -40,6 +40,7 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     pub(super) compacted_to: Option<Offset>,
     pub(super) replaceable_from: Option<Offset>,
     pub(super) accepts_unknown_transactions: bool,
+    pub(super) is_tiering_unknown: bool,
     segments: Vec<Segment<S::File>>,
     // Segments with missing indexes, or indexes of an invalid length.
     unindexed: Vec<Offset>,
@@ -93,6 +94,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             compacted_to: None,
             replaceable_from: None,
             accepts_unknown_transactions: false,
+            is_tiering_unknown: false,
             info,
             segments: listing.segments,
             unindexed: listing.unindexed,
@@ -374,10 +376,11 @@ impl<S: Storage> RecoveryPlanner<S> {
         self.complete_epochs(log_start..end, is_tiered).map_err(to_open_error)?;
         let has_lost_epochs = is_tiered && self.track_lost_epochs(log_start);
 
-        // The offline tools treat every log as tiered, but only a log with remote records has earlier leader epochs.
+        // Earlier epochs show remote records, but a follower that has just lowered its log start offset has none yet.
         let has_earlier_epochs =
             self.epochs.entries().first().is_some_and(|(_, start)| *start < log_start);
-        let has_remote_records = is_tiered && (has_earlier_epochs || has_lost_epochs);
+        let has_remote_records =
+            is_tiered && (!self.is_tiering_unknown || has_earlier_epochs || has_lost_epochs);
 
         let start = if has_remote_records { self.info.log_start } else { log_start };
         let (producers, snapshots) = self.rebuild_transaction_state(start..end)?;
@@ -447,12 +450,14 @@ impl<S: Storage> RecoveryPlanner<S> {
             lost.first().copied().into_iter().chain(self.first_invalid_txn_index).min();
         if let Some(first_lost) = first_lost
             && initial.is_some()
-            && !self.accepts_unknown_transactions
         {
             let oldest =
                 load_oldest_snapshot(location, segments).map_err(|error| disk_error(dir, error))?;
             if oldest.is_none_or(|(_, at)| at > first_lost) {
-                return Err(errors::unknown_transaction_starts(dir, first_lost));
+                if !self.accepts_unknown_transactions {
+                    return Err(errors::unknown_transaction_starts(dir, first_lost));
+                }
+                self.report.has_unknown_transactions = true;
             }
         }
 

@@ -291,23 +291,32 @@ fn deleted_segment_that_reappears_without_its_index_reopens_no_transaction() {
 
 #[test]
 fn unknown_transaction_starts_reject_only_a_log_with_remote_records() {
-    let recover = |epochs: &str, accepts_unknown_transactions| {
+    let open = |epochs: &str, accept_damage| {
         let mut found = golden_files();
         found.retain(|name, _| !name.contains("00.") && !name.ends_with(".snapshot"));
         found.get_mut("00000000000000000004.txnindex").expect("exists").pop();
         found.insert("leader-epoch-checkpoint".to_owned(), epochs.into());
 
-        let info = OpenInfo { accept_damage: true, ..open_info(&config(), true, END_OFFSET) };
-        let log = open_with_info(&disk_with_files(&found), info)?.tiered(true);
-        log.accepting_unknown_transactions(accepts_unknown_transactions).recover().map(drop)
+        let info = OpenInfo { accept_damage, ..open_info(&config(), true, END_OFFSET) };
+        open_with_info(&disk_with_files(&found), info).expect("the directory is readable")
     };
 
     let from_remote_records = "0\n1\n0 0\n";
-    assert!(matches!(recover(from_remote_records, false), Err(OpenError::Malformed { .. })));
-    recover(from_remote_records, true).expect("the risk is accepted");
-
     let from_first_segment = "0\n1\n0 4\n";
-    recover(from_first_segment, false).expect("the log has no remote records");
+
+    for rejected in [
+        open(from_remote_records, false).possibly_tiered(),
+        open(from_first_segment, false).tiered(true),
+        open(from_remote_records, true).tiered(true).accepting_unknown_transactions(false),
+    ] {
+        assert!(matches!(rejected.recover(), Err(OpenError::Malformed { .. })));
+    }
+
+    let (_, report) = open(from_remote_records, true).tiered(true).recover().expect("accepted");
+    assert!(report.has_unknown_transactions);
+
+    let (_, report) = open(from_first_segment, false).possibly_tiered().recover().expect("local");
+    assert!(!report.has_unknown_transactions);
 }
 
 #[test]

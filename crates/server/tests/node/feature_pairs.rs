@@ -3,6 +3,7 @@
 mod imports;
 mod isolation;
 mod journal;
+mod lost_snapshots;
 mod offline_moves;
 mod page_cache;
 mod power_loss;

@@ -85,8 +85,7 @@ impl OfflinePartition {
         let storage = Arc::clone(self.directory.storage());
         // The topic may be tiered, so keep the leader epochs from before the first local segment.
         let recovered = UnrecoveredLog::open(storage, self.dir.clone(), info)?
-            .tiered(true)
-            .accepting_unknown_transactions(accept_corruption)
+            .possibly_tiered()
             .checkpointed_at(self.read_checkpoint(Checkpoint::RecoveryPoints)?)
             .marked_clean(self.directory.clean_shutdown_marker()?.is_some())
             .recover()?;

@@ -30,7 +30,8 @@ pub(crate) struct RepairArgs {
     /// Show the corruption and the planned repairs without making them
     #[arg(long)]
     dry_run: bool,
-    /// Truncate the log at the first corrupt batch, losing all later records; the bytes are saved in .quarantine files
+    /// Truncate the log at the first corrupt batch, losing all later records; the bytes are saved in .quarantine files.
+    /// Also open a tiered log whose lost snapshots and indexes can expose aborted records
     #[arg(long)]
     accept_damage: bool,
 }
@@ -102,6 +103,12 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
             "the log now has open transactions, whose markers may have been truncated. Before their producers \
              write again, list them with `ottla txn open` and end them with `ottla txn abort`; otherwise the next \
              commit also commits their records.",
+        );
+    }
+    if report.has_unknown_transactions {
+        terminal.warn(
+            "the log has lost where its transactions began, so `read_committed` consumers may receive aborted \
+             records from remote storage.",
         );
     }
     terminal.print(&RepairReport::new(&offline, end, &report))?;

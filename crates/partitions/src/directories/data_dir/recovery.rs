@@ -56,7 +56,8 @@ impl<S: Storage> DataDir<S> {
             }
             // A `FoundLog` has never been served by this process.
             let log = log.after_journal_replay().tiered(found.is_tiered).compacted_to(compacted_to);
-            let log = log.checkpointed_at(checkpointed);
+            // Replication restores what an automatic repair truncates, but not the aborts of remote records.
+            let log = log.checkpointed_at(checkpointed).accepting_unknown_transactions(false);
             let log = if may_have_lost_writes { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
             log.recover_with(check).map(Some)
