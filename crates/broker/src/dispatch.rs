@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_auth::Operation;
 use ottla_codec::{DecodeError, Message, Reader, Sink, Writer};
+use ottla_config::CoalescingConfig;
 use ottla_metadata_service::{
     HELLO_VERSION, INQUIRY_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION,
 };
@@ -51,6 +52,7 @@ pub(crate) struct ClientSession {
 /// The service that handles requests on all of a node's listeners.
 pub(crate) struct Dispatcher {
     parts: Arc<NodeParts>,
+    coalescing: CoalescingConfig,
 }
 
 impl Service for Dispatcher {
@@ -160,6 +162,16 @@ impl Service for Dispatcher {
             && matches!(&*session.auth_state.lock(), AuthState::Authenticated { .. })
     }
 
+    /// Large requests wait only for a disk at its limit. Otherwise receiving one while the previous is synced gains more.
+    fn coalesces(&self, frame: &Bytes) -> bool {
+        const SMALL_REQUEST_MAX: usize = 64 << 10;
+
+        self.coalescing.is_enabled
+            && is_produce(frame)
+            && (frame.len() <= SMALL_REQUEST_MAX
+                || self.parts.replicas.directories.is_any_saturated())
+    }
+
     /// Batches consecutive Produce requests that arrived together.
     fn call_run(
         &self,
@@ -235,7 +247,8 @@ impl Dispatcher {
     /// Creates the service for this node's listeners.
     pub(crate) fn new(parts: Arc<NodeParts>) -> Self {
         AuthOutcome::register(&parts.node.metrics, &parts.node.config.load().listeners.all);
-        Self { parts }
+        let coalescing = CoalescingConfig::read(parts.node.layers.load().texts());
+        Self { parts, coalescing }
     }
 
     /// Passes another controller's Raft message to the quorum. The error is the reason to close the connection.
@@ -367,6 +380,7 @@ impl Dispatcher {
         if !is_allowed_before_auth(api) {
             session.client.set_principal(identity.principal.as_str());
         }
+        let waited_nanos = u64::try_from(connection.coalescing_time().as_nanos()).unwrap_or(0);
         let ctx = RequestContext {
             api,
             version,
@@ -377,7 +391,7 @@ impl Dispatcher {
             peer: connection.peer,
             connection: connection.clone(),
             bytes: u64::try_from(frame.len()).unwrap_or(u64::MAX),
-            received,
+            received: MonoTime::from_nanos(received.as_nanos().saturating_sub(waited_nanos)),
             started: received,
             forwarded: false,
             fetch_header_tags,

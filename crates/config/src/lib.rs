@@ -17,6 +17,7 @@ mod address;
 mod balancer;
 mod broker;
 mod client;
+mod coalescing;
 mod console;
 mod defaults;
 mod describe;
@@ -60,6 +61,7 @@ pub use broker::{
     TopicPolicy, TransactionConfig, effective_topic_texts,
 };
 pub use client::resolve_client_settings;
+pub use coalescing::CoalescingConfig;
 pub use console::{ConsoleConfig, ConsoleMode, SchemaRegistryConfig};
 pub use describe::{ConfigEntry, ConfigSynonym, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};

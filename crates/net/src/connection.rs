@@ -5,6 +5,8 @@
 //! incoming bytes and timers. Back-pressure is applied by not reading: while a response does not fit the socket buffer,
 //! while the in-flight limit is reached, and while the memory budget is exhausted.
 
+mod held_requests;
+
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -19,8 +21,10 @@ use ottla_codec::Parts;
 use ottla_sys::SocketWatch;
 use tokio::time::{Instant, Sleep};
 
+use self::held_requests::HeldRequests;
 use crate::budget::{MemoryBudget, MemoryPermit};
 use crate::buffer::BufferPool;
+use crate::coalescer::Coalescer;
 use crate::drain::DrainSignal;
 use crate::frame::{FrameReader, ReadStep};
 use crate::linger;
@@ -70,6 +74,12 @@ pub(crate) enum CloseReason {
     Io(io::Error),
 }
 
+impl From<io::Error> for CloseReason {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
 /// The time of the last traffic on a connection; the server uses it to choose idle connections to close.
 #[derive(Debug)]
 pub(crate) struct LastActivity {
@@ -104,6 +114,9 @@ pub(crate) struct Connection<S: Service> {
     session: Option<S::Session>,
     stream: Transport,
     reader: FrameReader,
+    coalescer: Coalescer,
+    /// These requests follow those in `slots`.
+    held: Option<Box<HeldRequests>>,
     slots: VecDeque<RequestSlot>,
     output: OutputQueue,
     /// Set when the connection must be closed once the output is written.
@@ -151,6 +164,8 @@ impl<S: Service> Connection<S> {
         Self {
             session: Some(shared.service.open(&context)),
             reader: FrameReader::new(Arc::clone(&shared.pool)),
+            coalescer: Coalescer::default(),
+            held: None,
             slots: VecDeque::new(),
             output: OutputQueue::default(),
             closing: None,
@@ -192,6 +207,8 @@ impl<S: Service> Connection<S> {
 
     /// Releases the request memory. After a rejection or a shutdown, lingers so that the peer gets the last response.
     async fn close(&mut self, close_reason: &CloseReason) {
+        // If this fails, lingering only lasts until its timeout.
+        let _ = self.set_low_watermark(1);
         self.close_session();
         self.waiting_for_budget = None;
         self.reader = FrameReader::new(Arc::clone(&self.shared.pool));
@@ -213,6 +230,7 @@ impl<S: Service> Connection<S> {
     /// Notifies the service, once, that the connection has closed.
     fn close_session(&mut self) {
         // Pending requests are dropped first, so that `closed` is the last call for this connection.
+        self.held = None;
         self.slots.clear();
         if let Some(session) = self.session.take() {
             self.shared.service.closed(session, &self.context);
@@ -225,10 +243,7 @@ impl<S: Service> Connection<S> {
             if let Some(close_reason) = self.write_responses(cx) {
                 return Poll::Ready(close_reason);
             }
-            if !self.may_read(cx) {
-                return self.poll_timeouts(cx);
-            }
-            match self.poll_read(cx) {
+            match self.handle_requests(cx) {
                 Err(close_reason) => return Poll::Ready(self.final_flush(cx, close_reason)),
                 Ok(ReadOutcome::Progress) => {}
                 Ok(ReadOutcome::Blocked) => return self.poll_timeouts(cx),
@@ -237,6 +252,24 @@ impl<S: Service> Connection<S> {
         // Yield, so that other connections on this thread are served.
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Reads if that is allowed. Requests are held only while further ones can be read.
+    fn handle_requests(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
+        let is_reading = self.may_read(cx);
+        let outcome = if is_reading { self.poll_read(cx) } else { Ok(ReadOutcome::Blocked) };
+
+        match outcome {
+            Ok(ReadOutcome::Blocked) if is_reading && self.waiting_for_budget.is_none() => {
+                let has_released = self.poll_held(cx)?;
+                Ok(if has_released { ReadOutcome::Progress } else { ReadOutcome::Blocked })
+            }
+            Ok(ReadOutcome::Blocked) | Err(_) if self.held.is_some() && self.closing.is_none() => {
+                self.release_held()?;
+                outcome.map(|_| ReadOutcome::Progress)
+            }
+            outcome => outcome,
+        }
     }
 
     /// Collects responses and writes as much as the socket accepts; returns the close reason if the connection has
@@ -255,7 +288,8 @@ impl<S: Service> Connection<S> {
         if let Some(reason) = self.closing.take() {
             return Some(CloseReason::Rejected(reason));
         }
-        (self.is_draining(cx) && self.slots.is_empty()).then_some(CloseReason::Drained)
+        let is_idle = self.slots.is_empty() && self.held.is_none();
+        (self.is_draining(cx) && is_idle).then_some(CloseReason::Drained)
     }
 
     fn flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -307,6 +341,7 @@ impl<S: Service> Connection<S> {
             else {
                 return Ok(());
             };
+            self.coalescer.on_response(Instant::now);
             match response {
                 ServiceResponse::Send(parts) => self.enqueue(parts)?,
                 ServiceResponse::Nothing => {}
@@ -375,12 +410,20 @@ impl<S: Service> Connection<S> {
             match self.reader.next_frame(limit, &self.shared.budget) {
                 Err(error) => {
                     // Requests before the malformed frame still get their responses.
+                    self.release_held()?;
                     self.close_after_pending(error.to_string());
                     return Ok(ReadOutcome::Progress);
                 }
                 Ok(ReadStep::Frame(frame, memory)) => {
                     dispatched += 1;
-                    if self.dispatch(limit, frame, memory) {
+                    self.partial_frame = None;
+
+                    let is_last = if self.should_hold(&frame) {
+                        self.hold(frame, memory)?
+                    } else {
+                        self.release_held()? || self.dispatch(limit, frame, memory)
+                    };
+                    if is_last {
                         return Ok(ReadOutcome::Progress);
                     }
                 }
@@ -419,7 +462,6 @@ impl<S: Service> Connection<S> {
         let Some(session) = &mut self.session else { return true };
         let socket = self.stream.tcp().as_fd();
         let shared = &self.shared;
-        self.partial_frame = None;
 
         let accepts_many = shared.service.gathers(session);
         let mut free_slots = shared.limits.in_flight_max - self.slots.len() - 1;
@@ -444,6 +486,15 @@ impl<S: Service> Connection<S> {
             frames.push(frame);
             permits.push(memory);
         }
+        self.dispatch_together(frames, permits)
+    }
+
+    /// Passes several frames to the service in one call. Returns true if no more frames may be read.
+    fn dispatch_together(&mut self, frames: Vec<bytes::Bytes>, permits: Vec<MemoryPermit>) -> bool {
+        let Some(session) = &mut self.session else { return true };
+        let socket = self.stream.tcp().as_fd();
+        let shared = &self.shared;
+
         NetStats::add(&shared.stats.traffic.local().requests, frames.len());
         let results = self
             .activity

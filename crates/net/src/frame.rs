@@ -73,6 +73,7 @@ pub(crate) struct FrameReader {
     largest_seen: usize,
     /// Set if a read filled the buffer. The reader then tries a [`WIDE_CHUNK_LEN`] buffer, to save system calls.
     wants_wide: bool,
+    is_collecting: bool,
     /// The budget permit for the [`WIDE_CHUNK_LEN`] read buffer, while one is in use.
     wide_permit: Option<MemoryPermit>,
 }
@@ -96,6 +97,7 @@ impl FrameReader {
             granted: None,
             largest_seen: 0,
             wants_wide: false,
+            is_collecting: false,
             wide_permit: None,
         }
     }
@@ -108,6 +110,18 @@ impl FrameReader {
     #[cfg(test)]
     fn is_mid_frame(&self) -> bool {
         self.large.is_some() || !self.chunk.is_empty()
+    }
+
+    /// The bytes that have been read, but not returned as a frame yet.
+    pub(crate) fn buffered_len(&self) -> usize {
+        self.large.as_ref().map_or(self.chunk.len(), |large| large.data.len())
+    }
+
+    /// Sets whether the caller keeps the returned frames until more have arrived. They then share one wide buffer, which
+    /// stays charged to the budget.
+    pub(crate) fn set_collecting(&mut self, is_collecting: bool) {
+        self.is_collecting = is_collecting;
+        self.wants_wide |= is_collecting;
     }
 
     /// Supplies the permit that [`ReadStep::NeedBudget`] requested.
@@ -227,7 +241,8 @@ impl FrameReader {
         }
         self.make_room(budget);
         let filled = pin!(stream.read_buf(&mut self.chunk)).poll(cx);
-        if filled.is_pending() && self.chunk.is_empty() {
+        let keeps_buffer = self.is_collecting && self.chunk.capacity() > CHUNK_LEN;
+        if filled.is_pending() && self.chunk.is_empty() && !keeps_buffer {
             self.pool.put_back_chunk(std::mem::take(&mut self.chunk));
             self.wide_permit = None;
         } else if let Poll::Ready(Ok(read)) = &filled {

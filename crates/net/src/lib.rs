@@ -22,6 +22,7 @@ mod acceptors;
 mod blocking;
 mod budget;
 mod buffer;
+mod coalescer;
 mod connection;
 #[cfg(feature = "tls")]
 mod crl_cache;

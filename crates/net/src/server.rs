@@ -495,6 +495,7 @@ impl<S: Service> Acceptor<S> {
             sent_bytes: AtomicU64::default(),
             throttled_ms: AtomicU64::default(),
             throttle_ms: AtomicU32::default(),
+            coalescing_micros: AtomicU32::default(),
         };
         NetStats::add(&self.shared.stats.accepted, 1);
         let shared = Arc::clone(&self.shared);

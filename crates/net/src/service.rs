@@ -49,6 +49,13 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
+    /// Whether this frame may wait briefly for the client's other in-flight requests, so that [`Service::call_run`] gets
+    /// them all. That happens only while the client keeps five requests pending, and the session [gathers](Self::gathers).
+    fn coalesces(&self, frame: &Bytes) -> bool {
+        let _ = frame;
+        false
+    }
+
     /// Like [`Service::call`], for several frames that arrived together; returns one result per frame, in order.
     /// Results after one that closes the connection are ignored.
     fn call_run(
@@ -159,6 +166,7 @@ pub struct ConnectionContext {
     pub throttled_ms: AtomicU64,
     /// Milliseconds for which the connection will be muted after the next response.
     pub(crate) throttle_ms: AtomicU32,
+    pub(crate) coalescing_micros: AtomicU32,
 }
 
 impl ConnectionContext {
@@ -178,7 +186,17 @@ impl ConnectionContext {
             sent_bytes,
             throttled_ms,
             throttle_ms,
+            coalescing_micros: AtomicU32::new(0),
         }
+    }
+
+    /// During a call of the service, the mean time for which its frames have [waited](Service::coalesces).
+    pub fn coalescing_time(&self) -> Duration {
+        Duration::from_micros(self.coalescing_micros.load(Relaxed).into())
+    }
+
+    pub(crate) fn set_coalescing_time(&self, time: Duration) {
+        self.coalescing_micros.store(u32::try_from(time.as_micros()).unwrap_or(u32::MAX), Relaxed);
     }
 
     /// Throttles the client after the next response (KIP-219): the connection is muted for this long. If called several

@@ -339,6 +339,11 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.iter().all(|dir| dir.handle.is_slow())
     }
 
+    /// Whether a directory's disk has recently limited the producers, and larger syncs would raise that limit.
+    pub fn is_any_saturated(&self) -> bool {
+        self.dirs.iter().any(|dir| dir.handle.is_saturated())
+    }
+
     fn dir_index_of(&self, id: DirectoryId) -> Option<usize> {
         self.dirs.iter().position(|dir| dir.id == Some(id))
     }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use ottla_log::{FsStorage, Journal, Shortage, Storage};
 use tokio::sync::Notify;
 
-use crate::flusher::{Flusher, SyncTarget};
+use crate::flusher::{CompletedSync, Flusher, SyncTarget};
 
 mod full_symlink_targets;
 mod open_files;
@@ -101,6 +101,14 @@ impl<S: Storage> DirectoryHandle<S> {
 
     pub(crate) fn record_sync_time(&self, time: std::time::Duration) {
         self.flusher.record_sync_time(time);
+    }
+
+    pub(crate) fn record_load(&self, sync: CompletedSync) {
+        self.flusher.record_load(sync);
+    }
+
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.flusher.is_saturated()
     }
 
     pub(crate) fn set_io_threads(&self, io_threads: crate::config::IoThreads) {

@@ -3,29 +3,36 @@
 //! An append queues its partition once. When the partition is dequeued, a single sync covers everything appended so
 //! far, and the requests waiting for the high watermark complete. Several partitions can also share a sync: their new
 //! records are written to the directory's journal ([`Journal`]), and other threads sync the partitions' own files later
-//! ([`syncers`]). A single partition's small appends use the journal too, because overwriting it is faster than growing
+//! ([`syncers`]); [`journal_policy`] chooses which do. A single partition's small appends use the journal too, because overwriting it is faster than growing
 //! a segment. While no client is waiting, the thread lingers for [`LINGER`] between syncs, because a sync costs about
 //! the same regardless of the amount of data. The thread sleeps when the queue is empty.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ottla_log::{Commit, Journal, JournalAppend, JournalFile, Storage, SyncPlan};
 use ottla_metrics::Histogram;
 use ottla_sys::essential;
-use ottla_sys::threads::{self, Condvar, Mutex, Thread};
+use ottla_sys::threads::{self, Condvar, Mutex, MutexGuard, Thread};
 
 use crate::config::IoThreads;
 use crate::directory::DirectoryHandle;
 
+mod disk_load;
 mod disk_model;
+mod journal_policy;
+mod sync_cost;
 mod sync_rate;
 mod syncers;
 
+pub(crate) use disk_load::CompletedSync;
+use disk_load::DiskLoad;
 use disk_model::{DiskModel, moving_average};
+use journal_policy::JournalPolicy;
+use sync_cost::SyncCostEstimator;
 use sync_rate::SyncRate;
 use syncers::SyncThreadPool;
 
@@ -40,6 +47,9 @@ pub(crate) trait SyncTarget<S: Storage>: std::fmt::Debug + Send + Sync {
     /// Advances the high watermark after a journal commit. Returns false if the journal does not hold the records or
     /// the log's files have changed since, in which case the files must be synced.
     fn complete_journal_append(&self, append: &JournalAppend<S::File>) -> bool;
+
+    /// The bytes that are not durable yet; `None` if they span several segments.
+    fn unsynced_bytes(&self) -> Option<u64>;
 
     /// Whether a flush would write at most `max_bytes` of new records, and would not wait for another thread's flush.
     fn can_flush_quickly(&self, max_bytes: usize) -> bool;
@@ -59,6 +69,8 @@ struct FlushQueue<S: Storage> {
     urgent: bool,
     /// Whether full journal files must be recycled even if no partition is queued.
     must_recycle: bool,
+    /// Whether the thread waits without a timeout.
+    is_idle: bool,
     closed: bool,
 }
 
@@ -73,6 +85,13 @@ struct FlusherShared<S: Storage> {
     sync_times: OnceLock<Arc<Histogram>>,
     /// Moving average of the duration of all syncs.
     recent_sync_nanos: AtomicU64,
+    /// Never held during a call that can block.
+    load: parking_lot::Mutex<(DiskLoad, SyncCostEstimator)>,
+    /// The last results of `load`.
+    is_saturated: AtomicBool,
+    sync_cost: AtomicUsize,
+    /// Whether a round has had several partitions since then. Otherwise the sync cost has had no effect.
+    has_used_sync_cost: AtomicBool,
     /// The most partitions that are synced in parallel. The default applies until it is set.
     io_threads: OnceLock<IoThreads>,
 }
@@ -94,9 +113,11 @@ impl<S: Storage> Flusher<S> {
             partitions: VecDeque::new(),
             urgent: false,
             must_recycle: false,
+            is_idle: false,
             closed: false,
         });
         let (work, journal, owner, sync_times) = Default::default();
+        let estimator = SyncCostEstimator::default();
         let inner = Arc::new(FlusherShared {
             queue,
             work,
@@ -104,6 +125,10 @@ impl<S: Storage> Flusher<S> {
             owner,
             sync_times,
             recent_sync_nanos: AtomicU64::new(1_000_000),
+            is_saturated: AtomicBool::new(false),
+            sync_cost: AtomicUsize::new(estimator.cost()),
+            has_used_sync_cost: AtomicBool::new(false),
+            load: parking_lot::Mutex::new((DiskLoad::default(), estimator)),
             io_threads: OnceLock::new(),
         });
         let worker = FlushWorker::new(inner.clone(), name);
@@ -127,7 +152,7 @@ impl<S: Storage> Flusher<S> {
     /// partition twice.
     pub(crate) fn request_sync(&self, partition: Arc<dyn SyncTarget<S>>, urgent: bool) {
         let mut queue = self.inner.queue.lock();
-        let must_wake = queue.partitions.is_empty() || (urgent && !queue.urgent);
+        let must_wake = std::mem::take(&mut queue.is_idle) || (urgent && !queue.urgent);
         queue.partitions.push_back(partition);
         queue.urgent |= urgent;
         drop(queue);
@@ -140,8 +165,8 @@ impl<S: Storage> Flusher<S> {
     /// Syncs the queued partitions without lingering, because a client is waiting.
     pub(crate) fn expedite(&self) {
         let mut queue = self.inner.queue.lock();
-        let must_wake = !queue.urgent;
-        queue.urgent = true;
+        let must_wake = !queue.urgent && !queue.partitions.is_empty();
+        queue.urgent |= must_wake;
         drop(queue);
         if must_wake {
             self.inner.work.notify_one();
@@ -166,6 +191,16 @@ impl<S: Storage> Flusher<S> {
 
     pub(crate) fn record_sync_time(&self, time: Duration) {
         self.inner.record_sync_time(time);
+    }
+
+    /// Counts a sync that requests may have waited for.
+    pub(crate) fn record_load(&self, sync: CompletedSync) {
+        self.inner.record_load(sync);
+    }
+
+    /// Whether the disk has recently limited the producers, and larger syncs would raise that limit.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.inner.is_saturated.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_io_threads(&self, io_threads: IoThreads) {
@@ -214,21 +249,50 @@ impl<S: Storage> FlusherShared<S> {
         }
     }
 
+    fn record_load(&self, sync: CompletedSync) {
+        let (load, estimator) = &mut *self.load.lock();
+        let Some(sample) = load.record(sync) else { return };
+
+        if self.has_used_sync_cost.swap(false, Ordering::Relaxed) {
+            estimator.record(sample);
+        }
+        self.is_saturated.store(sample.is_saturated, Ordering::Relaxed);
+        self.sync_cost.store(estimator.cost(), Ordering::Relaxed);
+    }
+
     /// Waits for work. Returns the partitions to sync, and whether full journal files must be recycled. An empty queue
     /// and false mean that the flusher is closed.
     fn wait_for_work(&self) -> (VecDeque<Arc<dyn SyncTarget<S>>>, bool) {
         let mut queue = self.queue.lock();
-        while queue.partitions.is_empty() && !queue.must_recycle && !queue.closed {
-            self.work.wait(&mut queue);
+
+        // Lingering first, even with an empty queue, lets a busy directory queue partitions without a wakeup.
+        self.linger(&mut queue);
+        if !queue.has_work() {
+            while !queue.has_work() {
+                queue.is_idle = true;
+                self.work.wait(&mut queue);
+            }
+            queue.is_idle = false;
+            self.linger(&mut queue);
         }
+
+        queue.urgent = false;
+        (std::mem::take(&mut queue.partitions), std::mem::take(&mut queue.must_recycle))
+    }
+
+    fn linger(&self, queue: &mut MutexGuard<'_, FlushQueue<S>>) {
         let deadline = threads::now() + LINGER;
         while !queue.urgent && !queue.closed {
-            if self.work.wait_for(&mut queue, deadline.saturating_duration_since(threads::now())) {
+            if self.work.wait_for(queue, deadline.saturating_duration_since(threads::now())) {
                 break;
             }
         }
-        queue.urgent = false;
-        (std::mem::take(&mut queue.partitions), std::mem::take(&mut queue.must_recycle))
+    }
+}
+
+impl<S: Storage> FlushQueue<S> {
+    fn has_work(&self) -> bool {
+        !self.partitions.is_empty() || self.must_recycle || self.closed
     }
 }
 
@@ -261,6 +325,7 @@ struct FlushWorker<S: Storage> {
     inner: Arc<FlusherShared<S>>,
     syncers: SyncThreadPool<S>,
     disk: DiskModel,
+    policy: JournalPolicy,
     /// Whether a single partition may use the journal, because it exists or is worth creating.
     uses_journal: bool,
     direct_syncs: SyncRate,
@@ -274,6 +339,7 @@ impl<S: Storage> FlushWorker<S> {
             inner,
             syncers: SyncThreadPool::new(name),
             disk: DiskModel::default(),
+            policy: JournalPolicy::default(),
             uses_journal: false,
             direct_syncs: SyncRate::default(),
             partitions_by_file: HashMap::new(),
@@ -297,17 +363,33 @@ impl<S: Storage> FlushWorker<S> {
         batch: VecDeque<Arc<dyn SyncTarget<S>>>,
     ) {
         let is_alone = batch.len() == 1;
-        let max_bytes = match is_alone {
-            true => MAX_JOURNALED_BYTES_ALONE,
-            false => self.disk.max_journaled_bytes(self.syncers.max_threads().min(batch.len())),
-        };
+        let sync_cost = self.inner.sync_cost.load(Ordering::Relaxed);
+        if !is_alone {
+            self.inner.has_used_sync_cost.store(true, Ordering::Relaxed);
+        }
+
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for partition in batch {
+            // The queued sync will cover the new records too, so only a small append is worth writing twice.
+            let is_queued = self.syncers.is_queued(&partition);
+            let max_bytes = if is_alone || is_queued {
+                MAX_JOURNALED_BYTES_ALONE
+            } else {
+                self.policy.max_journaled_bytes(sync_cost)
+            };
+
             match partition.prepare_journal_append(journal, max_bytes) {
                 SyncPlan::Nothing => {}
                 SyncPlan::Files if is_alone => self.sync_alone(partition),
-                SyncPlan::Files => self.syncers.queue_sync(partition),
+                SyncPlan::Files if is_queued => self.syncers.queue_sync(partition),
+                SyncPlan::Files => {
+                    // A sync after a segment roll has no known size, and leaves the credit as it is.
+                    let unsynced = partition.unsynced_bytes().and_then(|it| it.try_into().ok());
+                    self.policy.record_segment_sync(unsynced.unwrap_or(sync_cost), sync_cost);
+                    self.syncers.queue_sync(partition);
+                }
                 SyncPlan::Share(append) => {
+                    self.policy.record_journal_append(append.len(), sync_cost);
                     bytes += append.len();
                     entries.push((partition, append));
                     if self.disk.max_commit_bytes() <= bytes {
@@ -355,6 +437,12 @@ impl<S: Storage> FlushWorker<S> {
         match committed {
             Ok(Commit::Done { file, first }) => {
                 self.inner.record_sync_time(elapsed);
+                self.inner.record_load(CompletedSync {
+                    start: start_time,
+                    end: start_time + elapsed,
+                    bytes: bytes as u64,
+                    partitions: entries.len() as u64,
+                });
                 self.disk.record_commit(bytes, elapsed);
                 self.uses_journal = true;
                 let file_partitions = self.partitions_by_file.entry(file).or_default();
@@ -384,6 +472,6 @@ impl<S: Storage> FlushWorker<S> {
 /// disk bandwidth than a segment's sync, which also writes the file system's metadata.
 const MAX_JOURNALED_BYTES_ALONE: usize = 8 << 10;
 
-/// Delay before syncing records that no request is waiting for. It delays no response; its only effect is that the high
+/// The longest delay before syncing records that no request is waiting for. It delays no response; its only effect is that the high
 /// watermark advances this much later.
 const LINGER: Duration = Duration::from_millis(10);

@@ -53,7 +53,8 @@ pub use ottla_replica::Durability;
 pub use partition::{
     Acks, AppendResult, ClientBatch, CoordinatorBatch, FetchIsolation, FsLog, OffsetSpec,
     Partition, PartitionConfig, PartitionStats, REMOTE_NOT_READY, RangeRead, ReadOutcome, ReadSpec,
-    ReaderKind, RemoteStorage, TOMBSTONES_COMPLETE_FROM, TOMBSTONES_KEPT_FROM, TimestampAndOffset,
+    ReaderKind, RemoteStorage, SyncStart, TOMBSTONES_COMPLETE_FROM, TOMBSTONES_KEPT_FROM,
+    TimestampAndOffset,
 };
 pub use partitions::{HostedTopic, PartitionId, Partitions};
 pub use pending_commits::PendingCommits;

@@ -40,7 +40,7 @@ mod sync;
 mod tiering;
 mod tombstones;
 
-pub use append::{Acks, AppendResult, ClientBatch, CoordinatorBatch};
+pub use append::{Acks, AppendResult, ClientBatch, CoordinatorBatch, SyncStart};
 pub(crate) use checkpoints::{CheckpointLimits, fill_end_offsets};
 pub(crate) use compaction::CompactionClaim;
 pub use housekeeping::PartitionStats;
@@ -346,7 +346,9 @@ impl<S: Storage> Partition<S> {
         } else {
             state.waiting.wake_at_high_watermark(offset, wait);
             drop(state);
-            self.directory.load().expedite_flush();
+            if self.flush_queued.load(Ordering::Acquire) {
+                self.directory.load().expedite_flush();
+            }
         }
     }
 

@@ -31,7 +31,9 @@ pub fn supports_file_system_sync(file: &File) -> bool {
     {
         // The magic numbers in statfs(2). Their type differs between architectures.
         const RELIABLE: [i128; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
-        reports_sync_errors(&rustix::system::uname().release().to_string_lossy())
+
+        // `syncfs` reports failed data writes since Linux 5.8, and failed journal commits since 5.17.
+        crate::kernel::version() >= (5, 17)
             && rustix::fs::fstatfs(file).is_ok_and(|it| RELIABLE.contains(&it.f_type.into()))
     }
     #[cfg(not(target_os = "linux"))]
@@ -145,13 +147,6 @@ pub fn drop_page_cache(file: &File, position: u64) -> io::Result<()> {
     }
 }
 
-/// `syncfs` reports failed data writes since Linux 5.8, and failed journal commits since 5.17.
-#[cfg(target_os = "linux")]
-fn reports_sync_errors(release: &str) -> bool {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|it| it.parse::<u32>().ok());
-    (numbers.next().flatten(), numbers.next().flatten()) >= (Some(5), Some(17))
-}
-
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
@@ -166,12 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn old_kernels_and_other_file_systems_are_not_trusted() {
-        let releases = ["4.18.0-553.el8", "5.14.0", "5.17-rc1", "6.1.0-28-amd64", "10.0", "", "x"];
-        assert_eq!(
-            releases.map(reports_sync_errors),
-            [false, false, true, true, true, false, false]
-        );
+    fn other_file_systems_are_not_trusted() {
         assert!(!supports_file_system_sync(&File::open("/proc/self/stat").unwrap()));
     }
 }

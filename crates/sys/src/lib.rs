@@ -2,7 +2,7 @@
 //!
 //! All OS-specific code is in this crate, with simple fallbacks for other systems, so that no other crate needs a
 //! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `mapped_file.rs`, `lock.rs`,
-//! `host_name.rs`, `file_system.rs` and `gss/`, with a justification at each call.
+//! `host_name.rs`, `file_system.rs`, `socket.rs` and `gss/`, with a justification at each call.
 //!
 //! This crate contains no policy. Its only state is the addresses of mapped files, the hook for blocking calls and, in
 //! a simulation, the scheduler.
@@ -18,6 +18,8 @@ mod file;
 mod file_system;
 mod gss;
 mod host_name;
+#[cfg(target_os = "linux")]
+mod kernel;
 mod lock;
 mod mapped_file;
 mod memory;
@@ -26,6 +28,7 @@ mod priority;
 mod process;
 mod random;
 mod service;
+mod socket;
 mod socket_watch;
 mod space;
 
@@ -51,6 +54,7 @@ pub use process::{
 };
 pub use random::random_bytes;
 pub use service::{RunningProgram, running_programs, tell_service_manager};
+pub use socket::set_receive_low_watermark;
 pub use socket_watch::SocketWatch;
 pub use space::{DiskSpace, allocate, disk_space, writable_space};
 

@@ -14,7 +14,7 @@ use ottla_log::Admission;
 use ottla_node_context::NodeContext;
 use ottla_partitions::is_internal;
 use ottla_partitions::{
-    Acks, AppendResult, ClientBatch, Partition, Rejection, ReplicaManager, RequestWaiter,
+    Acks, AppendResult, ClientBatch, Partition, Rejection, ReplicaManager, RequestWaiter, SyncStart,
 };
 use ottla_protocol::produce_request::{ProduceRequest, TopicProduceData};
 use ottla_protocol::produce_response::{
@@ -70,7 +70,9 @@ pub(crate) fn handle_pipelined(
         while let Some(next) = appends.next_if(|next| Arc::ptr_eq(&next.partition, &partition)) {
             run.push(next);
         }
-        append_to_partition(&parts.node, &parts.replicas, &partition, run, &mut states);
+        let is_last = appends.peek().is_none();
+        let sync_start = if is_last { SyncStart::Immediate } else { SyncStart::WhenAwaited };
+        append_to_partition(parts, &partition, run, sync_start, &mut states);
     }
     states.into_iter().map(|state| state.verify_then_reply(parts)).collect()
 }
@@ -338,20 +340,20 @@ impl ProduceState {
 
 /// Appends the batches of one partition.
 fn append_to_partition(
-    node: &NodeContext,
-    replicas: &ReplicaManager,
+    parts: &NodeParts,
     partition: &Arc<Partition>,
     run: InlineVec<PendingAppend>,
+    sync_start: SyncStart,
     states: &mut [ProduceState],
 ) {
     let positions =
         run.iter().map(|append| (append.request, append.position, append.batch.records.len()));
     let positions: InlineVec<_> = positions.collect();
     let batches = run.into_iter().map(|append| append.batch);
-    let outcomes = partition.append_from_client(batches, node.clock.wall());
+    let outcomes = partition.append_from_client(batches, sync_start, parts.node.clock.wall());
     for ((request, position, size), outcome) in positions.into_iter().zip(outcomes) {
         if let Some(state) = states.get_mut(request) {
-            state.record_result(replicas, partition, position, size, outcome);
+            state.record_result(&parts.replicas, partition, position, size, outcome);
         }
     }
 }

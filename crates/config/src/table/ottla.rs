@@ -110,6 +110,9 @@ pub(super) const KEYS: &[Key] = &[
     long("ottla.otlp.trace.every").default_to("0").at_least(0).cluster_wide()
         .doc("The trace sampling rate: one in this many requests is exported to the OpenTelemetry collector; 0 \
              disables tracing."),
+    boolean("ottla.produce.coalescing.enable").default_to("true")
+        .doc("Whether the five in-flight Produce requests of a producer with a backlog wait for each other, to share \
+             one fsync."),
     string("ottla.produce.validation").default_to("header").one_of(&["header", "records"])
         .doc("Validates batch headers, CRCs and timestamps (header) or every record (records, implied by compaction \
              and recompression)."),

@@ -34,8 +34,7 @@ impl DiskModel {
         if bytes <= SMALL_COMMIT_BYTES {
             self.latency_samples = self.latency_samples.saturating_add(1);
         } else if self.latency_samples < 2 * SMOOTHING {
-            // An unknown latency would be mistaken for low bandwidth. All partitions would then bypass the journal,
-            // and no later commit would correct the estimate.
+            // An unknown latency would be mistaken for low bandwidth.
             return;
         }
         // A commit of any size is an upper bound for the latency.
@@ -56,15 +55,9 @@ impl DiskModel {
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
-    /// The most bytes of one partition to write to the journal. Up to this size, writing the records a second time is
-    /// faster than a separate sync, of which `sync_threads` run at once.
-    pub(super) fn max_journaled_bytes(&self, sync_threads: usize) -> usize {
-        (self.bytes_per_sync() / sync_threads.max(1)).clamp(16 << 10, 1 << 20)
-    }
-
     /// The most bytes that the flusher syncs on its own thread.
     pub(super) fn max_quick_flush_bytes(&self) -> usize {
-        self.max_journaled_bytes(1).max(LARGE_COMMIT_BYTES)
+        self.bytes_per_sync().clamp(LARGE_COMMIT_BYTES, 1 << 20)
     }
 
     /// The most bytes per journal commit: enough to keep the disk busy, but the first partitions must not wait for too
@@ -96,15 +89,15 @@ mod tests {
     #[test]
     fn limits_follow_latency_and_bandwidth() {
         // A local NVMe disk, a slow and a fast network volume, and a spinning disk; sizes in KiB.
-        for (latency, bandwidth, journaled, commit) in [
-            (30, 3_000, 16, 1_024),
-            (2_500, 125, 40, 1_024),
-            (1_000, 2_000, 256, 4_096),
-            (10_000, 150, 192, 3_072),
+        for (latency, bandwidth, quick_flush, commit) in [
+            (30, 3_000, 256, 1_024),
+            (2_500, 125, 320, 1_024),
+            (1_000, 2_000, 1_024, 4_096),
+            (10_000, 150, 1_024, 3_072),
         ] {
             let model = measure(latency, bandwidth);
-            let found = [model.max_journaled_bytes(8) >> 10, model.max_commit_bytes() >> 10];
-            for (found, expected) in found.into_iter().zip([journaled, commit]) {
+            let found = [model.max_quick_flush_bytes() >> 10, model.max_commit_bytes() >> 10];
+            for (found, expected) in found.into_iter().zip([quick_flush, commit]) {
                 assert!(found.abs_diff(expected) <= expected / 20, "{model:?}: {found} KiB");
             }
         }
@@ -114,14 +107,14 @@ mod tests {
     fn large_commits_alone_do_not_lower_the_limits() {
         let mut model = DiskModel::default();
         (0..100).for_each(|_| model.record_commit(1 << 20, Duration::from_millis(17)));
-        assert_eq!(model.max_journaled_bytes(8), 128 << 10);
+        assert_eq!(model.bytes_per_sync(), 1 << 20);
     }
 
     #[test]
     fn single_stall_barely_changes_the_limits() {
         let mut model = measure(1_000, 500);
-        let before = model.max_journaled_bytes(8);
+        let before = model.bytes_per_sync();
         model.record_commit(100, Duration::from_secs(30));
-        assert!(model.max_journaled_bytes(8) < before * 3 / 2);
+        assert!(model.bytes_per_sync() < before * 3 / 2);
     }
 }

@@ -77,16 +77,17 @@ impl<S: Storage> SyncThreadPool<S> {
         Self { name: name.to_owned(), shared, threads: Vec::new(), max_threads: 1 }
     }
 
-    pub(super) fn max_threads(&self) -> usize {
-        self.max_threads
-    }
-
     /// Limits the parallel syncs. Recycling may use half of them, so that it cannot delay the
     /// syncs that clients are waiting for.
     pub(super) fn set_max_threads(&mut self, count: usize) {
         if std::mem::replace(&mut self.max_threads, count.max(1)) != self.max_threads {
             self.shared.work.lock().max_running = self.max_threads;
         }
+    }
+
+    /// Whether a sync of this partition is waiting to start.
+    pub(super) fn is_queued(&self, partition: &Arc<dyn SyncTarget<S>>) -> bool {
+        self.shared.work.lock().queued.contains(&target_id(partition))
     }
 
     /// Queues a partition for a sync.

@@ -83,6 +83,15 @@ pub struct AppendResult {
     pub(super) truncations: u64,
 }
 
+/// When the sync of an `acks=all` append starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncStart {
+    /// At once.
+    Immediate,
+    /// When a request waits for it, so that the caller can first append to other partitions that will share the sync.
+    WhenAwaited,
+}
+
 /// Whether an append may use only free disk space, or the directory's reserve too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SpacePolicy {
@@ -99,6 +108,7 @@ impl<S: Storage> Partition<S> {
     pub fn append_from_client(
         self: &Arc<Self>,
         batches: impl Iterator<Item = ClientBatch>,
+        sync_start: SyncStart,
         now: WallTime,
     ) -> InlineVec<Result<AppendResult, Rejection>> {
         let config = self.config.load();
@@ -135,7 +145,7 @@ impl<S: Storage> Partition<S> {
         // Brokers write this topic with Produce requests.
         let is_tier_metadata = self.topic().as_str() == ottla_tier::METADATA_TOPIC;
         let space = if is_tier_metadata { SpacePolicy::Reserved } else { SpacePolicy::Free };
-        self.append(prepared.collect(), space, now)
+        self.append(prepared.collect(), space, sync_start, now)
     }
 
     /// Keeps a verified transaction from continuing one whose marker is lost, and whose records may have been aborted.
@@ -210,6 +220,7 @@ impl<S: Storage> Partition<S> {
         let mut results = self.append(
             InlineVec::from_buf([Ok((prepared, Acks::All))]),
             SpacePolicy::Reserved,
+            SyncStart::Immediate,
             now,
         );
         results.pop().unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into()))
@@ -219,6 +230,7 @@ impl<S: Storage> Partition<S> {
         self: &Arc<Self>,
         batches: InlineVec<Result<(PreparedAppend, Acks), Rejection>>,
         space: SpacePolicy,
+        sync_start: SyncStart,
         now: WallTime,
     ) -> InlineVec<Result<AppendResult, Rejection>> {
         // A write to a hung disk would block another thread.
@@ -282,10 +294,14 @@ impl<S: Storage> Partition<S> {
         if changes.grown && acks_early {
             state.early_ack_end = end;
         }
-        let is_awaited = is_awaited || state.waiting.has_waiters();
+        let is_urgent = if is_awaited {
+            sync_start == SyncStart::Immediate
+        } else {
+            state.waiting.has_waiters()
+        };
         self.unlock_and_track_files(state, changes.grown);
         if changes.grown && flush {
-            self.request_flush(is_awaited);
+            self.request_flush(is_urgent);
         }
         results
     }

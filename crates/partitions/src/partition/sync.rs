@@ -9,7 +9,7 @@ use ottla_log::{
 use ottla_sys::threads::{self, MutexGuard};
 
 use super::{Durability, Partition, PartitionInner};
-use crate::flusher::SyncTarget;
+use crate::flusher::{CompletedSync, SyncTarget};
 
 impl<S: Storage> SyncTarget<S> for Partition<S> {
     fn prepare_journal_append(&self, journal: &Arc<Journal<S>>, max_bytes: usize) -> SyncPlan<S> {
@@ -49,6 +49,10 @@ impl<S: Storage> SyncTarget<S> for Partition<S> {
             self.notify_waiters(waiting, changes);
         }
         changes.is_some()
+    }
+
+    fn unsynced_bytes(&self) -> Option<u64> {
+        self.state.lock().log()?.unsynced_bytes()
     }
 
     fn can_flush_quickly(&self, max_bytes: usize) -> bool {
@@ -108,14 +112,24 @@ impl<S: Storage> Partition<S> {
             self.notify_waiters(waiting, &replica.advance_high_watermark());
             return Ok(true);
         };
+        let bytes = replica.log().unsynced_bytes();
         drop(state);
-        let start_time = threads::now();
+
+        let directory = self.directory.load_full();
+        let durability = self.config.load().durability;
+        let start = threads::now();
         // With `os` durability, one sync may cover a whole segment, so a long one is no sign of a hang.
-        let result = match self.config.load().durability {
-            Durability::Fsync => self.directory.load_full().running_syncs().track(|| job.run()),
+        let result = match durability {
+            Durability::Fsync => directory.running_syncs().track(|| job.run()),
             Durability::Os => job.run(),
         };
-        self.directory.load().record_sync_time(threads::now() - start_time);
+
+        let end = threads::now();
+        directory.record_sync_time(end - start);
+        if let (Durability::Fsync, Some(bytes)) = (durability, bytes) {
+            directory.record_load(CompletedSync { start, end, bytes, partitions: 1 });
+        }
+
         let mut state = self.state.lock();
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
             return Ok(true);

@@ -32,6 +32,7 @@ mod failover;
 mod feature_pairs;
 mod format;
 mod full_disk;
+mod group_commit;
 mod http;
 mod hung_disk;
 mod lifecycle;

@@ -80,6 +80,8 @@ pub(super) struct Socket {
     pub(super) read_timeout: Option<Duration>,
     pub(super) write_timeout: Option<Duration>,
     pub(super) user_timeout: Option<Duration>,
+    /// The received bytes from which the socket is readable; at least 1.
+    pub(super) low_watermark: usize,
     /// When the connection times out, while it has data that cannot be acknowledged.
     expires_at: Option<Duration>,
     /// The bytes that this socket has sent since then.
@@ -106,6 +108,7 @@ impl Socket {
             read_timeout: None,
             write_timeout: None,
             user_timeout: None,
+            low_watermark: 1,
             expires_at: None,
             unacknowledged_bytes: 0,
         }
@@ -427,12 +430,14 @@ impl Kernel {
         use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP};
 
         let is_writable = self.send_capacity(id) > 0;
+        let buffer_bytes = self.network.buffer_bytes;
         let socket = self.socket(id);
+        let is_readable = socket.received.len() >= socket.low_watermark.min(buffer_bytes);
         let is_closed = socket.state == SocketState::Aborted
             || (socket.has_received_fin && socket.has_sent_fin);
 
         let conditions = [
-            (!socket.received.is_empty() || !socket.accept_queue.is_empty(), EPOLLIN),
+            (is_readable || !socket.accept_queue.is_empty(), EPOLLIN),
             (is_writable || socket.has_sent_fin, EPOLLOUT),
             (socket.has_received_fin, EPOLLIN | EPOLLRDHUP),
             (socket.error.is_some() && !socket.is_pipe, EPOLLERR),

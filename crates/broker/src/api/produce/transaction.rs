@@ -8,7 +8,7 @@ use ottla_codec::InlineVec;
 use ottla_coordinator_service::{Coordinators, PartitionVerification, ProducerQueueTicket};
 use ottla_log::{Admission, TransactionalWrite};
 use ottla_node_context::NodeContext;
-use ottla_partitions::Rejection;
+use ottla_partitions::{Rejection, SyncStart};
 use ottla_protocol::produce_request::TopicProduceData;
 use ottla_record::BatchHeader;
 use ottla_record::format::{ATTRIBUTES_AT, TRANSACTIONAL_BIT};
@@ -120,13 +120,8 @@ impl PendingVerification {
         for append in ready {
             let partition = append.partition.clone();
             let state = std::slice::from_mut(state);
-            append_to_partition(
-                &parts.node,
-                &parts.replicas,
-                &partition,
-                InlineVec::from_buf([append]),
-                state,
-            );
+            let run = InlineVec::from_buf([append]);
+            append_to_partition(parts, &partition, run, SyncStart::Immediate, state);
         }
         for (append, rejection) in rejected {
             let size = append.batch.records.len();

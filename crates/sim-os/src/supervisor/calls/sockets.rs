@@ -272,6 +272,12 @@ impl Kernel {
                 let millis = call.tid.read_u32(call.args[3])?;
                 socket.user_timeout = unless_zero(Duration::from_millis(millis.into()));
             }
+            (libc::SOL_SOCKET, libc::SO_RCVLOWAT) => {
+                socket.low_watermark = (call.tid.read_u32(call.args[3])? as usize).max(1);
+                if socket.received.len() >= socket.low_watermark {
+                    self.notify(id);
+                }
+            }
             // The seed chooses buffer sizes and delays, and a run ends before the first keepalive.
             (
                 libc::SOL_SOCKET,

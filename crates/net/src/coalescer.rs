@@ -1,0 +1,247 @@
+//! Decides when a connection holds requests back, so that the service can handle a client's whole window at once.
+//!
+//! A producer with a backlog keeps [`WINDOW`] requests in flight, and sends the next one for each response. If each is
+//! handled on arrival, the first gets an fsync of its own, the others share the next, and they stay split like that.
+//! Holding only pays if the rest of the window follows promptly, so it starts when the window is seen to be full, and
+//! stops when too many groups stay incomplete. See `docs/decisions/request-coalescing.md`.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The most requests that an idempotent producer has in flight on a connection, and the Java producer's default.
+pub(crate) const WINDOW: usize = 5;
+
+/// The limits of the wait for the rest of a window. Between them, it is a quarter of the response time.
+const REQUEST_WAIT_MIN: Duration = Duration::from_millis(2);
+const REQUEST_WAIT_MAX: Duration = Duration::from_millis(100);
+/// The limit of the wait for the responses to earlier requests.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// A complete group adds one credit, up to this limit.
+const CREDIT_MAX: u8 = 16;
+/// The least credit that an incomplete group costs. It costs more if its wait was longer than the response time.
+const TIMEOUT_PENALTY: u8 = 2;
+/// A held request alone suggests that the backlog is gone.
+const LONE_TIMEOUT_PENALTY: u8 = CREDIT_MAX / 2;
+/// Holding fills the window by itself, so after this many groups the client must show that it still has a backlog.
+const GROUPS_PER_ACTIVATION: u16 = 256;
+/// The most full windows that are ignored after coalescing has failed repeatedly.
+const BACKOFF_MAX: u8 = 64;
+
+/// The coalescing state of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Coalescer {
+    /// Requests are held while this is above zero.
+    credit: u8,
+    remaining_groups: u16,
+    /// The number of full windows to ignore after the next failure.
+    backoff: u8,
+    windows_to_ignore: u8,
+    /// When the window was last seen to be full, and how many of those requests still have no response.
+    full_window: Option<(Instant, usize)>,
+    /// Moving average of the time from a full window to its last response.
+    response_time: Option<Duration>,
+}
+
+impl Coalescer {
+    pub(crate) fn is_active(&self) -> bool {
+        self.credit > 0
+    }
+
+    /// Call it when nothing more can be read. `pending` is the number of requests that the service has not completed.
+    pub(crate) fn on_read_blocked(&mut self, pending: usize, now: Instant) {
+        if pending != WINDOW || self.full_window.is_some() {
+            return;
+        }
+        self.full_window = Some((now, pending));
+
+        if self.windows_to_ignore > 0 {
+            self.windows_to_ignore -= 1;
+        } else if !self.is_active() {
+            self.credit = 1;
+            self.remaining_groups = GROUPS_PER_ACTIVATION;
+        }
+    }
+
+    /// Call it for each completed request, in order.
+    pub(crate) fn on_response(&mut self, now: impl FnOnce() -> Instant) {
+        let Some((since, remaining)) = &mut self.full_window else { return };
+        *remaining -= 1;
+        if *remaining > 0 {
+            return;
+        }
+
+        let sample = now().saturating_duration_since(*since).min(RESPONSE_WAIT_MAX);
+        let average = self.response_time.unwrap_or(sample);
+        self.response_time = Some((average * 3 + sample) / 4);
+        self.full_window = None;
+    }
+
+    /// Call it after holding a request; returns whether the held requests must keep waiting.
+    pub(crate) fn on_request_held(&mut self, held: usize, pending: usize) -> bool {
+        if held + pending > WINDOW {
+            // The client has a larger window, so it does not wait for these responses.
+            self.deactivate();
+            return false;
+        }
+        if held < WINDOW {
+            return true;
+        }
+
+        self.credit = (self.credit + 1).min(CREDIT_MAX);
+        if self.credit == CREDIT_MAX {
+            self.backoff = 0;
+        }
+
+        self.remaining_groups -= 1;
+        if self.remaining_groups == 0 {
+            self.credit = 0;
+            // This group fills the window too.
+            self.windows_to_ignore = 1;
+        }
+        false
+    }
+
+    /// Call it when a group is released incomplete, because its wait has expired.
+    pub(crate) fn on_timeout(&mut self, held: usize) {
+        let response_micros = self.response_time.unwrap_or(REQUEST_WAIT_MIN).as_micros().max(1);
+        let scaled =
+            u128::from(TIMEOUT_PENALTY) * self.request_wait().as_micros() / response_micros;
+        let least = if held == 1 { LONE_TIMEOUT_PENALTY } else { TIMEOUT_PENALTY };
+        let penalty = u8::try_from(scaled).unwrap_or(u8::MAX).max(least);
+
+        self.credit = self.credit.saturating_sub(penalty);
+        if self.credit == 0 {
+            self.deactivate();
+        }
+    }
+
+    fn deactivate(&mut self) {
+        self.credit = 0;
+        self.windows_to_ignore = self.backoff;
+        self.backoff = (2 * self.backoff).clamp(1, BACKOFF_MAX);
+    }
+
+    /// How long to wait for the rest of the window, once no earlier request is pending.
+    pub(crate) fn request_wait(&self) -> Duration {
+        (self.response_time.unwrap_or_default() / 4).clamp(REQUEST_WAIT_MIN, REQUEST_WAIT_MAX)
+    }
+
+    /// How long to wait for the responses to earlier requests, which the client needs before it can send more.
+    pub(crate) fn response_wait(&self) -> Duration {
+        (self.response_time.unwrap_or_default() * 2).clamp(REQUEST_WAIT_MIN, RESPONSE_WAIT_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fills the window, and completes its requests after `response_time`.
+    fn fill_window(coalescer: &mut Coalescer, response_time: Duration) {
+        let start = Instant::now();
+        coalescer.on_read_blocked(WINDOW, start);
+        for _ in 0..WINDOW {
+            coalescer.on_response(|| start + response_time);
+        }
+    }
+
+    fn active() -> Coalescer {
+        let mut coalescer = Coalescer::default();
+        fill_window(&mut coalescer, REQUEST_WAIT_MIN);
+        coalescer
+    }
+
+    #[test]
+    fn only_a_window_of_five_activates_it() {
+        for pending in 0..10 {
+            let mut coalescer = Coalescer::default();
+            coalescer.on_read_blocked(pending, Instant::now());
+            assert_eq!(coalescer.is_active(), pending == WINDOW, "{pending}");
+        }
+    }
+
+    #[test]
+    fn requests_wait_until_all_five_are_held() {
+        let mut coalescer = active();
+        let waits = [(1, 4), (2, 0), (4, 1), (5, 0)]
+            .map(|(held, pending)| coalescer.on_request_held(held, pending));
+
+        assert_eq!(waits, [true, true, true, false]);
+        assert!(coalescer.is_active());
+    }
+
+    #[test]
+    fn larger_window_deactivates_it() {
+        let mut coalescer = active();
+        assert!(!coalescer.on_request_held(1, WINDOW));
+        assert!(!coalescer.is_active());
+    }
+
+    #[test]
+    fn client_that_never_completes_a_group_is_rarely_delayed() {
+        let mut coalescer = Coalescer::default();
+        let mut delays = 0;
+        for _ in 0..1000 {
+            fill_window(&mut coalescer, Duration::ZERO);
+            while coalescer.is_active() {
+                coalescer.on_timeout(2);
+                delays += 1;
+            }
+        }
+
+        assert!((10..25).contains(&delays), "{delays}");
+    }
+
+    #[test]
+    fn occasional_timeouts_keep_it_active_unless_responses_are_much_faster() {
+        for (response_micros, stays_active) in [(2000, true), (200, false)] {
+            let mut coalescer = Coalescer::default();
+            fill_window(&mut coalescer, Duration::from_micros(response_micros));
+
+            for _ in 0..5 {
+                coalescer.on_request_held(WINDOW, 0);
+            }
+            coalescer.on_timeout(3);
+            assert_eq!(coalescer.is_active(), stays_active);
+        }
+    }
+
+    #[test]
+    fn two_lone_requests_end_it_after_a_backlog() {
+        let mut coalescer = active();
+        for _ in 0..100 {
+            coalescer.on_request_held(WINDOW, 0);
+        }
+
+        coalescer.on_timeout(1);
+        coalescer.on_timeout(1);
+        assert!(!coalescer.is_active());
+    }
+
+    #[test]
+    fn windows_that_it_has_filled_itself_do_not_keep_it_active() {
+        let mut coalescer = active();
+        for _ in 0..GROUPS_PER_ACTIVATION {
+            assert!(coalescer.is_active());
+            coalescer.on_request_held(WINDOW, 0);
+            fill_window(&mut coalescer, REQUEST_WAIT_MIN);
+        }
+        assert!(!coalescer.is_active());
+
+        fill_window(&mut coalescer, REQUEST_WAIT_MIN);
+        assert!(coalescer.is_active());
+    }
+
+    #[test]
+    fn waits_follow_the_response_time_within_limits() {
+        for (response, expected) in [(0, [2, 2]), (40, [10, 80]), (60_000, [100, 500])] {
+            let mut coalescer = Coalescer::default();
+            fill_window(&mut coalescer, Duration::from_millis(response));
+
+            let waits = [coalescer.request_wait(), coalescer.response_wait()];
+            assert_eq!(waits, expected.map(Duration::from_millis));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Holds a connection's requests for as long as its [`Coalescer`](crate::coalescer::Coalescer) decides.
+
+use std::future::Future as _;
+use std::io;
+use std::os::fd::AsFd as _;
+use std::pin::{Pin, pin};
+use std::task::Context;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep};
+
+use super::Connection;
+use crate::budget::MemoryPermit;
+use crate::coalescer::WINDOW;
+use crate::service::Service;
+
+/// Requests that have been read, but not passed to the service yet.
+pub(super) struct HeldRequests {
+    frames: Vec<Bytes>,
+    permits: Vec<MemoryPermit>,
+    arrivals: Vec<Instant>,
+    phase: Phase,
+    timer: Pin<Box<Sleep>>,
+    /// The socket's receive low watermark.
+    low_watermark: u32,
+    low_watermark_max: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Earlier requests are pending, so the client cannot send the rest of its window yet.
+    AwaitingResponses,
+    AwaitingRequests,
+    /// The wait is over, but requests that arrived below the low watermark must still be read.
+    Expired,
+}
+
+impl HeldRequests {
+    fn new(phase: Phase, wait: Duration, socket: &TcpStream) -> Self {
+        // For a higher value, Linux may resize the receive buffer and shrink the TCP window.
+        let buffer_bytes = socket2::SockRef::from(socket).recv_buffer_size().unwrap_or(0);
+        let low_watermark_max = u32::try_from(buffer_bytes / 4).unwrap_or(u32::MAX).max(1);
+
+        Self {
+            frames: Vec::with_capacity(WINDOW),
+            permits: Vec::with_capacity(WINDOW),
+            arrivals: Vec::with_capacity(WINDOW),
+            phase,
+            timer: Box::pin(tokio::time::sleep(wait)),
+            low_watermark: 1,
+            low_watermark_max,
+        }
+    }
+
+    /// The number of further bytes with which the last missing request has probably begun to arrive.
+    fn bytes_until_last_request(&self, buffered: usize) -> u32 {
+        let smallest = self.frames.iter().map(Bytes::len).min().unwrap_or(0);
+        let before_last = (WINDOW - 1).saturating_sub(self.frames.len());
+        let bytes = (before_last * smallest).saturating_sub(buffered) + 1;
+
+        u32::try_from(bytes).unwrap_or(u32::MAX).min(self.low_watermark_max)
+    }
+
+    fn mean_wait(&self) -> Duration {
+        let now = Instant::now();
+        let total: Duration = self.arrivals.iter().map(|arrival| now - *arrival).sum();
+
+        total / u32::try_from(self.arrivals.len()).unwrap_or(u32::MAX).max(1)
+    }
+}
+
+impl<S: Service> Connection<S> {
+    pub(super) fn should_hold(&self, frame: &Bytes) -> bool {
+        let service = &self.shared.service;
+        let accepts = |session| service.gathers(session) && service.coalesces(frame);
+
+        self.coalescer.is_active()
+            && self.shared.limits.in_flight_max > WINDOW
+            && self.session.as_ref().is_some_and(accepts)
+    }
+
+    /// Holds a request, and releases the group if that completes it. Returns true if no more frames may be read.
+    pub(super) fn hold(&mut self, frame: Bytes, memory: MemoryPermit) -> io::Result<bool> {
+        let held = self.held.get_or_insert_with(|| {
+            let (phase, wait) = if self.slots.is_empty() {
+                (Phase::AwaitingRequests, self.coalescer.request_wait())
+            } else {
+                (Phase::AwaitingResponses, self.coalescer.response_wait())
+            };
+            Box::new(HeldRequests::new(phase, wait, self.stream.tcp()))
+        });
+
+        held.frames.push(frame);
+        held.permits.push(memory);
+        held.arrivals.push(self.last_progress);
+
+        if self.coalescer.on_request_held(held.frames.len(), self.slots.len()) {
+            self.reader.set_collecting(true);
+            return Ok(false);
+        }
+
+        if held.phase == Phase::Expired {
+            self.coalescer.on_timeout(held.frames.len());
+        }
+        self.release_held()
+    }
+
+    /// Passes the held requests, if any, to the service. Returns true if no more frames may be read.
+    pub(super) fn release_held(&mut self) -> io::Result<bool> {
+        let restored = self.set_low_watermark(1);
+        let Some(held) = self.held.take() else { return Ok(false) };
+
+        self.reader.set_collecting(false);
+        self.context.set_coalescing_time(held.mean_wait());
+        let is_last = self.dispatch_together(held.frames, held.permits);
+        self.context.set_coalescing_time(Duration::ZERO);
+
+        restored.map(|()| is_last)
+    }
+
+    /// Call it when nothing more can be read. Returns true if it has released the held requests.
+    pub(super) fn poll_held(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        self.coalescer.on_read_blocked(self.slots.len(), self.last_progress);
+        let Some(held) = &mut self.held else { return Ok(false) };
+
+        if held.phase == Phase::Expired {
+            self.coalescer.on_timeout(held.frames.len());
+            return self.release_held().map(|_| true);
+        }
+
+        if held.phase == Phase::AwaitingResponses && self.slots.is_empty() {
+            held.phase = Phase::AwaitingRequests;
+            held.timer.as_mut().reset(Instant::now() + self.coalescer.request_wait());
+        }
+
+        if held.timer.as_mut().poll(cx).is_ready() {
+            held.phase = Phase::Expired;
+            self.set_low_watermark(1)?;
+
+            // Unlike a plain wake-up, this lets the runtime poll the sockets first.
+            let _ = pin!(tokio::task::yield_now()).poll(cx);
+            return Ok(false);
+        }
+
+        // This only saves wake-ups, so a system that rejects it needs no error.
+        let bytes = held.bytes_until_last_request(self.reader.buffered_len());
+        let _ = self.set_low_watermark(bytes);
+        Ok(false)
+    }
+
+    pub(super) fn set_low_watermark(&mut self, bytes: u32) -> io::Result<()> {
+        if let Some(held) = &mut self.held
+            && held.low_watermark != bytes
+        {
+            ottla_sys::set_receive_low_watermark(self.stream.tcp().as_fd(), bytes)?;
+            held.low_watermark = bytes;
+        }
+        Ok(())
+    }
+}
