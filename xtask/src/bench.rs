@@ -5,6 +5,7 @@
 //! size of a cluster, `cores` how throughput grows with the worker threads, and `tiering` tiered storage.
 //! Raw data is written to benches/runs.
 
+mod capped_volume;
 mod compare;
 mod contestant;
 mod cores;
@@ -24,6 +25,7 @@ mod results;
 mod scale;
 mod scenarios;
 mod tiering;
+mod volume;
 
 use anyhow::Result;
 

@@ -12,6 +12,7 @@ use super::driver::Driver;
 use super::results::Results;
 use super::{
     doc_pages, failover, follower, groups, java_clients, lifecycle, producers, raw_data, scenarios,
+    volume,
 };
 use crate::peers;
 use crate::workspace::Workspace;
@@ -55,6 +56,10 @@ impl Arguments {
     pub(super) fn selects(&self, suite: &str, scenario: &str) -> bool {
         let pair = format!("{suite}/{scenario}");
         self.only.is_empty() || self.only.iter().any(|name| name == suite || *name == pair)
+    }
+
+    pub(super) fn selects_all(&self) -> bool {
+        self.only.is_empty()
     }
 
     pub(super) fn includes(&self, contestant: &str) -> bool {
@@ -129,8 +134,9 @@ impl Arguments {
 type Suite = fn(&Arguments, &Driver, &mut Results) -> Result<()>;
 
 /// The suites that are not just a list of scenario files, each with the scenarios that `--only` can select.
-const SUITES: [(&str, &[&str], Suite); 6] = [
+const SUITES: [(&str, &[&str], Suite); 7] = [
     (java_clients::SUITE, &java_clients::SCENARIOS, java_clients::measure),
+    (volume::SUITE, &volume::SCENARIOS, volume::measure),
     (follower::SUITE, &follower::SCENARIOS, follower::measure),
     (lifecycle::SUITE, &[], lifecycle::measure),
     (failover::SUITE, &[], failover::measure),
@@ -148,7 +154,9 @@ pub(crate) fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     }
     arguments.validate()?;
     super::build_release_binary(workspace)?;
-    if arguments.includes(KAFKA) || arguments.selects_any(java_clients::SUITE) {
+    let uses_java_clients =
+        arguments.selects_any(java_clients::SUITE) || arguments.selects_any(volume::SUITE);
+    if arguments.includes(KAFKA) || uses_java_clients {
         peers::require(workspace, "java")?;
     }
     let (driver, mut results) = (Driver::build(workspace)?, Results::default());

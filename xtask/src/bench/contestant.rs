@@ -178,8 +178,12 @@ impl Contestant {
 
     /// Creates the topic `bench` with one partition.
     pub(super) fn create_topic(&self) -> Result<()> {
-        run_ottla_at(&self.bootstrap, &["topic", "create", "bench", "--partitions", "1"], "")
-            .map(drop)
+        self.create_topic_with_partitions(1)
+    }
+
+    pub(super) fn create_topic_with_partitions(&self, partitions: u32) -> Result<()> {
+        let arguments = ["topic", "create", "bench", "--partitions", &partitions.to_string()];
+        run_ottla_at(&self.bootstrap, &arguments, "").map(drop)
     }
 
     /// Creates the topic, and waits until a record has been replicated. If a follower of Kafka fetches before the

@@ -11,7 +11,8 @@ use super::driver::Driver;
 use super::results::Results;
 
 pub(super) const SUITE: &str = "java";
-pub(super) const SCENARIOS: [&str; 3] = [PRODUCE_LARGE.name, CONSUME.name, PRODUCE_SMALL.name];
+pub(super) const SCENARIOS: [&str; 4] =
+    [PRODUCE_LARGE.name, CONSUME.name, PRODUCE_SMALL.name, PRODUCE_WIDE.name];
 
 /// Kafka's CPU time per GB settles after about 2 GB.
 const WARM_UP_ROUNDS: u32 = 2;
@@ -24,6 +25,7 @@ struct Scenario {
     title: &'static str,
     records: u32,
     record_bytes: u32,
+    partitions: u32,
 }
 
 const PRODUCE_LARGE: Scenario = Scenario {
@@ -31,6 +33,7 @@ const PRODUCE_LARGE: Scenario = Scenario {
     title: "Produce 1 KiB records",
     records: 1_000_000,
     record_bytes: 1024,
+    partitions: 1,
 };
 const CONSUME: Scenario =
     Scenario { name: "consume", title: "Consume 1 KiB records", ..PRODUCE_LARGE };
@@ -39,10 +42,17 @@ const PRODUCE_SMALL: Scenario = Scenario {
     title: "Produce 100-byte records",
     records: 4_000_000,
     record_bytes: 100,
+    partitions: 1,
+};
+const PRODUCE_WIDE: Scenario = Scenario {
+    name: "produce-wide",
+    title: "Produce 1 KiB records to 100 partitions",
+    partitions: 100,
+    ..PRODUCE_LARGE
 };
 
 /// The runs on each topic: the consumer reads what the producer before it wrote.
-const TURNS: [&[Scenario]; 2] = [&[PRODUCE_LARGE, CONSUME], &[PRODUCE_SMALL]];
+const TURNS: [&[Scenario]; 3] = [&[PRODUCE_LARGE, CONSUME], &[PRODUCE_SMALL], &[PRODUCE_WIDE]];
 
 struct Measurement {
     cpu_seconds_per_gb: f64,
@@ -92,8 +102,14 @@ pub(super) fn measure(arguments: &Arguments, driver: &Driver, results: &mut Resu
     Ok(())
 }
 
+/// Runs Kafka's producer against the topic `bench`, and returns its records per second.
+pub(super) fn produce(contestant: &Contestant, records: u32, record_bytes: u32) -> Result<f64> {
+    let scenario = Scenario { records, record_bytes, ..PRODUCE_LARGE };
+    Ok(scenario.run(contestant)?.records_per_second)
+}
+
 fn run_turn(contestant: &Contestant, turn: &[Scenario]) -> Result<Vec<Measurement>> {
-    contestant.create_topic()?;
+    contestant.create_topic_with_partitions(turn.first().context("an empty turn")?.partitions)?;
     let run = |it: &Scenario| {
         it.run(contestant).with_context(|| format!("{} on {}", it.name, contestant.name))
     };

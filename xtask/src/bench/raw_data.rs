@@ -45,7 +45,7 @@ fn write(file: &Path, raw: &Value) -> Result<()> {
     Ok(std::fs::write(file, raw.to_string().replace("[{", "[\n{").replace("},{", "},\n{") + "\n")?)
 }
 
-/// Replaces the suites of the run in `file` with those in `rerun_file`, and records where they were measured.
+/// Replaces or adds the rows of the run in `file` that `rerun_file` has, and records where they were measured.
 pub(super) fn merge_rerun(file: &Path, rerun_file: &Path) -> Result<()> {
     let read = |file: &Path| -> Result<Value> {
         let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
@@ -57,11 +57,18 @@ pub(super) fn merge_rerun(file: &Path, rerun_file: &Path) -> Result<()> {
 fn merge(mut run: Value, mut rerun: Value) -> Result<Value> {
     let new_rows = rerun.as_object_mut().and_then(|fields| fields.remove("runs"));
     for row in new_rows.as_ref().and_then(Value::as_array).context("the rerun has no results")? {
+        let rows = run["runs"].as_array_mut().context("the full run has no results")?;
         let has_same_key = |old: &&mut Value| {
             ["suite", "scenario", "metric"].iter().all(|key| old[key] == row[key])
         };
-        let old = run["runs"].as_array_mut().into_iter().flatten().find(has_same_key);
-        *old.with_context(|| format!("the full run has no row for {row}"))? = row.clone();
+
+        if let Some(old) = rows.iter_mut().find(has_same_key) {
+            *old = row.clone();
+        } else {
+            // The rows of a suite must stay together.
+            let last = rows.iter().rposition(|old| old["suite"] == row["suite"]);
+            rows.insert(last.map_or(rows.len(), |index| index + 1), row.clone());
+        }
         run["reruns"][row["suite"].as_str().unwrap_or_default()] = rerun.clone();
     }
     Ok(run)
@@ -81,6 +88,9 @@ mod tests {
             merged,
             json!({"commit": "old", "runs": [row("a", 1), row("b", 3)], "reruns": reruns})
         );
-        assert!(merge(run, json!({"runs": [row("c", 3)]})).is_err());
+
+        let new_metric = json!({"suite": "a", "scenario": "s", "metric": "n"});
+        let merged = merge(run, json!({"runs": [row("c", 3), new_metric]})).unwrap();
+        assert_eq!(merged["runs"], json!([row("a", 1), new_metric, row("b", 2), row("c", 3)]));
     }
 }

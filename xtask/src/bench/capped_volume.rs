@@ -1,0 +1,154 @@
+//! A volume that limits bytes and operations, as a cloud volume does: ext4 on a loop device, and a blkio cgroup.
+//!
+//! The image is in memory, so that only the limits slow the volume down. The cgroup counts the writes that its
+//! processes start, but neither background writeback nor ext4's own journal; [`DeviceCounts`] include both.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use ottla_testkit::TempDir;
+
+use crate::process::capture_stdout;
+
+/// AWS gp3 at a fifth of its size, so that one producer saturates it.
+pub(super) const BYTES_PER_SECOND: f64 = 25e6;
+pub(super) const WRITES_PER_SECOND: f64 = 600.0;
+
+const CGROUPS: &str = "/sys/fs/cgroup/blkio";
+const IMAGE_DIR: &str = "/dev/shm";
+const IMAGE_BYTES: u64 = 3 << 30;
+
+/// A mounted volume. Stop its processes before dropping it.
+pub(super) struct CappedVolume {
+    dir: TempDir,
+    /// The loop device's name, such as `loop3`.
+    device: String,
+}
+
+/// What has reached the device since it was created. Adjacent writes that the kernel has merged count once.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct DeviceCounts {
+    pub(super) bytes: f64,
+    pub(super) writes: f64,
+    pub(super) flushes: f64,
+}
+
+impl CappedVolume {
+    /// Fails with what this machine lacks.
+    pub(super) fn check_support() -> Result<()> {
+        let is_writable = |path: &Path| fs::File::options().write(true).open(path).map(drop);
+
+        is_writable(&Path::new(CGROUPS).join("blkio.throttle.write_iops_device"))
+            .and_then(|()| is_writable(Path::new("/dev/loop-control")))
+            .context(
+                "a capped volume needs root, loop devices and the blkio controller of cgroup v1",
+            )
+    }
+
+    pub(super) fn create() -> Result<Self> {
+        let dir = TempDir::new_in(Path::new(IMAGE_DIR), "volume")?;
+        let image = dir.path().join("image");
+        fs::File::create(&image)?.set_len(IMAGE_BYTES)?;
+
+        // Lazy initialization would add its writes to the counts.
+        let options = ["-q", "-F", "-E", "lazy_itable_init=0,lazy_journal_init=0"];
+        capture_stdout(Command::new("mkfs.ext4").args(options).arg(&image))?;
+
+        let path = capture_stdout(Command::new("losetup").args(["--find", "--show"]).arg(&image))?;
+        let volume = Self { dir, device: path.trim().trim_start_matches("/dev/").to_owned() };
+
+        fs::create_dir(volume.path())?;
+        capture_stdout(Command::new("mount").arg(path.trim()).arg(volume.path()))?;
+
+        let number = volume.read_device_file("dev")?;
+        fs::create_dir(volume.cgroup())?;
+        for (name, limit) in [("bps", BYTES_PER_SECOND), ("iops", WRITES_PER_SECOND)] {
+            let file = volume.cgroup().join(format!("blkio.throttle.write_{name}_device"));
+            fs::write(file, format!("{} {limit}", number.trim()))?;
+        }
+
+        Ok(volume)
+    }
+
+    /// The mount point.
+    pub(super) fn path(&self) -> PathBuf {
+        self.dir.path().join("mounted")
+    }
+
+    /// Applies the limits to a process.
+    pub(super) fn limit(&self, pid: u32) -> Result<()> {
+        Ok(fs::write(self.cgroup().join("cgroup.procs"), pid.to_string())?)
+    }
+
+    /// Writes all modified pages first, so that the counts include them.
+    pub(super) fn counts(&self) -> Result<DeviceCounts> {
+        capture_stdout(Command::new("sync").arg("--file-system").arg(self.path()))?;
+
+        let text = self.read_device_file("stat")?;
+        DeviceCounts::parse(&text).with_context(|| format!("unknown block statistics: {text}"))
+    }
+
+    fn cgroup(&self) -> PathBuf {
+        Path::new(CGROUPS).join(format!("ottla-bench-{}-{}", std::process::id(), self.device))
+    }
+
+    fn read_device_file(&self, name: &str) -> Result<String> {
+        Ok(fs::read_to_string(format!("/sys/block/{}/{name}", self.device))?)
+    }
+}
+
+impl Drop for CappedVolume {
+    fn drop(&mut self) {
+        let device = format!("/dev/{}", self.device);
+        let results = [
+            fs::remove_dir(self.cgroup()).map_err(anyhow::Error::from),
+            capture_stdout(Command::new("umount").arg(self.path())).map(drop),
+            capture_stdout(Command::new("losetup").args(["--detach", &device])).map(drop),
+        ];
+
+        for error in results.into_iter().filter_map(Result::err) {
+            eprintln!("failed to remove the volume on {device}: {error:#}");
+        }
+    }
+}
+
+impl DeviceCounts {
+    /// Parses the format of the kernel's `Documentation/block/stat.rst`.
+    fn parse(text: &str) -> Option<Self> {
+        const SECTOR_BYTES: f64 = 512.0;
+        let field = |index| text.split_whitespace().nth(index)?.parse::<f64>().ok();
+
+        Some(Self { writes: field(4)?, bytes: field(6)? * SECTOR_BYTES, flushes: field(15)? })
+    }
+
+    pub(super) fn since(self, earlier: Self) -> Self {
+        Self {
+            bytes: self.bytes - earlier.bytes,
+            writes: self.writes - earlier.writes,
+            flushes: self.flushes - earlier.flushes,
+        }
+    }
+
+    /// The time that these writes would take if the limits applied to all of them.
+    pub(super) fn seconds_at_limits(self) -> f64 {
+        (self.bytes / BYTES_PER_SECOND).max(self.writes / WRITES_PER_SECOND)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tighter_limit_sets_the_time() {
+        let counts = DeviceCounts::parse(" 1 2 3 4 1200 6 2000 8 9 10 11 12 13 14 15 16 17\n");
+        let counts = counts.unwrap();
+        assert_eq!(counts, DeviceCounts { bytes: 1_024_000.0, writes: 1200.0, flushes: 16.0 });
+
+        let seconds = [counts, DeviceCounts { bytes: 75e6, ..counts }];
+        assert_eq!(seconds.map(|it| it.seconds_at_limits().to_string()), ["2", "3"]);
+        assert_eq!(DeviceCounts::parse("1 2 3 4 5 6 7 8 9 10 11"), None);
+    }
+}

@@ -1,0 +1,142 @@
+//! The `volume` suite: Kafka's Java producer with its defaults, against brokers on [capped volumes](CappedVolume).
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ottla_testkit::{Node, NodeOptions, NodeSet, Role};
+
+use super::capped_volume::CappedVolume;
+use super::compare::Arguments;
+use super::contestant::{Broker, Contestant, KAFKA, NODE_TIMEOUT, cluster_options};
+use super::driver::Driver;
+use super::java_clients;
+use super::results::Results;
+
+pub(super) const SUITE: &str = "volume";
+pub(super) const SCENARIOS: [&str; 6] =
+    [ALL[0].name, ALL[1].name, ALL[2].name, ALL[3].name, ALL[4].name, ALL[5].name];
+
+const RECORDS: u32 = 400_000;
+const RECORD_BYTES: u32 = 1024;
+
+#[derive(Clone, Copy)]
+struct Scenario {
+    name: &'static str,
+    title: &'static str,
+    nodes: u32,
+    partitions: u32,
+    sync_delay: Duration,
+}
+
+const ONE_PARTITION: Scenario = Scenario {
+    name: "1-partition",
+    title: "1 partition",
+    nodes: 1,
+    partitions: 1,
+    sync_delay: Duration::ZERO,
+};
+
+const ALL: [Scenario; 6] = [
+    ONE_PARTITION,
+    Scenario { name: "12-partitions", title: "12 partitions", partitions: 12, ..ONE_PARTITION },
+    Scenario { name: "100-partitions", title: "100 partitions", partitions: 100, ..ONE_PARTITION },
+    Scenario {
+        name: "2000-partitions",
+        title: "2,000 partitions",
+        partitions: 2000,
+        ..ONE_PARTITION
+    },
+    Scenario {
+        name: "slow",
+        title: "1 partition, 3 ms per fsync",
+        // A segment's fsync takes three operations on ext4.
+        sync_delay: Duration::from_millis(3),
+        ..ONE_PARTITION
+    },
+    Scenario {
+        name: "three-nodes",
+        title: "Three nodes, 12 partitions",
+        nodes: 3,
+        partitions: 12,
+        ..ONE_PARTITION
+    },
+];
+
+pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) -> Result<()> {
+    match CappedVolume::check_support() {
+        Err(error) if arguments.selects_all() => {
+            eprintln!("SKIPPED suite {SUITE}: {error:#}");
+            return Ok(());
+        }
+        supported => supported?,
+    }
+
+    for scenario in ALL.iter().filter(|scenario| arguments.selects(SUITE, scenario.name)) {
+        for broker in arguments.brokers_in_turn_order() {
+            let context = || format!("{} on {}", scenario.name, broker.name);
+            scenario.measure(&broker, results).with_context(context)?;
+        }
+    }
+    Ok(())
+}
+
+impl Scenario {
+    fn measure(&self, broker: &Broker, results: &mut Results) -> Result<()> {
+        let volumes = (0..self.nodes).map(|_| CappedVolume::create());
+        let volumes = volumes.collect::<Result<Vec<_>>>()?;
+        let cluster = self.start_cluster(broker, &volumes)?;
+
+        // The first write to each partition takes further fsyncs, which are not part of the steady state.
+        cluster.create_topic_with_partitions(self.partitions)?;
+        java_clients::produce(&cluster, 20_000 + 40 * self.partitions, RECORD_BYTES)?;
+
+        for (node, volume) in cluster.nodes.iter().zip(&volumes) {
+            volume.limit(node.pid()?)?;
+        }
+
+        // Every node has a replica of each partition.
+        let volume = volumes.first().context("no nodes")?;
+        let before = volume.counts()?;
+        let records_per_second = java_clients::produce(&cluster, RECORDS, RECORD_BYTES)?;
+        let counts = volume.counts()?.since(before);
+
+        let megabytes = f64::from(RECORDS) * f64::from(RECORD_BYTES) / 1e6;
+        let mut add =
+            |metric, value| results.add([SUITE, self.title, metric], broker.name, Some(value));
+
+        // The cgroup does not limit the background writeback that Kafka relies on.
+        if broker.name != KAFKA {
+            add("measured, MB/s", records_per_second * f64::from(RECORD_BYTES) / 1e6);
+        }
+        add("limit from the counts, MB/s", megabytes / counts.seconds_at_limits());
+        add("bytes written per byte", counts.bytes / 1e6 / megabytes);
+        add("writes per MB", counts.writes / megabytes);
+        add("flushes per MB", counts.flushes / megabytes);
+        Ok(())
+    }
+
+    fn start_cluster(&self, broker: &Broker, volumes: &[CappedVolume]) -> Result<Contestant> {
+        let options = cluster_options(self.nodes, NodeOptions::default());
+        let mut nodes = NodeSet::builder(self.nodes, Role::Combined, &options)
+            .program(broker.kind(), broker.binary.clone())
+            .prepare()?;
+
+        for (node, volume) in nodes.iter_mut().zip(volumes) {
+            node.set_property("log.dirs", &volume.path().join("data").display().to_string())?;
+            if !self.sync_delay.is_zero() {
+                node.delay_syncs(self.sync_delay);
+            }
+            node.format(broker.kind())?;
+        }
+
+        // A node with delayed syncs is killed when the thread that has started it exits.
+        let start = |node: &mut Node| node.start_with_timeout(broker.kind(), NODE_TIMEOUT);
+        if let [node] = nodes.as_mut_slice() {
+            start(node)?;
+        } else {
+            nodes.for_each_concurrently(start)?;
+        }
+
+        Contestant::of_running_nodes(broker, nodes)
+    }
+}
