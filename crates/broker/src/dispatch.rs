@@ -162,13 +162,15 @@ impl Service for Dispatcher {
             && matches!(&*session.auth_state.lock(), AuthState::Authenticated { .. })
     }
 
-    /// Large requests wait only for a disk at its limit. Otherwise receiving one while the previous is synced gains more.
+    /// A producer with a backlog sends full batches. Large requests wait only for a disk at its limit; otherwise it
+    /// gains more to receive one while the previous is synced.
     fn coalesces(&self, frame: &Bytes) -> bool {
-        const SMALL_REQUEST_MAX: usize = 64 << 10;
+        const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
         self.coalescing.is_enabled
             && is_produce(frame)
-            && (frame.len() <= SMALL_REQUEST_MAX
+            && frame.len() >= api::produce::FULL_BATCH_BYTES_MIN
+            && (frame.len() <= LARGE_REQUEST_BYTES
                 || self.parts.replicas.directories.is_any_saturated())
     }
 

@@ -33,6 +33,11 @@ use crate::request::{Reply, RequestContext};
 const ADMIN_CLIENT: &str = "__admin_client";
 /// First version whose responses include the current leader (KIP-951).
 const LEADER_HINTS_VERSION: i16 = 10;
+/// Half of the Java producer's default `batch.size`.
+pub(crate) const FULL_BATCH_BYTES_MIN: usize = 8 << 10;
+/// The most small batches that wait for each other's appends before a sync. A longer queue would delay the syncs of
+/// other clients, which must include it.
+const DEFERRED_SMALL_BATCHES_MAX: usize = 16;
 
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
@@ -52,7 +57,11 @@ pub(crate) fn handle_pipelined(
     let topics = requests.iter().flat_map(|(_, request)| &request.topic_data);
     let bytes: u64 = requests.iter().map(|(ctx, _)| ctx.bytes).sum();
     let partitions = topics.map(|topic| topic.partition_data.len()).sum();
-    crate::long_request::prepare(partitions, usize::try_from(bytes).unwrap_or(usize::MAX));
+    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    crate::long_request::prepare(partitions, bytes);
+    let shares_one_sync =
+        partitions <= DEFERRED_SMALL_BATCHES_MAX || bytes / partitions >= FULL_BATCH_BYTES_MIN;
+
     let mut appends = InlineVec::new();
     let mut states: InlineVec<ProduceState> = requests
         .into_iter()
@@ -70,8 +79,8 @@ pub(crate) fn handle_pipelined(
         while let Some(next) = appends.next_if(|next| Arc::ptr_eq(&next.partition, &partition)) {
             run.push(next);
         }
-        let is_last = appends.peek().is_none();
-        let sync_start = if is_last { SyncStart::Immediate } else { SyncStart::WhenAwaited };
+        let is_deferred = shares_one_sync && appends.peek().is_some();
+        let sync_start = if is_deferred { SyncStart::WhenAwaited } else { SyncStart::Immediate };
         append_to_partition(parts, &partition, run, sync_start, &mut states);
     }
     states.into_iter().map(|state| state.verify_then_reply(parts)).collect()

@@ -14,12 +14,13 @@ use ottla_types::Timestamp;
 
 const REQUESTS: u32 = 200;
 const SYNC_TIME: Duration = Duration::from_millis(100);
+const FULL_BATCH_BYTES: usize = 15_000;
 const VERSION: i16 = 8;
 
-fn produce_frame() -> Result<Vec<u8>> {
+fn produce_frame(value_bytes: usize) -> Result<Vec<u8>> {
     let mut batch = BatchBuilder::new(Compression::None);
     let now = Timestamp(i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?);
-    batch.push_pair(now, None, Some(&[7; 200]));
+    batch.push_pair(now, None, Some(&vec![7; value_bytes]));
 
     let partition =
         PartitionProduceData { index: 0, records: Some(RecordData::from(batch.build()?)) };
@@ -57,7 +58,7 @@ fn read_offset(stream: &mut TcpStream) -> Result<i64> {
 }
 
 /// The mean number of requests per fsync, for a producer that always has `window` requests to send.
-fn requests_per_sync(window: u32, coalescing: &str) -> Result<f64> {
+fn requests_per_sync(window: u32, value_bytes: usize, coalescing: &str) -> Result<f64> {
     let options = NodeOptions::default();
     let mut node =
         Node::prepare(options.with_property("ottla.produce.coalescing.enable", coalescing))?;
@@ -67,7 +68,7 @@ fn requests_per_sync(window: u32, coalescing: &str) -> Result<f64> {
     node.ottla("topic create t -p 1", "")?;
     node.ottla("produce t", "first\n")?;
 
-    let frame = produce_frame()?;
+    let frame = produce_frame(value_bytes)?;
     let mut stream = TcpStream::connect(node.bootstrap())?;
     stream.set_nodelay(true)?;
     let start = Instant::now();
@@ -88,9 +89,18 @@ fn requests_per_sync(window: u32, coalescing: &str) -> Result<f64> {
 fn one_fsync_covers_all_five_requests_of_a_producer() -> Result<()> {
     simulated!();
 
-    let coalesced = requests_per_sync(5, "true")?;
-    let separate = requests_per_sync(5, "false")?;
+    let coalesced = requests_per_sync(5, FULL_BATCH_BYTES, "true")?;
+    let separate = requests_per_sync(5, FULL_BATCH_BYTES, "false")?;
     ensure!(coalesced > 4.0 && separate < 2.6, "{coalesced} and {separate}");
+    Ok(())
+}
+
+#[test]
+fn small_requests_are_not_held() -> Result<()> {
+    simulated!();
+
+    let rate = requests_per_sync(5, 200, "true")?;
+    ensure!(rate < 2.6, "{rate}");
     Ok(())
 }
 
@@ -98,7 +108,7 @@ fn one_fsync_covers_all_five_requests_of_a_producer() -> Result<()> {
 fn synchronous_producer_waits_only_for_its_fsync() -> Result<()> {
     simulated!();
 
-    let rate = requests_per_sync(1, "true")?;
+    let rate = requests_per_sync(1, FULL_BATCH_BYTES, "true")?;
     ensure!(rate > 0.9, "{rate}");
     Ok(())
 }
