@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use ottla_testkit::{Node, NodeOptions, NodeSet, Role};
+use ottla_testkit::{Node, NodeOptions, NodeSet, Role, run_ottla_at};
+use serde_json::json;
 
 use super::capped_volume::CappedVolume;
 use super::compare::Arguments;
@@ -86,9 +87,8 @@ impl Scenario {
         let volumes = volumes.collect::<Result<Vec<_>>>()?;
         let cluster = self.start_cluster(broker, &volumes)?;
 
-        // The first write to each partition takes further fsyncs, which are not part of the steady state.
         cluster.create_topic_with_partitions(self.partitions)?;
-        java_clients::produce(&cluster, 20_000 + 40 * self.partitions, RECORD_BYTES)?;
+        self.write_to_each_partition(&cluster)?;
 
         for (node, volume) in cluster.nodes.iter().zip(&volumes) {
             volume.limit(node.pid()?)?;
@@ -113,6 +113,16 @@ impl Scenario {
         add("writes per MB", counts.writes / megabytes);
         add("flushes per MB", counts.flushes / megabytes);
         Ok(())
+    }
+
+    /// A first write takes further fsyncs, which are not part of the steady state. Kafka's idempotent producer can also
+    /// get stuck on a partition that is still being created.
+    fn write_to_each_partition(&self, cluster: &Contestant) -> Result<()> {
+        let record = |partition| json!({"partition": partition, "value": "x"}).to_string();
+        let lines = Vec::from_iter((0..self.partitions).map(record)).join("\n");
+        let command = "produce bench -i json --keep-partition -X enable.idempotence=false";
+
+        run_ottla_at(&cluster.bootstrap, &Vec::from_iter(command.split(' ')), &lines).map(drop)
     }
 
     fn start_cluster(&self, broker: &Broker, volumes: &[CappedVolume]) -> Result<Contestant> {
