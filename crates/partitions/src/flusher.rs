@@ -3,9 +3,10 @@
 //! An append queues its partition once. When the partition is dequeued, a single sync covers everything appended so
 //! far, and the requests waiting for the high watermark complete. Several partitions can also share a sync: their new
 //! records are written to the directory's journal ([`Journal`]), and other threads sync the partitions' own files later
-//! ([`syncers`]); [`journal_policy`] chooses which do. A single partition's small appends use the journal too, because overwriting it is faster than growing
-//! a segment. While no client is waiting, the thread lingers for [`LINGER`] between syncs, because a sync costs about
-//! the same regardless of the amount of data. The thread sleeps when the queue is empty.
+//! ([`syncers`]); [`journal_policy`] chooses which do. A single partition's small appends use the journal too, because
+//! overwriting it is faster than growing a segment. While no client is waiting, the thread lingers for [`LINGER`]
+//! between syncs, because a sync costs about the same regardless of the amount of data. The thread sleeps when the
+//! queue is empty.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -472,6 +473,6 @@ impl<S: Storage> FlushWorker<S> {
 /// disk bandwidth than a segment's sync, which also writes the file system's metadata.
 const MAX_JOURNALED_BYTES_ALONE: usize = 8 << 10;
 
-/// The longest delay before syncing records that no request is waiting for. It delays no response; its only effect is that the high
-/// watermark advances this much later.
+/// The longest delay before syncing records that no request is waiting for. It delays no response; its only effect is
+/// that the high watermark advances this much later.
 const LINGER: Duration = Duration::from_millis(10);
