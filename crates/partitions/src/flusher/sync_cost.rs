@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use super::disk_load::LoadSample;
 
-/// In bytes. AWS gp3 allows 125 MB/s and 3,000 operations per second, and a sync takes about two. On a disk without
-/// limits, the journal and a sync also take the same CPU time at about this size.
+/// In bytes. AWS gp3 allows 125 MB/s and 3,000 operations per second, and a sync takes about two.
 const DEFAULT_COST: usize = 88 << 10;
 const COST_MIN: usize = 24 << 10;
 const COST_MAX: usize = 1 << 20;
