@@ -32,5 +32,5 @@ mod topic_creation;
 
 pub use authorization::AUDIT_LOGGER;
 pub use log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
-pub use node::{ConsoleAccess, ConsoleRoutes, Node, StartError, StartOptions};
+pub use node::{ConsoleAccess, ConsoleRoutes, Node, StartError, StartOptions, check_config};
 pub use ottla_net::BindError;

@@ -170,6 +170,26 @@ impl From<MetadataDiskError> for StartError {
     }
 }
 
+/// Checks that a node would accept its configuration and the files that it names. Binds no port and writes nothing.
+///
+/// # Errors
+/// The error that the start would fail with.
+pub fn check_config(loaded: &Loaded, lookup: &dyn Lookup) -> Result<(), StartError> {
+    load_config_files(loaded, lookup)?;
+    Ok(BoundHttpPort::check_files(&loaded.config)?)
+}
+
+/// Every step of a start that can reject the configuration belongs here, so that [`check_config`] has it too.
+fn load_config_files(
+    loaded: &Loaded,
+    lookup: &dyn Lookup,
+) -> Result<(NodeSecurity, Option<RemoteStore>), StartError> {
+    let texts = loaded.settings.texts();
+    let security = NodeSecurity::load(&loaded.config, &texts)?;
+
+    Ok((security, RemoteStore::open(&loaded.config, &texts, lookup)?))
+}
+
 /// A running node.
 pub struct Node {
     parts: Arc<NodeParts>,
@@ -206,11 +226,11 @@ impl Node {
     /// Not `async`, so that it is compiled here instead of in each crate that starts a node.
     fn start_components(options: StartOptions) -> Result<Self, StartError> {
         let clock = Clock::start();
+        let FoundDirectories { mut usable, mut failed } =
+            storage::find_directories(&options.loaded.config)?;
+        let (security, remote_store) = load_config_files(&options.loaded, &*options.lookup)?;
+        let NodeSecurity { outgoing, authentication, authorization, certificates } = security;
         let Loaded { settings, config, .. } = options.loaded;
-        let FoundDirectories { mut usable, mut failed } = storage::find_directories(&config)?;
-        let NodeSecurity { outgoing, authentication, authorization, certificates } =
-            NodeSecurity::load(&config, &settings.texts())?;
-        let remote_store = RemoteStore::open(&config, &settings.texts(), &*options.lookup)?;
         let control_plane = ControlPlane::start()?;
 
         // Ports are bound before anything is written, so that a second node with the same configuration fails early.
@@ -356,7 +376,7 @@ impl Node {
         if http.is_some() || parts.node.config.load().otlp.is_some() {
             telemetry::register(&parts.telemetry);
         }
-        let console = console.map(|routes| routes(ConsoleAccess(parts.node.clone())));
+        let console = console.map(|routes| routes(ConsoleAccess(parts.telemetry.clone())));
         let http = http
             .map(|bound| HttpServer::start(&parts.telemetry, bound, console.unwrap_or_default()));
         // Any console in the cluster may ask for this broker's history.

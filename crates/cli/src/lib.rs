@@ -17,6 +17,7 @@ mod args;
 mod client_config;
 mod commands;
 mod connect;
+mod diagnosis;
 mod embedded;
 mod escape;
 mod exit;

@@ -48,9 +48,9 @@ pub enum BinaryCommand {
     LinkTools(LinkArgs),
 }
 
-/// Checks a node's directories with the broker's startup code, which this crate does not link. Returns notices, or the
-/// failure that a start would report.
-pub type StartupCheck = fn(&ottla_config::BrokerConfig) -> Result<Vec<String>, Failure>;
+/// Checks a node's security setup and directories with the server's startup code, which this crate does not link.
+/// Returns notices, or the failure that a start would report.
+pub type StartupCheck = fn(&ottla_config::Loaded) -> Result<Vec<String>, Failure>;
 
 impl Cli {
     /// Parses a command line, program name first. The default command is `server`: `ottla a.properties --override k=v`

@@ -392,8 +392,9 @@ impl ClientError {
                 if last.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
             {
                 Some(
-                    "The broker does not create the topic automatically (auto.create.topics.enable). Create it \
-                     with `ottla topic create`, or list the existing topics with `ottla topic list`."
+                    "The topic was not created automatically: auto.create.topics.enable is false, or the creation failed, \
+                     as it does with fewer brokers than default.replication.factor. `ottla topic create` creates it or \
+                     says why it cannot, and `ottla topic list` shows the existing topics."
                         .to_owned(),
                 )
             }
@@ -440,8 +441,8 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
              max.message.bytes=BYTES`."
         }
         ErrorCode::CoordinatorNotAvailable => {
-            "Groups need the __consumer_offsets topic to have a leader. The topic cannot be created if there \
-             are fewer brokers than offsets.topic.replication.factor (3 by default); `ottla doctor` checks this."
+            "The coordinator's internal topic needs a leader. It cannot be created if there are fewer brokers than its \
+             replication factor, such as offsets.topic.replication.factor (3 by default); `ottla doctor` checks this."
         }
         ErrorCode::LeaderNotAvailable => {
             "No in-sync replica is online; `ottla topic describe` shows the replica assignment."

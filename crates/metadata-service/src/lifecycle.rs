@@ -361,6 +361,12 @@ impl LifecycleTask {
             match self.try_to_register(timeout).await {
                 Ok(epoch) => return epoch,
                 Err(ForwardError::Rejected(code)) if code != ErrorCode::NotController => {
+                    let obstacle = format!(
+                        "the controller rejects its registration: {}",
+                        rejection_reason(code)
+                    );
+                    self.node.registration.set_obstacle(Some(obstacle));
+
                     // Log only when the error code changes. After a crash, the first attempts are expected to fail,
                     // until the controller has noticed it.
                     let is_expected =
@@ -495,7 +501,7 @@ fn supports_directories(node: &NodeContext) -> bool {
 }
 
 /// Explains a rejected registration, for the log.
-fn rejection_reason(code: ErrorCode) -> &'static str {
+pub(crate) fn rejection_reason(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::DuplicateBrokerRegistration => {
             "another process is still registered with this broker id; if it has stopped, its session expires \
@@ -506,8 +512,8 @@ fn rejection_reason(code: ErrorCode) -> &'static str {
              as the other nodes (see `ottla cluster upgrade status`)"
         }
         ErrorCode::ClusterAuthorizationFailed => {
-            "this node's principal lacks the ClusterAction permission; add it to super.users on the controllers \
-             (their audit log shows the principal)"
+            "the controller is still loading its ACLs, or this node's principal lacks the ClusterAction permission; \
+             if this lasts, add it to super.users on the controllers (their audit log shows the principal)"
         }
         other => other.message(),
     }

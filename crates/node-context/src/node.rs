@@ -9,6 +9,7 @@ use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::HEARTBEAT_LEASE;
 use ottla_metrics::Registry;
 use ottla_types::{BrokerEpoch, DirectoryId, IncarnationId, MonoTime, NodeId, Offset};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::{Clock, OutgoingSecurity, QuorumConflict};
@@ -154,6 +155,8 @@ pub struct Registration {
     pub is_disconnected: AtomicBool,
     /// Notified when `has_stale_metadata` is set.
     pub metadata_stalled: Notify,
+    /// Why the controllers do not accept the broker, as far as they have said.
+    obstacle: Mutex<Option<String>>,
     /// The broker epoch, or -1 before registration.
     epoch: AtomicI64,
     /// Send time of the last acknowledged heartbeat, in nanoseconds on this process's monotonic clock.
@@ -173,6 +176,7 @@ impl Default for Registration {
             has_stale_metadata: AtomicBool::new(false),
             is_disconnected: AtomicBool::new(false),
             metadata_stalled: Notify::new(),
+            obstacle: Mutex::default(),
             epoch: AtomicI64::new(-1),
             last_heartbeat_nanos: AtomicU64::new(0),
             lease_end: watch::Sender::new(MonoTime::ZERO),
@@ -190,6 +194,17 @@ impl Registration {
     /// The broker's epoch, once it is registered.
     pub fn epoch(&self) -> Option<BrokerEpoch> {
         BrokerEpoch::from_wire(self.raw_epoch())
+    }
+
+    /// Why the controllers have last rejected the broker. It has no meaning once the broker is registered.
+    pub fn obstacle(&self) -> Option<String> {
+        self.obstacle.lock().clone()
+    }
+
+    /// Records why the controllers reject the broker. The text is shown without authentication, so it must not name an
+    /// address or a principal.
+    pub fn set_obstacle(&self, obstacle: Option<String>) {
+        *self.obstacle.lock() = obstacle;
     }
 
     /// Records the epoch from an accepted registration.

@@ -82,9 +82,12 @@ pub(crate) async fn check_standalone(
 }
 
 /// The [`ottla_cli::StartupCheck`] of `config check` and `doctor`.
-pub(crate) fn check_startup(config: &BrokerConfig) -> Result<Vec<String>, Failure> {
-    storage::check_startup(config)
-        .map_err(|error| node_failure(&error, config, PortSource::ListenersConfig))
+pub(crate) fn check_startup(loaded: &Loaded) -> Result<Vec<String>, Failure> {
+    let to_failure = |error| node_failure(&error, &loaded.config, PortSource::ListenersConfig);
+
+    crate::console::node_routes(loaded)?;
+    ottla_broker::check_config(loaded, &ottla_cli::SystemLookup).map_err(to_failure)?;
+    storage::check_startup(&loaded.config).map_err(to_failure)
 }
 
 fn format_options(

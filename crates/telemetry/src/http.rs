@@ -99,8 +99,7 @@ impl BoundHttpPort {
         optional: bool,
     ) -> Result<Option<Self>, HttpError> {
         let Some(endpoint) = &config.http_listener else { return Ok(None) };
-        let rules = config.metrics_rules.as_deref().map(read_rules).transpose()?;
-        let credentials = HttpCredentials::read(&config.http)?;
+        let (rules, credentials) = read_files(config)?;
         let mut options = ListenerOptions::new("HTTP", endpoint.host.clone(), endpoint.port);
         options.backlog = BACKLOG;
         (options.receive_buffer, options.send_buffer) = (None, None);
@@ -121,6 +120,24 @@ impl BoundHttpPort {
         }
         Err(HttpError::Bind { address, source })
     }
+
+    /// Loads the files that [`Self::bind`] would.
+    ///
+    /// # Errors
+    /// Fails if one of them cannot be loaded.
+    pub fn check_files(config: &BrokerConfig) -> Result<(), HttpError> {
+        if config.http_listener.is_some() {
+            read_files(config)?;
+        }
+        Ok(())
+    }
+}
+
+fn read_files(
+    config: &BrokerConfig,
+) -> Result<(Option<MetricsRules>, Option<HttpCredentials>), HttpError> {
+    let rules = config.metrics_rules.as_deref().map(read_rules).transpose()?;
+    Ok((rules, HttpCredentials::read(&config.http)?))
 }
 
 const BACKLOG: u32 = 1024;
@@ -331,12 +348,10 @@ async fn startup_probe(State(telemetry): State<Arc<Telemetry>>) -> impl IntoResp
 /// it to free disk space.
 async fn readiness_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, String) {
     let (status, text) = readiness(&telemetry);
-    (
-        status,
-        storage::describe_resource_shortages(&telemetry)
-            .iter()
-            .fold(text.to_owned(), |all, line| all + line + "\n"),
-    )
+
+    let mut lines = storage::describe_resource_shortages(&telemetry);
+    lines.extend(telemetry.describe_startup_wait());
+    (status, lines.iter().fold(text.to_owned(), |all, line| all + line + "\n"))
 }
 
 /// The health probe: succeeds if the node is ready and can read and write all of its replicas.

@@ -31,6 +31,29 @@ impl Telemetry {
         view.and_then(|view| u64::try_from(view.usable_bytes).ok()).into()
     }
 
+    /// The storage problems that make `/healthz` fail.
+    pub fn problems_status(&self) -> Value {
+        crate::storage::describe_storage_problems(self).into()
+    }
+
+    /// What a broker that has not registered yet is waiting for. The text names no address, because the probes that
+    /// return it are unauthenticated.
+    pub fn describe_startup_wait(&self) -> Option<String> {
+        let registration = &self.node.registration;
+        if !self.node.is_broker() || registration.epoch().is_some() {
+            return None;
+        }
+
+        let reason = match (registration.obstacle(), self.quorum.leader()) {
+            (Some(obstacle), _) => obstacle,
+            (None, Some(leader)) => format!("it is registering with the active controller, node {leader}"),
+            (None, None) => {
+                "it is waiting for a metadata quorum leader; an election needs a majority of the voters".to_owned()
+            }
+        };
+        Some(reason)
+    }
+
     /// Whether the log directories have `-stray` directories.
     pub fn strays_status(&self) -> Value {
         self.replicas.directories.has_strays().into()

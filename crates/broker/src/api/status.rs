@@ -36,6 +36,7 @@ pub(super) fn describe(
         (_, "group.history") => telemetry.group_history_status(may_describe),
         (_, "clients") => telemetry.clients_status(),
         (_, "metadata.space") => telemetry.metadata_space_status(),
+        (_, "problems") => telemetry.problems_status(),
         (_, "quotas") => telemetry.quotas_status(),
         (_, "strays") => telemetry.strays_status(),
         (_, "traffic") => telemetry.traffic_status(),

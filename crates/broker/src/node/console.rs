@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ottla_client::{ClientOptions, HostPort};
 use ottla_config::{BrokerConfig, ClientAuth, Listener, RevocationConfig};
-use ottla_node_context::{NodeContext, tls_settings};
-use ottla_telemetry::HttpRoutes;
+use ottla_node_context::tls_settings;
+use ottla_telemetry::{HttpRoutes, Telemetry};
 use ottla_tls::{ClientTls, TlsError};
 
 /// Builds the console's routes for the HTTP listener.
@@ -14,7 +14,7 @@ pub type ConsoleRoutes = Arc<dyn Fn(ConsoleAccess) -> HttpRoutes + Send + Sync>;
 
 /// What a console needs to know about the node that serves it.
 #[derive(Clone)]
-pub struct ConsoleAccess(pub(super) Arc<NodeContext>);
+pub struct ConsoleAccess(pub(super) Arc<Telemetry>);
 
 /// The SASL mechanisms that take a user name and a password.
 const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
@@ -29,16 +29,20 @@ impl ConsoleAccess {
         &self,
         configured: Option<&str>,
     ) -> Result<(ClientOptions, Vec<String>), String> {
-        let config = self.0.config.load();
+        let config = self.0.node.config.load();
         let name = &select_listener(&config, configured)?.name;
-        let image = self.0.image.load();
-        let endpoint = image.endpoint(self.0.id(), name).ok_or_else(|| {
+        if let Some(reason) = self.0.describe_startup_wait() {
+            return Err(format!("this broker is not ready: {reason}"));
+        }
+
+        let image = self.0.node.image.load();
+        let endpoint = image.endpoint(self.0.node.id(), name).ok_or_else(|| {
             format!("this broker has not registered listener {name} yet; wait until it is ready")
         })?;
         let mut options = ClientOptions::new(vec![HostPort::new(&endpoint.host, endpoint.port)]);
         let security = config.security.listeners.get(name);
         if let Some(security) = security.filter(|it| it.protocol.has_tls()) {
-            let revocation = RevocationConfig::of_listener(self.0.layers.load().texts(), name);
+            let revocation = RevocationConfig::of_listener(self.0.node.layers.load().texts(), name);
             let without_key = || -> Result<ClientTls, TlsError> {
                 // With the node's certificate, a user would have the node's permissions.
                 let mut settings = tls_settings(&security.tls, &revocation)?;
@@ -55,8 +59,8 @@ impl ConsoleAccess {
 
     /// Whether the authorizer has an ACL that applies only to some client addresses.
     pub fn has_host_acls(&self) -> bool {
-        self.0.config.load().security.authorizer.is_some()
-            && self.0.image.load().acls().values().any(|acl| acl.host != ottla_auth::WILDCARD)
+        self.0.node.config.load().security.authorizer.is_some()
+            && self.0.node.image.load().acls().values().any(|acl| acl.host != ottla_auth::WILDCARD)
     }
 }
 

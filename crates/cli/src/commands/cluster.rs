@@ -2,7 +2,7 @@
 
 mod balance;
 mod health;
-pub(super) mod nodes;
+pub(crate) mod nodes;
 pub(super) mod restart;
 mod roll;
 pub(super) mod safety;
@@ -14,10 +14,6 @@ use ottla_protocol::ApiKey;
 use ottla_types::NodeId;
 use serde::Serialize;
 
-pub(super) use self::health::{
-    LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE, abbreviate_list, lags,
-    list_standbys,
-};
 pub(super) use self::upgrade::{format_level, parse_release};
 use super::report_failures;
 use crate::args::{ConnectionArgs, parse_feature_level};
@@ -32,9 +28,10 @@ use crate::terminal::Terminal;
 pub(crate) enum ClusterCommand {
     /// Show the cluster ID and brokers
     Info,
-    /// Report partition, broker and controller problems, and how to fix them
+    /// Report problems of brokers, disks, partitions and controllers by their cause, and how to fix them
     ///
-    /// Exits with code 10 if there is a problem. To check advertised listeners, disks and clocks, use `ottla doctor`.
+    /// Exits with code 10 if there is a problem, even if clients are not affected yet. `ottla doctor` also checks this
+    /// machine and a node's files.
     Health,
     /// Even out replicas, bytes and leaders across brokers and disks
     ///

@@ -456,7 +456,8 @@ fn check(
     let (problems, notices, startup) = match validate_config(&input) {
         Ok(loaded) => {
             let store = super::tier::Store::open(&loaded.settings.texts());
-            (Vec::new(), loaded.notices, store.and_then(|_| check_startup(&loaded.config)))
+            let startup = store.and_then(|_| check_startup(&loaded));
+            (Vec::new(), loaded.notices, startup)
         }
         Err(rejected) => (rejected.problems, rejected.notices, Ok(Vec::new())),
     };

@@ -1,23 +1,29 @@
 //! `ottla doctor`: diagnoses whether clients can use a cluster from this machine, and whether a node can run on it.
 //!
-//! Makes no changes and takes no locks. Checks that cannot be performed are reported as skipped.
+//! It prints the [diagnosis](crate::diagnosis) of the cluster, and adds the checks that only this machine can make.
+//! It makes no changes and takes no locks. Checks that cannot be performed are reported as skipped.
 
+mod bootstrap;
 mod certificates;
 mod cluster;
 mod endpoint;
 mod leaders;
+mod machine;
 mod node;
+mod permissions;
+mod readiness;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_client::{ClientError, HostPort};
+use ottla_client::ClientError;
 use serde::Serialize;
 
 use self::node::LocalNode;
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
+use crate::diagnosis::{self, DISK_SPACE_ADVICE, DiskSpace, GapKind, Severity, Unchecked, check};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_bytes};
 use crate::run::StartupCheck;
@@ -52,6 +58,16 @@ struct Finding {
     verdict: Verdict,
     detail: String,
     advice: Option<String>,
+    /// Why a check was skipped, or `not_ready` for a node that is still starting.
+    reason: Option<GapKind>,
+    /// Whether this follows from the closest earlier finding that is not a symptom.
+    is_symptom: bool,
+}
+
+impl Finding {
+    fn is_waiting(&self) -> bool {
+        self.verdict == Verdict::Failed && self.reason == Some(GapKind::NotReady)
+    }
 }
 
 #[derive(Serialize)]
@@ -65,23 +81,54 @@ impl Render for Report {
     fn text(&self, text: &mut Text) {
         for finding in &self.findings {
             let verdict = match finding.verdict {
-                Verdict::Ok => "ok      ",
-                Verdict::Skipped => "skipped ",
-                Verdict::Warning => "warning ",
-                Verdict::Failed => "FAILED  ",
+                Verdict::Ok => "ok",
+                Verdict::Skipped => "skipped",
+                Verdict::Warning => "warning",
+                Verdict::Failed if finding.is_waiting() => "WAITING",
+                Verdict::Failed => "FAILED",
             };
-            text.line(format!("{verdict}{:<22}{}", finding.check, finding.detail));
+
+            if finding.is_symptom {
+                text.line(format!("{:30}- {}", "", finding.detail));
+            } else {
+                text.line(format!("{verdict:<8}{:<22}{}", finding.check, finding.detail));
+            }
+
             if let Some(advice) = &finding.advice {
-                text.line(format!("{:30}{advice}", ""));
+                let indent = if finding.is_symptom { 32 } else { 30 };
+                text.line(format!("{:indent$}{advice}", ""));
             }
         }
-        text.line(if self.healthy { "healthy" } else { "not healthy" });
+
+        if self.healthy {
+            text.line("healthy");
+        } else if self.findings.iter().any(Finding::is_waiting) {
+            text.line("not ready");
+        } else {
+            text.line("not healthy");
+        }
     }
 }
 
 impl Report {
-    fn add(&mut self, check: &'static str, verdict: Verdict, detail: impl Into<String>) {
-        self.findings.push(Finding { check, verdict, detail: detail.into(), advice: None });
+    fn add(
+        &mut self,
+        check: &'static str,
+        verdict: Verdict,
+        detail: impl Into<String>,
+    ) -> &mut Finding {
+        let reason = (verdict == Verdict::Skipped).then_some(GapKind::Unknown);
+        let detail = detail.into();
+
+        self.findings.push(Finding {
+            check,
+            verdict,
+            detail,
+            advice: None,
+            reason,
+            is_symptom: false,
+        });
+        self.findings.last_mut().expect("a finding was just added")
     }
 
     fn add_with_advice(
@@ -91,38 +138,49 @@ impl Report {
         detail: impl Into<String>,
         advice: impl Into<String>,
     ) {
-        let (detail, advice) = (detail.into(), Some(advice.into()));
-        self.findings.push(Finding { check, verdict, detail, advice });
+        self.add(check, verdict, detail).advice = Some(advice.into());
     }
 
     fn add_error(&mut self, check: &'static str, error: &ClientError) {
-        let (detail, advice) = (error.to_string(), error.hint());
-        self.findings.push(Finding { check, verdict: Verdict::Failed, detail, advice });
+        self.add_failure(check, Failure::from(error));
+    }
+
+    fn add_failure(&mut self, check: &'static str, failure: Failure) {
+        self.add(check, Verdict::Failed, failure.message).advice = failure.hint;
+    }
+
+    fn add_diagnosed(&mut self, finding: &diagnosis::Finding) {
+        let verdict = match finding.severity {
+            Severity::Warning => Verdict::Warning,
+            Severity::Failed => Verdict::Failed,
+        };
+
+        let added = self.add(finding.check, verdict, finding.summary());
+        added.advice = finding.own_advice().map(str::to_owned);
+        added.is_symptom = finding.cause.is_some();
+    }
+
+    fn add_unchecked(&mut self, Unchecked { check, gap }: &Unchecked) {
+        self.add(check, Verdict::Skipped, &gap.detail).reason = Some(gap.reason);
     }
 
     /// Adds a finding about the free space of a log directory.
-    fn add_disk_space(&mut self, subject: String, usable: u64, total: u64) {
-        let detail = format!("{subject}: {} free", format_bytes(usable));
-        let verdict = match usable {
-            _ if usable < MIN_FREE_BYTES.min(total / LOW_SPACE_DIVISOR) => Verdict::Failed,
-            _ if usable < MIN_FREE_BYTES.max(total / LOW_SPACE_DIVISOR) => Verdict::Warning,
-            _ => return self.add("log directories", Verdict::Ok, detail),
+    fn add_disk_space(&mut self, subject: &str, usable: u64, total: u64) {
+        let verdict = match DiskSpace::of(usable, total) {
+            DiskSpace::Enough => Verdict::Ok,
+            DiskSpace::Low => Verdict::Warning,
+            DiskSpace::Full => Verdict::Failed,
         };
-        self.add_with_advice(
-            "log directories",
-            verdict,
-            detail,
-            "Writes fail when the disk is full: free up space, reduce retention (`ottla config alter topic NAME \
-             --set retention.bytes=BYTES`), or add a directory to log.dirs.",
-        );
+
+        let detail = format!("{subject}: {} free", format_bytes(usable));
+        let added = self.add(check::LOG_DIRECTORIES, verdict, detail);
+        added.advice = (verdict != Verdict::Ok).then(|| DISK_SPACE_ADVICE.to_owned());
+    }
+
+    fn has_failure(&self) -> bool {
+        self.findings.iter().any(|finding| finding.verdict == Verdict::Failed)
     }
 }
-
-/// Low-space threshold in bytes: with less free space, a node may be unable to roll a new segment.
-const MIN_FREE_BYTES: u64 = 64 << 20;
-
-/// Free space is low if it is less than the disk size divided by this number (5%).
-const LOW_SPACE_DIVISOR: u64 = 20;
 
 /// Timeout of each request; a broker that takes longer is reported as failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -154,18 +212,16 @@ pub(crate) async fn run(
         args.config.is_some() && node.as_ref().and_then(LocalNode::client_address).is_none();
     if connection.brokers_given || !lacks_client_address {
         report.brokers.clone_from(&connection.brokers);
-        let bootstrap = HostPort::parse_list(&connection.brokers).unwrap_or_default();
-        let reached = cluster::check(&create_admin(&connection)?, node.as_ref(), &mut report).await;
-        if !reached {
-            for address in &bootstrap {
-                endpoint::check(address, &mut report).await;
-            }
-            if let Some(node) = &node {
-                node.check_ports(&mut report);
-            }
+        let admin = create_admin(&connection)?;
+
+        if let Some(port) = Box::pin(bootstrap::check(&admin, node.as_ref(), &mut report)).await {
+            Box::pin(cluster::check(&admin, port, node.as_ref(), &mut report)).await;
         }
+    } else if let Some(node) = &node {
+        readiness::check(None, Some(node), &mut report).await;
     }
-    report.healthy = report.findings.iter().all(|finding| finding.verdict != Verdict::Failed);
+
+    report.healthy = !report.has_failure();
     terminal.print(&report)?;
     Ok(if report.healthy { Exit::Ok } else { Exit::Unhealthy })
 }

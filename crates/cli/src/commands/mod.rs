@@ -27,7 +27,7 @@ pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod quorum;
 pub(crate) mod quota;
-mod reassignment;
+pub(crate) mod reassignment;
 pub(crate) mod security;
 pub(crate) mod storage;
 pub(crate) mod tier;

@@ -196,14 +196,14 @@ fn raw_ids(ids: &[NodeId]) -> Vec<u32> {
 
 /// Whether the partition has a leader and all its replicas are in sync, ignoring replicas that a reassignment is
 /// adding.
-pub(super) fn is_healthy(partition: &PartitionMetadata, moving: Option<&Reassignment>) -> bool {
+pub(crate) fn is_healthy(partition: &PartitionMetadata, moving: Option<&Reassignment>) -> bool {
     let adding = moving.map(|moving| moving.adding.as_slice()).unwrap_or_default();
     let in_sync = |id: &NodeId| partition.isr.contains(id) || adding.contains(id);
     partition.leader.is_some() && partition.replicas.iter().all(in_sync)
 }
 
 /// Ongoing reassignments by partition; empty if the broker does not support listing them.
-pub(super) async fn fetch_reassignments(
+pub(crate) async fn fetch_reassignments(
     admin: &Admin,
 ) -> Result<BTreeMap<TopicPartition, Reassignment>, ottla_client::ClientError> {
     let moving = match admin.list_reassignments(None).await {

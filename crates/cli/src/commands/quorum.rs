@@ -229,6 +229,15 @@ async fn add(
                 "If the controller was reformatted, first remove its old voter: `ottla quorum remove {}`.",
                 file.id
             )),
+            None | Some(ErrorCode::RequestTimedOut) if matches!(error, ClientError::TimedOut { .. } | ClientError::Refused(_)) => {
+                let addresses = Vec::from_iter(file.endpoints.iter().map(|(_, address)| address.to_string()));
+
+                Failure::from(error).with_hint(format!(
+                    "Check that the new controller is running, and that the leader can reach it at {}, its address in \
+                     advertised.listeners. `ottla quorum describe` shows whether the quorum has a leader.",
+                    addresses.join(", ")
+                ))
+            }
             _ => error.into(),
         })?;
     }

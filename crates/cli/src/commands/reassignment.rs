@@ -3,7 +3,7 @@
 //! Nothing is stored on the client. Running a command again plans from the cluster's state, and so resumes it.
 
 mod executor;
-pub(super) mod snapshot;
+pub(crate) mod snapshot;
 pub(super) mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};

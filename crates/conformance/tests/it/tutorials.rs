@@ -92,6 +92,49 @@ fn cluster_page_matches_actual_output() -> Result<()> {
     check_page("../../docs/running-a-cluster.md", Terminal::without_node(&ports, &[])?)
 }
 
+/// The other tests start nodes with these configs, but do not use each feature.
+#[test]
+fn printed_configs_support_groups_transactions_share_groups_and_topic_creation() -> Result<()> {
+    const DEFAULT_FACTORS: [(&str, usize); 4] = [
+        ("offsets.topic.replication.factor", 3),
+        ("transaction.state.log.replication.factor", 3),
+        ("share.coordinator.state.topic.replication.factor", 3),
+        ("default.replication.factor", 1),
+    ];
+    let mut checked = 0;
+
+    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs"))? {
+        let path = entry?.path();
+        if path.extension().is_none_or(|it| it != "md") {
+            continue;
+        }
+
+        for block in std::fs::read_to_string(&path)?.split("```").skip(1).step_by(2) {
+            let value = |key: &str| {
+                block.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+            };
+            let controllers = value("controller.quorum.bootstrap.servers")
+                .or_else(|| value("controller.quorum.voters"));
+            let Some(controllers) = value("process.roles").and(controllers) else { continue };
+
+            // The manual's controllers are also brokers.
+            let brokers = controllers.split(',').count();
+            for (key, default) in DEFAULT_FACTORS {
+                let replicas = value(key).map_or(Ok(default), str::parse)?;
+                ensure!(
+                    replicas <= brokers,
+                    "{}: {key} is {replicas} with {brokers} brokers",
+                    path.display()
+                );
+            }
+            checked += 1;
+        }
+    }
+
+    ensure!(checked >= 7, "found only {checked} configs");
+    Ok(())
+}
+
 /// Runs the commands on a page and compares their output with the page.
 fn check_page(path: &str, mut terminal: Terminal) -> Result<()> {
     let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path))?;

@@ -24,6 +24,7 @@ use ottla_quorum::{
 };
 use ottla_sys::essential;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::fetch_snapshot::FetchError;
@@ -85,13 +86,14 @@ impl MembershipArgs {
 pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
     let local_voter = args.quorum.local_voter.clone();
     let fetcher = LogFetcher::new(args.node.clone(), args.quorum.metrics.clone());
-    let warnings =
-        warn_while_leaderless(args.node.clone(), args.controllers.clone(), args.quorum.clone());
+    let (greeted_leader, greeted) = watch::channel(None);
+    let warnings = warn_while_leaderless(args.clone(), greeted);
     let task = MembershipTask {
         args: args.clone(),
         local_voter,
         fetcher,
         hello_connection: None,
+        greeted_leader,
         discovery_attempts: 0,
         leaderless_checks: 0,
         update_accepted_in_epoch: None,
@@ -110,10 +112,11 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
 
 /// Periodically logs what this controller is waiting for while it knows no leader.
 async fn warn_while_leaderless(
-    node: Arc<NodeContext>,
-    controllers: Arc<ControllerView>,
-    quorum: QuorumHandle,
+    args: MembershipArgs,
+    greeted_leader: watch::Receiver<Option<NodeId>>,
 ) {
+    let MembershipArgs { node, controllers, quorum, .. } = args;
+
     loop {
         controllers.wait_until_leaderless_for(NO_LEADER_WARNING_DELAY).await;
         let status = quorum.status();
@@ -121,13 +124,24 @@ async fn warn_while_leaderless(
         if quorum.leader().is_some() {
             continue;
         }
-        match status.voters.len() {
-            0 => tracing::warn!(
+
+        let leader = *greeted_leader.borrow();
+        match (leader, status.voters.len()) {
+            (Some(leader), _) => {
+                let endpoint = quorum.local_voter.endpoints.first();
+                tracing::warn!(
+                    %leader,
+                    advertised = endpoint.map(|it| HostPort::new(it.host.clone(), it.port).to_string()),
+                    "the metadata quorum has a leader, but it has not connected to this controller; check that it \
+                     can reach the controller listener's address in advertised.listeners"
+                );
+            }
+            (None, 0) => tracing::warn!(
                 %unreachable,
                 "waiting for the bootstrap servers to report a metadata quorum leader; an election needs a majority \
                  of the voters"
             ),
-            count => tracing::warn!(
+            (None, count) => tracing::warn!(
                 %unreachable,
                 "waiting for a metadata quorum leader; an election needs a majority of the voters ({} of {count})",
                 count / 2 + 1
@@ -170,6 +184,8 @@ struct MembershipTask {
     fetcher: LogFetcher,
     /// The connection of the last hello message, kept open until the message is sent.
     hello_connection: Option<Outbound>,
+    /// The leader that got the last hello message, until it contacts this node or a controller reports no leader.
+    greeted_leader: watch::Sender<Option<NodeId>>,
     discovery_attempts: usize,
     /// Consecutive checks without a known leader and leader address.
     leaderless_checks: usize,
@@ -203,6 +219,7 @@ impl MembershipTask {
                 continue;
             };
             self.leaderless_checks = 0;
+            self.greeted_leader.send_replace(None);
 
             if leader != self.local_voter.key.node
                 && self.is_from_other_recovery(leader, &status).await
@@ -279,16 +296,25 @@ impl MembershipTask {
         }
         let leader = fetched.response.leader.filter(|leader| *leader != self.local_voter.key.node);
         let found = fetched.endpoints.into_iter().find(|(node, _)| Some(*node) == leader);
-        let Some((leader, address)) = found else { return };
+        let Some((leader, address)) = found else {
+            // This node's own response says nothing about the others.
+            if !self.args.is_advertised(address) {
+                self.greeted_leader.send_replace(None);
+            }
+            return;
+        };
+
         let message = PeerHello::new(node.cluster_id(), &self.local_voter).encode();
         controllers.learn_address(leader, address.clone());
         match send_hello(&self.args.node, &address, message).await {
             Ok(open) => {
                 tracing::debug!(%leader, %address, "sent a hello message to the leader");
                 self.hello_connection = Some(open);
+                self.greeted_leader.send_replace(Some(leader));
             }
             Err(error) => {
-                tracing::debug!(%leader, %address, %error, "failed to send a hello message to the leader")
+                tracing::debug!(%leader, %address, %error, "failed to send a hello message to the leader");
+                self.greeted_leader.send_replace(None);
             }
         }
     }

@@ -77,6 +77,7 @@ pub fn start_observer(args: ObserverArgs) -> std::io::Result<(QuorumHandle, Quor
         last_warning: None,
         busy: BusyFlag::new(args.node.clock),
         cluster_id_confirmed: false,
+        has_obstacle: false,
         args,
     };
 
@@ -112,6 +113,8 @@ struct ObserverDriver {
     busy: BusyFlag,
     /// Whether any controller of this cluster has responded.
     cluster_id_confirmed: bool,
+    /// Whether a failed fetch has set the obstacle to the registration.
+    has_obstacle: bool,
 }
 
 impl ObserverDriver {
@@ -161,7 +164,20 @@ impl ObserverDriver {
         }
     }
 
+    /// Keeps the reason why a broker cannot start, if it cannot even fetch the metadata.
+    fn record_startup_obstacle(&mut self, error: Option<&FetchError>) {
+        let obstacle = error.and_then(FetchError::describe_misconfiguration);
+
+        // One unreachable controller does not disprove what another has responded.
+        if obstacle.is_some() || (error.is_none() && self.has_obstacle) {
+            self.has_obstacle = obstacle.is_some();
+            self.args.node.registration.set_obstacle(obstacle);
+        }
+    }
+
     fn handle_fetch_result(&mut self, outcome: Result<FetchResult, FetchError>) {
+        self.record_startup_obstacle(outcome.as_ref().err());
+
         let fetched = match outcome {
             Ok(fetched) => fetched,
             Err(FetchError::Rejected(ErrorCode::InconsistentClusterId))

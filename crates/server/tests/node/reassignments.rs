@@ -115,7 +115,7 @@ fn reassignment_under_load_loses_no_records() -> Result<()> {
     wait_until("the broker to be fenced", TIMEOUT, is_fenced)?;
     let health = run_ottla(&["-b", cluster.bootstrap(), "cluster", "health"])?;
     ensure!(
-        health.code == Some(10) && health.stdout.contains("but fenced: 2"),
+        health.code == Some(10) && health.stdout.contains("broker 2 is down"),
         "{}",
         health.stdout
     );

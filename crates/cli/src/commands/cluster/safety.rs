@@ -1,12 +1,14 @@
 //! Checks whether a node can restart without downtime: are there enough replicas, and are they all in sync?
 
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, ClientError, QuorumDescription, TopicPartition};
-use ottla_types::Timestamp;
+use ottla_client::{
+    Admin, ClientError, ConfigResource, QuorumDescription, ResourceType, TopicPartition,
+};
+use ottla_types::{ErrorCode, Timestamp};
 
-use super::health::{abbreviate_list, fetch_min_isr};
 use super::nodes::ClusterNode;
 use crate::commands::partition::{fetch_reassignments, is_healthy};
+use crate::diagnosis::abbreviate_list;
 
 /// Describes what becomes unavailable during a restart even when all replicas are in sync.
 pub(super) async fn expected_downtime(
@@ -36,6 +38,18 @@ pub(super) async fn expected_downtime(
         }),
     ];
     Ok(reasons.into_iter().flatten().reduce(|item, other| format!("{item}, and {other}")))
+}
+
+/// A topic's `min.insync.replicas`, or 0 if the topic has been deleted since it was listed.
+async fn fetch_min_isr(admin: &Admin, topic: &str) -> Result<usize, ClientError> {
+    let resource = ConfigResource::new(ResourceType::Topic, topic);
+    let configs =
+        match admin.describe_configs(&resource, Some(&["min.insync.replicas"]), false).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(0),
+            response => response?,
+        };
+
+    Ok(configs.first().and_then(|config| config.value.as_deref()?.parse().ok()).unwrap_or(1))
 }
 
 /// Fails with the reason if it is not safe to restart a node now.

@@ -14,8 +14,9 @@ use super::{Report, Verdict};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Adds a finding about the service that listens at an address.
-pub(super) async fn check(address: &HostPort, report: &mut Report) {
+/// Adds a finding about the service that listens at an address. After a failed TLS handshake, a service that uses TLS
+/// is no finding: the handshake's error has the cause.
+pub(super) async fn check(address: &HostPort, is_tls_failure: bool, report: &mut Report) {
     let Some(stream) = connect(address).await else {
         if is_loopback(address) {
             let detail = format!("nothing is listening on port {} of this machine", address.port);
@@ -27,7 +28,13 @@ pub(super) async fn check(address: &HostPort, report: &mut Report) {
     };
     let local = is_local(&stream);
     drop(stream);
-    let (description, advice) = identify(address).await.describe();
+
+    let service = identify(address).await;
+    if is_tls_failure && service == Service::Tls {
+        return;
+    }
+
+    let (description, advice) = service.describe();
     let owner =
         if local { format!("{} ", describe_port_owner(address.port)) } else { String::new() };
     report.add_with_advice(
@@ -69,7 +76,7 @@ fn is_loopback(address: &HostPort) -> bool {
     address.host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
 }
 
-async fn connect(address: &HostPort) -> Option<TcpStream> {
+pub(super) async fn connect(address: &HostPort) -> Option<TcpStream> {
     let connecting = TcpStream::connect((address.host.as_str(), address.port));
     timeout(PROBE_TIMEOUT, connecting).await.ok()?.ok()
 }
@@ -93,7 +100,7 @@ impl Service {
             Self::Tls => (
                 "uses TLS".to_owned(),
                 "Pass a file with security.protocol=SSL or SASL_SSL and the trust store via --command-config or \
-                 OTTLA_CLIENT_CONFIG. If you already did, one side is rejecting the other's certificate.",
+                 OTTLA_CLIENT_CONFIG. If you already did, the broker rejects this client's certificate.",
             ),
             Self::Http => (
                 "is an HTTP server, not a Kafka broker".to_owned(),
@@ -105,12 +112,13 @@ impl Service {
             ),
             Self::Closes => (
                 "accepts connections and closes them".to_owned(),
-                "Possible causes are a TLS listener, a connection limit, or a proxy whose broker is down; check \
-                 the broker's log.",
+                "Possible causes are a security.protocol that differs from the listener's, a connection limit, or a \
+                 proxy whose broker is down; check the broker's log.",
             ),
             Self::Silent => (
                 "accepts connections but does not respond".to_owned(),
-                "The process is hung or suspended, or is not a Kafka broker; check its log.",
+                "A broker does that while it starts, until the controllers have unfenced it; its log and its /readyz say \
+                 what it waits for. Otherwise the process is suspended, or is not a Kafka broker.",
             ),
         }
     }

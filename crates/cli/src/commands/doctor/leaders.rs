@@ -1,7 +1,7 @@
 //! Checks that each broker can read the logs of the partitions that it leads.
 
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, ClientError, ClusterMetadata, Node};
+use ottla_client::{Admin, ClusterMetadata, Node};
 use ottla_codec::Str;
 use ottla_protocol::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -37,9 +37,11 @@ pub(super) async fn check(
         match async { admin.client().connect_to_broker(node.id).await?.send(&request).await }.await
         {
             Ok(response) => response,
-            // `check_advertised_listener` has already reported that the broker is unreachable.
-            Err(ClientError::Advertised { .. }) => return,
-            Err(error) => return report.add_error(CHECK, &error),
+            Err(error) => {
+                let detail = format!("failed to check the logs of broker {}: {error}", node.id);
+                report.add(CHECK, Verdict::Skipped, detail);
+                return;
+            }
         };
     let mut failed = response.topics.iter().flat_map(|topic| {
         let failed = topic

@@ -10,10 +10,10 @@ use ottla_client::HostPort;
 use ottla_config::{BrokerConfig, Input, Loaded, RawConfigs, properties};
 use ottla_types::WallTime;
 
-use super::{Finding, Report, Verdict, certificates, describe_port_owner};
+use super::{Report, Verdict, certificates, describe_port_owner};
 use crate::commands::storage::joining_node_hint;
 use crate::commands::tier::Store;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::run::StartupCheck;
 use crate::settings::{config_hint, read_config_sources, validate_config};
 
@@ -40,18 +40,15 @@ pub(super) fn check(
     report: &mut Report,
 ) -> Result<Option<LocalNode>, Failure> {
     let input = read_config_sources(Some(file), overrides, false)?;
-    let Some(Loaded { settings, config, .. }) = check_configuration(&input, report) else {
-        return Ok(None);
-    };
-    let is_http_port_explicit = settings.contains("ottla.http.listener");
-    let file = file.display().to_string();
+    let Some(loaded) = check_configuration(&input, report) else { return Ok(None) };
     let mut node = LocalNode {
-        config,
-        texts: settings.texts(),
-        is_http_port_explicit,
-        file,
+        config: loaded.config.clone(),
+        texts: loaded.settings.texts(),
+        is_http_port_explicit: loaded.settings.contains(HTTP_LISTENER_KEY),
+        file: file.display().to_string(),
         cluster_id: None,
     };
+
     let mut paths: Vec<&String> = node.config.dirs.log_dirs.iter().collect();
     if !paths.contains(&&node.config.dirs.metadata_log_dir) {
         paths.push(&node.config.dirs.metadata_log_dir);
@@ -74,24 +71,32 @@ pub(super) fn check(
             "Remove the other cluster's directory from log.dirs.",
         );
     }
-    // The start would only repeat a failure that is already reported.
-    if report.findings.iter().all(|finding| finding.verdict != Verdict::Failed) {
-        match check_startup(&node.config) {
-            Ok(notes) => notes
-                .into_iter()
-                .for_each(|note| report.add("metadata log", Verdict::Skipped, note)),
-            Err(Failure { message, hint, .. }) => report.findings.push(Finding {
-                check: "metadata log",
-                verdict: Verdict::Failed,
-                detail: message,
-                advice: hint,
-            }),
-        }
-    }
+
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     certificates::check(&node.config, &node.texts, WallTime::from_millis(0).plus(now), report);
+
+    // The start would only repeat a failure that is already reported.
+    if !report.has_failure() {
+        check_start(&loaded, check_startup, report);
+    }
+
     node.cluster_id = clusters.into_iter().next().map(|(_, cluster)| cluster);
     Ok(Some(node))
+}
+
+fn check_start(loaded: &Loaded, check_startup: StartupCheck, report: &mut Report) {
+    match check_startup(loaded) {
+        Ok(notes) => {
+            for note in notes {
+                report.add("metadata log", Verdict::Skipped, note);
+            }
+        }
+        Err(failure) if failure.exit == Exit::Usage => {
+            report.findings.retain(|it| it.check != "configuration" || it.verdict != Verdict::Ok);
+            report.add_failure("configuration", failure);
+        }
+        Err(failure) => report.add_failure("metadata log", failure),
+    }
 }
 
 /// Tests the bucket and its permissions, if the node uses tiered storage.
@@ -105,7 +110,7 @@ pub(super) async fn check_store(node: &LocalNode, report: &mut Report) {
         Ok(()) => (Verdict::Ok, "wrote, read and deleted a test object".to_owned(), None),
         Err(Failure { message, hint, .. }) => (Verdict::Failed, message, hint),
     };
-    report.findings.push(Finding { check: "tiered storage", verdict, detail, advice });
+    report.add("tiered storage", verdict, detail).advice = advice;
 }
 
 fn check_configuration(input: &Input, report: &mut Report) -> Option<Loaded> {
@@ -160,12 +165,14 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
         );
     }
     match ottla_sys::disk_space(dir) {
-        Ok(space) => report.add_disk_space(path.to_owned(), space.usable, space.total),
-        Err(error) => report.add(
-            CHECK,
-            Verdict::Skipped,
-            format!("failed to get the free space of {path}: {error}"),
-        ),
+        Ok(space) => report.add_disk_space(path, space.usable, space.total),
+        Err(error) => {
+            report.add(
+                CHECK,
+                Verdict::Skipped,
+                format!("failed to get the free space of {path}: {error}"),
+            );
+        }
     }
     check_future_mtimes(dir, SystemTime::now(), report);
     check_meta_properties(dir, node, report)
@@ -250,8 +257,30 @@ impl LocalNode {
     /// The address that local clients connect to.
     pub(super) fn client_address(&self) -> Option<HostPort> {
         let listener = self.config.listeners.broker().find(|listener| listener.port != 0)?;
-        let host = listener.host.as_deref().filter(|host| !["0.0.0.0", "::"].contains(host));
-        Some(HostPort::new(host.unwrap_or("127.0.0.1"), listener.port))
+        Some(local_address(listener.host.as_deref(), listener.port))
+    }
+
+    /// The address of the HTTP listener, unless it uses TLS.
+    pub(super) fn http_address(&self) -> Option<HostPort> {
+        let listener = self.config.http_listener.as_ref()?;
+        self.config.http.tls.is_none().then(|| local_address(Some(&listener.host), listener.port))
+    }
+
+    pub(super) fn first_port(&self) -> Option<u16> {
+        self.config.listeners.all.first().map(|listener| listener.port)
+    }
+
+    pub(super) fn listens_on(&self, port: u16) -> bool {
+        self.config.listeners.all.iter().any(|listener| listener.port == port)
+    }
+
+    /// The controllers in the node's configuration.
+    pub(super) fn controller_addresses(&self) -> Vec<HostPort> {
+        let quorum = &self.config.quorum;
+        if quorum.voters.is_empty() {
+            return quorum.bootstrap_servers.clone();
+        }
+        quorum.voters.iter().map(|voter| voter.address.clone()).collect()
     }
 
     /// Reports which processes hold this node's ports. Called when the node did not respond.
@@ -262,11 +291,21 @@ impl LocalNode {
             .collect();
         let http = self.config.http_listener.as_ref();
         ports.extend(http.map(|http| (HTTP_LISTENER_KEY.to_owned(), http.port)));
+
+        // A node that fails to bind a port exits, so an Ottla process with all the listeners' ports is this node.
+        let process_of =
+            |port| ottla_sys::port_holder(port).ok().flatten().and_then(|it| it.process);
+        let own = self.first_port().and_then(process_of).filter(|own| {
+            let mut listeners = self.config.listeners.all.iter();
+            own.1 == "ottla" && listeners.all(|it| process_of(it.port).as_ref() == Some(own))
+        });
+
         for (purpose, port) in ports {
             match ottla_sys::port_holder(port) {
                 Ok(None) => {
-                    report.add("port", Verdict::Ok, format!("{port} for {purpose} is free"))
+                    report.add("port", Verdict::Ok, format!("{port} for {purpose} is free"));
                 }
+                Ok(Some(holder)) if own.is_some() && holder.process == own => {}
                 Ok(Some(_)) => {
                     let detail = format!("{port} for {purpose} is in use");
                     let advice = format!(
@@ -283,4 +322,10 @@ impl LocalNode {
             }
         }
     }
+}
+
+/// The address at which this machine reaches one of its listeners.
+fn local_address(host: Option<&str>, port: u16) -> HostPort {
+    let host = host.filter(|host| !["", "0.0.0.0", "::"].contains(host));
+    HostPort::new(host.unwrap_or("127.0.0.1"), port)
 }

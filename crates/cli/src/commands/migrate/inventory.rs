@@ -18,10 +18,10 @@ use ottla_types::{ErrorCode, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::args::ConnectionArgs;
-use crate::commands::cluster::LEADERLESS_ADVICE;
 use crate::commands::cluster::nodes::{ClusterNode, list_nodes, ottla_release};
 use crate::commands::tier::restored_topics;
 use crate::connect::{build_client_options, create_admin};
+use crate::diagnosis::LEADERLESS_ADVICE;
 use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 

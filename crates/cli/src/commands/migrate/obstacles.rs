@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::configs;
 use super::inventory::{FeatureRanges, Inventory, Software};
-use crate::commands::cluster::{abbreviate_list, format_level};
+use crate::commands::cluster::format_level;
+use crate::diagnosis::abbreviate_list;
 use crate::output::{Text, format_bytes};
 
 /// The `metadata.version` of Kafka 3.9, the oldest release that was tested.

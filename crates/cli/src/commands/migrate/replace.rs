@@ -15,7 +15,7 @@ use super::{ReplaceArgs, plan, status};
 use crate::commands::cluster::nodes::{ClusterNode, admin_for_brokers};
 use crate::commands::cluster::restart::Waiter;
 use crate::commands::cluster::safety::{check_partitions, check_quorum};
-use crate::commands::cluster::{LEADERLESS_ADVICE, lags};
+use crate::diagnosis::{LEADERLESS_ADVICE, lags};
 use crate::exit::{Exit, Failure};
 use crate::output::Text;
 use crate::terminal::Terminal;

@@ -7,7 +7,7 @@ use super::StateArgs;
 use super::inventory::{Inventory, Software, SurveyedNode, Surveyor};
 use super::obstacles::{self, Obstacle, Severity};
 use super::state::{PendingStep, State};
-use crate::commands::cluster::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
+use crate::diagnosis::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;

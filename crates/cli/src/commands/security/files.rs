@@ -183,7 +183,7 @@ node.id={id}
 controller.quorum.voters={voters}
 controller.listener.names=CONTROLLER
 listeners=CLIENTS://:{port},CONTROLLER://:{controller}
-advertised.listeners=CLIENTS://{host}:{port}
+advertised.listeners=CLIENTS://{host}:{port},CONTROLLER://{host}:{controller}
 # The log directory. Use a disk with enough space.
 log.dirs={log_dir}
 # The replication factor, and the in-sync replicas that an acks=all write needs.

@@ -59,7 +59,7 @@ fn guide_takes_kafka_to_ottla_and_back() -> Result<()> {
             if started.len() == 4 && request.1.is_none() {
                 let doctor = || operator.nodes.try_ottla("doctor").map(|it| it.stdout);
                 wait_until("the doctor's warning", TIMEOUT, || {
-                    doctor().is_ok_and(|it| it.contains("it is a mixed quorum"))
+                    doctor().is_ok_and(|it| it.contains("mixed quorum of Kafka and Ottla"))
                 })
                 .with_context(|| format!("{:?}", doctor()))?;
             }

@@ -8,7 +8,8 @@ use ottla_client::{Admin, ConfigResource, QuorumDescription, ResourceType};
 use ottla_planner::{Broker, Cluster, Goal, Liveness, Plan};
 use ottla_types::NodeId;
 
-use super::{Finding, Severity, to_strings};
+use super::{Finding, Gap, Observations, Severity, Unchecked, check, mixed};
+use crate::commands::reassignment::snapshot;
 
 /// A broker is imbalanced if balancing would change its load by over a fifth, and by at least these amounts. Comparing
 /// with a plan instead of the mean avoids warnings that racks or one huge partition make impossible to act on.
@@ -16,27 +17,58 @@ const CHANGE_DIVISOR: u64 = 5;
 const COUNT_CHANGE_MIN: u64 = 2;
 const BYTES_CHANGE_MIN: u64 = 16 << 20;
 
-pub(super) fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
+/// Returns the advisories, and the reason if some could not be checked.
+pub(crate) async fn fetch_advisories(
+    admin: &Admin,
+    observed: &Observations,
+    is_healthy: bool,
+) -> (Vec<Finding>, Option<Unchecked>) {
+    // Without a controller, the requests below would only delay the report.
+    let Some(quorum) = observed.quorum() else { return (Vec::new(), None) };
+
+    let runs_ottla = observed.runs_ottla();
+    let mixed = mixed::check_brokers(&runs_ottla);
+    // An unhealthy cluster should be repaired before it is balanced, and a canary should not get a full share.
+    let checks_balance = is_healthy && mixed.is_none();
+
+    let mut found = Vec::from_iter(check_voters(quorum));
+    found.extend(mixed);
+    found.extend(check_strays(admin, &runs_ottla).await);
+
+    let mut cluster = match snapshot::fetch_assignments(admin).await {
+        Ok(cluster) => cluster,
+        Err(error) => {
+            let gap = Gap::from_error(&error, "Describe on the cluster");
+            return (found, Some(Unchecked { check: "broker modes and balance", gap }));
+        }
+    };
+    if checks_balance {
+        snapshot::add_all_disks(admin, &mut cluster).await;
+    }
+
+    let has_balancer = snapshot::balancer_config(&observed.defaults).is_enabled;
+    found.extend(check_brokers(&cluster, checks_balance, has_balancer));
+    (found, None)
+}
+
+fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
     let [voter] = quorum.voters.as_slice() else { return None };
     let advice = "While it is down, no leader can be elected, and its disk holds the only authoritative metadata. \
         Run three controllers.";
-    Some(warning(
-        "single_voter",
-        "the metadata quorum has a single voter".to_owned(),
-        advice,
-        vec![voter.id],
-    ))
+
+    let detail = "the metadata quorum has a single voter";
+    Some(
+        Finding::new((check::QUORUM, "single_voter"), Severity::Warning, detail, advice)
+            .affecting([voter.id]),
+    )
 }
 
 /// Asks the brokers that run Ottla. One that does not respond in time is left out.
-pub(super) async fn check_strays(
-    admin: &Admin,
-    runs_ottla: &BTreeMap<NodeId, bool>,
-) -> Option<Finding> {
+async fn check_strays(admin: &Admin, runs_ottla: &BTreeMap<NodeId, bool>) -> Option<Finding> {
     let ask = async |id: NodeId| {
         let resource = ConfigResource::new(ResourceType::Broker, id.to_string());
         let status = admin.describe_configs(&resource, Some(&["ottla.status.strays"]), false);
-        let status = tokio::time::timeout(super::mixed::TIMEOUT, status).await.ok()?.ok()?;
+        let status = tokio::time::timeout(mixed::TIMEOUT, status).await.ok()?.ok()?;
 
         (status.first()?.value.as_deref() == Some("true")).then_some(id)
     };
@@ -53,11 +85,7 @@ pub(super) async fn check_strays(
 
 /// `has_disks` is false if sizes and cordons were not fetched; the balance is then not checked. `has_balancer` is
 /// whether automatic balancing is enabled.
-pub(super) fn check_brokers(
-    cluster: &Cluster,
-    has_disks: bool,
-    has_balancer: bool,
-) -> Vec<Finding> {
+fn check_brokers(cluster: &Cluster, has_disks: bool, has_balancer: bool) -> Vec<Finding> {
     let mut findings = Vec::from_iter(check_broker_modes(cluster, has_balancer));
     if has_disks {
         let plan = ottla_planner::plan(cluster, &Goal::Balance);
@@ -159,23 +187,20 @@ fn check_racks(cluster: &Cluster, plan: &Plan) -> Option<Finding> {
     };
     let improved = plan.moves.iter().filter(|it| !it.is_running && racks(&it.from) < racks(&it.to));
     let affected = Vec::from_iter(improved.map(|it| it.partition.to_string()));
-    (!affected.is_empty()).then(|| Finding {
-        problem: "too_few_racks",
-        severity: Severity::Warning,
-        detail: format!("{} in fewer racks than possible", pluralize(affected.len(), "partition")),
-        advice: "Run `ottla cluster balance`.".to_owned(),
-        affected,
-    })
+    if affected.is_empty() {
+        return None;
+    }
+
+    let detail = format!("{} in fewer racks than possible", pluralize(affected.len(), "partition"));
+    let problem = (check::PARTITIONS, "too_few_racks");
+    Some(
+        Finding::new(problem, Severity::Warning, detail, "Run `ottla cluster balance`.")
+            .affecting(affected),
+    )
 }
 
-fn warning(problem: &'static str, detail: String, advice: &str, nodes: Vec<NodeId>) -> Finding {
-    Finding {
-        problem,
-        severity: Severity::Warning,
-        detail,
-        advice: advice.to_owned(),
-        affected: to_strings(nodes),
-    }
+fn warning(problem: &'static str, detail: String, advice: &str, brokers: Vec<NodeId>) -> Finding {
+    Finding::new((check::BROKERS, problem), Severity::Warning, detail, advice).affecting(brokers)
 }
 
 #[cfg(test)]

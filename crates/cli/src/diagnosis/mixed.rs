@@ -3,16 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use ottla_cli_support::pluralize;
-use ottla_client::{
-    Admin, ClientError, ConfigResource, Connection, Node, QuorumDescription, QuorumReplica,
-    ResourceType,
-};
+use ottla_client::{Admin, Connection, QuorumDescription, QuorumReplica};
 use ottla_types::NodeId;
 
-use super::{Finding, Severity, lags, to_strings};
-use crate::commands::cluster::nodes::{SOFTWARE_KEYS, ottla_release};
+use super::{Finding, Severity, check, lags};
 
 pub(crate) const MIXED_BROKERS_ADVICE: &str = "A record acknowledged with acks=all is on every in-sync replica, but \
     only Ottla's replicas fsync it first; on Kafka's it may still be in the page cache.";
@@ -26,20 +21,6 @@ pub(crate) const LEADERLESS_ADVICE: &str = "During a migration, a majority of al
 const OTTLA_CONTROLLER_API: i16 = 20_000;
 /// How long a node may delay the report. One that does not respond in time stays unidentified.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Whether each live broker runs Ottla. Leaves out those whose configs this client may not read.
-pub(super) async fn identify_brokers(admin: &Admin, brokers: &[Node]) -> BTreeMap<NodeId, bool> {
-    let identify = async |id: NodeId| {
-        let resource = ConfigResource::new(ResourceType::Broker, id.to_string());
-        let configs = admin.describe_configs(&resource, Some(&SOFTWARE_KEYS), false);
-        let configs = tokio::time::timeout(TIMEOUT, configs).await.ok()?.ok()?;
-        let release =
-            ottla_release(configs.iter().map(|it| (it.name.as_str(), it.value.as_deref())));
-        Some((id, release.is_some()))
-    };
-    let live = brokers.iter().filter(|broker| !broker.fenced);
-    join_all(live.map(|broker| identify(broker.id))).await.into_iter().flatten().collect()
-}
 
 /// The voters that run other software than the leader. Contacts dedicated controllers only if a voter is lagging.
 pub(super) async fn find_standbys(
@@ -72,18 +53,6 @@ pub(super) async fn find_standbys(
     standbys
 }
 
-/// Like [`find_standbys`], for a caller that has not identified the brokers. Sends no request unless a voter is lagging.
-pub(crate) async fn list_standbys(
-    admin: &Admin,
-    quorum: &QuorumDescription,
-) -> Result<BTreeSet<NodeId>, ClientError> {
-    if !quorum.voters.iter().any(|it| lags(quorum, it)) {
-        return Ok(BTreeSet::new());
-    }
-    let brokers = identify_brokers(admin, &admin.describe_cluster().await?.brokers).await;
-    Ok(find_standbys(admin, quorum, &brokers).await)
-}
-
 async fn identify_controller(
     admin: &Admin,
     quorum: &QuorumDescription,
@@ -103,28 +72,26 @@ async fn identify_controller(
 }
 
 pub(super) fn check_brokers(runs_ottla: &BTreeMap<NodeId, bool>) -> Option<Finding> {
-    let kafka = to_strings(runs_ottla.iter().filter(|it| !it.1).map(|it| it.0));
-    (!kafka.is_empty() && kafka.len() < runs_ottla.len()).then(|| Finding {
-        problem: "mixed_brokers",
-        severity: Severity::Warning,
-        detail: format!(
-            "mixed cluster of Kafka and Ottla, with {} on Kafka",
-            pluralize(kafka.len(), "broker")
-        ),
-        advice: MIXED_BROKERS_ADVICE.to_owned(),
-        affected: kafka,
-    })
+    let kafka = Vec::from_iter(runs_ottla.iter().filter(|it| !it.1).map(|it| it.0));
+    if kafka.is_empty() || kafka.len() == runs_ottla.len() {
+        return None;
+    }
+
+    let detail = format!(
+        "mixed cluster of Kafka and Ottla, with {} on Kafka",
+        pluralize(kafka.len(), "broker")
+    );
+    let problem = (check::BROKERS, "mixed_brokers");
+    Some(Finding::new(problem, Severity::Warning, detail, MIXED_BROKERS_ADVICE).affecting(kafka))
 }
 
 pub(super) fn check_quorum(standbys: &BTreeSet<NodeId>) -> Option<Finding> {
-    (!standbys.is_empty()).then(|| Finding {
-        problem: "mixed_quorum",
-        severity: Severity::Warning,
-        detail: format!(
-            "mixed quorum of Kafka and Ottla, with {} on standby",
-            pluralize(standbys.len(), "controller")
-        ),
-        advice: MIXED_QUORUM_ADVICE.to_owned(),
-        affected: to_strings(standbys),
-    })
+    if standbys.is_empty() {
+        return None;
+    }
+
+    let count = pluralize(standbys.len(), "controller");
+    let detail = format!("mixed quorum of Kafka and Ottla, with {count} on standby");
+    let problem = (check::QUORUM, "mixed_quorum");
+    Some(Finding::new(problem, Severity::Warning, detail, MIXED_QUORUM_ADVICE).affecting(standbys))
 }

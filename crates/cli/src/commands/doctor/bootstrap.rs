@@ -1,0 +1,107 @@
+//! Checks the bootstrap addresses, and finds out why a client cannot use them.
+
+use ottla_client::{Admin, ClientError, Connection};
+use ottla_net::ConnectError;
+use ottla_protocol::SaslHandshakeRequest;
+use ottla_types::ErrorCode;
+
+use super::node::LocalNode;
+use super::{Report, Verdict, endpoint, readiness};
+use crate::exit::{Exit, Failure};
+
+/// Connects to a bootstrap address, and returns its port. Otherwise adds findings, with the cause first.
+pub(super) async fn check(
+    admin: &Admin,
+    local: Option<&LocalNode>,
+    report: &mut Report,
+) -> Option<u16> {
+    match admin.client().connect_to_any_broker().await {
+        Ok(connection) => {
+            let apis = connection.api_versions().api_keys.len();
+            report.add(
+                "bootstrap",
+                Verdict::Ok,
+                format!("{} supports {apis} APIs", connection.address()),
+            );
+            Some(connection.address().port)
+        }
+        Err(error) => {
+            explain_connection_error(admin, &error, local, report).await;
+            None
+        }
+    }
+}
+
+async fn explain_connection_error(
+    admin: &Admin,
+    error: &ClientError,
+    local: Option<&LocalNode>,
+    report: &mut Report,
+) {
+    // A broker has responded, so the error is the cause.
+    if Failure::from(error).exit == Exit::Denied || !error.is_connection_failure() {
+        return report.add_error("bootstrap", error);
+    }
+
+    let before = report.findings.len();
+    let mut is_starting = false;
+    for address in &admin.client().options().bootstrap {
+        if readiness::check(Some(address), local, report).await {
+            is_starting = true;
+        } else {
+            endpoint::check(address, is_tls_failure(error), report).await;
+        }
+    }
+
+    if report.findings.len() == before {
+        report.add_error("bootstrap", error);
+    } else {
+        report.add("bootstrap", Verdict::Failed, error.to_string()).is_symptom = true;
+    }
+
+    if let Some(node) = local
+        && !is_starting
+    {
+        node.check_ports(report);
+    }
+}
+
+fn is_tls_failure(error: &ClientError) -> bool {
+    match error {
+        ClientError::NoBroker { tried } => tried.iter().any(|(_, error)| is_tls_failure(error)),
+        other => matches!(other, ClientError::Connect(ConnectError::Insecure { .. })),
+    }
+}
+
+/// Reports why a broker that has responded to ApiVersions returns no metadata.
+pub(super) async fn explain_metadata_error(
+    admin: &Admin,
+    error: &ClientError,
+    report: &mut Report,
+) {
+    let Some(mechanisms) = required_mechanisms(admin).await else {
+        return report.add_error("metadata", error);
+    };
+
+    report.add_with_advice(
+        "authentication",
+        Verdict::Failed,
+        format!("the listener requires SASL authentication with {}", mechanisms.join(" or ")),
+        "Pass a client config with security.protocol, sasl.mechanism and the credentials (--command-config).",
+    );
+}
+
+/// The listener's SASL mechanisms, if it has any and this client does not authenticate.
+async fn required_mechanisms(admin: &Admin) -> Option<Vec<String>> {
+    let options = &admin.client().options().connection;
+    if options.login.is_some() {
+        return None;
+    }
+
+    let address = admin.client().connect_to_any_broker().await.ok()?.address().clone();
+    let connection = Connection::open(address, options).await.ok()?;
+    let response = connection.send(&SaslHandshakeRequest::default()).await.ok()?;
+
+    let is_sasl = response.error_code == ErrorCode::UnsupportedSaslMechanism.code();
+    is_sasl.then(|| response.mechanisms.iter().map(|it| it.as_str().to_owned()).collect())
+}

@@ -1,0 +1,100 @@
+//! Asks a node on this machine what it waits for. A starting broker accepts no Kafka request, but serves `/readyz`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ottla_client::HostPort;
+use ottla_net::HttpConnection;
+
+use super::node::LocalNode;
+use super::{Report, Verdict, endpoint};
+use crate::diagnosis::{GapKind, check};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_BYTES_MAX: usize = 4096;
+const DEFAULT_HTTP_PORT: u16 = 9404;
+const SERVICE_UNAVAILABLE: u16 = 503;
+
+/// Adds findings and returns true if the node at `address`, or else the `local` one, says that it is not ready.
+pub(super) async fn check(
+    address: Option<&HostPort>,
+    local: Option<&LocalNode>,
+    report: &mut Report,
+) -> bool {
+    let local = local.filter(|node| address.is_none_or(|address| node.listens_on(address.port)));
+    let Some(http) = find_http_listener(address, local).await else { return false };
+    let Ok(Some(reason)) = tokio::time::timeout(TIMEOUT, fetch_reason(&http)).await else {
+        return false;
+    };
+
+    let finding = report.add(
+        "node",
+        Verdict::Failed,
+        format!("the node is running, but not ready: {reason}"),
+    );
+    finding.reason = Some(GapKind::NotReady);
+    finding.advice =
+        Some("It serves clients as soon as that is resolved. Its log has the details.".to_owned());
+
+    if let Some(node) = local {
+        report_unreachable_controllers(node, report).await;
+    }
+    true
+}
+
+/// The HTTP listener of the process that listens at `address`.
+async fn find_http_listener(
+    address: Option<&HostPort>,
+    local: Option<&LocalNode>,
+) -> Option<HostPort> {
+    let http = match local {
+        Some(node) => node.http_address()?,
+        None => HostPort::new("127.0.0.1", DEFAULT_HTTP_PORT),
+    };
+
+    let port = match address {
+        Some(address) if endpoint::is_local_address(address).await => address.port,
+        Some(_) => return None,
+        None => local?.first_port()?,
+    };
+
+    // Another node may hold the HTTP port. The processes of other users cannot be identified.
+    let holders = [port, http.port].map(|port| ottla_sys::port_holder(port).ok().flatten());
+    let is_same_process = match holders.map(|holder| holder.map(|it| it.process)) {
+        [Some(Some(one)), Some(Some(other))] => one == other,
+        [Some(None), Some(None)] => local.is_some(),
+        _ => false,
+    };
+    is_same_process.then_some(http)
+}
+
+/// The last line of a failed readiness probe, which is the most specific.
+async fn fetch_reason(http: &HostPort) -> Option<String> {
+    let stream = endpoint::connect(http).await?;
+    let mut connection = HttpConnection::from_stream(stream, &http.to_string()).await.ok()?;
+
+    let response = connection.send("GET", "/readyz", &[], Bytes::new()).await.ok()?;
+    if response.status() != SERVICE_UNAVAILABLE {
+        return None;
+    }
+
+    let body = response.body(RESPONSE_BYTES_MAX).await.ok()?;
+    String::from_utf8_lossy(&body).lines().last().map(str::to_owned)
+}
+
+async fn report_unreachable_controllers(node: &LocalNode, report: &mut Report) {
+    let addresses = node.controller_addresses();
+    let streams = join_all(addresses.iter().map(endpoint::connect)).await;
+
+    let unreachable = addresses.iter().zip(streams).filter(|(_, stream)| stream.is_none());
+    let unreachable = Vec::from_iter(unreachable.map(|(address, _)| address.to_string()));
+    if unreachable.is_empty() {
+        return;
+    }
+
+    let detail = format!("no controller accepts connections at {}", unreachable.join(", "));
+    let finding = report.add(check::QUORUM, Verdict::Warning, detail);
+    finding.is_symptom = true;
+    finding.advice = Some("Start them: the quorum needs a majority of its voters.".to_owned());
+}

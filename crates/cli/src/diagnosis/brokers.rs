@@ -1,0 +1,205 @@
+//! Finds the brokers that clients cannot use: those that are fenced, unregistered or unreachable.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::PartitionMetadata;
+use ottla_metadata::controller::BrokerMode;
+use ottla_types::NodeId;
+
+use super::finding::{format_nodes, format_subject};
+use super::observations::BrokerObservation;
+use super::{Causes, Contact, Finding, Observations, QuorumState, Severity, check};
+use crate::commands::reassignment::snapshot;
+
+const FENCED: (&str, &str) = (check::BROKERS, "fenced_brokers");
+const UNREACHABLE: (&str, &str) = (check::ADVERTISED_LISTENER, "unreachable_brokers");
+const WRONG_ADDRESS: (&str, &str) = (check::ADVERTISED_LISTENER, "wrong_advertised_listener");
+
+const ADDRESS_ADVICE: &str =
+    "Set advertised.listeners to an address at which all clients can reach this broker.";
+
+pub(super) fn check(observed: &Observations, causes: &mut Causes) {
+    check_fenced(observed, causes);
+    check_unregistered(observed, causes);
+
+    let live = observed.brokers.iter().filter(|it| !it.node.fenced);
+    for broker in live {
+        if let Some(finding) = check_address(broker) {
+            let ids = BTreeSet::from([broker.node.id]);
+            causes.add(None, finding.naming(&ids));
+        }
+    }
+
+    check_unreachable(observed, causes);
+}
+
+/// What the address of a fenced broker shows of its process.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum FencedState {
+    Down,
+    Unresponsive,
+    Running,
+}
+
+fn check_fenced(observed: &Observations, causes: &mut Causes) {
+    let mut by_state = BTreeMap::<FencedState, BTreeSet<NodeId>>::new();
+    for broker in observed.brokers.iter().filter(|it| it.node.fenced) {
+        let state = match broker.contact {
+            Contact::Refused => FencedState::Down,
+            Contact::Responds => FencedState::Running,
+            _ => FencedState::Unresponsive,
+        };
+        by_state.entry(state).or_default().insert(broker.node.id);
+    }
+
+    for (state, ids) in by_state {
+        let subject = format_subject("broker", &ids);
+        let (detail, advice) = match state {
+            FencedState::Down => (format!("{subject} down"), advice_for_stopped(observed, &ids)),
+            FencedState::Unresponsive => (
+                format!("{subject} fenced and not responding"),
+                format!(
+                    "If the process is running, it is starting, suspended or cut off; its log and its /readyz say what it \
+                     waits for. Otherwise: {}",
+                    advice_for_stopped(observed, &ids)
+                ),
+            ),
+            FencedState::Running => (
+                format!("{subject} running, but fenced"),
+                "It cannot reach the active controller, is shutting down, or has a hung disk. Check the network between \
+                 the nodes, and the broker's log."
+                    .to_owned(),
+            ),
+        };
+
+        causes.add_cause(Finding::new(FENCED, Severity::Warning, detail, advice).naming(&ids), ids);
+    }
+}
+
+fn advice_for_stopped(observed: &Observations, ids: &BTreeSet<NodeId>) -> String {
+    let mut by_advice = BTreeMap::<&str, BTreeSet<NodeId>>::new();
+    for id in ids {
+        by_advice.entry(advice_for_one_stopped(observed, *id)).or_default().insert(*id);
+    }
+
+    let sentences = by_advice.iter().map(|(advice, ids)| match by_advice.len() {
+        1 => (*advice).to_owned(),
+        _ => format!("For {}: {advice}", format_nodes("broker", ids)),
+    });
+    Vec::from_iter(sentences).join(" ")
+}
+
+fn advice_for_one_stopped(observed: &Observations, id: NodeId) -> &'static str {
+    let is_draining = |id| snapshot::has_mode(&observed.defaults, BrokerMode::Draining, id);
+    let nodes = observed.brokers.iter().map(|it| &it.node);
+    let targets = Vec::from_iter(nodes.filter(|node| !node.fenced && !is_draining(node.id)));
+
+    let partitions = observed.metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    let hosted = Vec::from_iter(partitions.filter(|partition| partition.replicas.contains(&id)));
+    let has_target = |partition: &&PartitionMetadata| {
+        targets.iter().any(|node| !partition.replicas.contains(&node.id))
+    };
+
+    // A user without permissions on the cluster may not see all of the broker's topics.
+    let sees_cluster = observed.brokers.iter().any(|it| it.configs.is_ok());
+
+    if hosted.is_empty() && !sees_cluster {
+        "Start the broker."
+    } else if hosted.is_empty() && is_draining(id) {
+        "The broker is drained and stopped. Remove it with `ottla broker unregister ID`."
+    } else if hosted.is_empty() {
+        "Start the broker. If it is no longer needed, remove it with `ottla broker unregister ID`."
+    } else if hosted.iter().all(has_target) {
+        "Start the broker. If it is permanently lost, reassign its replicas with `ottla broker drain ID` and remove \
+         it with `ottla broker unregister ID`."
+    } else {
+        "Start the broker. If it is permanently lost, add a broker to replace it: too few remain to take its replicas."
+    }
+}
+
+/// Finds brokers that have replicas but are not listed. Kafka before 4.0 does not list fenced brokers.
+fn check_unregistered(observed: &Observations, causes: &mut Causes) {
+    let partitions = observed.metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut ids = BTreeSet::from_iter(partitions.flat_map(|it| it.replicas.iter().copied()));
+    for broker in &observed.brokers {
+        ids.remove(&broker.node.id);
+    }
+    if ids.is_empty() {
+        return;
+    }
+
+    let finding = Finding::new(
+        (check::BROKERS, "missing_brokers"),
+        Severity::Warning,
+        format!("{} down or unregistered", format_subject("broker", &ids)),
+        "Start the broker. If it is permanently lost, reassign its replicas with `ottla partition move`.",
+    );
+    causes.add_cause(finding.naming(&ids), ids);
+}
+
+/// Finds an advertised address that is certainly wrong.
+fn check_address(BrokerObservation { node, contact, .. }: &BrokerObservation) -> Option<Finding> {
+    let advertises = format!("broker {} advertises {}", node.id, node.address);
+
+    let (detail, advice) = match contact {
+        Contact::Wildcard => {
+            (advertises, format!("Clients cannot connect to a wildcard address. {ADDRESS_ADVICE}"))
+        }
+        Contact::OtherCluster(id) => (
+            format!(
+                "{advertises}, but from this machine that address reaches a broker of cluster {id}"
+            ),
+            format!("{ADDRESS_ADVICE} The name localhost resolves to each client's own machine."),
+        ),
+        _ => return None,
+    };
+    Some(Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice))
+}
+
+/// Finds the brokers that the metadata lists as live, but that do not respond.
+fn check_unreachable(observed: &Observations, causes: &mut Causes) {
+    let mut ids = BTreeSet::new();
+    let mut example = None;
+
+    for broker in observed.brokers.iter().filter(|it| !it.node.fenced) {
+        let reason = match &broker.contact {
+            Contact::Refused => "connection refused",
+            Contact::Silent => "timed out",
+            Contact::Failed(error) => error,
+            Contact::Responds | Contact::Wildcard | Contact::OtherCluster(_) => continue,
+        };
+
+        ids.insert(broker.node.id);
+        example.get_or_insert_with(|| format!("{}: {reason}", broker.node.address));
+    }
+    let Some(example) = example else { return };
+
+    // The bootstrap broker is among them, and it has just responded at another address.
+    let is_address_wrong = !observed.brokers.iter().any(BrokerObservation::is_serving);
+    let subject = format_subject("broker", &ids);
+
+    let finding = if is_address_wrong {
+        let detail = format!("{subject} not reachable at the advertised address ({example})");
+        let advice = format!(
+            "Clients use a bootstrap address only to discover the advertised ones. {ADDRESS_ADVICE}"
+        );
+        Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice)
+    } else {
+        let advice = match observed.quorum {
+            QuorumState::Leaderless(_) => {
+                "Start the broker. If it is running, the brokers that do respond are cut off from it: check the network. \
+                 Without an active controller, no broker is fenced, and no partition gets a new leader."
+            }
+            _ => {
+                "If it has just stopped, the controller fences it within seconds. If this lasts, check that its \
+                 advertised.listeners can be reached from this machine."
+            }
+        };
+        let detail = format!("{subject} down or unreachable ({example})");
+        Finding::new(UNREACHABLE, Severity::Failed, detail, advice)
+    };
+
+    // A wrong address explains no fault within the cluster.
+    let affected = if is_address_wrong { BTreeSet::new() } else { ids.clone() };
+    causes.add_cause(finding.naming(&ids), affected);
+}

@@ -1,0 +1,127 @@
+//! What one user, on one machine, has seen of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use ottla_client::{ClusterMetadata, Node, QuorumDescription, Reassignment, TopicPartition};
+use ottla_planner::throttle::Configs;
+use ottla_types::NodeId;
+
+use super::Gap;
+use crate::commands::cluster::nodes::ottla_release;
+
+pub(crate) type Observed<T> = Result<T, Gap>;
+
+#[derive(Debug)]
+pub(crate) struct Observations {
+    /// The live brokers, and the topics that the user may describe.
+    pub(crate) metadata: ClusterMetadata,
+    /// The registered brokers, including fenced ones.
+    pub(crate) brokers: Vec<BrokerObservation>,
+    /// The cluster-wide broker defaults, which hold the broker modes and the balancer's configs.
+    pub(super) defaults: Configs,
+    pub(crate) reassignments: Observed<BTreeMap<TopicPartition, Reassignment>>,
+    /// `min.insync.replicas` of each topic with out-of-sync replicas.
+    pub(super) min_isr: BTreeMap<String, Observed<usize>>,
+    /// The eligible leader replicas (those with all committed records) of each leaderless partition.
+    pub(super) eligible: BTreeMap<TopicPartition, Vec<NodeId>>,
+    /// The internal topics that the user may not describe, so that they may exist although `metadata` lacks them.
+    pub(super) hidden_topics: BTreeSet<String>,
+    pub(super) has_share_groups: bool,
+    pub(crate) quorum: QuorumState,
+    /// The leader's description of another quorum with this cluster's id.
+    pub(super) quorum_conflict: Option<String>,
+    /// The voters that follow a leader of the other implementation, Kafka or Ottla.
+    pub(super) standbys: BTreeSet<NodeId>,
+}
+
+#[derive(Debug)]
+pub(crate) struct BrokerObservation {
+    pub(crate) node: Node,
+    pub(crate) contact: Contact,
+    /// The configs that the checks need.
+    pub(super) configs: Observed<BTreeMap<String, String>>,
+    pub(crate) directories: Observed<Vec<Directory>>,
+    /// The problems that an Ottla broker reports itself, as in `/healthz`.
+    pub(super) storage_problems: Vec<String>,
+}
+
+/// The result of connecting to a broker's advertised address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Contact {
+    Responds,
+    /// Nothing listens there.
+    Refused,
+    /// The connection or its first request timed out.
+    Silent,
+    /// A broker of the cluster with this id responded.
+    OtherCluster(String),
+    /// The address is one that only a listener can use, such as 0.0.0.0.
+    Wildcard,
+    /// Any other error, such as that of resolving the name or of the TLS handshake.
+    Failed(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct Directory {
+    pub(crate) path: String,
+    /// Why the directory is offline.
+    pub(crate) error: Option<String>,
+    /// The usable and the total bytes of its file system.
+    pub(crate) space: Option<(u64, u64)>,
+}
+
+#[derive(Debug)]
+pub(crate) enum QuorumState {
+    /// The leader's description, and the local times between which the leader wrote it.
+    Led(QuorumDescription, [SystemTime; 2]),
+    /// No broker that was asked reached a leader, for this reason.
+    Leaderless(String),
+    Unchecked(Gap),
+}
+
+impl BrokerObservation {
+    /// A broker that was not asked for anything, because it is fenced or cannot be reached.
+    pub(super) fn without_details(node: Node, contact: Contact) -> Self {
+        let gap = Gap::not_ready("no broker responds at its advertised address");
+
+        Self {
+            node,
+            contact,
+            configs: Err(gap.clone()),
+            directories: Err(gap),
+            storage_problems: Vec::new(),
+        }
+    }
+
+    /// Whether clients on this machine can use the broker.
+    pub(crate) fn is_serving(&self) -> bool {
+        !self.node.fenced && self.contact == Contact::Responds
+    }
+
+    /// Whether the broker runs Ottla, if that is known.
+    pub(super) fn runs_ottla(&self) -> Option<bool> {
+        let configs = self.configs.as_ref().ok()?;
+        let entries = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+
+        Some(ottla_release(entries).is_some())
+    }
+}
+
+impl Observations {
+    pub(super) fn quorum(&self) -> Option<&QuorumDescription> {
+        match &self.quorum {
+            QuorumState::Led(quorum, _) => Some(quorum),
+            QuorumState::Leaderless(_) | QuorumState::Unchecked(_) => None,
+        }
+    }
+
+    /// Whether each broker runs Ottla, as far as that is known.
+    pub(super) fn runs_ottla(&self) -> BTreeMap<NodeId, bool> {
+        self.brokers.iter().filter_map(|it| Some((it.node.id, it.runs_ottla()?))).collect()
+    }
+
+    pub(super) fn is_live(&self, id: NodeId) -> bool {
+        self.brokers.iter().any(|it| it.node.id == id && !it.node.fenced)
+    }
+}

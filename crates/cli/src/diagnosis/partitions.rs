@@ -1,0 +1,195 @@
+//! Finds the partitions that are offline, reject writes, or lack replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_cli_support::pluralize;
+use ottla_client::{PartitionMetadata, Reassignment, TopicPartition};
+use ottla_types::NodeId;
+
+use super::finding::format_nodes;
+use super::{Causes, Finding, Gap, Observations, Severity, check};
+use crate::commands::partition::is_healthy;
+
+type Partition<'a> = (TopicPartition, &'a PartitionMetadata);
+
+pub(super) fn check(observed: &Observations, causes: &mut Causes) {
+    for (cause, partitions) in unhealthy_by_cause(observed, causes) {
+        let findings = [
+            check_offline(observed, &partitions),
+            check_under_min_isr(observed, &partitions),
+            check_under_replicated(&partitions),
+        ];
+
+        for finding in findings.into_iter().flatten() {
+            causes.add(cause, finding);
+        }
+    }
+
+    check_stuck_reassignments(observed, causes);
+}
+
+/// Why it is not known for some topics whether they accept writes.
+pub(super) fn gap(observed: &Observations) -> Option<Gap> {
+    let mut unknown =
+        observed.min_isr.iter().filter_map(|(topic, it)| Some((topic, it.as_ref().err()?)));
+    let (topic, gap) = unknown.next()?;
+
+    let others = match unknown.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let detail = format!("min.insync.replicas of {topic}{others}: {}", gap.detail);
+    Some(Gap { reason: gap.reason, detail })
+}
+
+/// The unhealthy partitions, by the index of their cause. Users' topics come before internal ones.
+fn unhealthy_by_cause<'a>(
+    observed: &'a Observations,
+    causes: &Causes,
+) -> BTreeMap<Option<usize>, Vec<Partition<'a>>> {
+    let mut topics = Vec::from_iter(&observed.metadata.topics);
+    topics.sort_by_key(|topic| (topic.internal, &topic.name));
+    let mut by_cause = BTreeMap::<_, Vec<_>>::new();
+
+    for topic in topics {
+        for partition in topic.partitions.iter().filter(|it| !is_healthy(it, None)) {
+            let name = TopicPartition::new(topic.name.as_str(), partition.index);
+            let moving = observed.reassignments.as_ref().ok().and_then(|all| all.get(&name));
+            if is_healthy(partition, moving) {
+                continue;
+            }
+
+            // An offline partition may keep its last replica in the ISR.
+            let suspects = match partition.leader {
+                None => partition.replicas.clone(),
+                Some(_) => out_of_sync(partition).collect(),
+            };
+            by_cause.entry(causes.find(&suspects)).or_default().push((name, partition));
+        }
+    }
+    by_cause
+}
+
+fn out_of_sync(partition: &PartitionMetadata) -> impl Iterator<Item = NodeId> {
+    partition.replicas.iter().copied().filter(|id| !partition.isr.contains(id))
+}
+
+fn check_offline(observed: &Observations, partitions: &[Partition<'_>]) -> Option<Finding> {
+    let offline = Vec::from_iter(partitions.iter().filter(|(_, it)| it.leader.is_none()));
+    if offline.is_empty() {
+        return None;
+    }
+
+    let mut candidates = BTreeSet::new();
+    let mut has_no_candidate = false;
+    for (name, partition) in &offline {
+        let eligible = observed.eligible.get(name).filter(|ids| !ids.is_empty());
+        let replicas = eligible.unwrap_or(&partition.isr);
+        has_no_candidate |= replicas.is_empty();
+        candidates.extend(replicas.iter().copied());
+    }
+
+    let (running, down): (BTreeSet<_>, BTreeSet<_>) =
+        candidates.into_iter().partition(|id| observed.is_live(*id));
+    let mut advice = Vec::new();
+
+    if !down.is_empty() {
+        let brokers = format_nodes("broker", &down);
+        advice.push(format!("Start {brokers} to bring an eligible leader replica back online."));
+    }
+    if !running.is_empty() {
+        let brokers = format_nodes("broker", &running);
+        advice.push(format!(
+            "An eligible replica is offline on {brokers}; search the broker log for `offline`."
+        ));
+    }
+    if has_no_candidate {
+        advice.push(NO_CANDIDATE_ADVICE.to_owned());
+    }
+
+    let detail = format!("{} without a leader", pluralize(offline.len(), "partition"));
+    let finding = Finding::new(
+        (check::PARTITIONS, "offline_partitions"),
+        Severity::Failed,
+        detail,
+        advice.join(" "),
+    );
+    Some(finding.affecting(offline.iter().map(|(name, _)| name)))
+}
+
+const NO_CANDIDATE_ADVICE: &str = "Some partitions have no eligible replica: start all brokers that host their \
+    replicas, and search the broker logs for `offline`. Only if those replicas are permanently lost, run `ottla \
+    partition elect --unclean` to elect the live replica with the longest log; any records missing from that log are \
+    lost.";
+
+fn check_under_min_isr(observed: &Observations, partitions: &[Partition<'_>]) -> Option<Finding> {
+    let is_under = |(name, partition): &&Partition<'_>| {
+        let Some(Ok(min)) = observed.min_isr.get(&name.topic) else { return false };
+
+        // As on the broker, the effective minimum is capped at the replication factor.
+        partition.leader.is_some() && partition.isr.len() < partition.replicas.len().min(*min)
+    };
+    let under = Vec::from_iter(partitions.iter().filter(is_under).map(|(name, _)| name));
+    if under.is_empty() {
+        return None;
+    }
+
+    let count = pluralize(under.len(), "partition");
+    let finding = Finding::new(
+        (check::PARTITIONS, "under_min_isr"),
+        Severity::Failed,
+        format!("{count} with fewer in-sync replicas than min.insync.replicas"),
+        "Produce requests with acks=all fail on these partitions until a replica has caught up.",
+    );
+    Some(finding.affecting(under))
+}
+
+fn check_under_replicated(partitions: &[Partition<'_>]) -> Option<Finding> {
+    let under = Vec::from_iter(partitions.iter().filter(|(_, it)| it.leader.is_some()));
+    if under.is_empty() {
+        return None;
+    }
+
+    let missing = BTreeSet::from_iter(under.iter().flat_map(|(_, it)| out_of_sync(it)));
+    let finding = Finding::new(
+        (check::PARTITIONS, "under_replicated"),
+        Severity::Warning,
+        format!("{} with out-of-sync replicas", pluralize(under.len(), "partition")),
+        format!(
+            "Check {}. A broker catches up by itself after a restart; otherwise see its log, and check that it can \
+             reach the other brokers. `ottla partition list --unhealthy` shows the replicas.",
+            format_nodes("broker", &missing)
+        ),
+    );
+    Some(finding.affecting(under.iter().map(|(name, _)| name)))
+}
+
+/// Finds reassignments that cannot complete because a target broker is down.
+fn check_stuck_reassignments(observed: &Observations, causes: &mut Causes) {
+    let Ok(reassignments) = &observed.reassignments else { return };
+    let targets_down = |it: &Reassignment| {
+        Vec::from_iter(it.adding.iter().copied().filter(|id| !observed.is_live(*id)))
+    };
+
+    let stuck = Vec::from_iter(reassignments.values().filter(|it| !targets_down(it).is_empty()));
+    if stuck.is_empty() {
+        return;
+    }
+
+    let down = BTreeSet::from_iter(stuck.iter().flat_map(|it| targets_down(it)));
+    let finding = Finding::new(
+        (check::REASSIGNMENTS, "stuck_reassignments"),
+        Severity::Warning,
+        format!(
+            "{} being reassigned to a broker that is down",
+            pluralize(stuck.len(), "partition")
+        ),
+        format!(
+            "Start {}, or cancel the reassignment with `ottla partition move TOPIC --cancel`.",
+            format_nodes("broker", &down)
+        ),
+    );
+
+    let cause = causes.find(&Vec::from_iter(down));
+    causes.add(cause, finding.affecting(stuck.iter().map(|it| &it.partition)));
+}

@@ -1,0 +1,435 @@
+//! The diagnosis as a table: for each fault, all findings in their order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use ottla_client::{
+    ClusterMetadata, HostPort, Node, PartitionMetadata, QuorumDescription, QuorumReplica,
+    Reassignment, TopicMetadata, TopicPartition,
+};
+use ottla_metadata::controller::BrokerMode;
+use ottla_types::{PartitionIndex, Timestamp};
+
+use super::observations::{BrokerObservation, Directory};
+use super::*;
+
+const NOW_MS: i64 = 60_000;
+
+fn nodes(ids: &[u32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+fn replica(id: u32, caught_up_ms: i64) -> QuorumReplica {
+    let mut replica = QuorumReplica::default();
+    replica.id = NodeId(id);
+    replica.last_fetch = Some(Timestamp(caught_up_ms));
+    replica.last_caught_up = Some(Timestamp(caught_up_ms));
+    replica
+}
+
+fn broker(id: u32) -> BrokerObservation {
+    let mut node = Node::default();
+    node.id = NodeId(id);
+    node.address = HostPort::new(format!("b{id}"), 9092);
+
+    let value = |key: &str| match key {
+        "auto.create.topics.enable" => "true",
+        _ if key.ends_with("factor") => "3",
+        _ => "2",
+    };
+    let configs = internal_topics::config_keys().into_iter().map(|key| (key, value(key)));
+    let configs = configs.chain([("process.roles", "broker,controller")]);
+
+    let mut broker = BrokerObservation::without_details(node, Contact::Responds);
+    broker.configs = Ok(configs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+    broker.directories = Ok(vec![Directory {
+        path: "/data".to_owned(),
+        error: None,
+        space: Some((1 << 39, 1 << 40)),
+    }]);
+    broker
+}
+
+impl Observations {
+    /// A healthy cluster of combined nodes without topics, whose configs ask for three replicas and two in sync.
+    fn of_brokers(count: u32) -> Self {
+        let mut quorum = QuorumDescription::default();
+        quorum.leader = Some(NodeId(1));
+        quorum.voters = (1..=count).map(|id| replica(id, NOW_MS)).collect();
+
+        Self {
+            metadata: ClusterMetadata::default(),
+            brokers: (1..=count).map(broker).collect(),
+            defaults: BTreeMap::new(),
+            reassignments: Ok(BTreeMap::new()),
+            min_isr: BTreeMap::from([("t".to_owned(), Ok(2))]),
+            eligible: BTreeMap::new(),
+            hidden_topics: BTreeSet::new(),
+            has_share_groups: true,
+            quorum: QuorumState::Led(quorum, [SystemTime::UNIX_EPOCH; 2]),
+            quorum_conflict: None,
+            standbys: BTreeSet::new(),
+        }
+    }
+
+    /// Adds a topic with one partition, whose leader is the first replica of `isr`.
+    fn add_topic(&mut self, name: &str, replicas: &[u32], isr: &[u32]) {
+        let mut partition = PartitionMetadata::default();
+        partition.leader = isr.first().copied().map(NodeId);
+        partition.replicas = nodes(replicas);
+        partition.isr = nodes(isr);
+
+        let mut topic = TopicMetadata::default();
+        name.clone_into(&mut topic.name);
+        topic.internal = name.starts_with("__");
+        topic.partitions.push(partition);
+        self.metadata.topics.push(topic);
+    }
+
+    fn broker(&mut self, id: u32) -> &mut BrokerObservation {
+        self.brokers.iter_mut().find(|it| it.node.id == NodeId(id)).unwrap()
+    }
+
+    fn lose_contact(&mut self, id: u32, contact: Contact) {
+        let broker = self.broker(id);
+        *broker = BrokerObservation::without_details(broker.node.clone(), contact);
+    }
+
+    fn fence(&mut self, id: u32, contact: Contact) {
+        self.lose_contact(id, contact);
+        self.broker(id).node.fenced = true;
+    }
+
+    fn described_quorum(&mut self) -> &mut QuorumDescription {
+        let QuorumState::Led(quorum, _) = &mut self.quorum else { panic!("no leader") };
+        quorum
+    }
+
+    fn set_config(&mut self, key: &str, value: &str) {
+        for configs in self.brokers.iter_mut().flat_map(|it| &mut it.configs) {
+            configs.insert(key.to_owned(), value.to_owned());
+        }
+    }
+
+    fn restrict_user(&mut self) {
+        let gap = Gap::not_permitted("an ACL");
+        self.quorum = QuorumState::Unchecked(gap.clone());
+        self.reassignments = Err(gap.clone());
+        self.min_isr.insert("t".to_owned(), Err(gap.clone()));
+
+        for broker in self.brokers.iter_mut().filter(|it| it.is_serving()) {
+            broker.configs = Err(gap.clone());
+            broker.directories = Err(gap.clone());
+        }
+    }
+
+    fn reassign_to(&mut self, id: u32) {
+        let mut moving = Reassignment::default();
+        moving.partition = TopicPartition::new("t", PartitionIndex(0));
+        moving.adding = nodes(&[id]);
+
+        self.reassignments = Ok(BTreeMap::from([(moving.partition.clone(), moving)]));
+    }
+}
+
+/// Checks the findings, with symptoms after a dash, and then the gaps.
+#[track_caller]
+fn check(brokers: u32, fault: impl FnOnce(&mut Observations), expected: &[&str]) {
+    let mut observed = Observations::of_brokers(brokers);
+    fault(&mut observed);
+    let Diagnosis { findings, unchecked } = diagnose(&observed);
+
+    let findings = findings.iter().map(|it| match it.cause {
+        None => format!("{:?}: {}", it.severity, it.summary()),
+        Some(_) => format!("- {}", it.summary()),
+    });
+    let unchecked = unchecked.iter().map(|it| format!("{:?}: {}", it.gap.reason, it.check));
+    assert_eq!(Vec::from_iter(findings.chain(unchecked)), expected);
+}
+
+#[track_caller]
+fn advice(fault: impl FnOnce(&mut Observations), problem: &str) -> String {
+    let mut observed = Observations::of_brokers(3);
+    fault(&mut observed);
+
+    diagnose(&observed).findings.into_iter().find(|it| it.problem == problem).unwrap().advice
+}
+
+const UNDER_REPLICATED: &str = "- 1 partition with out-of-sync replicas: t-0";
+const UNDER_MIN_ISR: &str =
+    "- 1 partition with fewer in-sync replicas than min.insync.replicas: t-0";
+const LAST_VOTER: &str =
+    "controller 3 is down or lagging, so no more can fail without the quorum losing its majority";
+
+#[test]
+fn healthy_cluster_has_no_findings() {
+    check(3, |it| it.add_topic("t", &[1, 2, 3], &[1, 2, 3]), &[]);
+}
+
+#[test]
+fn fenced_broker_is_the_cause_of_what_follows() {
+    for (contact, expected) in [
+        (Contact::Refused, "Warning: broker 3 is down"),
+        (Contact::Silent, "Warning: broker 3 is fenced and not responding"),
+        (Contact::Responds, "Warning: broker 3 is running, but fenced"),
+    ] {
+        let fault = |it: &mut Observations| {
+            it.add_topic("__consumer_offsets", &[1, 2, 3], &[1, 2]);
+            it.add_topic("t", &[1, 2, 3], &[1, 2]);
+            it.fence(3, contact);
+            it.described_quorum().voters[2] = replica(3, 0);
+        };
+
+        let partitions = "- 2 partitions with out-of-sync replicas: t-0, __consumer_offsets-0";
+        check(3, fault, &[expected, partitions, &format!("- {LAST_VOTER}")]);
+    }
+}
+
+#[test]
+fn cause_is_a_failure_if_writes_are_rejected() {
+    let fault = |it: &mut Observations| {
+        it.add_topic("t", &[1, 2, 3], &[1]);
+        it.add_topic("u", &[2, 3], &[]);
+        it.fence(2, Contact::Refused);
+        it.fence(3, Contact::Refused);
+    };
+
+    let expected = [
+        "Failed: brokers 2, 3 are down",
+        "- 1 partition without a leader: u-0",
+        UNDER_MIN_ISR,
+        "- consumer groups, transactions, share groups and automatic topic creation cannot be used",
+        UNDER_REPLICATED,
+    ];
+    check(3, fault, &expected);
+}
+
+#[test]
+fn min_isr_is_capped_at_the_replication_factor() {
+    let fault = |it: &mut Observations| {
+        it.add_topic("t", &[1], &[1]);
+        it.fence(3, Contact::Refused);
+    };
+    check(3, fault, &["Warning: broker 3 is down"]);
+}
+
+#[test]
+fn unrelated_faults_are_separate_and_failures_come_first() {
+    let fault = |it: &mut Observations| {
+        it.add_topic("t", &[1, 2], &[1]);
+        it.fence(3, Contact::Refused);
+    };
+
+    let expected = [
+        "Failed: 1 partition with fewer in-sync replicas than min.insync.replicas: t-0",
+        "Warning: broker 3 is down",
+        "Warning: 1 partition with out-of-sync replicas: t-0",
+    ];
+    check(3, fault, &expected);
+}
+
+#[test]
+fn lost_quorum_is_attributed_to_stopped_brokers_only_on_combined_nodes() {
+    const DOWN: &str = "Failed: brokers 2, 3 are down or unreachable (b2:9092: connection refused)";
+
+    for (roles, expected) in [
+        ("broker,controller", "- no active controller: no leader"),
+        ("broker", "Failed: no active controller: no leader"),
+    ] {
+        let fault = |it: &mut Observations| {
+            it.set_config("process.roles", roles);
+            it.lose_contact(2, Contact::Refused);
+            it.lose_contact(3, Contact::Refused);
+            it.quorum = QuorumState::Leaderless("no leader".to_owned());
+        };
+        check(3, fault, &[DOWN, expected]);
+    }
+}
+
+#[test]
+fn wrong_advertised_addresses_are_named() {
+    let everywhere =
+        |it: &mut Observations| (1..=3).for_each(|id| it.lose_contact(id, Contact::Silent));
+    let expected = [
+        "Failed: brokers 1, 2, 3 are not reachable at the advertised address (b1:9092: timed out)",
+        "NotReady: internal topics",
+        "NotReady: log directories",
+    ];
+    check(3, everywhere, &expected);
+
+    check(3, |it| it.lose_contact(2, Contact::Wildcard), &["Failed: broker 2 advertises b2:9092"]);
+    check(
+        3,
+        |it| it.lose_contact(2, Contact::OtherCluster("x".to_owned())),
+        &[
+            "Failed: broker 2 advertises b2:9092, but from this machine that address reaches a broker of cluster x",
+        ],
+    );
+}
+
+#[test]
+fn disk_faults_are_the_cause_of_lost_replicas() {
+    let faults: [(fn(&mut BrokerObservation), _); 3] = [
+        (
+            |it| it.directories.as_mut().unwrap()[0].error = Some("ERROR".to_owned()),
+            "Failed: broker 3 has an offline log directory, /data: ERROR",
+        ),
+        (
+            |it| it.directories.as_mut().unwrap()[0].space = Some((0, 1 << 40)),
+            "Failed: broker 3 has a full log directory, /data: 0 B free",
+        ),
+        (
+            |it| it.storage_problems = vec!["hung log directories: 1".to_owned()],
+            "Failed: broker 3 reports: hung log directories: 1",
+        ),
+    ];
+
+    for (break_disk, expected) in faults {
+        let fault = |it: &mut Observations| {
+            it.add_topic("t", &[1, 2, 3], &[1, 2]);
+            break_disk(it.broker(3));
+        };
+        check(3, fault, &[expected, UNDER_REPLICATED]);
+    }
+}
+
+#[test]
+fn features_whose_topics_cannot_be_created_are_named() {
+    let too_few = |features: &str| {
+        format!(
+            "Failed: {features} will not work: a topic cannot be created with 3 replicas on 1 broker"
+        )
+    };
+
+    let only_offsets_lowered = |it: &mut Observations| {
+        it.set_config("offsets.topic.replication.factor", "1");
+        it.set_config("default.replication.factor", "1");
+    };
+    check(1, only_offsets_lowered, &[&too_few("transactions and share groups")]);
+
+    let topics_exist = |it: &mut Observations| {
+        it.add_topic("__consumer_offsets", &[1], &[1]);
+        it.hidden_topics.insert("__transaction_state".to_owned());
+        it.has_share_groups = false;
+    };
+    check(
+        1,
+        topics_exist,
+        &[&too_few("automatic topic creation"), "NotPermitted: internal topics"],
+    );
+
+    let no_auto_creation =
+        |it: &mut Observations| it.set_config("auto.create.topics.enable", "false");
+    check(1, no_auto_creation, &[&too_few("consumer groups, transactions and share groups")]);
+}
+
+#[test]
+fn missing_permissions_are_gaps_and_not_findings() {
+    let fault = |it: &mut Observations| {
+        it.add_topic("t", &[1, 2, 3], &[1]);
+        it.fence(3, Contact::Refused);
+        it.restrict_user();
+    };
+
+    let expected = [
+        "Warning: broker 3 is down",
+        UNDER_REPLICATED,
+        "NotPermitted: partitions",
+        "NotPermitted: internal topics",
+        "NotPermitted: metadata quorum",
+        "NotPermitted: reassignments",
+        "NotPermitted: log directories",
+    ];
+    check(3, fault, &expected);
+}
+
+#[test]
+fn only_stuck_reassignments_are_reported() {
+    let progressing = |it: &mut Observations| {
+        it.add_topic("t", &[1, 3, 2], &[1, 2]);
+        it.reassign_to(3);
+    };
+    check(3, progressing, &[]);
+
+    let stuck = |it: &mut Observations| {
+        progressing(it);
+        it.fence(3, Contact::Refused);
+    };
+    check(
+        3,
+        stuck,
+        &[
+            "Warning: broker 3 is down",
+            "- 1 partition being reassigned to a broker that is down: t-0",
+        ],
+    );
+}
+
+#[test]
+fn only_current_entries_of_the_quorum_count_as_lagging() {
+    let observers = |entries: Vec<QuorumReplica>| {
+        |it: &mut Observations| {
+            it.described_quorum().voters.truncate(3);
+            it.described_quorum().observers = entries;
+        }
+    };
+
+    // Broker 4 has a new directory id, and broker 5 was unregistered.
+    check(4, observers(vec![replica(4, 0), replica(4, NOW_MS), replica(5, 0)]), &[]);
+    check(
+        4,
+        observers(vec![replica(4, 0)]),
+        &["Warning: broker 4 is lagging behind the metadata log"],
+    );
+    check(
+        3,
+        |it| it.described_quorum().voters[2] = replica(3, 0),
+        &[&format!("Warning: {LAST_VOTER}")],
+    );
+}
+
+#[test]
+fn unlisted_broker_with_replicas_is_reported() {
+    let expected = ["Warning: broker 4 is down or unregistered", UNDER_REPLICATED];
+    check(3, |it| it.add_topic("t", &[1, 2, 4], &[1, 2]), &expected);
+}
+
+#[test]
+fn unclean_election_is_advised_only_without_an_eligible_replica() {
+    let offline = |it: &mut Observations| {
+        it.add_topic("t", &[3], &[]);
+        it.fence(3, Contact::Refused);
+    };
+    assert!(advice(offline, "offline_partitions").contains("--unclean"));
+
+    let with_eligible = |it: &mut Observations| {
+        offline(it);
+        it.eligible.insert(TopicPartition::new("t", PartitionIndex(0)), nodes(&[3]));
+    };
+    assert_eq!(
+        advice(with_eligible, "offline_partitions"),
+        "Start broker 3 to bring an eligible leader replica back online."
+    );
+}
+
+#[test]
+fn advice_for_a_stopped_broker_depends_on_its_replicas_and_mode() {
+    for (stopped, replicas, draining, expected) in [
+        (&[3][..], &[1, 3][..], "", "ottla broker drain"),
+        (&[3], &[1, 3], "2", "add a broker"),
+        (&[3], &[1, 2, 3], "", "add a broker"),
+        (&[3], &[1, 2], "", "no longer needed"),
+        (&[3], &[1, 2], "3", "drained and stopped"),
+        (&[2, 3], &[1, 2], "3", "For broker 3: The broker is drained"),
+    ] {
+        let fault = |it: &mut Observations| {
+            it.add_topic("t", replicas, &[1]);
+            it.defaults
+                .insert(BrokerMode::Draining.config_key().to_owned(), Some(draining.to_owned()));
+            stopped.iter().for_each(|id| it.fence(*id, Contact::Refused));
+        };
+
+        let advice = advice(fault, "fenced_brokers");
+        assert!(advice.contains(expected), "{advice}");
+    }
+}

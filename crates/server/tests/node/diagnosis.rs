@@ -1,0 +1,252 @@
+//! For each fault of the development cluster and each common misconfiguration, `ottla doctor`, `ottla cluster health`
+//! and the web console name the same cause first.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::{Cluster, NodeOptions, Role, free_port, wait_until};
+use serde_json::{Value, json};
+
+use crate::console::call;
+use crate::support::{
+    binary, check_failure, formatted_node, launch, node_set, properties_path, run_line, run_ottla,
+    running_node,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+const SASL_LISTENER: [(&str, &str); 3] = [
+    ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
+    ("sasl.enabled.mechanisms", "PLAIN"),
+    ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+];
+const JAAS_KEY: &str = "listener.name.plaintext.plain.sasl.jaas.config";
+const JAAS_CONFIG: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
+    password=\"n\" user_node=\"n\" user_ada=\"a\";";
+
+/// The details of a report's warnings and failures, without the symptoms.
+fn causes(report: &Value) -> Result<Vec<String>> {
+    let findings =
+        report["findings"].as_array().with_context(|| format!("no findings: {report}"))?;
+
+    let is_cause = |it: &&Value| {
+        let is_problem = !["ok", "skipped"].iter().any(|verdict| it["verdict"] == *verdict);
+        // These depend on the machine.
+        let is_local = it["check"] == "open files"
+            || it["verdict"] == "warning" && it["check"] == "log directories";
+
+        is_problem && !is_local && it["cause"].is_null() && it["is_symptom"] != true
+    };
+    Ok(findings
+        .iter()
+        .filter(is_cause)
+        .filter_map(|it| Some(it["detail"].as_str()?.to_owned()))
+        .collect())
+}
+
+fn report(brokers: &str, command: &str) -> Result<Value> {
+    let output = run_line(brokers, &format!("{command} --json --timeout 3"), "")?;
+    serde_json::from_str(&output.stdout).with_context(|| output.stderr.clone())
+}
+
+/// Waits until each of the three has exactly one cause, which starts with `expected`; or none, if that is empty. A
+/// network fault can look different from inside a node, so the console has an expectation of its own.
+fn expect_causes(brokers: &str, http: &str, [outside, inside]: [&str; 2]) -> Result<()> {
+    let console =
+        || Ok(call(http, "command", &json!({"words": ["cluster", "health"]}))?["result"].take());
+    let tools: [(&str, &str, &dyn Fn() -> Result<Value>); 3] = [
+        ("cluster health", outside, &|| report(brokers, "cluster health")),
+        ("doctor", outside, &|| report(brokers, "doctor")),
+        ("the console", inside, &console),
+    ];
+
+    for (name, expected, tool) in tools {
+        let mut last = Ok(Vec::new());
+        let waited = wait_until(name, TIMEOUT, || {
+            last = tool().and_then(|report| causes(&report));
+
+            match last.as_deref() {
+                Ok([]) => expected.is_empty(),
+                Err(error) => !expected.is_empty() && error.to_string().contains(expected),
+                Ok([only]) => !expected.is_empty() && only.starts_with(expected),
+                _ => false,
+            }
+        });
+        waited.with_context(|| format!("expected {expected:?}, found {last:?}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn faults_of_a_cluster_are_reported_by_their_cause() -> Result<()> {
+    simulated!();
+    binary();
+    let cluster =
+        Cluster::start(3, &["min.insync.replicas=2", "ottla.log.dir.hang.timeout.ms=3000"])?;
+    cluster.run_ottla(&["topic", "create", "t", "--partitions", "3"], "")?;
+
+    let brokers = cluster.bootstrap_of(1);
+    let http = cluster.node_info(1)["http"].as_str().context("no HTTP listener")?;
+
+    let unresponsive = "broker 3 is fenced and not responding";
+    let cut_off = ["broker 3 is running, but fenced", unresponsive];
+
+    for (faults, repairs, expected) in [
+        ("/stop/3", "/start/3", ["broker 3 is down"; 2]),
+        ("/kill/3", "/start/3", ["broker 3 is down"; 2]),
+        ("/pause/3", "/continue/3", [unresponsive; 2]),
+        ("/cut/3", "/heal", cut_off),
+        ("/mute/3", "/heal", cut_off),
+        ("/break/3", "/heal", cut_off),
+        ("/slow/50/3", "/slow/0/3", [""; 2]),
+        ("/delay/50/3", "/heal", [""; 2]),
+        ("/kill/2 /kill/3", "/start/2 /start/3", ["brokers 2, 3 are down"; 2]),
+    ] {
+        for (paths, expected) in [(faults, expected), (repairs, [""; 2])] {
+            for path in paths.split(' ') {
+                cluster.inject_fault(path)?;
+            }
+            expect_causes(brokers, http, expected).with_context(|| format!("after {paths}"))?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn isolated_bootstrap_broker_does_not_make_the_quorum_look_lost() -> Result<()> {
+    simulated!();
+    binary();
+    let cluster = Cluster::start(3, &[])?;
+    cluster.inject_fault("/cut/1")?;
+
+    let http = cluster.node_info(1)["http"].as_str().context("no HTTP listener")?;
+    expect_causes(
+        cluster.bootstrap_of(1),
+        http,
+        ["broker 1 is running, but fenced", "brokers 2, 3 are down or unreachable"],
+    )
+}
+
+#[test]
+fn misconfigurations_are_reported_by_their_cause() -> Result<()> {
+    let unreachable = format!("PLAINTEXT://127.0.0.1:{}", free_port()?);
+
+    for (key, value, expected) in [
+        ("offsets.topic.replication.factor", "3", "consumer groups will not work"),
+        ("transaction.state.log.replication.factor", "3", "transactions will not work"),
+        ("share.coordinator.state.topic.replication.factor", "3", "share groups will not work"),
+        ("default.replication.factor", "3", "automatic topic creation will not work"),
+        (
+            "advertised.listeners",
+            &unreachable,
+            "broker 1 is not reachable at the advertised address",
+        ),
+    ] {
+        let http = format!("127.0.0.1:{}", free_port()?);
+        let options =
+            NodeOptions::default().with_properties(&[(key, value), ("ottla.http.listener", &http)]);
+        let node = running_node(options)?;
+
+        let inside =
+            if key == "advertised.listeners" { "cannot reach its own broker" } else { expected };
+        expect_causes(node.bootstrap(), &http, [expected, inside]).context(key)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn restricted_user_gets_no_false_alarm_and_wrong_credentials_are_named() -> Result<()> {
+    let options = NodeOptions::default().with_properties(&SASL_LISTENER).with_properties(&[
+        (JAAS_KEY, JAAS_CONFIG),
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:node;User:ANONYMOUS"),
+    ]);
+    let node = running_node(options)?;
+    let user = |name: &str, password: &str| {
+        format!(
+            "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username={name} -X sasl.password={password}"
+        )
+    };
+
+    for line in ["topic create orders", "acl grant ada write describe --topic orders"] {
+        let result = run_line(node.bootstrap(), &format!("{} {line}", user("node", "n")), "")?;
+        check_failure(line, &result, 0, &[])?;
+    }
+
+    for command in ["doctor", "cluster health"] {
+        let report = report(node.bootstrap(), &format!("{} {command}", user("ada", "a")))?;
+        ensure!(
+            report["healthy"] == true && report.to_string().contains("not_permitted"),
+            "{report}"
+        );
+        ensure!(causes(&report)?.is_empty(), "{report}");
+    }
+
+    for (command, expected) in [
+        ("doctor".to_owned(), "the listener requires SASL authentication with PLAIN"),
+        (format!("{} doctor", user("ada", "wrong")), "SASL_AUTHENTICATION_FAILED"),
+    ] {
+        let causes = causes(&report(node.bootstrap(), &command)?)?;
+        ensure!(matches!(&causes[..], [only] if only.contains(expected)), "{causes:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn starting_node_says_what_it_waits_for() -> Result<()> {
+    let http = format!("127.0.0.1:{}", free_port()?);
+    let options = NodeOptions::default().with_property("ottla.http.listener", &http);
+    let nodes = node_set(3, Role::Combined, &options).format()?;
+    let _process = launch(&nodes[0], "log")?;
+
+    let mut output = String::new();
+    let file = properties_path(&nodes[0]);
+    let waited = wait_until("the reason", TIMEOUT, || {
+        output = run_ottla(&["doctor", "--config", &file, "--timeout", "1"])
+            .map(|it| it.stdout)
+            .unwrap_or_default();
+        output.contains("waiting for a metadata quorum leader")
+    });
+    waited.with_context(|| output.clone())?;
+
+    ensure!(
+        output.contains(nodes[1].controller_address()) && output.ends_with("\nnot ready\n"),
+        "{output}"
+    );
+    ensure!(!output.contains("FAILED"), "{output}");
+
+    let error = call(&http, "session", &json!({})).err().context("the console has started")?;
+    ensure!(error.to_string().contains("waiting for a metadata quorum leader"), "{error}");
+    Ok(())
+}
+
+#[test]
+fn config_check_rejects_what_the_server_rejects() -> Result<()> {
+    let http = ("ottla.http.listener", "127.0.0.1:0");
+    let tls = [
+        ("listener.security.protocol.map", "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT"),
+        ("ssl.keystore.location", "/nonexistent/node.p12"),
+        ("ssl.keystore.password", "secret"),
+    ];
+
+    for (properties, expected) in [
+        (&SASL_LISTENER[..], "jaas"),
+        (&tls, "/nonexistent/node.p12"),
+        (&[http, ("ottla.http.token.file", "/nonexistent/token")], "/nonexistent/token"),
+        (&[http, ("ottla.console.schema.registry.url", "registry:8081")], "schema registry URL"),
+    ] {
+        let mut node = formatted_node(NodeOptions::default())?;
+        for (key, value) in properties {
+            node.set_property(key, value)?;
+        }
+
+        let file = properties_path(&node);
+        for command in [&["server"][..], &["config", "check"], &["doctor", "--config"]] {
+            let result = run_ottla(&[command, &[&file]].concat())?;
+            let output = result.stdout + &result.stderr;
+
+            ensure!(result.code != Some(0) && output.contains(expected), "{command:?}: {output}");
+        }
+    }
+    Ok(())
+}
