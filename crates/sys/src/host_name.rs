@@ -1,4 +1,4 @@
-//! This machine's canonical hostname.
+//! Canonical hostnames, from reverse lookups.
 
 #![allow(
     unsafe_code,
@@ -17,35 +17,59 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 pub fn canonical_host_name() -> io::Result<String> {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     Ok(match resolve(&host)?.into_iter().find(IpAddr::is_ipv4) {
-        #[cfg(target_os = "linux")]
-        Some(IpAddr::V4(address)) => reverse_lookup(address)
-            .filter(|name| resolve(name).is_ok_and(|all| all.contains(&address.into())))
-            .unwrap_or_else(|| address.to_string()),
+        Some(address) if cfg!(target_os = "linux") => {
+            confirmed_host_name(address).unwrap_or_else(|| address.to_string())
+        }
         _ => host,
     })
 }
 
-fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
+/// The name that a reverse lookup gives for `address`, if that name also resolves to it. May block on DNS.
+pub(crate) fn confirmed_host_name(address: IpAddr) -> Option<String> {
+    reverse_lookup(address).filter(|name| resolve(name).is_ok_and(|all| all.contains(&address)))
+}
+
+pub(crate) fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
     Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect())
 }
 
+#[cfg(not(target_os = "linux"))]
+fn reverse_lookup(_: IpAddr) -> Option<String> {
+    None
+}
+
 #[cfg(target_os = "linux")]
-fn reverse_lookup(address: std::net::Ipv4Addr) -> Option<String> {
+fn reverse_lookup(address: IpAddr) -> Option<String> {
+    match address {
+        IpAddr::V4(address) => socket_host_name(&libc::sockaddr_in {
+            sin_family: libc::AF_INET.try_into().ok()?,
+            sin_port: 0,
+            sin_addr: libc::in_addr { s_addr: address.to_bits().to_be() },
+            sin_zero: [0; 8],
+        }),
+        IpAddr::V6(address) => socket_host_name(&libc::sockaddr_in6 {
+            sin6_family: libc::AF_INET6.try_into().ok()?,
+            sin6_port: 0,
+            sin6_flowinfo: 0,
+            sin6_addr: libc::in6_addr { s6_addr: address.octets() },
+            sin6_scope_id: 0,
+        }),
+    }
+}
+
+/// `socket` is a `sockaddr_in` or a `sockaddr_in6`.
+#[cfg(target_os = "linux")]
+fn socket_host_name<T>(socket: &T) -> Option<String> {
     /// `NI_MAXHOST`.
     const NAME_BYTES: usize = 1025;
-    let socket = libc::sockaddr_in {
-        sin_family: libc::AF_INET.try_into().ok()?,
-        sin_port: 0,
-        sin_addr: libc::in_addr { s_addr: address.to_bits().to_be() },
-        sin_zero: [0; 8],
-    };
     let mut name = [0_u8; NAME_BYTES];
-    let (socket_len, name_len) =
-        (size_of_val(&socket).try_into().ok()?, name.len().try_into().ok()?);
-    // SAFETY: both pointers refer to local values of the given lengths, and the service buffer may be null.
+    let socket_len = size_of_val(socket).try_into().ok()?;
+    let name_len = name.len().try_into().ok()?;
+
+    // SAFETY: both pointers refer to live values of the given lengths, and the service buffer may be null.
     let result = unsafe {
         libc::getnameinfo(
-            (&raw const socket).cast(),
+            std::ptr::from_ref(socket).cast(),
             socket_len,
             name.as_mut_ptr().cast(),
             name_len,
@@ -64,7 +88,7 @@ mod tests {
 
     #[test]
     fn reverse_lookup_of_loopback_gives_a_name_that_resolves_to_it() {
-        let name = super::reverse_lookup(Ipv4Addr::LOCALHOST).unwrap();
+        let name = super::reverse_lookup(Ipv4Addr::LOCALHOST.into()).unwrap();
         assert!(name.parse::<Ipv4Addr>().is_err(), "{name}");
         assert!(super::resolve(&name).unwrap().contains(&Ipv4Addr::LOCALHOST.into()));
     }

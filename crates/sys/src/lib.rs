@@ -4,8 +4,8 @@
 //! `cfg`. Rustix wraps the system calls; unsafe code appears only in `memory.rs`, `mapped_file.rs`, `lock.rs`,
 //! `host_name.rs`, `file_system.rs`, `socket.rs` and `gss/`, with a justification at each call.
 //!
-//! This crate contains no policy. Its only state is the addresses of mapped files, the hook for blocking calls and, in
-//! a simulation, the scheduler.
+//! This crate contains no policy. Its only state is the addresses of mapped files, the hook for blocking calls, the
+//! names of Kerberos ticket caches and, in a simulation, the scheduler.
 
 #![doc = include_str!("../README.md")]
 

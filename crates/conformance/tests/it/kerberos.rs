@@ -8,15 +8,21 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::ensure_java;
-use ottla_sys::{GssContext, GssCredential, GssSource};
+use ottla_sys::{GssContext, GssCredential, GssError, GssSource};
 use ottla_testkit::{
     Java, Node, NodeKind, NodeOptions, Process, ProgramOutput, free_port, ottla_binary, peer_path,
-    report_skip, run_with_timeout, wait_until,
+    report_skip, run_with_timeout, wait_for, wait_until,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REALM: &str = "OTTLA.TEST";
 const LOGIN_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true";
+
+// The resolver reads these as 127.0.0.1, whose reverse name is `localhost`. So they act as DNS aliases, without DNS.
+const ALIAS: &str = "0x7f.1";
+const ALIAS_WITHOUT_PRINCIPAL: &str = "0x7f.0.1";
+/// `[domain_realm]` maps it to a realm that does not exist.
+const FOREIGN_ALIAS: &str = "0x7f.0.0.1";
 
 /// A private Kerberos realm with keytabs for the service `kafka/localhost` and two users.
 struct Realm {
@@ -27,9 +33,7 @@ struct Realm {
 impl Realm {
     /// Returns `None` if the Kerberos binaries have not been downloaded.
     fn start(test: &str, dir: &Path) -> Result<Option<Self>> {
-        let programs = peer_path("kerberos/usr/sbin");
-        if !programs.join("krb5kdc").is_file() {
-            report_skip(test, "kerberos", &format!("{} does not exist", programs.display()));
+        if !has_kdc(test) {
             return Ok(None);
         }
         fs::create_dir_all(dir)?;
@@ -39,7 +43,7 @@ impl Realm {
             dir.join("krb5.conf"),
             format!(
                 "[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\ndns_lookup_realm = false\n\
-                 dns_canonicalize_hostname = false\nrdns = false\nudp_preference_limit = 1\n\
+                 udp_preference_limit = 1\n[domain_realm]\n{FOREIGN_ALIAS} = OTHER.TEST\n\
                  [realms]\n{REALM} = {{\nkdc = 127.0.0.1:{port}\n}}\n\
                  [dbmodules]\ndb_module_dir = {}\n{REALM} = {{\ndb_library = db2\ndatabase_name = {dir_name}/keys\n}}\n",
                 plugins.display()
@@ -52,32 +56,13 @@ impl Realm {
                  [realms]\n{REALM} = {{\nkey_stash_file = {dir_name}/stash\nacl_file = {dir_name}/acl\n}}\n"
             ),
         )?;
-        let command = |program: &str| -> Result<Command> {
-            let mut command = Command::new(programs.join(program));
-            command.envs(kerberos_env_vars(dir)?);
-            Ok(command)
-        };
-        let run = |program: &str, arguments: &[&str]| -> Result<()> {
-            let output = run_with_timeout(command(program)?.args(arguments), "", TIMEOUT)?;
-            ensure!(
-                output.code == Some(0),
-                "{program} {arguments:?}: {}{}",
-                output.stdout,
-                output.stderr
-            );
-            Ok(())
-        };
-        run("kdb5_util", &["create", "-s", "-r", REALM, "-P", "master"])?;
+        run_program(dir, "kdb5_util", &["create", "-s", "-r", REALM, "-P", "master"])?;
         for user in ["kafka/localhost", "ada", "eve"] {
-            let file = keytab(dir, user);
-            run("kadmin.local", &["-r", REALM, "-q", &format!("addprinc -randkey {user}")])?;
-            let export_keytab = format!("ktadd -k {} {user}", file.display());
-            run("kadmin.local", &["-r", REALM, "-q", &export_keytab])?;
-            ensure!(file.is_file(), "no keytab for {user}");
+            add_principal(dir, user, "1h")?;
         }
         // Change the keys of `eve` in the KDC, so that her keytab is stale.
-        run("kadmin.local", &["-r", REALM, "-q", "change_password -randkey eve"])?;
-        let mut kdc = Process::start(command("krb5kdc")?.arg("-n"), &dir.join("centre.log"))?;
+        run_program(dir, "kadmin.local", &["-r", REALM, "-q", "change_password -randkey eve"])?;
+        let mut kdc = Process::start(program(dir, "krb5kdc")?.arg("-n"), &dir.join("centre.log"))?;
         wait_until("the KDC to listen", TIMEOUT, || {
             kdc.exit_status().is_some() || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
         })?;
@@ -102,6 +87,41 @@ impl Realm {
         fs::write(&path, text)?;
         Ok(path.to_str().context("path")?.to_owned())
     }
+}
+
+/// Reports the test as skipped if the Kerberos binaries have not been downloaded.
+fn has_kdc(test: &str) -> bool {
+    let kdc = peer_path("kerberos/usr/sbin/krb5kdc");
+    if !kdc.is_file() {
+        report_skip(test, "kerberos", &format!("{} does not exist", kdc.display()));
+    }
+    kdc.is_file()
+}
+
+fn program(dir: &Path, name: &str) -> Result<Command> {
+    let mut command = Command::new(peer_path("kerberos/usr/sbin").join(name));
+    command.envs(kerberos_env_vars(dir)?);
+    Ok(command)
+}
+
+fn run_program(dir: &Path, name: &str, arguments: &[&str]) -> Result<()> {
+    let output = run_with_timeout(program(dir, name)?.args(arguments), "", TIMEOUT)?;
+    ensure!(output.code == Some(0), "{name} {arguments:?}: {}{}", output.stdout, output.stderr);
+    Ok(())
+}
+
+/// Creates a principal and its keytab.
+fn add_principal(dir: &Path, user: &str, ticket_lifetime: &str) -> Result<()> {
+    let file = keytab(dir, user);
+    for query in [
+        format!("addprinc -randkey -maxlife {ticket_lifetime} {user}"),
+        format!("ktadd -k {} {user}", file.display()),
+    ] {
+        run_program(dir, "kadmin.local", &["-r", REALM, "-q", &query])?;
+    }
+
+    ensure!(file.is_file(), "no keytab for {user}");
+    Ok(())
 }
 
 fn keytab(dir: &Path, user: &str) -> PathBuf {
@@ -183,27 +203,103 @@ fn create_topic(
     run_with_timeout(&mut command, "", TIMEOUT)
 }
 
-/// The test reruns itself in a child process, with environment variables that point the GSSAPI library to the realm.
+/// Reruns the test in a child process, with environment variables that point the GSSAPI library to the realm.
+fn with_realm(test: &str, body: impl FnOnce(Realm) -> Result<()>) -> Result<()> {
+    if let Some(dir) = std::env::var_os("OTTLA_REALM") {
+        return body(Realm::start(test, dir.as_ref())?.context("no KDC")?);
+    }
+    if !has_kdc(test) {
+        return Ok(());
+    }
+
+    let dir = ottla_testkit::TempDir::new("realm")?;
+    let mut child = Command::new(std::env::current_exe()?);
+    child.args(["--exact", test]).envs(kerberos_env_vars(dir.path())?);
+    let output = run_with_timeout(child.env("OTTLA_REALM", dir.path()), "", TIMEOUT * 2)?;
+
+    ensure!(output.stdout.contains("1 passed"), "{}{}", output.stdout, output.stderr);
+    Ok(())
+}
+
+fn client_credential(user: &str, keytab: &Path) -> Result<GssCredential, GssError> {
+    GssCredential::client(Some(&format!("{user}@{REALM}")), GssSource::Keytab(keytab))
+}
+
 #[test]
 fn one_process_uses_keytabs_of_several_users() -> Result<()> {
-    let test = "kerberos::one_process_uses_keytabs_of_several_users";
-    let Some(dir) = std::env::var_os("OTTLA_REALM").map(PathBuf::from) else {
-        let dir = ottla_testkit::TempDir::new("realm")?;
-        let Some(realm) = Realm::start(test, dir.path())? else { return Ok(()) };
-        let mut child = Command::new(std::env::current_exe()?);
-        child.args(["--exact", test]).envs(kerberos_env_vars(&realm.dir)?);
-        let output = run_with_timeout(child.env("OTTLA_REALM", &realm.dir), "", TIMEOUT)?;
-        ensure!(output.stdout.contains("1 passed"), "{}{}", output.stdout, output.stderr);
-        return Ok(());
-    };
-    for user in ["ada", "kafka/localhost", "ada"] {
-        let (keytab, name) = (keytab(&dir, user), format!("{user}@{REALM}"));
-        let credential = GssCredential::client(Some(&name), GssSource::Keytab(&keytab))?;
-        assert_eq!(credential.user(), name);
-        let step = GssContext::new().initiate(&credential, "kafka@localhost", &[])?;
-        ensure!(!step.message.is_empty() && !step.is_done, "{step:?}");
-    }
-    Ok(())
+    with_realm("kerberos::one_process_uses_keytabs_of_several_users", |realm| {
+        for user in ["ada", "kafka/localhost", "ada"] {
+            let credential = client_credential(user, &keytab(&realm.dir, user))?;
+            assert_eq!(credential.user(), format!("{user}@{REALM}"));
+            let step = GssContext::new().initiate(&credential, "kafka@localhost", &[])?;
+            ensure!(!step.message.is_empty() && !step.is_done, "{step:?}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn java_service_principal_is_tried_before_the_canonical_one() -> Result<()> {
+    with_realm("kerberos::java_service_principal_is_tried_before_the_canonical_one", |realm| {
+        for host in [ALIAS, FOREIGN_ALIAS] {
+            add_principal(&realm.dir, &format!("kafka/{host}"), "1h")?;
+        }
+        let ada = client_credential("ada", &keytab(&realm.dir, "ada"))?;
+
+        for (host, expected) in [
+            ("LOCALHOST", "localhost"),
+            ("127.0.0.1", "localhost"),
+            (ALIAS, ALIAS),
+            (ALIAS_WITHOUT_PRINCIPAL, "localhost"),
+            (FOREIGN_ALIAS, "localhost"),
+        ] {
+            let principal = format!("kafka/{expected}");
+            let server = GssCredential::server(&principal, Some(&keytab(&realm.dir, &principal)))?;
+            let service = format!("kafka@{host}");
+            let mut client = GssContext::new();
+
+            let ticket = client.initiate(&ada, &service, &[]).context(host)?;
+            let reply = GssContext::new().accept(&server, &ticket.message).context(host)?;
+            ensure!(client.initiate(&ada, &service, &reply.message)?.is_done, "{host}");
+        }
+
+        let error = GssContext::new().initiate(&ada, &format!("other@{ALIAS}"), &[]).unwrap_err();
+        ensure!(error.to_string().contains(&format!("other/{ALIAS}@{REALM} not found")), "{error}");
+        Ok(())
+    })
+}
+
+#[test]
+fn unusable_keytab_is_named_with_the_cause() -> Result<()> {
+    with_realm("kerberos::unusable_keytab_is_named_with_the_cause", |realm| {
+        for (user, owner, cause) in [
+            ("ada", "nobody", "No such file"),
+            ("ada", "eve", "No key table entry found for ada@"),
+            ("eve", "eve", "failed to obtain a ticket"),
+        ] {
+            let keytab = keytab(&realm.dir, owner);
+            let error = client_credential(user, &keytab).unwrap_err().to_string();
+
+            ensure!(error.contains(cause) && error.contains(&*keytab.to_string_lossy()), "{error}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn ticket_expiry_during_a_kdc_outage_reports_the_outage() -> Result<()> {
+    with_realm("kerberos::ticket_expiry_during_a_kdc_outage_reports_the_outage", |realm| {
+        add_principal(&realm.dir, "bob", "3s")?;
+        let keytab = keytab(&realm.dir, "bob");
+        client_credential("bob", &keytab)?;
+
+        drop(realm);
+        let error =
+            wait_for("the ticket to expire", TIMEOUT, || client_credential("bob", &keytab).err())?;
+
+        ensure!(error.to_string().contains("Cannot contact any KDC"), "{error}");
+        Ok(())
+    })
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Bindings to the GSS-API functions (RFC 2744) of the system's Kerberos library, which is loaded on first use.
 
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_long, c_void};
 use std::sync::OnceLock;
 
 /// `OM_uint32`: status codes, flags and other integers.
@@ -43,16 +43,69 @@ pub(super) struct KeyValues {
     pub(super) elements: *mut KeyValue,
 }
 
+/// `krb5_data`.
+#[repr(C)]
+pub(super) struct Data {
+    pub(super) magic: i32,
+    pub(super) length: u32,
+    pub(super) data: *const u8,
+}
+
+/// `krb5_principal_data`.
+#[repr(C)]
+pub(super) struct Principal {
+    pub(super) magic: i32,
+    pub(super) realm: Data,
+    pub(super) components: *const Data,
+    pub(super) count: i32,
+    pub(super) name_type: i32,
+}
+
+macro_rules! profile_functions {
+    ($($name:ident: $symbol:literal $signature:ty;)*) => {
+        /// The functions of `libkrb5` that read `krb5.conf`. The GSS-API library depends on it, so `dlsym` finds them.
+        pub(super) struct ProfileFunctions {
+            $(pub(super) $name: $signature,)*
+        }
+
+        impl ProfileFunctions {
+            fn resolve_symbols(library: Handle) -> Result<Self, String> {
+                Ok(Self {
+                    $($name: {
+                        let found = find_symbol(library, $symbol)?;
+                        // SAFETY: the symbol is the function with this name, and the signature matches krb5.h and
+                        // profile.h. Function pointers and data pointers have the same size.
+                        unsafe { std::mem::transmute::<Handle, $signature>(found) }
+                    },)*
+                })
+            }
+        }
+    };
+}
+
+profile_functions! {
+    init_context: c"krb5_init_context" unsafe extern "C" fn(*mut Handle) -> i32;
+    free_context: c"krb5_free_context" unsafe extern "C" fn(Handle);
+    get_profile: c"krb5_get_profile" unsafe extern "C" fn(Handle, *mut Handle) -> i32;
+    get_string: c"profile_get_string" unsafe extern "C" fn(
+        Handle, *const c_char, *const c_char, *const c_char, *const c_char, *mut *mut c_char,
+    ) -> c_long;
+    release_string: c"profile_release_string" unsafe extern "C" fn(*mut c_char);
+    release: c"profile_release" unsafe extern "C" fn(Handle);
+}
+
 macro_rules! functions {
     ($($name:ident: $symbol:literal ($($argument:ty),* $(,)?);)*) => {
         /// The functions that Ottla uses, named without the `gss_` prefix.
         pub(super) struct GssFunctions {
+            pub(super) profile: ProfileFunctions,
             $(pub(super) $name: unsafe extern "C" fn(*mut OmUint32, $($argument),*) -> OmUint32,)*
         }
 
         impl GssFunctions {
             fn resolve_symbols(library: Handle) -> Result<Self, String> {
                 Ok(Self {
+                    profile: ProfileFunctions::resolve_symbols(library)?,
                     $($name: {
                         let found = find_symbol(library, $symbol)?;
                         // SAFETY: the symbol is the function with this name, and the signature matches gssapi.h and

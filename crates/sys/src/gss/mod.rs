@@ -4,14 +4,19 @@
 
 #![allow(unsafe_code, reason = "FFI to a C library; each call has a SAFETY comment")]
 
+mod credential;
 mod library;
+mod profile;
+mod service_name;
 
-use std::ffi::{CString, c_int, c_void};
+use std::ffi::{c_int, c_void};
 use std::fmt;
-use std::path::Path;
-use std::ptr::{null, null_mut};
+use std::ptr::null_mut;
 
-use library::{Buffer, GssFunctions, Handle, KeyValue, KeyValues, Oid, OidSet, OmUint32};
+pub use credential::{GssCredential, GssSource};
+use library::{Buffer, Data, GssFunctions, Handle, Oid, OmUint32, Principal};
+use profile::Profile;
+use service_name::{ServicePrincipal, canonical_name};
 
 /// A Kerberos failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,129 +48,22 @@ impl fmt::Display for GssError {
 
 impl std::error::Error for GssError {}
 
-/// The keys or ticket with which one side authenticates.
-#[derive(Debug)]
-pub struct GssCredential {
-    raw: Handle,
-    user: String,
-}
-
-// SAFETY: the library locks the state that credentials share, so a credential may be used from any thread, also
-// concurrently. This module only reads a credential after creating it.
-unsafe impl Send for GssCredential {}
-// SAFETY: as above.
-unsafe impl Sync for GssCredential {}
-
-/// Where a client's ticket comes from.
-#[derive(Clone, Copy, Debug)]
-pub enum GssSource<'a> {
-    /// A keytab file, whose keys are used to obtain a ticket.
-    Keytab(&'a Path),
-    /// A ticket cache, as filled by `kinit`; `None` is the default cache.
-    Cache(Option<&'a str>),
-}
-
-impl GssCredential {
-    /// Acquires the credential of a server principal such as `kafka/host.example.com@REALM`. Uses the default keytab if
-    /// none is given.
-    ///
-    /// # Errors
-    /// The library is missing, or the keytab has no key for this principal.
-    pub fn server(principal: &str, keytab: Option<&Path>) -> Result<Self, GssError> {
-        const ACCEPT: c_int = 2;
-        let keytab = keytab.map(|path| format!("FILE:{}", path.display()));
-        let store: Vec<_> = keytab.iter().map(|keytab| ("keytab", keytab.as_str())).collect();
-        Self::acquire(Some(principal), ACCEPT, &store, "read this node's keytab")
-    }
-
-    /// Acquires a client credential. Uses the source's first principal if none is given.
-    ///
-    /// # Errors
-    /// The library is missing, there is neither a ticket nor a key, or the KDC rejects the request.
-    pub fn client(principal: Option<&str>, source: GssSource<'_>) -> Result<Self, GssError> {
-        const INITIATE: c_int = 1;
-        let mut store = Vec::new();
-        let (keytab, cache);
-        match source {
-            GssSource::Keytab(path) => {
-                keytab = format!("FILE:{}", path.display());
-                // Use a separate cache per principal and keytab: a cache holds one principal's tickets, and the default
-                // cache belongs to the logged-in user.
-                cache = format!("MEMORY:{}:{}", principal.unwrap_or_default(), path.display());
-                store.extend([("client_keytab", keytab.as_str()), ("ccache", cache.as_str())]);
-            }
-            GssSource::Cache(Some(cache)) => store.push(("ccache", cache)),
-            GssSource::Cache(None) => {}
-        }
-        Self::acquire(principal, INITIATE, &store, "obtain a ticket")
-    }
-
-    fn acquire(
-        principal: Option<&str>,
-        usage: c_int,
-        store: &[(&str, &str)],
-        operation: &'static str,
-    ) -> Result<Self, GssError> {
-        let library = Library::get()?;
-        let name = principal.map(|name| library.import_name(name, KERBEROS_NAME)).transpose()?;
-        let c_strings: Vec<(CString, CString)> = store
-            .iter()
-            .map(|(key, value)| Ok((c_string(key)?, c_string(value)?)))
-            .collect::<Result<_, GssError>>()?;
-        let mut elements: Vec<KeyValue> = c_strings
-            .iter()
-            .map(|(key, value)| KeyValue { key: key.as_ptr(), value: value.as_ptr() })
-            .collect();
-        let count = OmUint32::try_from(elements.len()).unwrap_or(0);
-        let store = KeyValues { count, elements: elements.as_mut_ptr() };
-        let store = if count == 0 { null() } else { &raw const store };
-        let mut mechanism = oid(KERBEROS);
-        let mut mechanisms = OidSet { count: 1, elements: &raw mut mechanism };
-        let (mut raw, mut minor) = (null_mut(), 0);
-        let name = name.as_ref().map_or(null_mut(), |name| name.raw);
-        // SAFETY: every pointer is either null where the API allows it, or points to a local that outlives the call.
-        // The library copies whatever it retains.
-        let status = unsafe {
-            (library.0.acquire_cred_from)(
-                &raw mut minor,
-                name,
-                INDEFINITE,
-                &raw mut mechanisms,
-                usage,
-                store,
-                &raw mut raw,
-                null_mut(),
-                null_mut(),
-            )
-        };
-        library.check_status(status, minor, operation)?;
-        let mut credential = Self { raw, user: String::new() };
-        credential.user = library.credential_principal(&credential)?;
-        Ok(credential)
-    }
-
-    /// The credential's principal name, including the realm.
-    pub fn user(&self) -> &str {
-        &self.user
-    }
-}
-
-impl Drop for GssCredential {
-    fn drop(&mut self) {
-        if let Ok(library) = Library::get() {
-            let mut minor = 0;
-            // SAFETY: the library created the handle, and it is not used again.
-            unsafe { (library.0.release_cred)(&raw mut minor, &raw mut self.raw) };
-        }
-    }
-}
-
 /// One side of a GSS-API security context, in which both sides authenticate each other.
 #[derive(Debug)]
 pub struct GssContext {
     raw: Handle,
     /// The client's principal name, once it has authenticated.
     peer: Option<String>,
+    /// The service that a client has a ticket for. Every step must name the same one.
+    target: Option<Target>,
+}
+
+/// The name under which a client requests a service ticket.
+#[derive(Debug)]
+enum Target {
+    Principal(ServicePrincipal),
+    /// `service@host`, which the library turns into a principal according to `krb5.conf`.
+    HostBased(String),
 }
 
 // SAFETY: the library allows a context to be used from any thread, but only by one at a time. Every method that changes
@@ -190,7 +88,7 @@ impl Default for GssContext {
 impl GssContext {
     /// Creates a context that has not processed a token yet.
     pub const fn new() -> Self {
-        Self { raw: null_mut(), peer: None }
+        Self { raw: null_mut(), peer: None, target: None }
     }
 
     /// Processes a token from a client.
@@ -205,7 +103,8 @@ impl GssContext {
         let library = Library::get()?;
         let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
         let (mut client, mut minor) = (Name { raw: null_mut() }, 0);
-        // SAFETY: as in `acquire`; the context is null or was created by the library, and the message is only read.
+        // SAFETY: every pointer is either null where the API allows it, or points to a value that outlives the call.
+        // The context is null or was created by the library, and the message is only read.
         let status = unsafe {
             (library.0.accept_sec_context)(
                 &raw mut minor,
@@ -233,6 +132,9 @@ impl GssContext {
     /// Produces the client's next token for a service such as `kafka@host`. Pass an empty message to get the first
     /// token.
     ///
+    /// The service's principal is the one that Java would use. If the KDC does not know it, the library's own choice is
+    /// tried, as in librdkafka: by default, that has the host's canonical name.
+    ///
     /// # Errors
     /// No ticket for the service could be obtained, or the service failed authentication.
     pub fn initiate(
@@ -241,16 +143,40 @@ impl GssContext {
         service: &str,
         message: &[u8],
     ) -> Result<GssStep, GssError> {
+        /// `KRB5KDC_ERR_S_PRINCIPAL_UNKNOWN`.
+        const UNKNOWN_SERVICE: OmUint32 = 0x96c7_3a07;
+        let library = Library::get()?;
+        let is_first = self.target.is_none();
+        let target = self.target.take().unwrap_or_else(|| library.target(service, credential));
+
+        let mut minor = 0;
+        let result = self.initiate_with(credential, target, message, &mut minor);
+        if is_first && result.is_err() && minor == UNKNOWN_SERVICE {
+            let fallback = Target::HostBased(service.to_owned());
+            // The first error names the principal that the host is expected to have.
+            return self.initiate_with(credential, fallback, message, &mut minor).or(result);
+        }
+        result
+    }
+
+    fn initiate_with(
+        &mut self,
+        credential: &GssCredential,
+        target: Target,
+        message: &[u8],
+        minor: &mut OmUint32,
+    ) -> Result<GssStep, GssError> {
         /// Mutual authentication, replay detection, sequence checking and integrity.
         const FLAGS: OmUint32 = 2 | 4 | 8 | 32;
         let library = Library::get()?;
-        let name = library.import_name(service, SERVICE_NAME)?;
-        let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
-        let (mut mechanism, mut minor) = (oid(KERBEROS), 0);
+        let mut input = Buffer::from_slice(message);
+        let mut output = Buffer::EMPTY;
+        let mut mechanism = oid(KERBEROS);
+
         // SAFETY: as in `accept`.
-        let status = unsafe {
+        let status = library.with_name(&target, |name| unsafe {
             (library.0.init_sec_context)(
-                &raw mut minor,
+                &raw mut *minor,
                 credential.raw,
                 &raw mut self.raw,
                 name.raw,
@@ -264,9 +190,11 @@ impl GssContext {
                 null_mut(),
                 null_mut(),
             )
-        };
+        })?;
         let message = library.take_buffer(output);
-        library.check_status(status, minor, "obtain a service ticket")?;
+        library.check_status(status, *minor, "obtain a service ticket")?;
+
+        self.target = Some(target);
         Ok(GssStep { message, is_done: status & CONTINUE_NEEDED == 0 })
     }
 
@@ -357,16 +285,18 @@ pub fn gss_default_realm() -> Result<String, GssError> {
     Ok(text.rsplit_once('@').map(|(_, realm)| realm.to_owned()).unwrap_or_default())
 }
 
-/// `GSS_C_INDEFINITE`: an unlimited lifetime.
-const INDEFINITE: OmUint32 = OmUint32::MAX;
 /// `GSS_S_CONTINUE_NEEDED`: the status bit that requests another token.
 const CONTINUE_NEEDED: OmUint32 = 1;
 /// The status bits that indicate errors rather than supplementary information.
 const ERROR_MASK: OmUint32 = 0xffff_0000;
+/// The status bits that hold the error of a correctly called function.
+const ROUTINE_ERROR_MASK: OmUint32 = 0x00ff_0000;
 /// 1.2.840.113554.1.2.2: the OID of the Kerberos 5 mechanism.
 const KERBEROS: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
 /// 1.2.840.113554.1.2.2.1: the name type of a Kerberos principal.
 const KERBEROS_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
+/// 1.2.840.113554.1.2.2.2: the name type of a pointer to a [`Principal`].
+const PRINCIPAL_POINTER: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x02";
 /// 1.2.840.113554.1.2.1.4: the name type of a host-based service, `service@host`.
 const SERVICE_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
@@ -376,19 +306,19 @@ fn oid(bytes: &'static [u8]) -> Oid {
     Oid { length, elements: bytes.as_ptr().cast::<c_void>().cast_mut() }
 }
 
-fn c_string(text: &str) -> Result<CString, GssError> {
-    CString::new(text).map_err(|_| GssError::Refused {
-        doing: "read its configuration",
-        reason: "a path contains a NUL byte".to_owned(),
-    })
-}
-
 impl Buffer {
     const EMPTY: Self = Self { length: 0, value: null_mut() };
 
     /// Borrows `bytes` for calls that only read the buffer.
     fn from_slice(bytes: &[u8]) -> Self {
         Self { length: bytes.len(), value: bytes.as_ptr().cast::<c_void>().cast_mut() }
+    }
+}
+
+impl Data {
+    /// Borrows `text` for calls that only read it.
+    fn from_text(text: &str) -> Self {
+        Self { magic: 0, length: u32::try_from(text.len()).unwrap_or(0), data: text.as_ptr() }
     }
 }
 
@@ -416,9 +346,56 @@ impl Library {
         found.map(Self).map_err(|reason| GssError::Unavailable(reason.to_owned()))
     }
 
+    /// Chooses the name for a service such as `kafka@host`. May block on DNS.
+    fn target(self, name: &str, client: &GssCredential) -> Target {
+        // Without a profile, the next call into the library reports what is wrong with krb5.conf.
+        let Some(((service, host), profile)) =
+            name.split_once('@').zip(Profile::load(&self.0.profile))
+        else {
+            return Target::HostBased(name.to_owned());
+        };
+
+        let client_realm = client.user().rsplit('@').next().unwrap_or_default();
+        Target::Principal(ServicePrincipal::new(
+            service,
+            host,
+            client_realm,
+            |section, key| profile.get(section, key),
+            canonical_name,
+        ))
+    }
+
+    /// Imports `target` for the duration of `call`, because the library reads a [`Principal`] only on first use.
+    fn with_name<T>(self, target: &Target, call: impl FnOnce(&Name) -> T) -> Result<T, GssError> {
+        /// `KRB5_NT_SRV_HST`. A KDC refers clients to other realms only for this type, which a parsed name lacks.
+        const HOST_BASED_SERVICE: i32 = 3;
+        let target = match target {
+            Target::HostBased(name) => return Ok(call(&self.import_name(name, SERVICE_NAME)?)),
+            Target::Principal(principal) => principal,
+        };
+
+        let components = [Data::from_text(&target.service), Data::from_text(&target.host)];
+        let principal = Principal {
+            magic: 0,
+            realm: Data::from_text(&target.realm),
+            components: components.as_ptr(),
+            count: 2,
+            name_type: HOST_BASED_SERVICE,
+        };
+        #[expect(clippy::host_endian_bytes, reason = "the library reads these bytes as a pointer")]
+        let pointer = (&raw const principal).expose_provenance().to_ne_bytes();
+
+        let name = self.import_bytes(&pointer, PRINCIPAL_POINTER)?;
+        Ok(call(&name))
+    }
+
     fn import_name(self, text: &str, kind: &'static [u8]) -> Result<Name, GssError> {
+        self.import_bytes(text.as_bytes(), kind)
+    }
+
+    fn import_bytes(self, bytes: &[u8], kind: &'static [u8]) -> Result<Name, GssError> {
         let (mut name, mut minor) = (Name { raw: null_mut() }, 0);
-        let (mut input, mut kind) = (Buffer::from_slice(text.as_bytes()), oid(kind));
+        let (mut input, mut kind) = (Buffer::from_slice(bytes), oid(kind));
         // SAFETY: the name and its type are only read, and outlive the call.
         let status = unsafe {
             (self.0.import_name)(&raw mut minor, &raw mut input, &raw mut kind, &raw mut name.raw)
@@ -450,23 +427,6 @@ impl Library {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    fn credential_principal(self, credential: &GssCredential) -> Result<String, GssError> {
-        let (mut name, mut minor) = (Name { raw: null_mut() }, 0);
-        // SAFETY: the library created the credential; unused outputs are null.
-        let status = unsafe {
-            (self.0.inquire_cred)(
-                &raw mut minor,
-                credential.raw,
-                &raw mut name.raw,
-                null_mut(),
-                null_mut(),
-                null_mut(),
-            )
-        };
-        self.check_status(status, minor, "read the credential's principal")?;
-        self.principal_name(&name)
-    }
-
     /// Copies a buffer that the library allocated, and releases it.
     fn take_buffer(self, mut buffer: Buffer) -> Vec<u8> {
         if buffer.value.is_null() {
@@ -492,8 +452,10 @@ impl Library {
         if status & ERROR_MASK == 0 {
             return Ok(());
         }
-        let mechanism_message =
-            self.status_message(minor, MECH_CODE).filter(|text| !text.is_empty());
+        // If Kerberos has no code of its own for a failure, the library still maps that zero to a nonzero minor status.
+        let mechanism_message = self
+            .status_message(minor, MECH_CODE)
+            .filter(|text| !matches!(text.as_str(), "" | "Success" | "Unknown code 0"));
         let reason =
             mechanism_message.or_else(|| self.status_message(status, GSS_CODE)).unwrap_or_default();
         Err(GssError::Refused { doing: operation, reason })
@@ -535,7 +497,7 @@ mod tests {
             GssError::Unavailable(_) => assert!(error.to_string().contains("install"), "{error}"),
             GssError::Refused { doing, reason } => {
                 assert_eq!(*doing, "read this node's keytab");
-                assert!(!reason.is_empty(), "{error}");
+                assert!(reason.contains("ottla-no-such.keytab"), "{error}");
             }
         }
         let mut context = GssContext::new();
