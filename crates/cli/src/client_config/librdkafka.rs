@@ -169,8 +169,15 @@ fn convert_sasl(properties: &Properties) -> io::Result<Converted> {
     let require = |key: &str| {
         get(key).ok_or_else(|| io::Error::other(format!("SASL requires {key}, which is not set")))
     };
+
+    // librdkafka's default is GSSAPI. With other credentials, an error about the missing mechanism is more helpful.
+    let has_key = |prefix: &str| properties.keys().any(|key| key.starts_with(prefix));
+    let is_kerberos = has_key("sasl.kerberos.") && !has_key("sasl.username");
+    let mechanism =
+        get("sasl.mechanism").map(str::trim).or_else(|| is_kerberos.then_some("GSSAPI"));
+
     let mut options = Vec::new();
-    let module = match get("sasl.mechanism").map(str::trim) {
+    let module = match mechanism {
         Some("GSSAPI") => {
             options.push(option("serviceName", "kafka"));
             options.extend(get("sasl.kerberos.principal").map(|it| option("principal", it)));
@@ -192,14 +199,18 @@ fn convert_sasl(properties: &Properties) -> io::Result<Converted> {
             }
             "OAuthBearerLoginModule"
         }
-        mechanism => {
+        _ => {
             options.push(option("username", require("sasl.username")?));
             options.push(option("password", require("sasl.password")?));
             require("sasl.mechanism")?;
             if mechanism == Some("PLAIN") { "PlainLoginModule" } else { "ScramLoginModule" }
         }
     };
-    Ok(vec![("sasl.jaas.config", format!("{module} required {};", options.join(" ")))])
+
+    let jaas = format!("{module} required {};", options.join(" "));
+    let mut converted = vec![("sasl.jaas.config", jaas)];
+    converted.extend(mechanism.map(|name| ("sasl.mechanism", name.to_owned())));
+    Ok(converted)
 }
 
 /// Formats an option of a JAAS login module.
@@ -252,6 +263,16 @@ mod tests {
                     sasl.oauthbearer.client.id=a | sasl.oauthbearer.client.secret=b | \
                     sasl.oauthbearer.token.endpoint.url=http://localhost:1/token";
         assert!(matches!(login(file), Ok(Login::Tokens(_))));
+    }
+
+    #[test]
+    fn kerberos_configs_need_no_mechanism() {
+        for file in ["sasl.kerberos.keytab=/k", "sasl.kerberos.service.name=kafka"] {
+            assert!(matches!(login(file), Ok(Login::Kerberos(_))), "{file}");
+        }
+
+        let file = "sasl.kerberos.service.name=kafka | sasl.username=ada | sasl.password=p";
+        assert_eq!(login(file).unwrap_err(), "SASL requires sasl.mechanism, which is not set");
     }
 
     #[test]
