@@ -21,10 +21,10 @@ pub use authorizer::{Action, Authorizer, Client, Decision, DenialReasons};
 pub use jaas::{JaasError, JaasModule};
 pub use mapping::{InvalidRule, KerberosRules, NoRule, TlsNameRules};
 pub use oauth::{
-    AssertionClaims, AssertionRole, ClientCredentials, InvalidKeys, InvalidTemplate, JsonWebKeys,
-    KeyRefresh, LoginRetry, OAuthError, OAuthMessage, OAuthToken, RefreshTimes, SignedTokens,
-    TokenLifetime, TokenRenewal, UnsecuredTokens, UnsignedAssertion, granted_token,
-    parse_token_error, unsecured_token,
+    AssertionClaims, AssertionRole, ClientCredentials, ExternalVerifier, InvalidKeys,
+    InvalidTemplate, JsonWebKeys, KeyRefresh, LoginRetry, OAuthError, OAuthMessage, OAuthToken,
+    RefreshTimes, SignedTokens, TokenLifetime, TokenRenewal, UnsecuredTokens, UnsignedAssertion,
+    granted_token, parse_token_error, unsecured_token,
 };
 /// Deprecated re-exports: import these from `ottla-quota`.
 pub use ottla_quota::{

@@ -21,7 +21,7 @@ pub use assertion::{AssertionClaims, AssertionRole, InvalidTemplate, UnsignedAss
 #[expect(deprecated, reason = "a released name")]
 pub use grant::grant_refusal;
 pub use grant::{ClientCredentials, granted_token, parse_token_error};
-pub use keys::{InvalidKeys, JsonWebKeys};
+pub use keys::{ExternalVerifier, InvalidKeys, JsonWebKeys};
 pub use message::OAuthMessage;
 pub use refresh::{KeyRefresh, RefreshTimes};
 pub use renewal::{LoginRetry, TokenLifetime, TokenRenewal};

@@ -8,6 +8,8 @@ use ottla_types::WallTime;
 const KEYS: &str = include_str!("testdata/jwks.json");
 /// One token per line, preceded by a label.
 const TOKENS: &str = include_str!("testdata/tokens.txt");
+/// The broker's tests verify these with OpenSSL.
+const EXTERNAL: [&str; 2] = ["ES512", "Ed448"];
 const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 
 fn validator() -> SignedTokens {
@@ -21,14 +23,13 @@ fn validator() -> SignedTokens {
 #[test]
 fn all_supported_signature_algorithms_are_accepted() {
     let keys = JsonWebKeys::parse(KEYS).unwrap();
-    assert_eq!(keys.len(), 3);
+    assert_eq!(keys.len(), 6);
     for line in TOKENS.lines() {
         let (name, token) = line.split_once(' ').unwrap();
         let result = validator().check(token, &keys, NOW);
-        if name == "ES512" {
-            // The `ring` crate does not support curve P-521.
+        if EXTERNAL.contains(&name) {
             let error = result.unwrap_err().to_string();
-            assert!(error.contains("`ES512`; expected one of RS256"), "{error}");
+            assert!(error.contains("require an `ExternalVerifier`"), "{error}");
             continue;
         }
         let token = result.unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -40,7 +41,7 @@ fn all_supported_signature_algorithms_are_accepted() {
 #[test]
 fn tampered_tokens_and_unknown_keys_are_rejected() {
     let keys = JsonWebKeys::parse(KEYS).unwrap();
-    for line in TOKENS.lines().filter(|line| !line.starts_with("ES512")) {
+    for line in TOKENS.lines().filter(|line| !EXTERNAL.iter().any(|name| line.starts_with(name))) {
         let (name, token) = line.split_once(' ').unwrap();
         let (signed, signature) = token.rsplit_once('.').unwrap();
         let (header, _) = signed.split_once('.').unwrap();
@@ -54,4 +55,18 @@ fn tampered_tokens_and_unknown_keys_are_rejected() {
         let unsecured = format!("eyJhbGciOiJub25lIn0.{}.", signed.split_once('.').unwrap().1);
         assert!(matches!(validator().check(&unsecured, &keys, NOW), Err(OAuthError::Token(_))));
     }
+}
+
+#[test]
+fn coordinates_may_have_more_or_fewer_leading_zeros() {
+    let parse = |x: &str| {
+        let key = format!(r#"{{"keys":[{{"kty":"EC","crv":"P-521","x":"{x}","y":"AQ"}}]}}"#);
+        JsonWebKeys::parse(&key).unwrap()
+    };
+    let full_width = parse(&format!("{}AQID", "AAAA".repeat(21)));
+
+    assert_eq!(full_width.len(), 1);
+    assert_eq!(parse("AQID"), full_width);
+    assert_eq!(parse(&format!("{}AQID", "AAAA".repeat(22))), full_width);
+    assert!(parse(&"AQID".repeat(23)).is_empty());
 }

@@ -1,7 +1,9 @@
-//! The HTTP/1.1 client. Redirects are not followed, and proxies are not supported.
+//! The HTTP/1.1 client. Redirects are followed only on request, and proxies are not supported.
 //!
 //! [`Endpoint`] fetches documents such as an identity provider's JWKS, from a file or over a new connection, with time
 //! and size limits. [`HttpConnection`] is for callers that reuse a connection or set their own limits.
+
+mod redirect;
 
 use std::fmt;
 use std::io;
@@ -99,6 +101,9 @@ pub enum FetchError {
     /// The response timed out.
     #[error("no response within {} ms", .0.as_millis())]
     TimedOut(Duration),
+    /// A redirect is invalid or not allowed.
+    #[error("failed to follow a redirect: {0}")]
+    Redirect(String),
 }
 
 const fn redirect_hint(status: u16) -> &'static str {
@@ -115,6 +120,12 @@ pub struct HttpResponse {
     pub status: u16,
     /// The response body.
     pub body: Bytes,
+}
+
+impl HttpResponse {
+    fn into_document(self) -> Result<Bytes, FetchError> {
+        if self.status == 200 { Ok(self.body) } else { Err(FetchError::Status(self.status)) }
+    }
 }
 
 impl fmt::Debug for HttpResponse {
@@ -204,12 +215,7 @@ impl Endpoint {
             let read = tokio::task::spawn_blocking(move || read_file(&path, max)).await;
             return read.unwrap_or_else(|error| Err(FetchError::File(error.into())));
         }
-        let response = self.send_and_read_response(Request::get(self.path()), Bytes::new()).await?;
-        if response.status == 200 {
-            Ok(response.body)
-        } else {
-            Err(FetchError::Status(response.status))
-        }
+        self.send_and_read_response(Request::get(self.path()), Bytes::new()).await?.into_document()
     }
 
     /// Posts a form, and returns the response regardless of its status.
@@ -275,11 +281,20 @@ impl Endpoint {
         }
     }
 
-    fn send_and_read_response(
+    async fn send_and_read_response(
         &self,
         request: http::request::Builder,
         body: Bytes,
-    ) -> SyncBoxFuture<'_, Result<HttpResponse, FetchError>> {
+    ) -> Result<HttpResponse, FetchError> {
+        Ok(self.exchange(request, body).await?.0)
+    }
+
+    /// Returns the response and its `Location` header.
+    fn exchange(
+        &self,
+        request: http::request::Builder,
+        body: Bytes,
+    ) -> SyncBoxFuture<'_, Result<(HttpResponse, Option<String>), FetchError>> {
         Box::pin(async move {
             let Location::Http { authority, .. } = &self.location else {
                 return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
@@ -293,10 +308,10 @@ impl Endpoint {
             let mut connection = self.connect().await?;
             let response = async {
                 let response = connection.send_request(request).await?;
-                Ok(HttpResponse {
-                    status: response.status(),
-                    body: response.body(self.answer_max).await?,
-                })
+                let location = response.header("location").map(str::to_owned);
+                let status = response.status();
+                let body = response.body(self.answer_max).await?;
+                Ok((HttpResponse { status, body }, location))
             };
             let response: Result<io::Result<_>, _> =
                 tokio::time::timeout(self.answer_timeout, response).await;

@@ -1,7 +1,14 @@
-//! JWT signatures (RFC 7518), with a private key in any PEM format that a key store may use.
+//! JWT signatures (RFC 7518): signing with a private key in any PEM format that a key store may use, and verifying the
+//! algorithms that `ring` lacks.
 
+use openssl::bn::{BigNum, BigNumContext};
+use openssl::ec::{EcGroup, EcKey, EcPoint};
 use openssl::ecdsa::EcdsaSig;
 use openssl::error::ErrorStack;
+use openssl::nid::Nid;
+use openssl::pkey::{Id, PKey};
+use openssl::sha::sha512;
+use openssl::sign::Verifier;
 use ottla_types::Secret;
 use rustls::SignatureScheme;
 use rustls::sign::SigningKey as _;
@@ -76,6 +83,37 @@ fn to_fixed_width(signature: &[u8]) -> Result<Vec<u8>, ErrorStack> {
     Ok([signature.r().to_vec_padded(32)?, signature.s().to_vec_padded(32)?].concat())
 }
 
+/// Whether `signature` is a valid ES512 signature of `message`. `point` is the public key, an uncompressed point on
+/// P-521, and `signature` consists of two 66-byte integers.
+pub fn verify_es512(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    const INTEGER_BYTES: usize = 66;
+    let integers = signature.split_at_checked(INTEGER_BYTES);
+    let Some((r, s)) = integers.filter(|(_, s)| s.len() == INTEGER_BYTES) else { return false };
+
+    let verify = || -> Result<bool, ErrorStack> {
+        let group = EcGroup::from_curve_name(Nid::SECP521R1)?;
+        let mut context = BigNumContext::new()?;
+        let point = EcPoint::from_bytes(&group, point, &mut context)?;
+        // Decoding rejects points that are not on the curve, but not the point at infinity.
+        if point.is_infinity(&group) {
+            return Ok(false);
+        }
+
+        let key = EcKey::from_public_key(&group, &point)?;
+        let signature =
+            EcdsaSig::from_private_components(BigNum::from_slice(r)?, BigNum::from_slice(s)?)?;
+        signature.verify(&sha512(message), &key)
+    };
+    verify().unwrap_or(false)
+}
+
+/// Whether `signature` is a valid Ed448 signature of `message` for the 57-byte public `key` (RFC 8037).
+pub fn verify_ed448(key: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    PKey::public_key_from_raw_bytes(key, Id::ED448)
+        .and_then(|key| Verifier::new_without_digest(&key)?.verify_oneshot(signature, message))
+        .unwrap_or(false)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,6 +124,41 @@ mod tests {
         let (short, signed) = (encode(INTEGER, &[&[7]]), encode(INTEGER, &[&[0], &[0xff; 32]]));
         let found = to_fixed_width(&encode(SEQUENCE, &[&short, &signed])).unwrap();
         assert_eq!(found, [&[0; 31][..], &[7], &[0xff; 32]].concat());
+    }
+
+    #[test]
+    fn es512_accepts_only_the_exact_key_message_and_signature() {
+        let group = EcGroup::from_curve_name(Nid::SECP521R1).unwrap();
+        let key = EcKey::generate(&group).unwrap();
+        let form = openssl::ec::PointConversionForm::UNCOMPRESSED;
+        let point =
+            key.public_key().to_bytes(&group, form, &mut BigNumContext::new().unwrap()).unwrap();
+        let signed = EcdsaSig::sign(&sha512(b"m"), &key).unwrap();
+        let r = signed.r().to_vec_padded(66).unwrap();
+        let signature = [r.clone(), signed.s().to_vec_padded(66).unwrap()].concat();
+        let padded = [r, signed.s().to_vec_padded(67).unwrap()].concat();
+
+        assert!(verify_es512(&point, b"m", &signature));
+        assert!(!verify_es512(&point, b"n", &signature));
+        for invalid in [&[][..], &[0; 132], &[0xff; 132], &padded, &signed.to_der().unwrap()] {
+            assert!(!verify_es512(&point, b"m", invalid));
+        }
+        for invalid in [&[][..], &[0], &[4; 133]] {
+            assert!(!verify_es512(invalid, b"m", &signature));
+        }
+    }
+
+    #[test]
+    fn ed448_accepts_only_the_exact_key_message_and_signature() {
+        let private = PKey::generate_ed448().unwrap();
+        let key = private.raw_public_key().unwrap();
+        let mut signer = openssl::sign::Signer::new_without_digest(&private).unwrap();
+        let signature = signer.sign_oneshot_to_vec(b"m").unwrap();
+
+        assert!(verify_ed448(&key, b"m", &signature));
+        assert!(!verify_ed448(&key, b"n", &signature));
+        assert!(!verify_ed448(&key, b"m", &[0; 114]) && !verify_ed448(&key, b"m", &[]));
+        assert!(!verify_ed448(&key[1..], b"m", &signature));
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub use crl::Crl;
 pub use default_trust::set_default_trust_store;
 pub use error::{TlsError, handshake_error_text};
 pub use issue::{Authority, IssuedCertificate, Validity};
-pub use jwt_signature::JwtAlgorithm;
+pub use jwt_signature::{JwtAlgorithm, verify_ed448, verify_es512};
 pub use key_wrap::KeyWrapper;
 pub use reload::{ClientTls, Reloadable, ServerTls};
 pub use revocation::CrlFetcher;

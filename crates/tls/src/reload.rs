@@ -76,6 +76,21 @@ impl Reloadable<ClientConfig> {
             Ok(Configs { fallback: config::build_client_config(settings, stores)?, fast: None })
         })
     }
+
+    /// A copy that trusts the same servers, but presents no client certificate.
+    ///
+    /// # Errors
+    /// See [`Self::client`].
+    pub fn without_key_store(&self) -> Result<Self, TlsError> {
+        let settings = self.loaded.lock().0.clone();
+        Self::client(TlsSettings {
+            key_store: None,
+            key_store_password: None,
+            key: None,
+            certificate_chain: None,
+            ..settings
+        })
+    }
 }
 
 impl<C> Reloadable<C> {

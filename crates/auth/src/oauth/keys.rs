@@ -4,7 +4,7 @@ use std::fmt;
 
 use base64::Engine;
 use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, RSA_PKCS1_2048_8192_SHA256,
+    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256,
     RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256,
     RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters, RsaPublicKeyComponents,
     UnparsedPublicKey,
@@ -18,6 +18,15 @@ use super::{OAuthError, sanitize};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid JWKS document: {0}")]
 pub struct InvalidKeys(String);
+
+/// Verifies the signatures that this crate's cryptography library does not support. `ottla-tls` has functions for both.
+pub trait ExternalVerifier {
+    /// Whether `signature` is a valid ES512 signature of `message`. `point` is an uncompressed point on P-521.
+    fn verify_es512(&self, point: &[u8], message: &[u8], signature: &[u8]) -> bool;
+
+    /// Whether `signature` is a valid Ed448 signature of `message`.
+    fn verify_ed448(&self, key: &[u8], message: &[u8], signature: &[u8]) -> bool;
+}
 
 /// A JWKS document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,6 +49,9 @@ enum KeyMaterial {
     /// An uncompressed point: 0x04, x and y.
     P256(Vec<u8>),
     P384(Vec<u8>),
+    P521(Vec<u8>),
+    Ed25519(Vec<u8>),
+    Ed448(Vec<u8>),
 }
 
 /// Prints only the key type: the key is public, but long.
@@ -49,6 +61,9 @@ impl fmt::Debug for KeyMaterial {
             Self::Rsa { .. } => "RSA",
             Self::P256(_) => "P-256",
             Self::P384(_) => "P-384",
+            Self::P521(_) => "P-521",
+            Self::Ed25519(_) => "Ed25519",
+            Self::Ed448(_) => "Ed448",
         })
     }
 }
@@ -77,15 +92,23 @@ impl JsonWebKeys {
         self.0.is_empty()
     }
 
-    pub(super) fn verify(&self, jwt: &Jwt<'_>) -> Result<(), OAuthError> {
-        let (algorithm, mut keys) = self.candidate_keys(jwt)?;
-        if keys
-            .any(|key| key.material.verify(algorithm, jwt.signing_input.as_bytes(), &jwt.signature))
-        {
-            Ok(())
-        } else {
-            Err(OAuthError::invalid_token("signature verification failed"))
+    pub(super) fn verify(
+        &self,
+        jwt: &Jwt<'_>,
+        external: Option<&dyn ExternalVerifier>,
+    ) -> Result<(), OAuthError> {
+        let (algorithm, keys) = self.candidate_keys(jwt)?;
+        let message = jwt.signing_input.as_bytes();
+
+        let mut reason = "signature verification failed";
+        for key in keys {
+            match key.material.verify(algorithm, message, &jwt.signature, external) {
+                Some(true) => return Ok(()),
+                Some(false) => {}
+                None => reason = "ES512 and Ed448 signatures require an `ExternalVerifier`",
+            }
         }
+        Err(OAuthError::invalid_token(reason))
     }
 
     /// Returns the token's algorithm and the keys that may have signed it. On success there is at least one.
@@ -121,8 +144,8 @@ impl JsonWebKeys {
 }
 
 impl Key {
-    const ALGORITHMS: [&str; 8] =
-        ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384"];
+    const ALGORITHMS: [&str; 10] =
+        ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"];
 
     fn parse(key: &Value) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
@@ -130,19 +153,25 @@ impl Key {
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
-        let point = |len: usize| {
-            let (x, y) = (bytes("x")?, bytes("y")?);
-            (x.len() == len && y.len() == len).then(|| [vec![4], x, y].concat())
+
+        // Some providers add a sign byte to a number, or omit its leading zeros. Kafka accepts both.
+        let number = |name: &str| -> Option<Vec<u8>> {
+            Some(bytes(name)?.into_iter().skip_while(|&byte| byte == 0).collect())
         };
+        let coordinate = |name: &str, len: usize| {
+            let number = number(name)?;
+            Some([vec![0; len.checked_sub(number.len())?], number].concat())
+        };
+        let point = |len| Some([vec![4], coordinate("x", len)?, coordinate("y", len)?].concat());
+        let octets = |len: usize| bytes("x").filter(|key| key.len() == len);
+
         let material = match (text("kty")?, text("crv")) {
-            ("RSA", _) => {
-                // Some providers include a leading zero byte, which signature verification rejects.
-                let trim =
-                    |bytes: Vec<u8>| bytes.into_iter().skip_while(|&byte| byte == 0).collect();
-                KeyMaterial::Rsa { modulus: trim(bytes("n")?), exponent: trim(bytes("e")?) }
-            }
+            ("RSA", _) => KeyMaterial::Rsa { modulus: number("n")?, exponent: number("e")? },
             ("EC", Some("P-256")) => KeyMaterial::P256(point(32)?),
             ("EC", Some("P-384")) => KeyMaterial::P384(point(48)?),
+            ("EC", Some("P-521")) => KeyMaterial::P521(point(66)?),
+            ("OKP", Some("Ed25519")) => KeyMaterial::Ed25519(octets(32)?),
+            ("OKP", Some("Ed448")) => KeyMaterial::Ed448(octets(57)?),
             _ => return None,
         };
         Some(Self {
@@ -159,11 +188,20 @@ impl KeyMaterial {
             Self::Rsa { .. } => rsa_parameters(algorithm).is_some(),
             Self::P256(_) => algorithm == "ES256",
             Self::P384(_) => algorithm == "ES384",
+            Self::P521(_) => algorithm == "ES512",
+            Self::Ed25519(_) | Self::Ed448(_) => algorithm == "EdDSA",
         }
     }
 
-    fn verify(&self, algorithm: &str, signing_input: &[u8], signature: &[u8]) -> bool {
-        match self {
+    /// Returns `None` if the key needs an external verifier and there is none.
+    fn verify(
+        &self,
+        algorithm: &str,
+        signing_input: &[u8],
+        signature: &[u8],
+        external: Option<&dyn ExternalVerifier>,
+    ) -> Option<bool> {
+        Some(match self {
             Self::Rsa { modulus: n, exponent: e } => {
                 rsa_parameters(algorithm).is_some_and(|parameters| {
                     RsaPublicKeyComponents { n, e }
@@ -177,7 +215,12 @@ impl KeyMaterial {
             Self::P384(point) => UnparsedPublicKey::new(&ECDSA_P384_SHA384_FIXED, point)
                 .verify(signing_input, signature)
                 .is_ok(),
-        }
+            Self::Ed25519(key) => {
+                UnparsedPublicKey::new(&ED25519, key).verify(signing_input, signature).is_ok()
+            }
+            Self::P521(point) => external?.verify_es512(point, signing_input, signature),
+            Self::Ed448(key) => external?.verify_ed448(key, signing_input, signature),
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_types::WallTime;
 
 use super::jwt::{Claims, Jwt, to_wall_time};
-use super::{JsonWebKeys, OAuthError, OAuthToken};
+use super::{ExternalVerifier, JsonWebKeys, OAuthError, OAuthToken};
 
 /// The broker's validator for signed tokens, configured by `sasl.oauthbearer.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl Default for SignedTokens {
 }
 
 impl SignedTokens {
-    /// Validates a token.
+    /// Validates a token. Rejects ES512 and Ed448 signatures, which need [`Self::check_with`].
     ///
     /// # Errors
     ///
@@ -50,7 +50,24 @@ impl SignedTokens {
         now: WallTime,
     ) -> Result<OAuthToken, OAuthError> {
         let jwt = Jwt::parse(token.trim())?;
-        keys.verify(&jwt)?;
+        keys.verify(&jwt, None)?;
+        self.check_claims(&jwt.claims, now)
+    }
+
+    /// Like [`Self::check`], but passes ES512 and Ed448 signatures to `verifier`.
+    ///
+    /// # Errors
+    ///
+    /// See [`Self::check`].
+    pub fn check_with(
+        &self,
+        token: &str,
+        keys: &JsonWebKeys,
+        verifier: &dyn ExternalVerifier,
+        now: WallTime,
+    ) -> Result<OAuthToken, OAuthError> {
+        let jwt = Jwt::parse(token.trim())?;
+        keys.verify(&jwt, Some(verifier))?;
         self.check_claims(&jwt.claims, now)
     }
 

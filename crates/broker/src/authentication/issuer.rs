@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use ottla_auth::{
-    JaasModule, JsonWebKeys, KeyRefresh, OAuthError, OAuthToken, RefreshTimes, SignedTokens,
+    ExternalVerifier, JaasModule, JsonWebKeys, KeyRefresh, OAuthError, OAuthToken, RefreshTimes,
+    SignedTokens,
 };
 use ottla_client::{certificate_hint, identity_provider_with_crls};
 use ottla_config::IssuerConfig;
@@ -24,6 +25,18 @@ use tokio::sync::{Notify, watch};
 const KEY_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum refresh interval for a JWKS that is read from a file; the configured interval defaults to an hour.
 const FILE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+struct OpenSslVerifier;
+
+impl ExternalVerifier for OpenSslVerifier {
+    fn verify_es512(&self, point: &[u8], message: &[u8], signature: &[u8]) -> bool {
+        ottla_tls::verify_es512(point, message, signature)
+    }
+
+    fn verify_ed448(&self, key: &[u8], message: &[u8], signature: &[u8]) -> bool {
+        ottla_tls::verify_ed448(key, message, signature)
+    }
+}
 
 /// The identity provider of one listener.
 #[derive(Debug)]
@@ -97,7 +110,7 @@ impl Issuer {
         let keys = keys.as_ref().ok_or_else(|| {
             OAuthError::Token(format!("the JWKS has not been fetched from {} yet", self.endpoint))
         })?;
-        self.rules.check(token, keys, now)
+        self.rules.check_with(token, keys, &OpenSslVerifier, now)
     }
 
     /// Returns a future that waits for the next JWKS fetch, if the token is signed with an unknown key and a fetch is
@@ -137,7 +150,7 @@ impl Issuer {
 
     async fn fetch(&self, clock: Clock) {
         let (listener, from) = (&self.listener, &self.endpoint);
-        let document = from.get().await;
+        let document = from.get_following_redirects().await;
         let document = document.map_err(|error| {
             format!("{}{}", ottla_types::format_with_causes(&error), certificate_hint(&error))
         });
@@ -168,6 +181,67 @@ impl Issuer {
                 };
                 tracing::warn!(%listener, %from, %error, failures, "failed to fetch the JWKS; {effect}");
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Creates an issuer that has fetched `keys` from a URL that redirects.
+    async fn issuer_with_keys(keys: &str) -> Issuer {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let config = IssuerConfig {
+            keys_url: format!("http://{}/old", listener.local_addr().unwrap()),
+            refresh: Duration::from_secs(3600),
+            retry_first: Duration::from_secs(1),
+            retry_max: Duration::from_secs(1),
+            audiences: vec!["kafka".into()],
+            name: Some("https://login".into()),
+            clock_skew: Duration::ZERO,
+            scope_claim: "scope".into(),
+            user_claim: "sub".into(),
+        };
+        let issuer = Issuer::new("CLIENTS", &config, None, false).unwrap();
+
+        let responses = [
+            "HTTP/1.1 302 Found\r\nlocation: /new\r\n\r\n".to_owned(),
+            format!("HTTP/1.1 200 OK\r\n\r\n{keys}"),
+        ];
+        tokio::spawn(async move {
+            for response in responses {
+                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                let mut request = String::new();
+                while !request.ends_with("\r\n\r\n") {
+                    assert_ne!(stream.read_line(&mut request).await.unwrap(), 0);
+                }
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+        });
+
+        issuer.fetch(Clock::start()).await;
+        issuer
+    }
+
+    /// The keys and tokens are from jose4j, the library that Kafka's brokers use.
+    #[tokio::test]
+    async fn keys_from_a_redirected_url_verify_every_algorithm() {
+        let issuer = issuer_with_keys(include_str!("../../../auth/tests/testdata/jwks.json")).await;
+        let now = WallTime::from_millis(1_700_000_000_000);
+        let check = |token: &str| issuer.validate_token(token, now);
+
+        for line in include_str!("../../../auth/tests/testdata/tokens.txt").lines() {
+            let (name, token) = line.split_once(' ').unwrap();
+            assert_eq!(check(token).map(|token| token.user), Ok("alice".to_owned()), "{name}");
+
+            // Replace the claims with {"sub":"eve"} and keep the original signature.
+            let forged = token.replace(token.split('.').nth(1).unwrap(), "eyJzdWIiOiJldmUifQ");
+            let expected = OAuthError::Token("signature verification failed".into());
+            assert_eq!(check(&forged), Err(expected), "{name}");
         }
     }
 }
