@@ -376,11 +376,14 @@ impl Node {
         if http.is_some() || parts.node.config.load().otlp.is_some() {
             telemetry::register(&parts.telemetry);
         }
-        let console = console.map(|routes| routes(ConsoleAccess(parts.telemetry.clone())));
-        let http = http
-            .map(|bound| HttpServer::start(&parts.telemetry, bound, console.unwrap_or_default()));
+        let console = console.map(|routes| ConsoleAccess::mount(&parts.telemetry, &routes));
+        let http = http.map(|bound| HttpServer::start(&parts.telemetry, bound, console));
+
         // Any console in the cluster may ask for this broker's history.
-        tasks.extend(parts.node.is_broker().then(|| telemetry::sample_traffic(&parts.telemetry)));
+        if parts.node.is_broker() {
+            tasks.push(telemetry::sample_traffic(&parts.telemetry));
+            tasks.push(telemetry::sample_lag(&parts.telemetry));
+        }
         tasks.extend(telemetry::push(&parts.telemetry));
         http
     }

@@ -44,6 +44,8 @@ pub struct ConsoleConfig {
     pub allowed_hosts: Vec<String>,
     /// The Kafka listener that the console connects to, in upper case; `None` selects one.
     pub listener: Option<String>,
+    /// The name under which the console shows the cluster.
+    pub cluster_name: Option<String>,
     /// The registry for decoding Avro, Protobuf and JSON Schema records.
     pub schema_registry: Option<SchemaRegistryConfig>,
 }
@@ -68,6 +70,7 @@ impl ConsoleConfig {
             mode,
             allowed_hosts: r.list("ottla.console.allowed.hosts"),
             listener: text("ottla.console.listener.name").map(|name| name.to_uppercase()),
+            cluster_name: text("ottla.console.cluster.name"),
             schema_registry: text(REGISTRY_URL).map(|url| SchemaRegistryConfig {
                 url,
                 user_info,
@@ -80,12 +83,6 @@ impl ConsoleConfig {
     pub(crate) fn warnings(&self, config: &BrokerConfig, texts: &RawConfigs) -> Vec<String> {
         let mut warnings = Vec::new();
         let is_explicit = matches!(self.mode, ConsoleMode::ReadOnly | ConsoleMode::ReadWrite);
-        if !is_explicit && !self.allowed_hosts.is_empty() {
-            warnings.push(
-                "ottla.console.allowed.hosts has no effect unless ottla.console.mode is read-only or read-write"
-                    .to_owned(),
-            );
-        }
         for host in self.allowed_hosts.iter().filter(|it| it.contains([':', '/', '*'])) {
             warnings.push(format!(
                 "ottla.console.allowed.hosts: {host} matches no host; use a host name without a scheme, port or wildcard"
@@ -118,6 +115,12 @@ impl ConsoleConfig {
         let has_sasl = config.listeners.broker().any(|it| {
             it.protocol.has_sasl() && self.listener.as_ref().is_none_or(|name| *name == it.name)
         });
+        if has_sasl && !config.http.has_login() {
+            warnings.push(format!(
+                "console users sign in on {address}, but its other routes show topic, group and client names to \
+                 everybody: set ottla.http.token.file"
+            ));
+        }
         if !has_sasl && !config.http.has_login() {
             warnings.push(format!(
                 "the console on {address} serves records to other machines without authentication: add a SASL \

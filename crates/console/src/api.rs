@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod groups;
+mod produce;
 mod records;
 mod status;
 mod topics;
@@ -23,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::routes::Console;
 use crate::session::Caller;
-use crate::sign_in;
+use crate::{guard, sign_in};
 
 pub(crate) use commands::Job;
 pub(crate) use groups::{LagHistories, sample_lags};
@@ -65,23 +66,48 @@ pub(crate) async fn handle(
             _ => {
                 let session =
                     sign_in::find_session(console, request)?.ok_or_else(ApiError::signed_out)?;
+                if session.is_revoked().await {
+                    sign_in::sign_out(console, request);
+                    return Err(ApiError::signed_out());
+                }
+
                 // Permits are granted in order, and the session's comes first, so one user cannot take them all.
                 let _permits = (session.requests.acquire().await, console.requests.acquire().await);
                 let size = body.size_hint().upper().and_then(|it| usize::try_from(it).ok());
                 let request_buffer =
                     reserve(&console.buffers, size.unwrap_or(usize::MAX).min(LARGE_BODY_MAX))?;
-                let value = Box::pin(dispatch(console, &session.caller(), name, body)).await?;
+
+                let mut caller = session.caller();
+                caller.browser = guard::peer_address(request);
+                let value = Box::pin(dispatch(console, &caller, name, body)).await?;
                 drop(request_buffer);
                 counted_response(&console.buffers, value)
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| {
+    let result = tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| {
         let message = format!("timed out after {} seconds", TIMEOUT.as_secs());
         Err(Failure::new(Exit::Connection, message)
             .with_hint("A change may still have been applied.")
             .into())
-    })
+    });
+    result.map_err(|error| explain_unreachable(console, error))
+}
+
+/// The client's hint is to start a broker, which is wrong if that broker serves this page.
+fn explain_unreachable(console: &Console, error: ApiError) -> ApiError {
+    let addresses = error.failure.message.strip_prefix("no broker is reachable at ");
+
+    match addresses {
+        Some(addresses) if console.settings.is_in_broker => {
+            let message = format!(
+                "the console cannot reach its own broker at the advertised address {addresses}"
+            );
+            let hint = "Correct advertised.listeners, or select another listener with ottla.console.listener.name.";
+            Failure::new(Exit::Connection, message).with_hint(hint).into()
+        }
+        _ => error,
+    }
 }
 
 async fn dispatch(console: &Console, session: &Caller<'_>, name: &str, body: Body) -> ApiResult {
@@ -101,20 +127,27 @@ async fn dispatch(console: &Console, session: &Caller<'_>, name: &str, body: Bod
         "group-history" => status::group_history(session, read_json(body, BODY_MAX).await?).await,
         "status" => status::of_brokers(session, read_json(body, BODY_MAX).await?).await,
         "records" => records::scan(console, session, read_json(body, LARGE_BODY_MAX).await?).await,
-        "record" => records::get(console, session, read_json(body, BODY_MAX).await?).await,
+        "record" => records::get(console, session, read_json(body, LARGE_BODY_MAX).await?).await,
         "produce" => {
-            records::produce(console, session, read_json(body, LARGE_BODY_MAX).await?).await
+            produce::produce(console, session, read_json(body, LARGE_BODY_MAX).await?).await
+        }
+        "resend" => {
+            Box::pin(produce::resend(console, session, read_json(body, LARGE_BODY_MAX).await?))
+                .await
         }
         _ => Err(Failure::new(Exit::NotFound, "no such API call").into()),
     }
 }
 
-/// Must be called before anything that changes the cluster.
-fn ensure_writable(console: &Console) -> Result<(), ApiError> {
-    match console.settings.mode {
-        ConsoleMode::Local | ConsoleMode::ReadWrite => Ok(()),
-        _ => Err(ApiError::denied("this console is read-only")),
+/// Must be called before anything that changes the cluster. It logs the browser's address, which the brokers do not see.
+fn ensure_writable(console: &Console, session: &Caller<'_>, action: &str) -> Result<(), ApiError> {
+    if !matches!(console.settings.mode, ConsoleMode::Local | ConsoleMode::ReadWrite) {
+        return Err(ApiError::denied("this console is read-only"));
     }
+
+    let browser = session.browser.map(tracing::field::display);
+    tracing::info!(browser, user = session.user, action, "a console user requests a change");
+    Ok(())
 }
 
 async fn read_json<T: DeserializeOwned>(body: Body, limit: usize) -> Result<T, ApiError> {
@@ -148,19 +181,39 @@ fn reserve(buffers: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermi
 }
 
 /// A response that counts against `buffers` until it has been sent, which a slow browser delays.
-fn counted_response(buffers: &Arc<Semaphore>, value: Value) -> Result<Response, ApiError> {
+fn counted_response(buffers: &Arc<Semaphore>, mut value: Value) -> Result<Response, ApiError> {
     struct Counted {
-        text: String,
+        text: Vec<u8>,
         _permit: OwnedSemaphorePermit,
     }
     impl AsRef<[u8]> for Counted {
         fn as_ref(&self) -> &[u8] {
-            self.text.as_bytes()
+            &self.text
         }
     }
-    let text = json_text(value);
-    let permit = reserve(buffers, text.len())?;
+
+    // The size is measured first, so that a response that does not fit is never built.
+    quote_large_integers(&mut value);
+    let mut size = ByteCount(0);
+    serde_json::to_writer(&mut size, &value).expect("counting cannot fail");
+    let permit = reserve(buffers, size.0)?;
+
+    let mut text = Vec::with_capacity(size.0);
+    serde_json::to_writer(&mut text, &value).expect("writing to memory cannot fail");
     Ok((JSON, Bytes::from_owner(Counted { text, _permit: permit })).into_response())
+}
+
+struct ByteCount(usize);
+
+impl std::io::Write for ByteCount {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0 += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Turns the integers that JavaScript would round into strings.

@@ -1,7 +1,8 @@
 //! Checks where a request comes from, against DNS rebinding, cross-site requests and unintended proxies.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{Version, header};
@@ -74,6 +75,11 @@ pub(crate) fn check_origin(request: &Parts) -> Result<(), String> {
     }
 }
 
+/// The address of the browser, or of a proxy in front of the console.
+pub(crate) fn peer_address(request: &Parts) -> Option<SocketAddr> {
+    request.extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0)
+}
+
 pub(crate) fn host_header(request: &Parts) -> Option<Authority> {
     let mut values = request.headers.get_all(header::HOST).iter();
     let text = values.next().filter(|_| values.next().is_none())?.to_str().ok()?;
@@ -91,8 +97,12 @@ mod tests {
     struct NoCluster;
 
     impl crate::ClusterAccess for NoCluster {
-        fn client_options(&self) -> Result<(ClientOptions, Vec<String>), String> {
+        fn listeners(&self) -> Result<Vec<(ClientOptions, Vec<String>)>, String> {
             Err("no cluster".to_owned())
+        }
+
+        fn requires_sign_in(&self) -> bool {
+            false
         }
 
         fn has_host_acls(&self) -> bool {
@@ -105,8 +115,10 @@ mod tests {
             mode,
             allowed_hosts: vec!["Kafka.example".to_owned()],
             is_loopback,
+            is_in_broker: false,
             is_encrypted: false,
             access_code: None,
+            cluster_name: None,
             schema_registry: None,
             cluster: Box::new(NoCluster),
         }

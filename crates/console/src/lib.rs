@@ -2,7 +2,7 @@
 //!
 //! The console is an ordinary Kafka client. Each session has its own connections with its user's credentials, so the
 //! brokers authorize, throttle and audit whatever it does. Changes run as `ottla` commands, in this process. Everything
-//! runs on one thread, which starts with the first API request.
+//! runs on one thread, which starts with the first API request, except that a child process decodes Avro and Protobuf.
 //!
 //! The front end's sources are in `ui`; `cargo xtask console` builds them into `assets`.
 
@@ -11,6 +11,8 @@ mod assets;
 mod guard;
 mod records;
 mod routes;
+mod sandbox;
+mod schemas;
 mod session;
 mod sign_in;
 mod worker;
@@ -21,8 +23,9 @@ use ottla_config::ConsoleMode;
 use ottla_types::Secret;
 
 pub use ottla_client::ClientOptions;
-pub use records::SchemaRegistry;
 pub use routes::{routes, serve};
+pub use sandbox::SANDBOX_ARGUMENT;
+pub use schemas::{SchemaRegistry, run_decoder};
 
 /// How a console behaves.
 pub struct Settings {
@@ -32,10 +35,14 @@ pub struct Settings {
     pub allowed_hosts: Vec<String>,
     /// Whether the HTTP listener is bound to a loopback address.
     pub is_loopback: bool,
+    /// Whether the console runs inside a broker of its cluster.
+    pub is_in_broker: bool,
     /// Whether browsers connect with TLS.
     pub is_encrypted: bool,
     /// A code that users must enter, if they do not sign in with Kafka credentials.
     pub access_code: Option<Secret>,
+    /// A name that tells this cluster from others.
+    pub cluster_name: Option<String>,
     /// The registry for decoding records.
     pub schema_registry: Option<Arc<SchemaRegistry>>,
     /// The cluster.
@@ -44,12 +51,15 @@ pub struct Settings {
 
 /// How a console connects to its cluster.
 pub trait ClusterAccess: Send + Sync {
-    /// Returns a new session's client options, and the SASL mechanisms that its user may sign in with; none if the
-    /// options are complete.
+    /// Returns at least one listener that a new session can use, the most reliably reachable first. Each has its client
+    /// options, and the SASL mechanisms that a user may sign in with; none if the options are complete.
     ///
     /// # Errors
     /// Returns a message for the user if no session is possible.
-    fn client_options(&self) -> Result<(ClientOptions, Vec<String>), String>;
+    fn listeners(&self) -> Result<Vec<(ClientOptions, Vec<String>)>, String>;
+
+    /// Whether the listeners have SASL mechanisms. This is called for every request, so it must be cheap.
+    fn requires_sign_in(&self) -> bool;
 
     /// Whether authorization depends on the client's address. Brokers see the console's address instead of the
     /// browser's, so the console then serves only browsers on its own machine.

@@ -1,20 +1,22 @@
 //! Reads, decodes, filters and renders records.
 
-mod avro;
+mod columns;
 mod decode;
+mod export;
+mod fetch;
 mod filter;
 mod json_path;
 mod limiter;
 mod merge;
-mod protobuf;
-mod registry;
 mod render;
 mod scan;
 
+pub(crate) use columns::Column;
 pub(crate) use decode::{Decoder, Formats};
+pub(crate) use export::check_size as check_export_size;
+pub(crate) use fetch::{BatchInfo, Position, read_record, timestamp_at};
 pub(crate) use filter::Filter;
 pub(crate) use limiter::ScanLimiter;
-pub(crate) use merge::{Direction, Range};
-pub use registry::SchemaRegistry;
+pub(crate) use merge::{Direction, Order, Range};
 pub(crate) use render::{Output, render_detail};
-pub(crate) use scan::{Scan, read_record, timestamp_at};
+pub(crate) use scan::Scan;

@@ -1,6 +1,7 @@
 //! The HTTP entry point: checks each request, and passes it to the assets or to the API on the console's thread.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
@@ -17,6 +18,7 @@ use tokio::sync::Semaphore;
 use crate::api::{self, ApiError};
 use crate::guard::{self, BrowserLocation};
 use crate::records::ScanLimiter;
+use crate::schemas::SchemaDecoder;
 use crate::session::{self, Sessions};
 use crate::worker::Worker;
 use crate::{Settings, assets};
@@ -30,6 +32,7 @@ pub(crate) struct Console {
     /// Permits for authenticating with the brokers.
     pub(crate) sign_ins: Semaphore,
     pub(crate) scans: ScanLimiter,
+    pub(crate) schema_decoder: SchemaDecoder,
     /// A permit for each byte of the large requests and responses in transfer.
     pub(crate) buffers: Arc<Semaphore>,
     worker: Mutex<Option<Arc<Worker>>>,
@@ -37,6 +40,8 @@ pub(crate) struct Console {
 
 const REQUESTS_MAX: usize = 48;
 const BUFFERED_BYTES_MAX: usize = 256 << 20;
+/// With less than 1 GiB, the buffers get this share of the machine's or the container's memory.
+const MEMORY_DIVISOR: usize = 4;
 const SIGN_INS_MAX: usize = 4;
 
 /// Scripts and styles come only from the console's own files, and no script can turn text into markup.
@@ -46,13 +51,17 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
 
 /// The routes `/` and `/console/`. Nothing is started until they are used.
 pub fn routes(settings: Settings) -> Router {
+    let memory_bytes =
+        ottla_sys::memory_max().and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+
     let console = Console {
         settings,
         sessions: Mutex::default(),
         requests: Semaphore::new(REQUESTS_MAX),
         sign_ins: Semaphore::new(SIGN_INS_MAX),
-        scans: ScanLimiter::new(),
-        buffers: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+        scans: ScanLimiter::new(memory_bytes),
+        schema_decoder: SchemaDecoder::default(),
+        buffers: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX.min(memory_bytes / MEMORY_DIVISOR))),
         worker: Mutex::default(),
     };
     let paths = ["/", "/console", "/console/", "/console/{*path}"];
@@ -66,7 +75,8 @@ pub fn routes(settings: Settings) -> Router {
 /// # Errors
 /// Fails if the listener does.
 pub fn serve(listener: TcpListener, settings: Settings) -> BoxFuture<'static, io::Result<()>> {
-    Box::pin(async move { axum::serve(listener, routes(settings)).await })
+    let service = routes(settings).into_make_service_with_connect_info::<SocketAddr>();
+    Box::pin(async move { axum::serve(listener, service).await })
 }
 
 async fn handle(State(console): State<Arc<Console>>, request: Request) -> Response {

@@ -1,9 +1,11 @@
 //! Sessions: a user's connections to the cluster, and the limits on their number and lifetime.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ottla_cli::{Exit, Failure};
 use ottla_client::{Admin, Client, ClientOptions, HostPort};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -17,8 +19,10 @@ const SESSIONS_PER_USER_MAX: usize = 8;
 const REQUESTS_PER_SESSION_MAX: usize = 16;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
-/// Connections are replaced at this age. That frees cached metadata, and ends the access of a deleted user.
+/// Connections are replaced at this age. That frees cached metadata.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(5 * 60);
+/// Brokers keep the connections of a deleted user, so the credentials are checked again after this time.
+const REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(15);
 const IDLE_CLIENTS_MAX: usize = 6;
 /// After a call this slow, the session's connections may lead to a stalled broker.
 const SLOW_CALL: Duration = Duration::from_secs(2);
@@ -43,6 +47,7 @@ pub(crate) struct Session {
     pub(crate) requests: Semaphore,
     pub(crate) lag_histories: Mutex<LagHistories>,
     pub(crate) job: Mutex<Option<Job>>,
+    authenticated_at: tokio::sync::Mutex<Option<Instant>>,
     clients: Mutex<Option<Clients>>,
     /// The brokers last seen, so that new clients work while the bootstrap broker is down.
     brokers: Mutex<Vec<HostPort>>,
@@ -66,13 +71,31 @@ impl Session {
         options.connection.outbound.connect_timeout = CONNECT_TIMEOUT;
         let (lag_histories, job, clients, brokers) = Default::default();
         let requests = Semaphore::new(REQUESTS_PER_SESSION_MAX);
-        Self { user, options, requests, lag_histories, job, clients, brokers }
+        let authenticated_at = Some(Instant::now()).into();
+        Self { user, options, requests, lag_histories, job, authenticated_at, clients, brokers }
+    }
+
+    /// Whether the brokers now reject the user's credentials. While no broker responds, the session continues.
+    pub(crate) async fn is_revoked(&self) -> bool {
+        let mut authenticated_at = self.authenticated_at.lock().await;
+        let Some(last) = *authenticated_at else { return true };
+        if self.user.is_none() || last.elapsed() < REAUTHENTICATION_INTERVAL {
+            return false;
+        }
+
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, async {
+            self.new_client().connect_to_any_broker().await.map_err(Failure::from)
+        });
+        let is_revoked = matches!(connected.await, Ok(Err(Failure { exit: Exit::Denied, .. })));
+
+        *authenticated_at = (!is_revoked).then(Instant::now);
+        is_revoked
     }
 
     pub(crate) fn caller(&self) -> Caller<'_> {
         let idle = self.with_clients(|clients| clients.idle.pop());
         let admin = idle.unwrap_or_else(|| Admin::new(self.new_client()));
-        Caller { session: self, admin, started_at: Instant::now() }
+        Caller { session: self, admin, started_at: Instant::now(), browser: None }
     }
 
     pub(crate) fn reader(&self) -> Client {
@@ -100,6 +123,8 @@ pub(crate) struct Caller<'a> {
     session: &'a Session,
     admin: Admin,
     started_at: Instant,
+    /// The address that the call came from, for the log.
+    pub(crate) browser: Option<SocketAddr>,
 }
 
 impl Caller<'_> {
@@ -195,8 +220,9 @@ pub(crate) async fn run_housekeeping(console: Weak<Console>) {
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
         let Some(console) = console.upgrade() else { return };
-        let needs_sign_in =
-            console.settings.cluster.client_options().is_ok_and(|(_, it)| !it.is_empty());
+        console.schema_decoder.expire();
+
+        let needs_sign_in = console.settings.cluster.requires_sign_in();
         let mut sessions = console.sessions.lock();
         if needs_sign_in {
             // A listener with authentication may have been added since the shared session started.

@@ -8,7 +8,8 @@ use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_auth::ScramMechanism;
-use ottla_client::Login;
+use ottla_cli::Exit;
+use ottla_client::{ClientOptions, Login};
 use ottla_config::ConsoleMode;
 use ottla_types::Secret;
 use serde::Deserialize;
@@ -41,32 +42,60 @@ pub(crate) fn find_session(
     request: &Parts,
 ) -> Result<Option<Arc<Session>>, ApiError> {
     let now = Instant::now();
-    for key in cookie_keys(request).chain([None]) {
+    let settings = &console.settings;
+    let needs_sign_in = settings.cluster.requires_sign_in() || settings.access_code.is_some();
+
+    // A listener with authentication may have been added since the shared session started.
+    for key in cookie_keys(request).chain((!needs_sign_in).then_some(None)) {
         if let Some(session) = console.sessions.lock().get(&key, now) {
             return Ok(Some(session));
         }
     }
-    let (options, mechanisms) =
-        console.settings.cluster.client_options().map_err(ApiError::unavailable)?;
-    if !mechanisms.is_empty() || console.settings.access_code.is_some() {
+    if needs_sign_in {
         return Ok(None);
     }
+
+    let mut listeners = listeners(console)?.into_iter();
+    let Some((options, _)) = listeners.next().filter(|(_, mechanisms)| mechanisms.is_empty())
+    else {
+        return Ok(None);
+    };
+
     let shared = Arc::new(Session::new(None, options));
     console.sessions.lock().insert(None, shared.clone(), now);
     Ok(Some(shared))
+}
+
+fn listeners(console: &Console) -> Result<Vec<(ClientOptions, Vec<String>)>, ApiError> {
+    console.settings.cluster.listeners().map_err(ApiError::unavailable)
+}
+
+/// The mechanisms of all listeners, with those that only the first has last: it is usually the brokers' own.
+fn offered_mechanisms(listeners: &[(ClientOptions, Vec<String>)]) -> Vec<String> {
+    let mut offered = Vec::new();
+
+    for mechanism in listeners.iter().skip(1).chain(listeners.first()).flat_map(|(_, it)| it) {
+        if !offered.contains(mechanism) {
+            offered.push(mechanism.clone());
+        }
+    }
+    offered
 }
 
 /// What the page needs before it shows a view or the sign-in form.
 pub(crate) fn describe_session(console: &Console, request: &Parts) -> Result<Value, ApiError> {
     let settings = &console.settings;
     let Some(session) = find_session(console, request)? else {
-        let (_, mechanisms) = settings.cluster.client_options().map_err(ApiError::unavailable)?;
-        return Ok(json!({"signedIn": false, "mechanisms": mechanisms}));
+        let mechanisms = offered_mechanisms(&listeners(console)?);
+        return Ok(
+            json!({"signedIn": false, "mechanisms": mechanisms, "clusterName": settings.cluster_name}),
+        );
     };
     let brokers = Vec::from_iter(session.options.bootstrap.iter().map(ToString::to_string));
     Ok(json!({
         "signedIn": true,
         "user": session.user,
+        "clusterName": settings.cluster_name,
         "canSignOut": session.user.is_some() || settings.access_code.is_some(),
         "readOnly": settings.mode == ConsoleMode::ReadOnly,
         "brokers": brokers.join(","),
@@ -82,10 +111,22 @@ pub(crate) async fn sign_in(
     credentials: Credentials,
 ) -> Result<String, ApiError> {
     let _permit = console.sign_ins.acquire().await;
+    let browser = guard::peer_address(request).map(tracing::field::display);
     let session = authenticate(console, credentials).await;
-    if session.is_err() {
-        tokio::time::sleep(FAILURE_DELAY).await;
+
+    match &session {
+        Ok(session) => tracing::info!(browser, user = session.user, "signed in to the console"),
+        Err(error) => {
+            // The name is not logged, because people type their password there by mistake.
+            tracing::info!(
+                browser,
+                reason = error.failure.message,
+                "failed to sign in to the console"
+            );
+            tokio::time::sleep(FAILURE_DELAY).await;
+        }
     }
+
     let token = URL_SAFE_NO_PAD.encode(ottla_sys::random_bytes::<32>());
     console.sessions.lock().insert(key_of(&token), Arc::new(session?), Instant::now());
     Ok(cookie(console, request, &token))
@@ -94,34 +135,50 @@ pub(crate) async fn sign_in(
 async fn authenticate(console: &Console, credentials: Credentials) -> Result<Session, ApiError> {
     let Credentials { user, password, mechanism } = credentials;
     let password = Secret::from(password);
-    let (mut options, mechanisms) =
-        console.settings.cluster.client_options().map_err(ApiError::unavailable)?;
+    let mut listeners = listeners(console)?;
+    let mechanisms = offered_mechanisms(&listeners);
+
     if mechanisms.is_empty() {
         let matches = |code: &Secret| {
             code.expose().as_bytes().ct_eq(password.expose().trim().as_bytes()).into()
         };
-        return match console.settings.access_code.as_ref().is_some_and(matches) {
-            true => Ok(Session::new(None, options)),
-            false => Err(ApiError::denied(
+
+        return match listeners.into_iter().next() {
+            Some((options, _)) if console.settings.access_code.as_ref().is_some_and(matches) => {
+                Ok(Session::new(None, options))
+            }
+            _ => Err(ApiError::denied(
                 "the access code is wrong; `ottla console` printed it when it started",
             )),
         };
     }
-    if !mechanisms.contains(&mechanism) {
-        return Err(ApiError::invalid(format!(
-            "the mechanism must be one of {}",
-            mechanisms.join(", ")
-        )));
-    }
-    options.connection.login = Some(match ScramMechanism::from_name(&mechanism) {
+
+    let login = match ScramMechanism::from_name(&mechanism) {
         Some(mechanism) => {
             Login::Scram { mechanism, user: user.clone(), password, is_token: false }
         }
-        None => Login::Plain { user: user.clone(), password },
-    });
-    let session = Session::new(Some(user), options);
-    session.caller().admin().client().connect_to_any_broker().await?;
-    Ok(session)
+        None => {
+            // SCRAM users are the same on all listeners. Those of PLAIN are not, and the first is usually the brokers'.
+            listeners.rotate_left(1);
+            Login::Plain { user: user.clone(), password }
+        }
+    };
+
+    let mut error =
+        ApiError::invalid(format!("the mechanism must be one of {}", mechanisms.join(", ")));
+    for (mut options, _) in listeners.into_iter().filter(|(_, it)| it.contains(&mechanism)) {
+        options.connection.login = Some(login.clone());
+        let session = Session::new(Some(user.clone()), options);
+
+        let connected = session.caller().admin().client().connect_to_any_broker().await;
+        match connected {
+            Ok(_) => return Ok(session),
+            // A rejection says more than an unreachable listener.
+            Err(_) if error.failure.exit == Exit::Denied => {}
+            Err(failed) => error = failed.into(),
+        }
+    }
+    Err(error)
 }
 
 /// Ends the request's session, and returns the `Set-Cookie` header that deletes its cookie.

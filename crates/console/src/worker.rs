@@ -6,7 +6,7 @@ use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 
-/// The parsers of schemas and records are recursive. Pages of the stack that are never touched cost nothing.
+/// The futures of `ottla` commands are large in a development build. Pages of the stack that are never touched cost nothing.
 const STACK_BYTES: usize = 16 << 20;
 
 /// A thread with its own runtime, which stops when this is dropped. Its tasks need not be `Send`, which the futures of

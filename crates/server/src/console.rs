@@ -1,6 +1,7 @@
 //! Connects the web console to a node's HTTP listener, or serves it alone for `ottla console`.
 
 use std::net::SocketAddr;
+use std::process::ExitCode;
 use std::sync::Arc;
 
 use ottla_broker::{ConsoleAccess, ConsoleRoutes};
@@ -14,24 +15,29 @@ use serde::Serialize;
 use crate::signals::ShutdownSignals;
 
 /// The cluster of the node that serves the console.
-struct OwnCluster {
-    node: ConsoleAccess,
-    listener: Option<String>,
-}
+struct OwnCluster(ConsoleAccess);
 
 impl ClusterAccess for OwnCluster {
-    fn client_options(&self) -> Result<(ClientOptions, Vec<String>), String> {
-        self.node.client_options(self.listener.as_deref())
+    fn listeners(&self) -> Result<Vec<(ClientOptions, Vec<String>)>, String> {
+        self.0.listeners()
+    }
+
+    fn requires_sign_in(&self) -> bool {
+        self.0.requires_sign_in()
     }
 
     fn has_host_acls(&self) -> bool {
-        self.node.has_host_acls()
+        self.0.has_host_acls()
     }
 }
 
 impl ClusterAccess for RemoteCluster {
-    fn client_options(&self) -> Result<(ClientOptions, Vec<String>), String> {
-        Ok((self.0.options.clone(), self.0.mechanisms.clone()))
+    fn listeners(&self) -> Result<Vec<(ClientOptions, Vec<String>)>, String> {
+        Ok(vec![(self.0.options.clone(), self.0.mechanisms.clone())])
+    }
+
+    fn requires_sign_in(&self) -> bool {
+        !self.0.mechanisms.is_empty()
     }
 
     /// A client cannot know; `ottla console` warns when it starts.
@@ -54,10 +60,12 @@ pub(crate) fn node_routes(loaded: &Loaded) -> Result<ConsoleRoutes, Failure> {
             mode: config.mode,
             allowed_hosts: config.allowed_hosts.iter().chain([&address.host]).cloned().collect(),
             is_loopback: ottla_config::is_loopback(&address.to_string()),
+            is_in_broker: true,
             is_encrypted,
             access_code: None,
+            cluster_name: config.cluster_name.clone(),
             schema_registry: schema_registry.clone(),
-            cluster: Box::new(OwnCluster { node, listener: config.listener.clone() }),
+            cluster: Box::new(OwnCluster(node)),
         })
     }))
 }
@@ -100,6 +108,21 @@ impl Render for Started {
     }
 }
 
+/// Runs the console's decoder, if this process was started as that.
+pub(crate) fn run_decoder_if_requested() -> Option<ExitCode> {
+    let mut arguments = std::env::args_os().skip(1);
+    if arguments.next()? != ottla_console::SANDBOX_ARGUMENT {
+        return None;
+    }
+
+    let parent = arguments.next()?.to_str()?.parse().ok()?;
+    Some(if ottla_console::run_decoder(parent).is_ok() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
+}
+
 /// Runs `ottla console` until it receives a shutdown signal.
 pub(crate) async fn run(
     args: ConsoleArgs,
@@ -107,6 +130,13 @@ pub(crate) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let mut signals = ShutdownSignals::new()?;
+    crate::logging::init(
+        ottla_cli::LogFormat::Text,
+        "off,ottla_console=info",
+        terminal.colors_stderr(),
+    );
+
+    let cluster_name = args.name.clone();
     let client = connection.into_console_client(terminal)?;
     let schema_registry = open_registry(args.schema_registry()?.as_ref())?;
     let listener =
@@ -133,8 +163,10 @@ pub(crate) async fn run(
         mode: if args.read_only { ConsoleMode::ReadOnly } else { ConsoleMode::ReadWrite },
         allowed_hosts: args.allowed_hosts.into_iter().chain([args.listen.host]).collect(),
         is_loopback,
+        is_in_broker: false,
         is_encrypted: false,
         access_code: access_code.map(Into::into),
+        cluster_name,
         schema_registry,
         cluster: Box::new(RemoteCluster(client)),
     };

@@ -21,6 +21,7 @@ const LOGGERS: &[&str] = &[
     AUDIT_LOGGER,
     "ottla_broker",
     "ottla_client",
+    "ottla_console",
     "ottla_coordinator_service",
     "ottla_group",
     "ottla_log",

@@ -24,6 +24,10 @@ use ottla_kafka_tools::Tool;
 use runtime::block_on;
 
 fn main() -> ExitCode {
+    if let Some(code) = console::run_decoder_if_requested() {
+        return code;
+    }
+
     ottla_cli::apply_java_trust_store();
     let mut arguments = std::env::args_os();
     match arguments.next().as_deref().map_or(Ok(None), Tool::from_program_name) {

@@ -14,6 +14,7 @@ pub mod essential;
 pub mod threads;
 
 mod child;
+mod confine;
 mod file;
 mod file_system;
 mod gss;
@@ -34,6 +35,7 @@ mod socket_watch;
 mod space;
 
 pub use child::{ProcessSignal, kill_on_parent_exit, send_signal};
+pub use confine::{confine_process, own_executable};
 pub use file::{
     is_resident, is_writable, make_resident, open_for_direct_io, open_without_atime, sendfile,
     write_all_at,

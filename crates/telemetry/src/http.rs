@@ -4,10 +4,11 @@
 //!
 //! These routes are read-only; the caller may add the web console's. The listener binds to loopback unless
 //! `ottla.http.listener` is set otherwise. If a password or token is configured, everything except the health checks
-//! requires authentication.
+//! requires authentication. A console whose users sign in needs no token, so that they need not be given it.
 
 mod auth;
 mod connections;
+mod host;
 mod stream;
 
 use std::net::SocketAddr;
@@ -23,7 +24,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
-use ottla_config::BrokerConfig;
+use axum::serve::ListenerExt as _;
+use ottla_config::{BrokerConfig, ConsoleConfig};
 use ottla_metrics::{Format, Jolokia, JolokiaReply, MetricsRules, Registry};
 use ottla_net::{BindError, BoundListener, ListenerOptions};
 use ottla_node_context::BrokerPhase;
@@ -78,6 +80,14 @@ pub struct BoundHttpPort {
     tls: Option<Arc<ServerTls>>,
     credentials: Option<HttpCredentials>,
     rules: Option<MetricsRules>,
+}
+
+/// The web console, as a part of the HTTP listener.
+pub struct ConsoleMount {
+    /// Its routes. They can extract the browser's address as `ConnectInfo<SocketAddr>`.
+    pub routes: Router,
+    /// Whether the console currently serves only users who have signed in with their Kafka credentials.
+    pub requires_sign_in: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// The running server.
@@ -144,7 +154,11 @@ const BACKLOG: u32 = 1024;
 
 impl HttpServer {
     /// Starts serving on a bound port, with `console` beside the built-in routes.
-    pub fn start(telemetry: &Arc<Telemetry>, bound: BoundHttpPort, console: Router) -> Self {
+    pub fn start(
+        telemetry: &Arc<Telemetry>,
+        bound: BoundHttpPort,
+        console: Option<ConsoleMount>,
+    ) -> Self {
         let BoundHttpPort { listener, tls, credentials, rules } = bound;
         let address = listener.address();
         let mut routes = Router::new()
@@ -156,13 +170,23 @@ impl HttpServer {
             .route("/scrub", json_route(scrub_results))
             .route("/clients", json_route(clients))
             .route("/quotas", json_route(quota_usage))
-            .route("/groups/history", json_route(group_history))
-            .merge(console.with_state(()));
-        if let Some(credentials) = credentials {
-            let credentials = Arc::new(credentials);
+            .route("/groups/history", json_route(group_history));
+
+        let credentials = credentials.map(Arc::new);
+        if let Some(credentials) = credentials.clone() {
             routes =
                 routes.route_layer(middleware::from_fn_with_state(credentials, auth::authenticate));
+        } else if address.ip().is_loopback() {
+            routes = routes.route_layer(middleware::from_fn_with_state(
+                allowed_hosts(telemetry),
+                host::check_host,
+            ));
         }
+
+        if let Some(console) = console {
+            routes = routes.merge(auth::protect_console(console, credentials).with_state(()));
+        }
+
         // Health probes cannot authenticate, so these routes are public and must not reveal topic names or paths.
         let routes = routes
             .route("/startupz", get(startup_probe))
@@ -177,7 +201,9 @@ impl HttpServer {
                 // An error means that the sender was dropped, which also stops the server.
                 let _ = stopped.wait_for(|stop| *stop).await;
             };
-            let connections = HttpAcceptor::new(listener, tls);
+            // Axum passes on the peer's address only for its own kinds of listener, of which this adapter is one.
+            let connections = HttpAcceptor::new(listener, tls).tap_io(|_| {});
+            let routes = routes.into_make_service_with_connect_info::<SocketAddr>();
             let served = axum::serve(connections, routes).with_graceful_shutdown(stopping);
             if let Err(error) = served.await {
                 tracing::error!(%error, "the HTTP listener failed");
@@ -202,6 +228,14 @@ impl HttpServer {
 }
 
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+fn allowed_hosts(telemetry: &Telemetry) -> Arc<[String]> {
+    let config = telemetry.node.config.load();
+    let configured =
+        ConsoleConfig::read(&config, telemetry.node.layers.load().texts()).allowed_hosts;
+
+    configured.into_iter().chain(config.http_listener.iter().map(|it| it.host.clone())).collect()
+}
 
 fn read_rules(path: &str) -> Result<MetricsRules, HttpError> {
     let to_error = |source| HttpError::Rules { path: path.to_owned(), source };

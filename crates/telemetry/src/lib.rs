@@ -28,6 +28,7 @@ mod gauges;
 mod groups;
 mod http;
 mod lag;
+mod lag_history;
 mod memory;
 mod otlp_push;
 mod overview;
@@ -48,7 +49,8 @@ pub use axum::Router as HttpRoutes;
 pub use client_metrics::{ClientAttributes, ClientMetrics, ClientSubscription, check_patterns};
 pub use clients::{ClientConnection, ClientConnections};
 pub use gauges::register;
-pub use http::{BoundHttpPort, HttpError, HttpServer};
+pub use http::{BoundHttpPort, ConsoleMount, HttpError, HttpServer};
+pub use lag_history::sample_lag;
 pub use otlp_push::start as push;
 pub use requests::{ExpiredOperation, RequestSender, RequestStats};
 pub use traces::{RequestSpan, RequestTracer, TracedRequest};
@@ -74,6 +76,7 @@ pub struct Telemetry {
     pub server: Arc<dyn ServerMetrics>,
     memory: Arc<memory::MemoryReleaser>,
     traffic: Mutex<traffic::TrafficHistory>,
+    lag_history: Mutex<lag_history::LagHistory>,
     /// Time of each broker's last heartbeat, while this node is the active controller.
     heartbeats: Mutex<BTreeMap<NodeId, MonoTime>>,
     directory_samples: disk_sampler::DiskSampler<ottla_partitions::DirectoryView>,
@@ -152,6 +155,7 @@ impl Telemetry {
             server,
             memory: memory::MemoryReleaser::new(),
             traffic: Mutex::default(),
+            lag_history: Mutex::default(),
             heartbeats: Mutex::default(),
             directory_samples: disk_sampler::DiskSampler::default(),
             snapshot_samples: disk_sampler::DiskSampler::default(),

@@ -67,6 +67,11 @@ impl Telemetry {
         bounded_page(events.len(), latest.map(group_event_to_json).collect())
     }
 
+    /// The last hour of a group's total lag.
+    pub fn group_lag_status(&self, group: &str) -> Value {
+        self.lag_history.lock().to_json(group)
+    }
+
     /// The last hour of throughput and latency.
     pub fn traffic_status(&self) -> Value {
         self.traffic.lock().to_json()

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use ottla_client::{ClientOptions, HostPort};
-use ottla_config::{BrokerConfig, ClientAuth, Listener, RevocationConfig};
+use ottla_config::{BrokerConfig, ClientAuth, ConsoleConfig, Listener, RevocationConfig};
 use ottla_node_context::tls_settings;
-use ottla_telemetry::{HttpRoutes, Telemetry};
+use ottla_telemetry::{ConsoleMount, HttpRoutes, Telemetry};
 use ottla_tls::{ClientTls, TlsError};
 
 /// Builds the console's routes for the HTTP listener.
@@ -14,35 +14,72 @@ pub type ConsoleRoutes = Arc<dyn Fn(ConsoleAccess) -> HttpRoutes + Send + Sync>;
 
 /// What a console needs to know about the node that serves it.
 #[derive(Clone)]
-pub struct ConsoleAccess(pub(super) Arc<Telemetry>);
+pub struct ConsoleAccess {
+    telemetry: Arc<Telemetry>,
+    /// `ottla.console.listener.name`.
+    listener: Option<String>,
+}
 
 /// The SASL mechanisms that take a user name and a password.
 const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 
 impl ConsoleAccess {
-    /// Returns the options for connecting to the `configured` listener or to a selected one, and the SASL mechanisms
-    /// that users may sign in with; none if the listener does not authenticate clients.
+    pub(super) fn mount(telemetry: &Arc<Telemetry>, routes: &ConsoleRoutes) -> ConsoleMount {
+        let node = &telemetry.node;
+        let listener =
+            ConsoleConfig::read(&node.config.load(), node.layers.load().texts()).listener;
+        let access = Self { telemetry: telemetry.clone(), listener };
+
+        ConsoleMount {
+            routes: routes(access.clone()),
+            requires_sign_in: Arc::new(move || access.requires_sign_in()),
+        }
+    }
+
+    /// Returns each listener that the console can use: the options for connecting to it, and the SASL mechanisms that
+    /// users may sign in with; none if clients are not authenticated. The inter-broker listener comes first, because
+    /// its advertised addresses are reachable from a broker.
     ///
     /// # Errors
     /// Returns a message for the user if the console cannot use any listener.
-    pub fn client_options(
-        &self,
-        configured: Option<&str>,
-    ) -> Result<(ClientOptions, Vec<String>), String> {
-        let config = self.0.node.config.load();
-        let name = &select_listener(&config, configured)?.name;
-        if let Some(reason) = self.0.describe_startup_wait() {
+    pub fn listeners(&self) -> Result<Vec<(ClientOptions, Vec<String>)>, String> {
+        let config = self.telemetry.node.config.load();
+        let selected = select_listeners(&config, self.listener.as_deref())?;
+        if let Some(reason) = self.telemetry.describe_startup_wait() {
             return Err(format!("this broker is not ready: {reason}"));
         }
 
-        let image = self.0.node.image.load();
-        let endpoint = image.endpoint(self.0.node.id(), name).ok_or_else(|| {
+        let (usable, failed): (Vec<_>, Vec<_>) = selected
+            .iter()
+            .map(|it| self.client_options(&config, &it.name))
+            .partition(Result::is_ok);
+        if usable.is_empty() { failed.into_iter().collect() } else { usable.into_iter().collect() }
+    }
+
+    /// Whether users must sign in with a password that the brokers check.
+    pub fn requires_sign_in(&self) -> bool {
+        let config = self.telemetry.node.config.load();
+        let selected = select_listeners(&config, self.listener.as_deref());
+
+        selected.is_ok_and(|all| {
+            all.iter().all(|it| !password_mechanisms(&config, &it.name).is_empty())
+        })
+    }
+
+    fn client_options(
+        &self,
+        config: &BrokerConfig,
+        name: &str,
+    ) -> Result<(ClientOptions, Vec<String>), String> {
+        let image = self.telemetry.node.image.load();
+        let endpoint = image.endpoint(self.telemetry.node.id(), name).ok_or_else(|| {
             format!("this broker has not registered listener {name} yet; wait until it is ready")
         })?;
         let mut options = ClientOptions::new(vec![HostPort::new(&endpoint.host, endpoint.port)]);
         let security = config.security.listeners.get(name);
         if let Some(security) = security.filter(|it| it.protocol.has_tls()) {
-            let revocation = RevocationConfig::of_listener(self.0.node.layers.load().texts(), name);
+            let revocation =
+                RevocationConfig::of_listener(self.telemetry.node.layers.load().texts(), name);
             let without_key = || -> Result<ClientTls, TlsError> {
                 // With the node's certificate, a user would have the node's permissions.
                 let mut settings = tls_settings(&security.tls, &revocation)?;
@@ -54,21 +91,28 @@ impl ConsoleAccess {
             let tls = without_key().map_err(|error| format!("listener {name}: {error}"))?;
             options.connection.outbound.tls = Some(Arc::new(tls));
         }
-        Ok((options, password_mechanisms(&config, name)))
+        Ok((options, password_mechanisms(config, name)))
     }
 
     /// Whether the authorizer has an ACL that applies only to some client addresses.
     pub fn has_host_acls(&self) -> bool {
-        self.0.node.config.load().security.authorizer.is_some()
-            && self.0.node.image.load().acls().values().any(|acl| acl.host != ottla_auth::WILDCARD)
+        self.telemetry.node.config.load().security.authorizer.is_some()
+            && self
+                .telemetry
+                .node
+                .image
+                .load()
+                .acls()
+                .values()
+                .any(|acl| acl.host != ottla_auth::WILDCARD)
     }
 }
 
 /// If any client listener authenticates, so must the console: an internal PLAINTEXT listener is often a super user.
-fn select_listener<'a>(
+fn select_listeners<'a>(
     config: &'a BrokerConfig,
     configured: Option<&str>,
-) -> Result<&'a Listener, String> {
+) -> Result<Vec<&'a Listener>, String> {
     let mut listeners = Vec::from_iter(config.listeners.broker().filter(|_| config.roles.broker));
     if listeners.is_empty() {
         return Err("this node is a dedicated controller; open the console on a broker".to_owned());
@@ -79,7 +123,6 @@ fn select_listener<'a>(
             return Err(format!("ottla.console.listener.name: this broker has no listener {name}"));
         }
     }
-    // The inter-broker listener comes first, because its advertised addresses are reachable from a broker.
     listeners.sort_by_key(|it| it.name != config.listeners.inter_broker);
     let client_auth = |listener: &Listener| {
         let security = config.security.listeners.get(&listener.name);
@@ -94,11 +137,14 @@ fn select_listener<'a>(
         client_auth(it) != ClientAuth::Required
             && (!needs_sign_in || !password_mechanisms(config, &it.name).is_empty())
     };
-    listeners.into_iter().find(is_usable).ok_or_else(|| {
-        "signing in needs a listener with PLAIN or SCRAM that does not require a client certificate; with other \
-         credentials, run `ottla console -b HOST:PORT -F client.properties`"
-            .to_owned()
-    })
+    listeners.retain(is_usable);
+
+    if listeners.is_empty() {
+        return Err("signing in needs a listener with PLAIN or SCRAM that does not require a client certificate; with other \
+            credentials, run `ottla console -b HOST:PORT -F client.properties`"
+            .to_owned());
+    }
+    Ok(listeners)
 }
 
 fn password_mechanisms(config: &BrokerConfig, listener: &str) -> Vec<String> {

@@ -18,6 +18,9 @@ pub struct ConsoleArgs {
     /// Address to serve the console on; port 0 selects a free port
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9400", value_parser = parse_listen_address)]
     pub listen: HostPort,
+    /// Name of the cluster, such as production, to show on every page and before each change
+    #[arg(long)]
+    pub name: Option<String>,
     /// Reject all changes
     #[arg(long)]
     pub read_only: bool,

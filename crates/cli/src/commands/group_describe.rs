@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use ottla_cli_support::{leader_requests, pluralize};
-use ottla_client::{Admin, GroupDescription, OffsetSpec, StreamsMember};
+use ottla_client::{Admin, GroupDescription, OffsetSpec, StreamsMember, TopicMetadata};
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
 
@@ -27,7 +27,10 @@ struct GroupReport {
     coordinator: u32,
     members: Vec<MemberRow>,
     offsets: Vec<OffsetRow>,
-    total_lag: u64,
+    /// `None` if the lag of a partition is unknown.
+    total_lag: Option<u64>,
+    /// The sum over the partitions whose lag is known.
+    known_lag: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     in_flight: Vec<InFlightRow>,
 }
@@ -58,8 +61,13 @@ struct OffsetRow {
     topic: String,
     partition: u32,
     committed: Option<u64>,
+    /// The log start offset.
+    start: Option<u64>,
     end: Option<u64>,
+    /// Unknown without an end offset, or if the partition has records but no committed offset.
     lag: Option<u64>,
+    /// Whether the offsets are unknown because the user may not describe the topic.
+    denied: bool,
     member: Option<String>,
     client_id: Option<String>,
 }
@@ -74,7 +82,7 @@ impl Render for Vec<GroupReport> {
                 text.field("assignor", &group.assignor);
             }
             text.field("members", group.members.len().to_string());
-            text.field("lag", group.total_lag.to_string());
+            text.field("lag", group.describe_lag());
             if !group.offsets.is_empty() {
                 text.blank_line();
                 let columns = ["topic", "partition", "committed", "end", "lag", "client", "member"];
@@ -102,6 +110,19 @@ impl Render for Vec<GroupReport> {
                 text.blank_line();
                 text.line(format!("{} without a partition", pluralize(idle, "member")));
             }
+        }
+    }
+}
+
+impl GroupReport {
+    fn describe_lag(&self) -> String {
+        let unknown =
+            pluralize(self.offsets.iter().filter(|row| row.lag.is_none()).count(), "partition");
+
+        match (self.total_lag, self.known_lag) {
+            (Some(total), _) => total.to_string(),
+            (None, 0) => format!("unknown in {unknown}"),
+            (None, known) => format!("at least {known}; unknown in {unknown}"),
         }
     }
 }
@@ -145,11 +166,15 @@ pub(super) async fn run(
     Ok(report_failures(terminal, ids.len(), failures))
 }
 
-/// The end offsets that are available. A partition may be offline, or its topic deleted while the group has offsets.
-async fn end_offsets(
-    admin: &Admin,
-    keys: &BTreeSet<&(String, PartitionIndex)>,
-) -> BTreeMap<(String, PartitionIndex), Offset> {
+/// The offsets that are available. A partition may be offline, or its topic deleted while the group has offsets.
+struct LogOffsets {
+    starts: BTreeMap<(String, PartitionIndex), Offset>,
+    ends: BTreeMap<(String, PartitionIndex), Offset>,
+    /// The topics that the user may not describe.
+    denied: BTreeSet<String>,
+}
+
+async fn log_offsets(admin: &Admin, keys: &BTreeSet<&(String, PartitionIndex)>) -> LogOffsets {
     let names = Vec::from_iter(BTreeSet::from_iter(keys.iter().map(|(topic, _)| topic.as_str())));
     let (mut ends, mut retries) = (BTreeMap::new(), BTreeMap::<String, Vec<_>>::new());
     let mut topics = admin.client().metadata(Some(&names), false).await.map_or_else(
@@ -163,9 +188,22 @@ async fn end_offsets(
     for topic in &mut topics {
         topic.partitions.retain(|it| keys.contains(&(topic.name.clone(), it.index)));
     }
-    for (topic, partitions) in
-        leader_requests::list_offsets(admin.client(), &topics, OffsetSpec::Latest, false).await
-    {
+    let is_denied = |it: &&TopicMetadata| {
+        it.error.as_ref().is_some_and(|it| it.code == ErrorCode::TopicAuthorizationFailed)
+    };
+    let denied = topics.iter().filter(is_denied).map(|it| it.name.clone()).collect();
+
+    let (earliest, latest) = tokio::join!(
+        leader_requests::list_offsets(admin.client(), &topics, OffsetSpec::Earliest, false),
+        leader_requests::list_offsets(admin.client(), &topics, OffsetSpec::Latest, false),
+    );
+    let mut starts = BTreeMap::new();
+    for (topic, partitions) in earliest {
+        let known = partitions.into_iter().filter_map(|(index, start)| Some((index, start.ok()??)));
+        starts.extend(known.map(|(index, start)| ((topic.clone(), index), start)));
+    }
+
+    for (topic, partitions) in latest {
         for (index, result) in partitions {
             match result {
                 Ok(end) => ends.extend(end.map(|end| ((topic.clone(), index), end))),
@@ -188,7 +226,7 @@ async fn end_offsets(
             ends.extend(end.ok().and_then(|it| it.offset).map(|end| ((topic.clone(), index), end)));
         }
     }
-    ends
+    LogOffsets { starts, ends, denied }
 }
 
 async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure> {
@@ -207,7 +245,9 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
     }
     let owners = owners(&group);
     let keys: BTreeSet<&(String, PartitionIndex)> = committed.keys().chain(owners.keys()).collect();
-    let (ends, mut in_flight) = (Box::pin(end_offsets(admin, &keys)).await, Vec::new());
+    let LogOffsets { starts, ends, denied } = Box::pin(log_offsets(admin, &keys)).await;
+
+    let mut in_flight = Vec::new();
     for (topic, indexes) in partitions_by_topic(committed.keys().filter(|_| is_share)) {
         in_flight.extend(group_records::fetch_in_flight(admin, &group, topic, &indexes).await);
     }
@@ -215,19 +255,25 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
         .into_iter()
         .map(|key| {
             let committed_offset = committed.get(key).copied();
+            let start = starts.get(key).copied();
             let end = ends.get(key).copied();
+
+            let lag = match (committed_offset, end) {
+                (Some(committed), Some(end)) => Some(end.since(committed)),
+                // Where such a consumer starts depends on its auto.offset.reset, unless there are no records.
+                (None, Some(end)) if start == Some(end) || end == Offset::ZERO => Some(0),
+                _ => None,
+            };
             // In a share group, a partition has no single owner.
             let owner = owners.get(key).filter(|_| !is_share);
             OffsetRow {
                 topic: key.0.clone(),
                 partition: key.1.0,
                 committed: committed_offset.map(|offset| offset.0),
+                start: start.map(|offset| offset.0),
                 end: end.map(|offset| offset.0),
-                lag: lags.get(key).copied().or_else(|| {
-                    committed_offset
-                        .zip(end)
-                        .map(|(committed_offset, end)| end.since(committed_offset))
-                }),
+                lag: lags.get(key).copied().or(lag),
+                denied: denied.contains(&key.0),
                 member: owner.map(|(member, _)| member.clone()),
                 client_id: owner.map(|(_, client)| client.clone()),
             }
@@ -246,7 +292,8 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
             .map(|(at, it)| member_row(it, threads.get(at)))
             .collect(),
         in_flight,
-        total_lag: offsets.iter().filter_map(|row| row.lag).sum(),
+        total_lag: offsets.iter().map(|row| row.lag).sum(),
+        known_lag: offsets.iter().filter_map(|row| row.lag).sum(),
         offsets,
     })
 }
@@ -313,7 +360,9 @@ mod tests {
             topic: "orders".to_owned(),
             partition,
             committed,
+            start: Some(0),
             end: Some(end),
+            denied: false,
             lag: committed.map(|committed_offset: u64| end - committed_offset),
             member: client.map(|client| format!("{client}-1")),
             client_id: client.map(str::to_owned),
@@ -334,7 +383,8 @@ mod tests {
                 thread: None,
             }],
             offsets: vec![offset_row(0, Some(7), 17, Some("app")), offset_row(1, None, 3, None)],
-            total_lag: 10,
+            total_lag: None,
+            known_lag: 10,
             in_flight: Vec::new(),
         };
         let mut text = Text::default();
@@ -346,7 +396,7 @@ group           billing
 state           Stable
 assignor        range
 members         1
-lag             10
+lag             at least 10; unknown in 1 partition
 
 TOPIC   PARTITION  COMMITTED  END  LAG  CLIENT  MEMBER
 orders          0          7   17   10  app     app-1

@@ -10,7 +10,8 @@ use ottla_cli_support::pluralize;
 use ottla_client::{
     Admin, PartitionProducer, TopicPartition, TransactionDescription, TransactionListing,
 };
-use ottla_types::{Offset, PartitionIndex, ProducerId, Timestamp};
+use ottla_protocol::DescribeTransactionsRequest;
+use ottla_types::{ErrorCode, Offset, PartitionIndex, ProducerId, Timestamp};
 use serde::Serialize;
 
 use super::report_failures;
@@ -217,6 +218,8 @@ struct OpenTransaction {
     open_for_seconds: Option<u64>,
     /// Whether no coordinator tracks the transaction for this partition, so that only an operator can end it.
     hangs: bool,
+    /// Whether that cannot be told, because the transactional id may be one that the user may not describe.
+    not_permitted: bool,
 }
 
 impl Render for Vec<OpenTransaction> {
@@ -233,10 +236,22 @@ impl Render for Vec<OpenTransaction> {
                 txn.from_offset.to_string(),
                 format_or_dash(txn.transactional_id.clone()),
                 format!("{} s", txn.silent_for_seconds),
-                if txn.hangs { "yes" } else { "no" }.to_owned(),
+                match (txn.hangs, txn.not_permitted) {
+                    (true, _) => "yes",
+                    (false, true) => "unknown",
+                    (false, false) => "no",
+                }
+                .to_owned(),
             ]);
         }
         text.table(&table);
+        if self.iter().any(|txn| txn.not_permitted) {
+            text.blank_line();
+            text.line(
+                "To tell whether a transaction hangs, you need Describe on all transactional ids.",
+            );
+        }
+
         let hanging: Vec<&OpenTransaction> = self.iter().filter(|txn| txn.hangs).collect();
         if hanging.is_empty() {
             text.blank_line();
@@ -312,6 +327,7 @@ async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Resu
                 silent_for_seconds: seconds_since(producer.last),
                 open_for_seconds: None,
                 hangs: true,
+                not_permitted: false,
             });
         }
     }
@@ -332,6 +348,15 @@ async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Resu
                 && !has_completed(admin, &topic_partition, Offset(it.from_offset)).await?;
         }
     }
+
+    let is_unlisted = |it: &OpenTransaction| it.transactional_id.is_none();
+    if open_txns.iter().any(is_unlisted) && !may_describe_all_ids(admin).await? {
+        for it in open_txns.iter_mut().filter(|it| is_unlisted(it)) {
+            it.hangs = false;
+            it.not_permitted = true;
+        }
+    }
+
     let any_hanging = open_txns.iter().any(|it| it.hangs);
     // "No open transactions" would be wrong if some partitions are unchecked.
     if unchecked.is_none() || !open_txns.is_empty() {
@@ -339,6 +364,16 @@ async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Resu
     }
     unchecked.iter().for_each(|failure| terminal.report_failure(failure));
     Ok(if any_hanging { Exit::Unhealthy } else { unchecked.map_or(Exit::Ok, |it| it.exit) })
+}
+
+/// ListTransactions silently omits the ids that the user may not describe, so this asks for one that no ACL names.
+async fn may_describe_all_ids(admin: &Admin) -> Result<bool, Failure> {
+    let request =
+        DescribeTransactionsRequest { transactional_ids: vec!["~ottla-permission-check".into()] };
+    let response = admin.client().connect_to_any_broker().await?.send(&request).await?;
+
+    let denied = ErrorCode::TransactionalIdAuthorizationFailed.code();
+    Ok(response.transaction_states.iter().all(|it| it.error_code != denied))
 }
 
 /// Whether the transaction whose first offset is `from` is no longer open in the partition.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ottla_codec::{RecordData, Str};
 use ottla_protocol::FetchRequest;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
-use ottla_record::{Batch, Batches, DecompressLimits};
+use ottla_record::{Batch, BatchHeader, Batches, DecompressLimits};
 use ottla_types::{Offset, PartitionIndex};
 
 use super::records::to_consumed;
@@ -39,8 +39,7 @@ pub struct FetchedBatch {
     key: PartitionKey,
     batch: Batch,
     limits: DecompressLimits,
-    /// False for control batches and aborted transactions.
-    is_data: bool,
+    is_aborted: bool,
 }
 
 impl Client {
@@ -131,9 +130,8 @@ impl Iterator for FetchedBatches {
 
     fn next(&mut self) -> Option<Self::Item> {
         let batch = self.batches.next()?.map(|batch| {
-            let is_data =
-                !self.aborted.should_skip(&batch) && !batch.header().attributes.is_control();
-            FetchedBatch { key: self.key.clone(), batch, limits: self.limits, is_data }
+            let is_aborted = self.aborted.should_skip(&batch);
+            FetchedBatch { key: self.key.clone(), batch, limits: self.limits, is_aborted }
         });
         Some(batch.map_err(|error| invalid_records(&self.key, &error)))
     }
@@ -150,6 +148,16 @@ impl FetchedBatch {
         self.batch.header().next_offset()
     }
 
+    /// The batch's header, with its producer and its attributes.
+    pub fn header(&self) -> &BatchHeader {
+        self.batch.header()
+    }
+
+    /// Whether the batch belongs to an aborted transaction. Only a fetch with `read_committed` can tell.
+    pub fn is_aborted(&self) -> bool {
+        self.is_aborted
+    }
+
     /// Decompresses the batch and iterates over its records. Control batches and aborted transactions have none.
     ///
     /// # Errors
@@ -158,9 +166,28 @@ impl FetchedBatch {
     pub fn records(
         &self,
     ) -> Result<impl Iterator<Item = Result<ConsumedRecord, ClientError>>, ClientError> {
+        self.records_unless(self.is_aborted)
+    }
+
+    /// Like [`Self::records`], but also for a batch of an aborted transaction.
+    ///
+    /// # Errors
+    /// See [`Self::records`].
+    pub fn records_including_aborted(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<ConsumedRecord, ClientError>>, ClientError> {
+        self.records_unless(false)
+    }
+
+    fn records_unless(
+        &self,
+        is_skipped: bool,
+    ) -> Result<impl Iterator<Item = Result<ConsumedRecord, ClientError>>, ClientError> {
+        let is_data = !is_skipped && !self.header().attributes.is_control();
+
         ottla_record::check_crc(self.batch.bytes())
             .map_err(|error| invalid_records(&self.key, &error))?;
-        let records = self.is_data.then(|| self.batch.records(&self.limits)).transpose();
+        let records = is_data.then(|| self.batch.records(&self.limits)).transpose();
         let records = records.map_err(|error| invalid_records(&self.key, &error))?;
         Ok(records.into_iter().flat_map(|it| it.with_max_headers(HEADERS_MAX)).map(|record| {
             match record {

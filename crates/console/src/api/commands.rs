@@ -37,10 +37,15 @@ impl Drop for Job {
     }
 }
 
-fn parse(console: &Console, words: &[String]) -> Result<EmbeddedCommand, ApiError> {
+fn parse(
+    console: &Console,
+    session: &Caller<'_>,
+    words: &[String],
+) -> Result<EmbeddedCommand, ApiError> {
     let command = EmbeddedCommand::parse(words)?;
     if command.changes_cluster() {
-        ensure_writable(console)?;
+        // Later words may hold a secret config.
+        ensure_writable(console, session, &words.get(..2).unwrap_or(words).join(" "))?;
     }
     Ok(command)
 }
@@ -51,7 +56,7 @@ pub(super) async fn run(
     session: &Caller<'_>,
     request: CommandRequest,
 ) -> ApiResult {
-    let (command, output) = (parse(console, &request.words)?, SharedOutput::default());
+    let (command, output) = (parse(console, session, &request.words)?, SharedOutput::default());
     let exit = command.run(session.admin(), request.password.map(Into::into), output.clone()).await;
     let mut output = output.with(std::mem::take);
     if output.result.is_null() && exit != Exit::PartialFailure && !output.errors.is_empty() {
@@ -75,8 +80,8 @@ pub(super) fn start_job(
     session: &Caller<'_>,
     request: CommandRequest,
 ) -> ApiResult {
-    ensure_writable(console)?;
-    let (command, output) = (parse(console, &request.words)?, SharedOutput::default());
+    ensure_writable(console, session, "start a job")?;
+    let (command, output) = (parse(console, session, &request.words)?, SharedOutput::default());
     let mut job = session.job.lock();
     if job.as_ref().is_some_and(Job::is_running) {
         let failure =
@@ -97,7 +102,7 @@ pub(super) fn start_job(
 
 /// Stops the job if it is running, and forgets it.
 pub(super) fn dismiss_job(console: &Console, session: &Caller<'_>) -> ApiResult {
-    ensure_writable(console)?;
+    ensure_writable(console, session, "dismiss a job")?;
     session.job.lock().take();
     Ok(Value::Null)
 }

@@ -16,9 +16,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::commands::query;
+use super::status::group_page;
 use super::topics::offset_of;
 use super::{ApiResult, now_ms};
-use crate::records::timestamp_at;
+use crate::records::{Position, timestamp_at};
 use crate::routes::Console;
 use crate::session::{Caller, Session};
 
@@ -46,8 +47,7 @@ pub(crate) struct LagHistories {
 
 struct LagHistory {
     viewed_at: Instant,
-    /// The time, the lag in records, and the age of the oldest unconsumed record in seconds.
-    samples: VecDeque<(i64, u64, Option<u64>)>,
+    samples: VecDeque<Sample>,
     /// The committed offsets that had lag in the last sample.
     positions: HashMap<Position, Sighting>,
 }
@@ -60,7 +60,8 @@ struct Sighting {
     timestamp: Option<i64>,
 }
 
-type Position = (String, PartitionIndex, Offset);
+/// The time, the lag in records, and the age of the oldest unconsumed record in seconds; each if it is known.
+type Sample = (i64, Option<u64>, Option<u64>);
 
 #[derive(Deserialize)]
 pub(super) struct DescribeRequest {
@@ -87,10 +88,26 @@ pub(super) async fn describe(
     session: &Caller<'_>,
     request: DescribeRequest,
 ) -> ApiResult {
+    let is_new = !session.lag_histories.lock().groups.contains_key(&request.id);
+    let earlier =
+        if is_new { Box::pin(coordinator_samples(session, &request.id)).await } else { Vec::new() };
+
     let group = sample(console, session, &request.id, true).await?;
+    session.lag_histories.lock().prepend(&request.id, earlier);
+
     let histories = session.lag_histories.lock();
     let history = histories.groups.get(&request.id).map(|it| &it.samples);
     Ok(json!({"atMs": now_ms(), "group": group, "history": history}))
+}
+
+/// The history that an Ottla coordinator has kept. Without it, the plot starts now.
+async fn coordinator_samples(session: &Caller<'_>, id: &str) -> Vec<Sample> {
+    let page = tokio::time::timeout(TIMING_TIMEOUT, group_page(session, id, "group.lag")).await;
+    let samples = page.ok().and_then(|page| page.ok()?.get_mut("samples").map(Value::take));
+
+    let samples: Vec<(i64, Option<u64>)> =
+        samples.and_then(|it| serde_json::from_value(it).ok()).unwrap_or_default();
+    samples.into_iter().map(|(at_ms, lag)| (at_ms, lag, None)).collect()
 }
 
 /// Describes a group, adds `lag_seconds` and `stalled_seconds` to its partitions, and records a sample.
@@ -104,18 +121,27 @@ async fn sample(console: &Console, session: &Caller<'_>, id: &str, is_viewed: bo
         .map(|it| it.positions.clone())
         .unwrap_or_default();
     let (mut positions, deadline) = (HashMap::new(), Instant::now() + TIMING_TIMEOUT);
-    let lag_of = |row: &Value| row.get("lag").and_then(Value::as_u64).unwrap_or(0);
+    let total = group.get("total_lag").and_then(Value::as_u64);
+    let lag_of = |row: &Value| row.get("lag").and_then(Value::as_u64);
+
+    // This includes the partitions whose lag is unknown.
     let rows = group.get_mut("offsets").and_then(Value::as_array_mut).into_iter().flatten();
-    let mut lagging = Vec::from_iter(rows.filter(|row| 0 < lag_of(row)));
+    let mut lagging = Vec::from_iter(rows.filter(|row| lag_of(row) != Some(0)));
     lagging.sort_by_key(|row| Reverse(lag_of(row)));
+
     let mut max_seconds = lagging.is_empty().then_some(0);
     for (rank, row) in lagging.into_iter().take(TRACKED_PARTITIONS_MAX).enumerate() {
+        let has_lag = lag_of(row).is_some();
         let Some((position, fields)) = position_of(row).zip(row.as_object_mut()) else { continue };
         let mut seen = known
             .get(&position)
             .copied()
             .unwrap_or_else(|| Sighting { since_ms: now_ms(), timestamp: None });
-        if seen.timestamp.is_none() && rank < TIMED_PARTITIONS_MAX && Instant::now() < deadline {
+        if has_lag
+            && seen.timestamp.is_none()
+            && rank < TIMED_PARTITIONS_MAX
+            && Instant::now() < deadline
+        {
             // Without permission to read the topic, or if the record is deleted, the lag in seconds is unknown.
             let reader = session.reader();
             seen.timestamp = timeout_at(deadline, timestamp_at(&console.scans, &reader, &position))
@@ -131,26 +157,38 @@ async fn sample(console: &Console, session: &Caller<'_>, id: &str, is_viewed: bo
         }
         positions.insert(position, seen);
     }
-    let total = group.get("total_lag").and_then(Value::as_u64).unwrap_or(0);
+
     session.lag_histories.lock().record(id, is_viewed, (now_ms(), total, max_seconds), positions);
     Ok(group)
 }
 
+/// The committed offset or, without one, the log start offset.
 fn position_of(row: &Value) -> Option<Position> {
     let partition = u32::try_from(row.get("partition")?.as_u64()?).ok()?;
     Some((
         row.get("topic")?.as_str()?.to_owned(),
         PartitionIndex(partition),
-        Offset(row.get("committed")?.as_u64()?),
+        Offset(["committed", "start"].into_iter().find_map(|name| row.get(name)?.as_u64())?),
     ))
 }
 
 impl LagHistories {
+    fn prepend(&mut self, id: &str, earlier: Vec<Sample>) {
+        let Some(LagHistory { samples, .. }) = self.groups.get_mut(id) else { return };
+
+        for sample in earlier.into_iter().rev() {
+            if samples.len() < SAMPLES_MAX && samples.front().is_none_or(|first| sample.0 < first.0)
+            {
+                samples.push_front(sample);
+            }
+        }
+    }
+
     fn record(
         &mut self,
         id: &str,
         is_viewed: bool,
-        sample: (i64, u64, Option<u64>),
+        sample: Sample,
         positions: HashMap<Position, Sighting>,
     ) {
         let now = Instant::now();
@@ -231,7 +269,7 @@ pub(super) async fn lags(session: &Caller<'_>, request: LagsRequest) -> Value {
             match Box::pin(describe_group(admin, &id)).await {
                 Ok(group) => {
                     let members = group.get("members").and_then(Value::as_array).map(Vec::len);
-                    json!({"id": id, "members": members, "lag": group.get("total_lag")})
+                    json!({"id": id, "members": members, "lag": group.get("total_lag"), "knownLag": group.get("known_lag")})
                 }
                 Err(error) => json!({"id": id, "error": error.failure.message}),
             }
@@ -261,7 +299,7 @@ pub(super) async fn of_topics(session: &Caller<'_>, request: TopicsRequest) -> A
     for (group, offsets) in results.iter().flatten() {
         rows.extend(offsets.iter().map(|((topic, index), offset)| {
             let end = offset_of(&ends, topic, *index);
-            json!({"group": group.id, "state": group.state, "topic": topic, "partition": index.0, "committed": offset.0, "end": end})
+            json!({"group": group.id, "state": group.state, "topic": topic, "partition": index.0, "committed": offset.map(|it| it.0), "end": end})
         }));
     }
     let errors = Vec::from_iter(results.iter().find_map(|it| it.as_ref().err()).map(Failure::from));
@@ -270,24 +308,31 @@ pub(super) async fn of_topics(session: &Caller<'_>, request: TopicsRequest) -> A
     )
 }
 
+/// The committed offsets, and `None` for each assigned partition without one.
 async fn read_offsets(
     admin: &Admin,
     group: &GroupListing,
-) -> Result<BTreeMap<(String, PartitionIndex), Offset>, ClientError> {
-    Ok(match group.kind.as_str() {
-        "share" => admin
-            .share_group_offsets(&group.id)
-            .await?
-            .into_iter()
-            .map(|(key, it)| (key, it.start))
-            .collect(),
-        _ => admin
-            .group_offsets(&group.id)
-            .await?
-            .into_iter()
-            .map(|(key, it)| (key, it.offset))
-            .collect(),
-    })
+) -> Result<BTreeMap<(String, PartitionIndex), Option<Offset>>, ClientError> {
+    if group.kind == "share" {
+        let offsets = admin.share_group_offsets(&group.id).await?;
+        return Ok(offsets.into_iter().map(|(key, it)| (key, Some(it.start))).collect());
+    }
+
+    let offsets = admin.group_offsets(&group.id).await?;
+    let mut offsets =
+        BTreeMap::from_iter(offsets.into_iter().map(|(key, it)| (key, Some(it.offset))));
+    if group.state == "Empty" || group.kind == "streams" {
+        return Ok(offsets);
+    }
+
+    for member in admin.describe_group(&group.id).await?.members {
+        for (topic, indexes) in member.assigned {
+            for index in indexes {
+                offsets.entry((topic.clone(), index)).or_insert(None);
+            }
+        }
+    }
+    Ok(offsets)
 }
 
 #[cfg(test)]
@@ -297,14 +342,15 @@ mod tests {
     #[test]
     fn histories_are_bounded_and_only_a_view_starts_one() {
         let mut histories = LagHistories::default();
-        histories.record("not viewed", false, (0, 1, None), HashMap::new());
+        histories.record("not viewed", false, (0, Some(1), None), HashMap::new());
         assert!(histories.groups.is_empty());
         (0..10_000).for_each(|second| {
-            histories.record("g", true, (second * 1000, 1, None), HashMap::new())
+            histories.record("g", true, (second * 1000, Some(1), None), HashMap::new())
         });
         assert_eq!(histories.groups["g"].samples.len(), SAMPLES_MAX);
-        (0..100)
-            .for_each(|id| histories.record(&id.to_string(), true, (0, 1, None), HashMap::new()));
+        (0..100).for_each(|id| {
+            histories.record(&id.to_string(), true, (0, Some(1), None), HashMap::new())
+        });
         assert_eq!(histories.groups.len(), WATCHED_GROUPS_MAX);
     }
 }

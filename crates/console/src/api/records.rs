@@ -1,4 +1,4 @@
-//! Browsing, exporting and producing records.
+//! Browsing and exporting records.
 //!
 //! The server keeps no state for a scan. Each call works for about a second and returns a cursor, and the page calls
 //! again until it has enough records. A live tail is a repeated backward scan down to the previous end offsets.
@@ -7,22 +7,25 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ottla_cli::{Exit, Failure, parse_json_record, require_topic};
+use ottla_cli::{Exit, Failure, require_topic};
 use ottla_cli_support::leader_requests::list_offsets;
-use ottla_client::{Client, OffsetSpec, Producer, ProducerOptions, TopicMetadata};
+use ottla_client::{Client, ConsumedRecord, OffsetSpec, TopicMetadata};
 use ottla_types::{Offset, PartitionIndex, Timestamp};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::topics::offset_of;
-use super::{ApiError, ApiResult, ensure_writable};
+use super::{ApiError, ApiResult};
 use crate::records::{
-    Decoder, Direction, Filter, Formats, Output, Range, Scan, read_record, render_detail,
+    BatchInfo, Column, Decoder, Direction, Filter, Formats, Order, Output, Range, Scan,
+    read_record, render_detail,
 };
 use crate::routes::Console;
 use crate::session::Caller;
 
 const PAGE_RECORDS_MAX: usize = 1_000;
+/// What is left of the last fetch of a page is read again, so an export has large pages.
+const EXPORT_PAGE_RECORDS_MAX: usize = 20_000;
 
 #[derive(Deserialize)]
 pub(super) struct ScanRequest {
@@ -35,6 +38,46 @@ pub(super) struct ScanRequest {
     formats: Formats,
     limit: usize,
     output: Output,
+    /// Each partition ends before its first record after this time, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    until: Option<i64>,
+    /// The paths of the list's extra columns.
+    #[serde(default)]
+    columns: Vec<String>,
+    /// Whether an export is merged by timestamp, as the list always is. That reads records again for each page.
+    #[serde(default)]
+    merged: bool,
+}
+
+impl ScanRequest {
+    /// Makes this a scan of committed records in offset order, which is the order in which they must be sent again.
+    pub(super) fn prepare_resend(&mut self, output: Output) -> Result<(), ApiError> {
+        match self.from {
+            Start::Newest => self.from = Start::Oldest,
+            Start::Since(_) => return Err(ApiError::invalid("a live tail cannot be sent again")),
+            _ => {}
+        }
+
+        self.committed = true;
+        self.merged = false;
+        self.output = output;
+        Ok(())
+    }
+
+    fn order(&self) -> Order {
+        if self.merged || self.output == Output::Preview {
+            Order::ByTimestamp
+        } else {
+            Order::ByPartition
+        }
+    }
+
+    fn limit(&self) -> usize {
+        match self.order() {
+            Order::ByTimestamp => self.limit.clamp(1, PAGE_RECORDS_MAX),
+            Order::ByPartition => self.limit.clamp(1, EXPORT_PAGE_RECORDS_MAX),
+        }
+    }
 }
 
 /// Offsets are strings, and the browser treats a cursor as an opaque string, because JavaScript would round them.
@@ -73,21 +116,14 @@ pub(super) async fn scan(
     request: ScanRequest,
 ) -> ApiResult {
     let filter = Filter::parse(&request.filter).map_err(ApiError::invalid)?;
+    let columns = Column::parse_all(&request.columns).map_err(ApiError::invalid)?;
+    let decoder = Decoder::new(console, &request.topic, &request.formats)?;
+
     let (client, mut warnings) = (session.reader(), Vec::new());
     let admin = session.admin();
     let mut topic = require_topic(&admin, &request.topic).await?;
     let (cursor, ends) = match &request.from {
-        Start::Cursor(text) => {
-            let cursor: Cursor = parse_position(text)?;
-            if cursor.topic_id != topic.id.to_string() {
-                let failure = Failure::new(
-                    Exit::NotFound,
-                    "the topic was deleted and created again during the scan",
-                );
-                return Err(failure.with_hint("Search again.").into());
-            }
-            (cursor, None)
-        }
+        Start::Cursor(text) => (parse_cursor(text, &topic)?, None),
         _ => {
             topic.partitions.retain(|it| request.partition.is_none_or(|index| it.index.0 == index));
             if topic.partitions.is_empty() {
@@ -108,13 +144,11 @@ pub(super) async fn scan(
         topic: &request.topic,
         read_committed: request.committed,
         filter,
-        decoder: Decoder::new(
-            &request.topic,
-            request.formats,
-            console.settings.schema_registry.clone(),
-        ),
+        decoder,
+        columns,
         output: request.output,
-        limit: request.limit.clamp(1, PAGE_RECORDS_MAX),
+        order: request.order(),
+        limit: request.limit(),
         is_tail,
     };
     let page = scan.run(direction, ranges).await?;
@@ -134,9 +168,31 @@ pub(super) async fn scan(
     }))
 }
 
+fn parse_cursor(text: &str, topic: &TopicMetadata) -> Result<Cursor, ApiError> {
+    let cursor: Cursor = parse_position(text)?;
+
+    if cursor.topic_id != topic.id.to_string() {
+        let failure =
+            Failure::new(Exit::NotFound, "the topic was deleted and created again during the scan");
+        return Err(failure.with_hint("Search again.").into());
+    }
+    if cursor.ranges.len() > topic.partitions.len() || !cursor.ranges.iter().all(Range::is_valid) {
+        return Err(invalid_position());
+    }
+    Ok(cursor)
+}
+
+fn invalid_position() -> ApiError {
+    ApiError::invalid("the scan position is invalid; reload the page")
+}
+
+pub(super) fn parse_partition(number: u32) -> Result<PartitionIndex, ApiError> {
+    let index = i32::try_from(number).ok().and_then(PartitionIndex::from_wire);
+    index.ok_or_else(|| ApiError::invalid("a partition is a whole number from 0 to 2147483647"))
+}
+
 fn parse_position<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, ApiError> {
-    serde_json::from_str(text)
-        .map_err(|_| ApiError::invalid("the scan position is invalid; reload the page"))
+    serde_json::from_str(text).map_err(|_| invalid_position())
 }
 
 fn parse_offset(text: &str) -> Result<Offset, ApiError> {
@@ -164,13 +220,22 @@ async fn find_ranges(
     let mut ends = previous.filter(|it| it.topic_id == topic_id).unwrap_or_default().offsets;
     let lowest = if let Start::Offset(text) = &request.from { parse_offset(text)?.0 } else { 0 };
     let topics = std::slice::from_ref(&topic);
-    let (starts, latest) = tokio::join!(
+    let after_end =
+        request.until.map(|millis| OffsetSpec::At(Timestamp(millis.saturating_add(1).max(0))));
+    let cut_topics = if after_end.is_some() { topics } else { &[] };
+    let (cuts, starts, latest) = tokio::join!(
+        list_offsets(
+            client,
+            cut_topics,
+            after_end.unwrap_or(OffsetSpec::Latest),
+            request.committed
+        ),
         list_offsets(client, topics, spec, request.committed),
         list_offsets(client, topics, OffsetSpec::Latest, request.committed),
     );
     let (mut ranges, mut unavailable) = (Vec::new(), Vec::new());
     for index in topic.partitions.iter().map(|it| it.index) {
-        let error = [&starts, &latest]
+        let error = [&starts, &latest, &cuts]
             .into_iter()
             .find_map(|all| all.get(&topic.name)?.get(&index)?.as_ref().err());
         let Some(end) = offset_of(&latest, &topic.name, index).filter(|_| error.is_none()) else {
@@ -183,19 +248,11 @@ async fn find_ranges(
         let previous_end = ends.insert(index.0, end).unwrap_or(0);
         let start =
             offset_of(&starts, &topic.name, index).unwrap_or(end).max(lowest).max(previous_end);
+        let end = offset_of(&cuts, &topic.name, index).map_or(end, |cut| cut.min(end));
         ranges.extend((start < end).then(|| Range::new(index, start, end)));
     }
-    if let Some((index, failure)) = unavailable.first() {
-        if unavailable.len() == topic.partitions.len() {
-            return Err(failure.clone().into());
-        }
-        let others = if 1 < unavailable.len() {
-            format!(" and {} more", unavailable.len() - 1)
-        } else {
-            String::new()
-        };
-        warnings.push(format!("skipped partition {index}{others}: {}", failure.message));
-    }
+    warnings.extend(describe_unavailable(&unavailable, topic.partitions.len())?);
+
     if is_tail && !ranges.is_empty() {
         // A round may have no time for all partitions, so each round starts with another.
         let first = usize::from(u16::from_be_bytes(ottla_sys::random_bytes())) % ranges.len();
@@ -205,6 +262,30 @@ async fn find_ranges(
         Cursor { topic_id: topic_id.clone(), is_tail, direction, ranges },
         Ends { topic_id, offsets: ends },
     ))
+}
+
+/// A warning about the partitions that a scan skips, or an error if those are all.
+fn describe_unavailable(
+    unavailable: &[(PartitionIndex, Failure)],
+    total: usize,
+) -> Result<Option<String>, ApiError> {
+    let Some((index, failure)) = unavailable.first() else { return Ok(None) };
+    if unavailable.len() == total {
+        return Err(failure.clone().into());
+    }
+
+    let others = match unavailable.len() - 1 {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Ok(Some(format!("skipped partition {index}{others}: {}", failure.message)))
+}
+
+#[derive(Deserialize)]
+pub(super) struct RecordPosition {
+    topic: String,
+    partition: u32,
+    offset: String,
 }
 
 #[derive(Deserialize)]
@@ -218,58 +299,39 @@ pub(super) struct GetRequest {
 }
 
 pub(super) async fn get(console: &Console, session: &Caller<'_>, request: GetRequest) -> ApiResult {
-    let position =
-        (request.topic, PartitionIndex(request.partition), parse_offset(&request.offset)?);
-    let (topic, index, offset) = &position;
+    let GetRequest { topic, partition, offset, formats, raw } = request;
+    let mut decoder = Decoder::new(console, &topic, &formats)?;
+
     let _permit = console.scans.acquire().await;
-    let record = read_record(&console.scans, &session.reader(), &position).await?;
-    let record = record.filter(|it| it.offset == *offset).ok_or_else(|| {
+    let (record, batch) =
+        require_record(console, session, RecordPosition { topic, partition, offset }).await?;
+
+    if raw {
+        // Not `json!`, which would copy the strings.
+        let parts = [("key", &record.key), ("value", &record.value)];
+        let parts = parts.map(|(name, it)| {
+            (name.to_owned(), it.as_ref().map(|bytes| STANDARD.encode(bytes)).into())
+        });
+        return Ok(Value::Object(Map::from_iter(parts)));
+    }
+    Ok(render_detail(&record, &decoder.decode(&record).await, &batch))
+}
+
+/// Reads the record at exactly this position. The caller must hold a permit for a scan.
+pub(super) async fn require_record(
+    console: &Console,
+    session: &Caller<'_>,
+    RecordPosition { topic, partition, offset }: RecordPosition,
+) -> Result<(ConsumedRecord, BatchInfo), ApiError> {
+    let position = (topic, parse_partition(partition)?, parse_offset(&offset)?);
+    let found = read_record(&console.scans, &session.reader(), &position).await?;
+
+    let (topic, index, offset) = position;
+    found.filter(|(record, _)| record.offset == offset).ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("{topic}-{index} has no record at offset {offset}"))
             .with_hint(
                 "It may have been deleted or compacted, or the offset may be a transaction marker.",
             )
-    })?;
-    if request.raw {
-        let [key, value] =
-            [&record.key, &record.value].map(|it| it.as_ref().map(|bytes| STANDARD.encode(bytes)));
-        return Ok(json!({"key": key, "value": value}));
-    }
-    let mut decoder =
-        Decoder::new(topic, request.formats, console.settings.schema_registry.clone());
-    Ok(render_detail(&record, &decoder.decode(&record).await))
-}
-
-#[derive(Deserialize)]
-pub(super) struct ProduceRequest {
-    topic: String,
-    /// One line of `ottla produce --input json`.
-    line: String,
-    partition: Option<u32>,
-}
-
-pub(super) async fn produce(
-    console: &Console,
-    session: &Caller<'_>,
-    request: ProduceRequest,
-) -> ApiResult {
-    ensure_writable(console)?;
-    let mut record = parse_json_record(request.line.as_bytes(), false)?;
-    record.partition = request.partition.map(PartitionIndex);
-    let admin = session.admin();
-    require_topic(&admin, &request.topic).await?;
-    let mut options = ProducerOptions::default();
-    (options.create_topics, options.delivery_timeout) = (false, session.options.api_timeout);
-    // The topic's `max.message.bytes` decides.
-    (options.request_bytes, options.buffer_bytes) =
-        (2 * super::LARGE_BODY_MAX, 2 * super::LARGE_BODY_MAX);
-    let mut producer = Producer::new(admin.client().clone(), options);
-    let delivery = producer.send(&request.topic, record).await?;
-    producer.close().await;
-    let result = delivery
-        .await
-        .map_err(|_| ApiError::unavailable("the producer stopped before the broker responded"))?;
-    let acknowledged = result.map_err(|error| Failure::from(&*error))?;
-    Ok::<Value, ApiError>(
-        json!({"partition": acknowledged.partition.0, "offset": acknowledged.offset.map(|it| it.0)}),
-    )
+            .into()
+    })
 }

@@ -49,9 +49,14 @@ pub(super) async fn group_history(
     session: &Caller<'_>,
     HistoryRequest { group }: HistoryRequest,
 ) -> ApiResult {
-    let coordinator = session.admin().client().connect_to_coordinator(&group).await?;
-    let response =
-        coordinator.send(&status_request(ResourceType::Group, &group, "group.history")).await?;
+    group_page(session, &group, "group.history").await
+}
+
+/// A page about one group, from its coordinator.
+pub(super) async fn group_page(session: &Caller<'_>, group: &str, page: &str) -> ApiResult {
+    let coordinator = session.admin().client().connect_to_coordinator(group).await?;
+    let response = coordinator.send(&status_request(ResourceType::Group, group, page)).await?;
+
     Ok(read_page(&response, &format!("history of group {group}"))?)
 }
 

@@ -1,7 +1,5 @@
 //! Turns a record's key and value into something readable: by the user's choice, the topic, or a schema id.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use ottla_cli_support::coordinator_records;
 use ottla_client::ConsumedRecord;
@@ -9,13 +7,13 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::SchemaRegistry;
-use super::registry::Schema;
+use crate::api::ApiError;
+use crate::routes::Console;
+use crate::schemas::{RegisteredSchema, Schema, SchemaDecoder, SchemaRegistry, SchemaSource};
 
 /// Binary data that merely starts like a schema id may have a different id in every record.
 const FAILED_LOOKUPS_MAX: usize = 8;
-/// Decoding with a schema can take fifty times the payload's size in memory.
-const SCHEMA_PAYLOAD_MAX: usize = 2 << 20;
+const PASTED_SCHEMA_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -25,12 +23,27 @@ pub(crate) enum Format {
     Hex,
     /// A big-endian signed integer, as Kafka's serializers write it.
     Integer,
+    /// With the schema that the user has pasted, or without one.
+    Protobuf,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Formats {
     key: Format,
     value: Format,
+    #[serde(default)]
+    proto: Option<PastedSchema>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PastedSchema {
+    source: String,
+    /// Empty if keys are decoded without the schema.
+    key_message: String,
+    /// Empty for the first message.
+    value_message: String,
 }
 
 /// A key or a value.
@@ -77,21 +90,71 @@ impl Payload {
     }
 }
 
-pub(crate) struct Decoder {
+pub(crate) struct Decoder<'a> {
     topic: String,
-    formats: Formats,
-    registry: Option<Arc<SchemaRegistry>>,
+    /// The key's and the value's format, each with its schema if that is [`Format::Protobuf`].
+    formats: [(Format, Option<Schema>); 2],
+    registry: Option<&'a SchemaRegistry>,
+    schema_decoder: &'a SchemaDecoder,
     failed_lookups: usize,
     first_error: Option<String>,
 }
 
-impl Decoder {
+impl Formats {
+    fn with_schemas(&self) -> [(Format, Option<Schema>); 2] {
+        let schema = |pasted: Option<(&String, &String)>| {
+            Schema::new(&pasted.map_or(SchemaSource::ProtobufWire, |(text, message)| {
+                SchemaSource::PastedProtobuf { text: text.clone(), message: message.clone() }
+            }))
+        };
+
+        let proto = self.proto.as_ref();
+        let key =
+            proto.filter(|it| !it.key_message.is_empty()).map(|it| (&it.source, &it.key_message));
+        let value = proto.map(|it| (&it.source, &it.value_message));
+
+        [(self.key, key), (self.value, value)]
+            .map(|(format, pasted)| (format, (format == Format::Protobuf).then(|| schema(pasted))))
+    }
+}
+
+impl<'a> Decoder<'a> {
     pub(crate) fn new(
+        console: &'a Console,
         topic: &str,
-        formats: Formats,
-        registry: Option<Arc<SchemaRegistry>>,
+        formats: &Formats,
+    ) -> Result<Self, ApiError> {
+        let size =
+            |it: &PastedSchema| it.source.len() + it.key_message.len() + it.value_message.len();
+        if formats.proto.as_ref().is_some_and(|it| size(it) > PASTED_SCHEMA_BYTES_MAX) {
+            return Err(ApiError::invalid(format!(
+                "the schema is larger than {} KiB",
+                PASTED_SCHEMA_BYTES_MAX >> 10
+            )));
+        }
+
+        Ok(Self::with(
+            topic,
+            formats,
+            console.settings.schema_registry.as_deref(),
+            &console.schema_decoder,
+        ))
+    }
+
+    fn with(
+        topic: &str,
+        formats: &Formats,
+        registry: Option<&'a SchemaRegistry>,
+        schema_decoder: &'a SchemaDecoder,
     ) -> Self {
-        Self { topic: topic.to_owned(), formats, registry, failed_lookups: 0, first_error: None }
+        Self {
+            topic: topic.to_owned(),
+            formats: formats.with_schemas(),
+            registry,
+            schema_decoder,
+            failed_lookups: 0,
+            first_error: None,
+        }
     }
 
     /// The reason for the first payload that could not be decoded.
@@ -101,14 +164,14 @@ impl Decoder {
 
     pub(crate) async fn decode(&mut self, record: &ConsumedRecord) -> Decoded {
         let (mut key, mut value) = self.decode_internal(record).unzip();
-        for (payload, bytes, format) in [
-            (&mut key, &record.key, self.formats.key),
-            (&mut value, &record.value, self.formats.value),
-        ] {
-            if let Some(bytes) =
-                bytes.clone().filter(|_| payload.is_none() || format != Format::Auto)
+        let formats = self.formats.each_ref().map(|(format, _)| *format);
+        let parts = [(&mut key, &record.key), (&mut value, &record.value)];
+
+        for (index, ((payload, bytes), format)) in parts.into_iter().zip(formats).enumerate() {
+            if let Some(bytes) = bytes
+                && (payload.is_none() || format != Format::Auto)
             {
-                *payload = Some(self.decode_payload(bytes, format).await);
+                *payload = Some(self.decode_payload(bytes.clone(), format, index).await);
             }
             if self.first_error.is_none() {
                 self.first_error = payload.as_ref().and_then(|it| it.error.clone());
@@ -143,7 +206,8 @@ impl Decoder {
         Some((Payload::decoded("internal", json!(key).to_string()), value.unwrap_or_default()))
     }
 
-    async fn decode_payload(&mut self, bytes: Bytes, format: Format) -> Payload {
+    /// `part` is the index in `formats`.
+    async fn decode_payload(&mut self, bytes: Bytes, format: Format, part: usize) -> Payload {
         let failed =
             |error: String| Payload { error: Some(error), ..Payload::raw(Some(bytes.clone())) };
         match (format, &*bytes) {
@@ -157,6 +221,15 @@ impl Decoder {
             }
             (Format::Integer, _) => {
                 failed(format!("an integer has 2, 4 or 8 bytes, not {}", bytes.len()))
+            }
+            (Format::Protobuf, _) => {
+                let schema = self.formats.get(part).and_then(|(_, schema)| schema.as_ref());
+                let decoded =
+                    self.schema_decoder.decode(schema.expect("this format has a schema"), &bytes);
+
+                Box::pin(decoded)
+                    .await
+                    .map_or_else(failed, |json| Payload::decoded("protobuf", json))
             }
             // Confluent's wire format: a zero byte and the schema id, which starts at 1.
             (Format::Auto, [0, a, b, c, d, ..])
@@ -174,7 +247,7 @@ impl Decoder {
     }
 
     async fn decode_with_schema(&mut self, id: u32, body: Bytes) -> Result<Payload, String> {
-        let registry = self.registry.as_ref().ok_or("no schema registry is configured")?;
+        let registry = self.registry.ok_or("no schema registry is configured")?;
         let schema = match registry.cached(id) {
             Some(cached) => cached?,
             None if FAILED_LOOKUPS_MAX <= self.failed_lookups => {
@@ -183,12 +256,11 @@ impl Decoder {
             None => registry.load(id).await.inspect_err(|_| self.failed_lookups += 1)?,
         };
         match &*schema {
-            Schema::Json => Ok(Payload::raw(Some(body))),
-            _ if SCHEMA_PAYLOAD_MAX < body.len() => {
-                Err(format!("payloads above {} MiB are not decoded", SCHEMA_PAYLOAD_MAX >> 20))
-            }
-            Schema::Avro(schema) => Ok(Payload::decoded("avro", schema.to_json(&body)?)),
-            Schema::Protobuf(schema) => Ok(Payload::decoded("protobuf", schema.to_json(&body)?)),
+            RegisteredSchema::Json => Ok(Payload::raw(Some(body))),
+            RegisteredSchema::Binary(schema) => Ok(Payload::decoded(
+                schema.format,
+                self.schema_decoder.decode(schema, &body).await?,
+            )),
         }
     }
 }
@@ -202,9 +274,9 @@ mod tests {
     async fn decode(topic: &str, format: Format, key: &'static [u8]) -> (&'static str, String) {
         let mut record = ConsumedRecord::new(topic, PartitionIndex(0), Offset(0));
         record.key = Some(Bytes::from_static(key));
-        let decoded = Decoder::new(topic, Formats { key: format, value: Format::Auto }, None)
-            .decode(&record)
-            .await;
+        let formats = Formats { key: format, value: Format::Auto, proto: None };
+        let decoded =
+            Decoder::with(topic, &formats, None, &SchemaDecoder::default()).decode(&record).await;
         assert_eq!(decoded.value.format(), "null");
         let text = String::from_utf8_lossy(decoded.key.content.as_ref().unwrap()).into_owned();
         (decoded.key.format(), decoded.key.error.unwrap_or(text))

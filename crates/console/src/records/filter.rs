@@ -8,7 +8,7 @@ use ottla_client::ConsumedRecord;
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::decode::{Decoded, Payload};
-use super::json_path::{Step, any_value};
+use super::json_path::{Step, any_value, unescape};
 
 const FILTER_BYTES_MAX: usize = 1_000;
 const TERMS_MAX: usize = 16;
@@ -122,9 +122,9 @@ impl Expression {
 impl Predicate {
     fn accepts(&self, candidate: Option<&[u8]>) -> bool {
         match (self, candidate) {
-            (Self::Contains(text), _) => candidate.is_some_and(|it| text.is_match(it)),
+            (Self::Contains(text), _) => candidate.is_some_and(|it| is_match(text, it)),
             (Self::Matches(pattern), _) => candidate
-                .is_some_and(|it| pattern.is_match(it.get(..REGEX_INPUT_MAX).unwrap_or(it))),
+                .is_some_and(|it| is_match(pattern, it.get(..REGEX_INPUT_MAX).unwrap_or(it))),
             (Self::Compares(accepted, literal), None) => {
                 !literal.is_quoted && literal.text == "null" && accepted.contains(&Ordering::Equal)
             }
@@ -133,6 +133,11 @@ impl Predicate {
             }
         }
     }
+}
+
+/// Searches the bytes as they are, and as the text that their JSON escapes stand for.
+fn is_match(pattern: &Regex, bytes: &[u8]) -> bool {
+    pattern.is_match(bytes) || unescape(bytes).is_some_and(|text| pattern.is_match(&text))
 }
 
 impl Literal {
@@ -342,7 +347,7 @@ fn compile(builder: &mut RegexBuilder, size_max: usize) -> Result<Regex, String>
 }
 
 /// Parses steps such as `.name`, `[0]`, `[*]` and `["a name"]`.
-fn parse_path(path: &str) -> Result<Vec<Step>, String> {
+pub(super) fn parse_path(path: &str) -> Result<Vec<Step>, String> {
     let invalid = || format!("the path {path} must consist of .name, [0] and [\"name\"]");
     let (mut steps, mut rest) = (Vec::new(), path);
     while !rest.is_empty() {
@@ -418,6 +423,19 @@ mod tests {
         }
         assert_eq!(matches("value = null", None), Ok(true));
         assert_eq!(matches("value = \"null\" or value.a = null", None), Ok(false));
+    }
+
+    #[test]
+    fn text_is_found_in_json_that_escapes_it() {
+        const ESCAPED: &str =
+            r#"{"a":"M\u00fcller \ud83d\ude00 a\/b say \"hi\"","b":"\\u00e9 \ud83d \u12"}"#;
+
+        for filter in
+            ["MÜLLER", "value:Müller", "😀", "a/b", r#""say \"hi\"""#, "u00fc", "value ~ a/b"]
+        {
+            assert_eq!(matches(filter, Some(ESCAPED)), Ok(true), "{filter}");
+        }
+        assert_eq!(matches("é", Some(ESCAPED)), Ok(false));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Field(String),
     Index(usize),
 }
@@ -16,6 +16,47 @@ pub(super) fn any_value(json: &[u8], path: &[Step], test: &dyn Fn(&[u8]) -> bool
     Search { path, test }
         .deserialize(&mut serde_json::Deserializer::from_slice(json))
         .unwrap_or(false)
+}
+
+/// Replaces JSON's escape sequences with their characters, and keeps invalid ones; `None` if there is no backslash.
+pub(super) fn unescape(mut json: &[u8]) -> Option<Vec<u8>> {
+    if !json.contains(&b'\\') {
+        return None;
+    }
+
+    let mut text = Vec::with_capacity(json.len());
+    while let Some(at) = json.iter().position(|byte| *byte == b'\\') {
+        let (plain, escape) = json.split_at(at);
+        let (character, length) = read_escape(escape).unwrap_or(('\\', 1));
+
+        text.extend_from_slice(plain);
+        text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+        json = escape.split_at(length).1;
+    }
+
+    text.extend_from_slice(json);
+    Some(text)
+}
+
+/// The character of the escape sequence at the start of `bytes`, and the sequence's length.
+fn read_escape(bytes: &[u8]) -> Option<(char, usize)> {
+    const UNIT_BYTES: usize = 6;
+
+    let character = match bytes.get(1)? {
+        b'n' => '\n',
+        b'r' => '\r',
+        b't' => '\t',
+        same @ (b'"' | b'/' | b'\\') => char::from(*same),
+        _ => {
+            let units = bytes.chunks_exact(UNIT_BYTES).take(2).map_while(|unit| {
+                u16::from_str_radix(std::str::from_utf8(unit.strip_prefix(b"\\u")?).ok()?, 16).ok()
+            });
+
+            let character = char::decode_utf16(units).next()?.ok()?;
+            return Some((character, UNIT_BYTES * character.len_utf16()));
+        }
+    };
+    Some((character, 2))
 }
 
 #[derive(Clone, Copy)]

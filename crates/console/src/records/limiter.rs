@@ -7,6 +7,8 @@ use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 const CONCURRENT_SCANS_MAX: usize = 4;
+/// A scan may hold a decompressed batch and its rendering. One runs for each this much memory.
+const MEMORY_BYTES_PER_SCAN: usize = 1 << 30;
 const BYTES_PER_SECOND: u64 = 64 << 20;
 /// How far reads may get ahead of the rate.
 const BURST: Duration = Duration::from_millis(100);
@@ -18,8 +20,9 @@ pub(crate) struct ScanLimiter {
 }
 
 impl ScanLimiter {
-    pub(crate) fn new() -> Self {
-        Self { scans: Semaphore::new(CONCURRENT_SCANS_MAX), settled_at: Mutex::new(Instant::now()) }
+    pub(crate) fn new(memory_bytes: usize) -> Self {
+        let scans = (memory_bytes / MEMORY_BYTES_PER_SCAN).clamp(1, CONCURRENT_SCANS_MAX);
+        Self { scans: Semaphore::new(scans), settled_at: Mutex::new(Instant::now()) }
     }
 
     /// Waits for a turn. Turns are short and granted in order, so that scans share them fairly.
@@ -49,7 +52,7 @@ mod tests {
 
     #[test]
     fn reads_are_paced_and_idle_time_earns_no_credit() {
-        let limiter = ScanLimiter::new();
+        let limiter = ScanLimiter::new(0);
         let start = Instant::now() + Duration::from_secs(3600);
         let end = (0..640).fold(start, |now, _| now + limiter.delay_after(1 << 20, now));
         assert_eq!(end - start, Duration::from_secs(10) - BURST);

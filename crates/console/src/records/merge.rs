@@ -1,4 +1,4 @@
-//! Merges the records of many partitions by timestamp, one bounded page at a time.
+//! Merges the records of many partitions, one bounded page at a time.
 //!
 //! Pure: it decides which partition to read next, and the caller reads it. Each record appears on exactly one page, and
 //! a partition's records stay in offset order. Across partitions the order is exact if each partition's timestamps are.
@@ -12,6 +12,14 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum Direction {
     Forward,
     Backward,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Each page reads from all partitions, and drops what belongs on a later page.
+    ByTimestamp,
+    /// One partition after the other, so that each is read once.
+    ByPartition,
 }
 
 /// The offsets of one partition that remain to be scanned: `start..end`.
@@ -34,6 +42,13 @@ pub(crate) struct Range {
 impl Range {
     pub(crate) fn new(partition: PartitionIndex, start: u64, end: u64) -> Self {
         Self { partition: partition.0, start, end, bound: i64::MIN, window: 0 }
+    }
+
+    /// Whether the numbers fit the protocol's. A range in a cursor comes from the browser.
+    pub(crate) fn is_valid(&self) -> bool {
+        i32::try_from(self.partition).is_ok()
+            && self.start <= self.end
+            && i64::try_from(self.end).is_ok()
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -66,6 +81,7 @@ pub(super) struct Chunk<T> {
 
 pub(super) struct Merge<T> {
     direction: Direction,
+    order: Order,
     ranges: Vec<Range>,
     /// The bound and index of each range that is not empty.
     queue: BTreeSet<(i64, usize)>,
@@ -81,11 +97,21 @@ pub(super) struct Merge<T> {
 
 #[allow(clippy::indexing_slicing, reason = "indexes come from enumerating the ranges")]
 impl<T> Merge<T> {
-    pub(super) fn new(direction: Direction, ranges: Vec<Range>, limits: (usize, usize)) -> Self {
+    pub(super) fn new(
+        direction: Direction,
+        order: Order,
+        mut ranges: Vec<Range>,
+        limits: (usize, usize),
+    ) -> Self {
+        if order == Order::ByPartition {
+            ranges.iter_mut().for_each(|range| range.bound = range.partition.into());
+        }
+
         let open = ranges.iter().enumerate().filter(|(_, range)| 0 < range.len());
         let queue = open.map(|(at, range)| (range.bound, at)).collect();
         Self {
             direction,
+            order,
             ranges,
             queue,
             page: BTreeMap::new(),
@@ -179,7 +205,12 @@ impl<T> Merge<T> {
     }
 
     fn key(&self, timestamp: i64) -> i64 {
-        if self.direction == Direction::Forward { timestamp } else { !timestamp }
+        match (self.order, self.direction) {
+            // This never raises a range's bound.
+            (Order::ByPartition, _) => i64::MIN,
+            (Order::ByTimestamp, Direction::Forward) => timestamp,
+            (Order::ByTimestamp, Direction::Backward) => !timestamp,
+        }
     }
 }
 
@@ -236,9 +267,10 @@ mod tests {
                 ranges.push(Range::new(PartitionIndex(partition), 0, log.len() as u64));
                 logs.push(log);
             }
+            let order = if case % 8 < 6 { Order::ByTimestamp } else { Order::ByPartition };
             let (limit, mut found) = (1 + random.index(9), Vec::new());
             for _ in 0..10_000 {
-                let mut merge = Merge::new(direction, ranges, (limit, 50));
+                let mut merge = Merge::new(direction, order, ranges, (limit, 50));
                 // A page may run out of time after any read.
                 for _ in 0..=random.below(12) {
                     let Some((at, range)) = merge.next_read() else { break };
@@ -256,6 +288,9 @@ mod tests {
                     break;
                 }
             }
+            assert!(
+                order == Order::ByTimestamp || found.is_sorted_by_key(|(partition, ..)| *partition)
+            );
             if direction == Direction::Backward {
                 found.reverse();
             }

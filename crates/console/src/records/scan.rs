@@ -5,17 +5,15 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ottla_cli::Failure;
-use ottla_client::{
-    Admin, Client, ClientError, ConsumedRecord, ConsumerOptions, FetchedBatch, FetchedBatches,
-    OffsetSpec,
-};
+use ottla_client::{Admin, Client, ClientError, ConsumedRecord, FetchedBatch, OffsetSpec};
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
+use super::fetch::{FETCH_BYTES_MIN, Fetched, fetch};
 use super::merge::{Chunk, Match, Merge};
-use super::{Decoder, Direction, Filter, Output, Range, ScanLimiter};
+use super::{BatchInfo, Column, Decoder, Direction, Filter, Order, Output, Range, ScanLimiter};
 
 /// No read starts after this time.
 const STEP_TIME: Duration = Duration::from_millis(500);
@@ -25,17 +23,13 @@ const DECODE_TIME: Duration = Duration::from_secs(3);
 const READ_BYTES: usize = 32 << 20;
 /// After a record that took this long, other requests get a turn.
 const SLOW_RECORD: Duration = Duration::from_millis(1);
-const DECOMPRESSED_BATCH_MAX: usize = 64 << 20;
 const PAGE_BYTES: usize = 4 << 20;
-const FETCH_BYTES_MIN: u64 = 16 << 10;
 const FETCH_BYTES_MAX: u64 = 1 << 20;
 /// The size assumed for a record when a fetch is sized.
 const TYPICAL_RECORD_BYTES: u64 = 512;
 const FIRST_WINDOW: u64 = 8;
 /// The most offsets before its window that a backward read takes from the first batch.
 const WINDOW_EXTENSION_MAX: u64 = 4096;
-/// How long a fetch waits for acknowledged records that are not yet visible to consumers.
-const FETCH_WAIT: Duration = Duration::from_millis(200);
 const WARNINGS_MAX: usize = 10;
 
 pub(crate) struct Scan<'a> {
@@ -44,8 +38,10 @@ pub(crate) struct Scan<'a> {
     pub(crate) topic: &'a str,
     pub(crate) read_committed: bool,
     pub(crate) filter: Option<Filter>,
-    pub(crate) decoder: Decoder,
+    pub(crate) decoder: Decoder<'a>,
+    pub(crate) columns: Vec<Column>,
     pub(crate) output: Output,
+    pub(crate) order: Order,
     /// The most records on the page.
     pub(crate) limit: usize,
     /// A live tail does not wait for a slow or failed partition.
@@ -124,7 +120,7 @@ impl Scan<'_> {
         direction: Direction,
         ranges: Vec<Range>,
     ) -> Result<Page, Failure> {
-        let mut merge = Merge::new(direction, ranges, (self.limit, PAGE_BYTES));
+        let mut merge = Merge::new(direction, self.order, ranges, (self.limit, PAGE_BYTES));
         let (mut page, deadline) = (Page::default(), Instant::now() + STEP_TIME);
         while let Some((at, range)) =
             merge.next_read().filter(|_| Instant::now() < deadline && page.waiting.is_none())
@@ -277,19 +273,18 @@ impl Scan<'_> {
         offset: u64,
         max_bytes: u64,
         page: &mut Page,
-    ) -> Result<FetchedBatches, Interruption> {
-        let options = fetch_options(max_bytes, self.read_committed);
-        let batches = self
-            .client
-            .fetch_batches((self.topic, PartitionIndex(partition)), Offset(offset), &options)
-            .await
-            .map_err(Interruption::Failed)?;
+    ) -> Result<Fetched, Interruption> {
+        let position = (self.topic, PartitionIndex(partition), Offset(offset));
+        let fetched = fetch(self.client, position, max_bytes, self.read_committed).await;
+        let fetched = fetched.map_err(Interruption::Failed)?;
+
+        let batches = &fetched.batches;
         page.fetched_bytes += batches.size();
         self.limiter.pace(batches.size()).await;
         match (batches.size(), batches.throttle_time().is_zero()) {
             (0, true) => Err(Interruption::Empty),
             (0, false) => Err(Interruption::Throttled),
-            _ => Ok(batches),
+            _ => Ok(fetched),
         }
     }
 
@@ -297,7 +292,7 @@ impl Scan<'_> {
     /// uses the records of the first batch, and it keeps the last page.
     async fn scan_batches(
         &mut self,
-        batches: FetchedBatches,
+        Fetched { batches, is_stable }: Fetched,
         read: &mut Read,
         floor: Option<u64>,
         page: &mut Page,
@@ -313,7 +308,10 @@ impl Scan<'_> {
                 read.next = read.start;
             }
             let batch_end = batch.next_offset().0.clamp(read.next, read.end);
-            match self.scan_batch(&batch, read, floor.is_some(), page).await {
+            match self
+                .scan_batch((&batch, BatchInfo::of(&batch, is_stable)), read, floor.is_some(), page)
+                .await
+            {
                 Ok(ControlFlow::Break(())) => break,
                 Ok(ControlFlow::Continue(())) => {}
                 Err(error) => page
@@ -331,19 +329,23 @@ impl Scan<'_> {
     /// Breaks if the read must end before the batch does.
     async fn scan_batch(
         &mut self,
-        batch: &FetchedBatch,
+        (batch, info): (&FetchedBatch, BatchInfo),
         read: &mut Read,
         is_backward: bool,
         page: &mut Page,
     ) -> Result<ControlFlow<()>, ClientError> {
-        for record in batch.records()? {
+        if self.read_committed && batch.is_aborted() {
+            return Ok(ControlFlow::Continue(()));
+        }
+
+        for record in batch.records_including_aborted()? {
             let record = record?;
             consume_budget().await;
             if read.end <= record.offset.0 {
                 break;
             }
             if read.next <= record.offset.0 {
-                self.scan_record(&record, read, page).await;
+                self.scan_record(&record, &info, read, page).await;
                 if is_backward {
                     self.drop_oldest_matches(read);
                 }
@@ -356,7 +358,13 @@ impl Scan<'_> {
         Ok(ControlFlow::Continue(()))
     }
 
-    async fn scan_record(&mut self, record: &ConsumedRecord, read: &mut Read, page: &mut Page) {
+    async fn scan_record(
+        &mut self,
+        record: &ConsumedRecord,
+        batch: &BatchInfo,
+        read: &mut Read,
+        page: &mut Page,
+    ) {
         let (offset, timestamp, started_at) = (record.offset.0, record.timestamp.0, Instant::now());
         read.next = offset + 1;
         read.timestamps = Some((read.timestamps.map_or(timestamp, |(first, _)| first), timestamp));
@@ -372,10 +380,18 @@ impl Scan<'_> {
             );
         }
         if self.filter.as_ref().is_none_or(|filter| filter.matches(record, &decoded)) {
-            let (item, size) = self.output.render(record, &decoded);
-            read.matched_bytes += size;
-            read.matches.push_back(Match { offset, timestamp, size, item });
+            match self.output.render(record, &decoded, batch, &self.columns) {
+                Ok((item, size)) => {
+                    read.matched_bytes += size;
+                    read.matches.push_back(Match { offset, timestamp, size, item });
+                }
+                Err(reason) => page.warn(format!(
+                    "skipped offset {offset} of partition {}: {reason}",
+                    record.partition
+                )),
+            }
         }
+
         let elapsed = started_at.elapsed();
         read.decode_time += elapsed;
         if SLOW_RECORD < elapsed {
@@ -405,52 +421,4 @@ fn is_transient(error: &ClientError) -> bool {
 
 fn fetch_bytes(window: u64) -> u64 {
     window.saturating_mul(TYPICAL_RECORD_BYTES).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX)
-}
-
-fn fetch_options(max_bytes: u64, read_committed: bool) -> ConsumerOptions {
-    let mut options = ConsumerOptions::default();
-    options.partition_max_bytes = u32::try_from(max_bytes).unwrap_or(u32::MAX);
-    (options.max_wait, options.read_committed) = (FETCH_WAIT, read_committed);
-    (options.decompress.output_max, options.decompress.ratio_free) =
-        (DECOMPRESSED_BATCH_MAX, DECOMPRESSED_BATCH_MAX);
-    options
-}
-
-/// The first record at or after a position; `None` if a few fetches find none.
-pub(crate) async fn read_record(
-    limiter: &ScanLimiter,
-    client: &Client,
-    (topic, index, offset): &(String, PartitionIndex, Offset),
-) -> Result<Option<ConsumedRecord>, ClientError> {
-    let (options, mut next) = (fetch_options(FETCH_BYTES_MIN, false), *offset);
-    for _ in 0..3 {
-        let batches = match client.fetch_batches((topic, *index), next, &options).await {
-            Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => return Ok(None),
-            other => other?,
-        };
-        limiter.pace(batches.size()).await;
-        if batches.size() == 0 && batches.throttle_time().is_zero() {
-            break;
-        }
-        for batch in batches {
-            let batch = batch?;
-            let found =
-                batch.records()?.find(|it| it.as_ref().map_or(true, |it| *offset <= it.offset));
-            if found.is_some() {
-                return found.transpose();
-            }
-            next = batch.next_offset();
-        }
-    }
-    Ok(None)
-}
-
-/// The timestamp of the first record at or after a position, if it can be read and has one.
-pub(crate) async fn timestamp_at(
-    limiter: &ScanLimiter,
-    client: &Client,
-    position: &(String, PartitionIndex, Offset),
-) -> Option<i64> {
-    let _permit = limiter.acquire().await;
-    Some(read_record(limiter, client, position).await.ok()??.timestamp.0).filter(|it| 0 <= *it)
 }

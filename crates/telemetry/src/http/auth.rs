@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::Next;
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +13,7 @@ use ottla_auth::PlainMessage;
 use ottla_config::{HttpConfig, SecretSource};
 use ottla_types::Secret;
 
-use super::HttpError;
+use super::{ConsoleMount, HttpError};
 
 /// The credentials that clients must present.
 #[derive(Debug)]
@@ -72,6 +73,30 @@ fn load_secret(
         "" => Err(to_error("the file is empty".to_owned())),
         secret => Ok(Some(secret.into())),
     }
+}
+
+/// Returns the console's routes. Its own sign-in replaces a token, which a browser cannot send. A password is meant for
+/// people, so it is always required.
+pub(super) fn protect_console(
+    console: ConsoleMount,
+    credentials: Option<Arc<HttpCredentials>>,
+) -> Router {
+    let ConsoleMount { routes, requires_sign_in } = console;
+    let Some(credentials) = credentials else { return routes };
+
+    routes.route_layer(middleware::from_fn(
+        move |headers: HeaderMap, request: Request, next: Next| {
+            let is_exempt = credentials.password.is_none() && requires_sign_in();
+            let credentials = credentials.clone();
+
+            async move {
+                if is_exempt {
+                    return next.run(request).await;
+                }
+                authenticate(State(credentials), headers, request, next).await
+            }
+        },
+    ))
 }
 
 /// Middleware that rejects unauthenticated requests.

@@ -1,13 +1,16 @@
-//! Decodes Avro to plain JSON: unions without a wrapper, decimals as strings, and bytes in base64.
+//! Decodes Avro to plain JSON: unions without a wrapper, decimals, dates and times as strings, and bytes in base64.
+//!
+//! Registries accept schemas that the specification forbids, so only what affects decoding is validated.
 
 use std::collections::BTreeMap;
 
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{NamesRef, ResolvedSchema};
 use apache_avro::types::Value as Datum;
-use apache_avro::{BigDecimal, Schema};
+use apache_avro::{AvroResult, BigDecimal, Schema, validator};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat, TimeDelta};
 use serde_json::{Value, json};
 
 /// A few bytes can declare a huge array, so one record's allocations are limited.
@@ -27,8 +30,11 @@ impl AvroSchema {
     pub(super) fn parse(source: &str, referenced: &[(String, String)]) -> Result<Self, String> {
         apache_avro::util::max_allocation_bytes(ALLOCATION_MAX);
         apache_avro::util::max_decode_recursion_depth(DEPTH_MAX);
-        let parsed =
-            Schema::parse_str_with_list(source, referenced.iter().map(|(_, source)| source));
+        AnyName::install();
+
+        let references = referenced.iter().map(|(_, source)| simplify(source));
+        let references = references.collect::<Result<Vec<_>, _>>()?;
+        let parsed = Schema::parse_str_with_list(&simplify(source)?, references);
         let (root, referenced) = parsed.map_err(|error| format!("invalid Avro schema: {error}"))?;
         Ok(Self { root, referenced })
     }
@@ -51,6 +57,71 @@ impl AvroSchema {
             return Err(format!("invalid Avro data: {} bytes follow the record", bytes.len()));
         }
         Ok(convert(datum, &self.root, &names)?.to_string())
+    }
+}
+
+/// Accepts every name.
+struct AnyName;
+
+impl AnyName {
+    /// Each call fails if a validator is already set, which in the decoder process can only be this one.
+    fn install() {
+        let _ = validator::set_schema_name_validator(Box::new(Self));
+        let _ = validator::set_schema_namespace_validator(Box::new(Self));
+        let _ = validator::set_enum_symbol_name_validator(Box::new(Self));
+        let _ = validator::set_record_field_name_validator(Box::new(Self));
+    }
+}
+
+impl validator::SchemaNameValidator for AnyName {
+    /// Returns where the name starts after its namespace.
+    fn validate(&self, name: &str) -> AvroResult<usize> {
+        Ok(name.rfind('.').map_or(0, |dot| dot + 1))
+    }
+}
+
+impl validator::SchemaNamespaceValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::EnumSymbolNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::RecordFieldNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+/// Removes what decoding with the writer's schema does not use.
+fn simplify(source: &str) -> Result<String, String> {
+    let mut schema = serde_json::from_str(source.trim_start_matches('\u{feff}'))
+        .map_err(|error| format!("invalid Avro schema: {error}"))?;
+
+    remove_unused(&mut schema);
+    Ok(schema.to_string())
+}
+
+fn remove_unused(schema: &mut Value) {
+    match schema {
+        Value::Array(items) => items.iter_mut().for_each(remove_unused),
+        Value::Object(attributes) => {
+            attributes
+                .retain(|name, _| !["default", "aliases", "order", "doc"].contains(&name.as_str()));
+
+            // Serializers do not check that such a string is a UUID.
+            let is = |name: &str, value: &str| attributes.get(name).is_some_and(|it| it == value);
+            if is("logicalType", "uuid") && is("type", "string") {
+                attributes.remove("logicalType");
+            }
+            attributes.values_mut().for_each(remove_unused);
+        }
+        _ => {}
     }
 }
 
@@ -87,7 +158,45 @@ fn convert(datum: Datum, schema: &Schema, names: &NamesRef<'_>) -> Result<Value,
         (Datum::Bytes(bytes) | Datum::Fixed(_, bytes), _) => json!(STANDARD.encode(bytes)),
         (Datum::Float(number), _) => float_to_json(&number.to_string()),
         (Datum::Double(number), _) => float_to_json(&number.to_string()),
-        (other, _) => Value::try_from(other).map_err(|error| error.to_string())?,
+        (other, _) => match format_time(&other) {
+            Some(text) => Value::String(text),
+            None => Value::try_from(other).map_err(|error| error.to_string())?,
+        },
+    })
+}
+
+/// A date or a time in ISO 8601; `None` for other types, and for a value that is out of range.
+fn format_time(datum: &Datum) -> Option<String> {
+    let utc = |time: DateTime<_>, digits| time.to_rfc3339_opts(digits, true);
+    let local = |time, digits| utc(time, digits).trim_end_matches('Z').to_owned();
+    let time_of_day = |delta: TimeDelta| {
+        let (time, wrapped) = NaiveTime::MIN.overflowing_add_signed(delta);
+        (wrapped == 0).then(|| time.to_string())
+    };
+
+    Some(match *datum {
+        Datum::Date(days) => {
+            NaiveDate::default().checked_add_signed(TimeDelta::try_days(days.into())?)?.to_string()
+        }
+        Datum::TimeMillis(millis) => time_of_day(TimeDelta::milliseconds(millis.into()))?,
+        Datum::TimeMicros(micros) => time_of_day(TimeDelta::microseconds(micros))?,
+        Datum::TimestampMillis(it) => {
+            utc(DateTime::from_timestamp_millis(it)?, SecondsFormat::Millis)
+        }
+        Datum::TimestampMicros(it) => {
+            utc(DateTime::from_timestamp_micros(it)?, SecondsFormat::Micros)
+        }
+        Datum::TimestampNanos(it) => utc(DateTime::from_timestamp_nanos(it), SecondsFormat::Nanos),
+        Datum::LocalTimestampMillis(it) => {
+            local(DateTime::from_timestamp_millis(it)?, SecondsFormat::Millis)
+        }
+        Datum::LocalTimestampMicros(it) => {
+            local(DateTime::from_timestamp_micros(it)?, SecondsFormat::Micros)
+        }
+        Datum::LocalTimestampNanos(it) => {
+            local(DateTime::from_timestamp_nanos(it), SecondsFormat::Nanos)
+        }
+        _ => return None,
     })
 }
 
@@ -123,6 +232,28 @@ mod tests {
         assert!(
             schema.to_json(&[&bytes[..], b"x"].concat()).unwrap_err().contains("1 bytes follow")
         );
+    }
+
+    #[test]
+    fn schemas_that_registries_accept_decode() {
+        let source = r#"{"type":"record","name":"my-order","namespace":"1st-shop.eu","doc":null,"fields":[
+            {"name":"id","type":"string","default":null,"order":"any"},
+            {"name":"größe","type":["null","long"],"default":"null"},
+            {"name":"uuid","type":{"type":"string","logicalType":"uuid"}},
+            {"name":"state","type":{"type":"enum","name":"State","symbols":["in-transit"],"default":"none"}},
+            {"name":"previous","type":"1st-shop.eu.State"},
+            {"name":"day","type":{"type":"int","logicalType":"date"}},
+            {"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
+
+        let json = AvroSchema::parse(source, &[])
+            .unwrap()
+            .to_json(b"\x02a\x02\x04\x02x\0\0\x02\x02")
+            .unwrap();
+        let expected = json!({
+            "id": "a", "größe": 2, "uuid": "x", "state": "in-transit", "previous": "in-transit",
+            "day": "1970-01-02", "at": "1970-01-01T00:00:00.001Z",
+        });
+        assert_eq!(json, expected.to_string());
     }
 
     #[test]

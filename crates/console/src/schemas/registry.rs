@@ -1,4 +1,4 @@
-//! A client for a Confluent-compatible schema registry, with a cache of compiled schemas.
+//! A client for a Confluent-compatible schema registry, with a cache of the sources.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,10 +16,11 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::avro::AvroSchema;
-use super::protobuf::ProtobufSchema;
+use super::{References, Schema, SchemaSource};
 
 const CACHED_SCHEMAS_MAX: usize = 256;
+const CACHED_BYTES_MAX: usize = 32 << 20;
+const REFERENCED_BYTES_MAX: usize = 1 << 20;
 const REFERENCES_MAX: usize = 64;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,11 +37,11 @@ pub struct SchemaRegistry {
     outage: Mutex<Option<(String, Instant)>>,
 }
 
-type Lookup = Result<Arc<Schema>, String>;
+type Lookup = Result<Arc<RegisteredSchema>, String>;
 
-pub(super) enum Schema {
-    Avro(AvroSchema),
-    Protobuf(ProtobufSchema),
+pub(crate) enum RegisteredSchema {
+    /// Avro or Protobuf.
+    Binary(Schema),
     Json,
 }
 
@@ -99,7 +100,7 @@ impl SchemaRegistry {
         Ok(Self { endpoint, authorization, cache: Mutex::default(), outage: Mutex::default() })
     }
 
-    pub(super) fn cached(&self, id: u32) -> Option<Lookup> {
+    pub(crate) fn cached(&self, id: u32) -> Option<Lookup> {
         let cached = self
             .cache
             .lock()
@@ -110,32 +111,47 @@ impl SchemaRegistry {
         cached.map(|(lookup, _)| lookup).or_else(|| outage().map(|(reason, _)| Err(reason)))
     }
 
-    pub(super) async fn load(&self, id: u32) -> Lookup {
-        let loaded = tokio::time::timeout(LOAD_TIMEOUT, self.compile(id)).await;
+    pub(crate) async fn load(&self, id: u32) -> Lookup {
+        let loaded = tokio::time::timeout(LOAD_TIMEOUT, self.fetch(id)).await;
         let lookup = loaded.unwrap_or_else(|_| Err(self.record_outage("timed out"))).map(Arc::new);
         let mut cache = self.cache.lock();
-        // Failures go first, so that records with random ids cannot evict real schemas.
-        let victim =
-            cache.iter().min_by_key(|(_, (lookup, at))| (lookup.is_ok(), *at)).map(|(id, _)| *id);
-        if let Some(victim) = victim.filter(|_| CACHED_SCHEMAS_MAX <= cache.len()) {
-            cache.remove(&victim);
+        let size = |lookup: &Lookup| match lookup.as_deref() {
+            Ok(RegisteredSchema::Binary(schema)) => schema.source.len(),
+            _ => 0,
+        };
+
+        let mut bytes =
+            size(&lookup) + cache.values().map(|(lookup, _)| size(lookup)).sum::<usize>();
+        while cache.len() >= CACHED_SCHEMAS_MAX || bytes > CACHED_BYTES_MAX {
+            // Failures go first, so that records with random ids cannot evict real schemas.
+            let victim = cache
+                .iter()
+                .min_by_key(|(_, (lookup, at))| (lookup.is_ok(), *at))
+                .map(|(id, _)| *id);
+            let Some((evicted, _)) = victim.and_then(|id| cache.remove(&id)) else { break };
+            bytes -= size(&evicted);
         }
+
         cache.insert(id, (lookup.clone(), Instant::now()));
         lookup
     }
 
-    async fn compile(&self, id: u32) -> Result<Schema, String> {
+    async fn fetch(&self, id: u32) -> Result<RegisteredSchema, String> {
         let document = self.get(&format!("schemas/ids/{id}")).await?;
         if document.schema_type.as_deref() == Some("JSON") {
-            return Ok(Schema::Json);
+            return Ok(RegisteredSchema::Json);
         }
-        let mut referenced = Vec::new();
-        self.load_references(document.references, &mut Vec::new(), &mut referenced).await?;
-        match document.schema_type.as_deref().unwrap_or("AVRO") {
-            "AVRO" => AvroSchema::parse(&document.schema, &referenced).map(Schema::Avro),
-            "PROTOBUF" => ProtobufSchema::parse(&document.schema, referenced).map(Schema::Protobuf),
-            other => Err(format!("the schema type {other} is not supported")),
-        }
+
+        let mut references = Vec::new();
+        self.load_references(document.references, &mut Vec::new(), &mut references).await?;
+
+        let text = document.schema;
+        let source = match document.schema_type.as_deref().unwrap_or("AVRO") {
+            "AVRO" => SchemaSource::Avro { text, references },
+            "PROTOBUF" => SchemaSource::Protobuf { text, references },
+            other => return Err(format!("the schema type {other:.40} is not supported")),
+        };
+        Ok(RegisteredSchema::Binary(Schema::new(&source)))
     }
 
     /// Appends the name and source of each referenced schema to `sources`, after those that it references itself.
@@ -143,7 +159,7 @@ impl SchemaRegistry {
         &self,
         references: Option<Vec<Reference>>,
         seen: &mut Vec<String>,
-        sources: &mut Vec<(String, String)>,
+        sources: &mut References,
     ) -> Result<(), String> {
         for Reference { name, subject, version } in references.into_iter().flatten() {
             if seen.contains(&name) {
@@ -162,6 +178,15 @@ impl SchemaRegistry {
                 self.get(&format!("subjects/{subject}/versions/{version}?deleted=true")).await?;
             Box::pin(self.load_references(document.references, seen, sources)).await?;
             sources.push((name, document.schema));
+
+            if sources.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>()
+                > REFERENCED_BYTES_MAX
+            {
+                return Err(format!(
+                    "the referenced schemas are larger than {} MiB",
+                    REFERENCED_BYTES_MAX >> 20
+                ));
+            }
         }
         Ok(())
     }

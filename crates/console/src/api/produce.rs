@@ -1,0 +1,235 @@
+//! Produces a new record, or sends existing records again.
+
+use bytes::Bytes;
+use ottla_cli::{Exit, Failure, parse_json_record, require_topic};
+use ottla_client::{Acknowledged, ClientError, OutgoingRecord, Producer, ProducerOptions};
+use ottla_types::ErrorCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::records::{self, RecordPosition, ScanRequest, parse_partition};
+use super::{ApiError, ApiResult, LARGE_BODY_MAX, ensure_writable};
+use crate::records::{Output, check_export_size};
+use crate::routes::Console;
+use crate::session::Caller;
+
+/// The prefix of the headers that each kind of dead-letter producer adds, and the rest of the name of the one with the
+/// original topic: Spring, Kafka Connect, Kafka Streams and share groups.
+const DEAD_LETTER_HEADERS: [(&str, &str); 4] = [
+    ("kafka_dlt-", "original-topic"),
+    ("__connect.errors.", "topic"),
+    ("__streams.errors.", "topic"),
+    ("__dlq.errors.", "topic"),
+];
+
+#[derive(Deserialize)]
+pub(super) struct ProduceRequest {
+    topic: String,
+    /// One line of `ottla produce --input json`.
+    line: String,
+    partition: Option<u32>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ResendRequest {
+    /// The user always names it. A header must not choose where this user's permissions write.
+    target: String,
+    /// Whether to send only the dead letters that came from `target`, without their error headers.
+    redrive: bool,
+    selection: Selection,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Selection {
+    Record(RecordPosition),
+    /// One page of a scan.
+    Scan(Box<ScanRequest>),
+}
+
+pub(super) async fn produce(
+    console: &Console,
+    session: &Caller<'_>,
+    request: ProduceRequest,
+) -> ApiResult {
+    ensure_writable(console, session, "produce")?;
+
+    let mut record = parse_json_record(request.line.as_bytes(), false)?;
+    record.partition = request.partition.map(parse_partition).transpose()?;
+
+    let sent = send(session, &request.topic, vec![record]).await?.pop();
+    let acknowledged = sent.expect("each record has a result")?;
+    Ok(json!({"partition": acknowledged.partition.0, "offset": acknowledged.offset.map(|it| it.0)}))
+}
+
+/// Sends the records with new timestamps, because retention could delete old ones at once. Their keys select the
+/// partitions. If some fail, the result has the first error, and no cursor to continue at.
+pub(super) async fn resend(
+    console: &Console,
+    session: &Caller<'_>,
+    request: ResendRequest,
+) -> ApiResult {
+    ensure_writable(console, session, "resend")?;
+
+    let ResendRequest { target, redrive, selection } = request;
+    if require_topic(&session.admin(), &target).await?.internal {
+        return Err(ApiError::invalid(format!("{target} is an internal topic")));
+    }
+
+    let (mut result, mut selected) = read_selection(console, session, selection).await?;
+    let total = selected.len();
+    if redrive {
+        selected.retain_mut(|record| prepare_redrive(record, &target));
+    }
+    selected.iter_mut().for_each(|record| record.timestamp = None);
+
+    let skipped = total - selected.len();
+    let results = send(session, &target, selected).await?;
+    let error = results.iter().find_map(|it| it.as_ref().err());
+
+    if let Some(fields) = result.as_object_mut() {
+        fields.insert("sent".to_owned(), json!(results.iter().flatten().count()));
+        fields.insert("skipped".to_owned(), json!(skipped));
+        fields.insert("error".to_owned(), json!(error));
+        if error.is_some() {
+            fields.insert("cursor".to_owned(), Value::Null);
+        }
+    }
+    Ok(result)
+}
+
+/// Returns the state of the scan, and the records.
+async fn read_selection(
+    console: &Console,
+    session: &Caller<'_>,
+    selection: Selection,
+) -> Result<(Value, Vec<OutgoingRecord>), ApiError> {
+    let (state, lines) = match selection {
+        Selection::Record(position) => {
+            let _permit = console.scans.acquire().await;
+            let (record, _) = records::require_record(console, session, position).await?;
+
+            check_export_size(&record, [record.key.as_ref(), record.value.as_ref()]).map_err(
+                |reason| ApiError::invalid(format!("the record cannot be sent: {reason}")),
+            )?;
+            let line =
+                ottla_cli::record_to_json(&record).expect("a record has only strings and integers");
+            (json!({"cursor": null, "warnings": []}), json!([line]))
+        }
+        Selection::Scan(mut request) => {
+            request.prepare_resend(Output::Ndjson)?;
+
+            let mut page = records::scan(console, session, *request).await?;
+            let lines = page.get_mut("records").map(Value::take).unwrap_or_default();
+            (page, lines)
+        }
+    };
+
+    let lines = lines.as_array().into_iter().flatten().filter_map(Value::as_str);
+    let records = lines.map(|line| parse_json_record(line.as_bytes(), false));
+    Ok((state, records.collect::<Result<_, _>>()?))
+}
+
+/// Removes a dead letter's error headers. Returns false if it did not come from `topic`, or has no copy of the record.
+fn prepare_redrive(record: &mut OutgoingRecord, topic: &str) -> bool {
+    let suffix_of = |name: &Bytes| {
+        let mut kinds = DEAD_LETTER_HEADERS.into_iter();
+        kinds.find_map(|(prefix, origin)| {
+            Some(name.strip_prefix(prefix.as_bytes())? == origin.as_bytes())
+        })
+    };
+
+    // After retries, the first one names the topic where the record began.
+    let origin = record.headers.iter().find(|(name, _)| suffix_of(name) == Some(true));
+    let is_from_topic = origin.is_some_and(|(_, value)| value.as_deref() == Some(topic.as_bytes()));
+
+    record.headers.retain(|(name, _)| suffix_of(name).is_none());
+    is_from_topic && (record.key.is_some() || record.value.is_some())
+}
+
+/// Produces the records, and returns the result of each. It stops at a record that cannot be queued.
+async fn send(
+    session: &Caller<'_>,
+    topic: &str,
+    records: Vec<OutgoingRecord>,
+) -> Result<Vec<Result<Acknowledged, Failure>>, ApiError> {
+    let admin = session.admin();
+    require_topic(&admin, topic).await?;
+
+    let mut options = ProducerOptions::default();
+    options.create_topics = false;
+    options.may_reorder = false;
+    options.delivery_timeout = session.options.api_timeout;
+    // The topic's `max.message.bytes` decides.
+    options.request_bytes = 2 * LARGE_BODY_MAX;
+    options.buffer_bytes = 2 * LARGE_BODY_MAX;
+
+    let mut producer = Producer::new(admin.client().clone(), options);
+    let mut deliveries = Vec::new();
+    let mut rejection = None;
+
+    for record in records {
+        match producer.send(topic, record).await {
+            Ok(delivery) => deliveries.push(delivery),
+            Err(error) => {
+                rejection = Some(Err(to_failure(&error, topic)));
+                break;
+            }
+        }
+    }
+    producer.close().await;
+
+    let mut results = Vec::new();
+    for delivery in deliveries {
+        results.push(match delivery.await {
+            Ok(result) => result.map_err(|error| to_failure(&error, topic)),
+            Err(_) => Err(Failure::new(
+                Exit::Connection,
+                "the producer stopped before the broker responded",
+            )),
+        });
+    }
+
+    results.extend(rejection);
+    Ok(results)
+}
+
+fn to_failure(error: &ClientError, topic: &str) -> Failure {
+    match error.code() {
+        // A user who may write to no topic is already denied a producer id, with the code for the cluster.
+        Some(ErrorCode::ClusterAuthorizationFailed | ErrorCode::TopicAuthorizationFailed) => {
+            Failure::new(
+                Exit::Denied,
+                format!("you need Write on topic {topic} (TOPIC_AUTHORIZATION_FAILED)"),
+            )
+        }
+        _ => error.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_dead_letters_of_the_target_are_redriven_without_their_error_headers() {
+        for (headers, value, expected) in [
+            (
+                r#"["kafka_dlt-original-topic","t"],["kafka_dlt-original-topic","t-retry"]"#,
+                "\"v\"",
+                true,
+            ),
+            (r#"["__connect.errors.topic","t"],["__connect.errors.offset","1"]"#, "\"v\"", true),
+            (r#"["__dlq.errors.topic","t"]"#, "\"v\"", true),
+            (r#"["__dlq.errors.topic","t"]"#, "null", false),
+            (r#"["__streams.errors.topic","other"]"#, "\"v\"", false),
+            (r#"["kafka_dlt-exception-message","t"]"#, "\"v\"", false),
+        ] {
+            let line = format!(r#"{{"value":{value},"headers":[["trace","1"],{headers}]}}"#);
+            let mut record = parse_json_record(line.as_bytes(), false).unwrap();
+
+            assert_eq!(prepare_redrive(&mut record, "t"), expected, "{line}");
+            assert_eq!(record.headers, [(Bytes::from("trace"), Some(Bytes::from("1")))]);
+        }
+    }
+}
