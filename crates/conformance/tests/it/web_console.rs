@@ -50,6 +50,11 @@ fn operator_finds_and_fixes_problems_in_a_cluster_under_load() -> Result<()> {
 }
 
 #[test]
+fn developer_searches_decodes_and_resends_records() -> Result<()> {
+    run_test_file("developer", &[])
+}
+
+#[test]
 fn hostile_large_and_encoded_records_are_shown() -> Result<()> {
     run_test_file("records", &[])
 }

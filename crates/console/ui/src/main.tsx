@@ -2,7 +2,7 @@
 
 import { type ComponentChildren, type JSX, render } from "preact";
 import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
-import { Await, Badge, type Children, Empty, Name, Page, Problem } from "./components/basics";
+import { Await, Badge, type Children, ClusterName, Empty, Name, Page, Problem } from "./components/basics";
 import { DialogHost } from "./components/dialogs";
 import { call, events, toFailure } from "./lib/api";
 import { Context, useLoad } from "./lib/hooks";
@@ -62,6 +62,7 @@ function App(): JSX.Element {
   return (
     <main class="centered">
       <Brand />
+      <ClusterName name={loaded.data?.clusterName} />
       <Await loaded={loaded}>{(it) => !it.signedIn && <SignIn mechanisms={it.mechanisms} onSignedIn={reload} />}</Await>
     </main>
   );
@@ -99,6 +100,7 @@ function Shell({ session, onSignedOut }: { session: Session; onSignedOut: () => 
               Skip to content
             </button>
             <Brand />
+            <ClusterName name={session.clusterName} />
             <nav aria-label="Main">
               {NAVIGATION.filter(([page]) => page !== "clients" || cluster?.ottla !== false).map(
                 ([page, label, icon]) => (

@@ -185,7 +185,9 @@ browserTest("open pages report a broker that dies, and recover", async (page) =>
   await page.goto(cluster.console);
   await see(page, "healthy");
   await control("kill/3");
-  await see(page, "1 broker registered but fenced");
+  const cause = page.locator(".notice", { hasText: /^Broker 3 is down/ });
+  await cause.getByRole("link", { name: "orders-0" }).waitFor();
+  await see(page, /Brokers\s*2 of 3/);
   await inspect(page, "broker-down");
   const shown = (): Promise<string[]> =>
     tail.getByRole("link", { name: /^Offset/ }).evaluateAll((all) => all.map((it) => it.ariaLabel ?? ""));

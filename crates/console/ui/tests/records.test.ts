@@ -25,6 +25,11 @@ const SCHEMAS: Record<string, object> = {
     schema: 'syntax = "proto3"; message Money { int32 cents = 1; }',
   },
   "/schemas/ids/3": { schemaType: "JSON", schema: "{}" },
+  "/schemas/ids/4": {
+    schemaType: "PROTOBUF",
+    schema: `syntax = "proto3"; option (a) = ${"{a:".repeat(100_000)}1${"}".repeat(100_000)}; message M {}`,
+  },
+  "/schemas/ids/5": { schema: '{"type":"array","items":"null"}' },
 };
 const registry = createServer(({ url, headers }, response) => {
   const schema = SCHEMAS[url ?? ""];
@@ -115,6 +120,31 @@ browserTest("Avro, Protobuf and JSON Schema records are decoded and filtered", a
     `${node.console}topic?name=encoded&filter=${encodeURIComponent("value.age > 30 or value.price.cents = 1250")}`,
   );
   await see(page, "2 records · 4 of 4 offsets searched");
+});
+
+browserTest("a schema that overflows the stack or never ends leaves only its records undecoded", async (page) => {
+  const framed = ["\0\0\0\0\x04\0", `\0\0\0\0\x05${"\xfe".repeat(8)}\x7f`, "\0\0\0\0\x01\x06Ada\x48"];
+  await node.run("topic create bombs");
+  await node.run("produce bombs --input json", framed.map((it) => `{"value_base64":"${btoa(it)}"}\n`).join(""));
+
+  for (const [offset, schema] of [4, 5].entries()) {
+    await page.goto(`${node.console}topic?name=bombs&from=oldest&open=0:${offset}`);
+    await see(page, `Not decoded: schema ${schema}:`);
+    await see(page, '{"name":"Ada","age":36}');
+  }
+  assert.equal(node.process.exitCode ?? node.process.signalCode, null);
+});
+
+browserTest("a record that would be too large when escaped is left out of an export, with a warning", async (page) => {
+  await node.run("topic create escapes");
+  await node.run("produce escapes", "small\n");
+  await node.run("-X max.request.size=70000000 produce escapes --compression gzip", "\x01".repeat(8 << 20));
+
+  await page.goto(`${node.console}topic?name=escapes`);
+  await click(page, "Export");
+  const file = await downloaded(page, () => submit(page, { Format: "NDJSON, exact bytes" }));
+  assert.equal(JSON.parse(file.toString()).value, "small");
+  await see(page, /skipped offset 1 of partition 0/);
 });
 
 browserTest("10 MB records are listed, searched, shown and downloaded", async (page) => {

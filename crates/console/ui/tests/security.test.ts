@@ -20,6 +20,7 @@ import {
   until,
 } from "./support/processes";
 
+const TOKEN = "a-token-for-the-metrics-scraper";
 const secure = join(directory, "secure");
 const port = await freePort();
 const connectWith = (file: string): string[] => ["-b", `localhost:${port}`, "-F", join(secure, file)];
@@ -60,10 +61,12 @@ before(async () => {
     "--add-scram",
     `@${join(secure, "node-1/first-users")}`,
   ]);
+  writeFileSync(join(secure, "token"), TOKEN);
   const overrides = [
     "ottla.http.listener=127.0.0.1:0",
     "ottla.console.mode=read-write",
     "ottla.console.allowed.hosts=kafka.example",
+    `ottla.http.token.file=${join(secure, "token")}`,
   ];
   const words = ["server", file, ...overrides.flatMap((it) => ["--override", it])];
   const [node, address] = await serve(words, /web console at (\S+)/);
@@ -83,6 +86,15 @@ test("without a session, only signing in works", async () => {
   }
 });
 
+test("the routes beside the console still need the listener's token", async () => {
+  for (const path of ["/metrics", "/groups/history", "/clients", "/console/../metrics", "/console%2F..%2Fmetrics"]) {
+    assert.equal((await fetch(new URL(path, url))).status, 401, path);
+  }
+
+  const headers = { authorization: `Bearer ${TOKEN}` };
+  assert.equal((await fetch(new URL("/metrics", url), { headers })).status, 200);
+});
+
 browserTest("a user can do only what their ACLs allow", async (page) => {
   await page.goto(`${url}topic?name=public`);
   await signIn(page, "alice", "wrong");
@@ -92,14 +104,15 @@ browserTest("a user can do only what their ACLs allow", async (page) => {
   await see(page, "for everyone");
   await click(page, "Produce");
   await click(page.getByRole("dialog"), "Produce");
-  await see(page, /TOPIC_AUTHORIZATION_FAILED|CLUSTER_AUTHORIZATION_FAILED/);
+  await see(page, "You need Write on topic public");
   await until("the audit log to name the user", () => /User:alice.*Write|Write.*User:alice/i.test(log));
   await page.goto(`${url}topic?name=private`);
   await see(page, /TOPIC_AUTHORIZATION_FAILED/);
   await page.goto(`${url}clients`);
   await see(page, "you need DescribeConfigs on the cluster");
   await page.goto(url);
-  await see(page, /cannot check the controllers/i);
+  await see(page, /Not fully checked: .*metadata quorum/);
+  await see(page, /^healthy$/);
   await inspect(page, "restricted");
   const [cookie] = await page.context().cookies();
   assert.deepEqual([cookie?.httpOnly, cookie?.sameSite, cookie?.path], [true, "Strict", "/console/api"]);
@@ -152,6 +165,12 @@ browserTest("an administrator explains a denial, and manages ACLs and users", as
   await click(page, "Sign out");
   await signIn(page, "bob", "pa55 wörd");
   await see(page, "you need Describe on the cluster");
+  await admin("user delete bob --yes");
+  await until("the removed user to be signed out", async () => {
+    await page.reload();
+    await page.locator("h1").waitFor();
+    return (await page.locator("h1").innerText()) === "Sign in";
+  });
 });
 
 test("remote browsers are rejected while an ACL names a host", async () => {
@@ -194,10 +213,12 @@ browserTest("a read-only console changes nothing, and one that is off serves not
     ["command", { words: ["topic", "delete", "kept", "--yes"] }],
     ["job-start", { words: ["cluster", "balance", "--yes"] }],
     ["produce", { topic: "kept", line: '{"value":"x"}' }],
+    ["resend", { target: "kept", redrive: false, selection: { record: { topic: "kept", partition: 0, offset: "0" } } }],
   ] as const) {
     assert.equal((await (await api(node.console, name, body)).json()).message, "this console is read-only", name);
   }
   assert.equal((await api(node.console, "cluster", {}, { origin: "http://127.0.0.1:1" })).status, 403);
+  assert.equal(await statusWithHost(new URL("/groups/history", node.console).href, "rebound.example"), 403);
   const off = (await startDev([], ["ottla.console.mode=off"])) as unknown as { http: string; console: null };
   const statuses = await Promise.all(
     ["console/", "console/console.js", "metrics"].map(async (it) => (await fetch(`http://${off.http}/${it}`)).status),

@@ -6,9 +6,9 @@ import { test } from "node:test";
 import { quote, words } from "../src/lib/command";
 import { diagnose, type Evidence, rebalanceLoop } from "../src/lib/diagnosis";
 import { bytes, count, distance, ranges, time, visible } from "../src/lib/format";
-import { indentJson } from "../src/lib/json";
+import { indentJson, unescapeJson } from "../src/lib/json";
 import { combineTraffic } from "../src/lib/traffic";
-import type { Connection, GroupEvent, Member } from "../src/lib/types";
+import type { Connection, GroupEvent, GroupPartition, Member } from "../src/lib/types";
 
 test("a shell reads a quoted word back unchanged", () => {
   const all = [
@@ -72,6 +72,13 @@ test("indenting JSON changes only whitespace", () => {
   assert.ok(indent("[".repeat(100_000)).length < 100_000 * 51);
 });
 
+test("unescaping JSON changes neither its meaning nor what is invisible", () => {
+  const json = String.raw`["Zo\u00EB \ud83d\ude00","\\u00eb","\u0022\u202e\u00a0\ud83d\n"]`;
+
+  assert.equal(unescapeJson(json), String.raw`["Zo${"ë 😀"}","\\u00eb","\u0022\u202e\u00a0\ud83d\n"]`);
+  assert.deepEqual(JSON.parse(unescapeJson(json)), JSON.parse(json));
+});
+
 test("traffic adds rates, takes the slowest latency, and waits for the last broker", () => {
   const { times, bytesIn, produceP99 } = combineTraffic(
     [
@@ -130,7 +137,19 @@ test("a rebalance loop is told from a group that starts or stops", () => {
 });
 
 test("only evidence about the group becomes a finding", () => {
-  const offsets = [{ topic: "t", partition: 0, committed: 5, end: 9, lag: 4, lag_seconds: 80, client_id: "c" }];
+  const offsets = [
+    {
+      topic: "t",
+      partition: 0,
+      committed: 5,
+      start: 0,
+      end: 9,
+      denied: false,
+      lag: 4,
+      lag_seconds: 80,
+      client_id: "c",
+    },
+  ];
   const group = {
     group: "g",
     state: "Stable",
@@ -140,6 +159,7 @@ test("only evidence about the group becomes a finding", () => {
     members: [{ client_id: "c" } as Member],
     offsets,
     total_lag: 4,
+    known_lag: 4,
   };
   const titles = (evidence: Partial<Evidence>): string[] =>
     diagnose({
@@ -161,6 +181,7 @@ test("only evidence about the group becomes a finding", () => {
     silent_for_seconds: 0,
     open_for_seconds: 1,
     hangs: false,
+    not_permitted: false,
   };
   assert.deepEqual(titles({ transactions: [transaction, { ...transaction, partition: 1, hangs: true }] }), []);
   assert.deepEqual(titles({ transactions: [{ ...transaction, open_for_seconds: 40 }] }), [
@@ -172,7 +193,16 @@ test("only evidence about the group becomes a finding", () => {
   assert.deepEqual(titles({ usages, connections: connection("User:alice") }), ["A quota throttles user alice"]);
   const passed = { ...transaction, from_offset: 4, open_for_seconds: 40 };
   assert.deepEqual(titles({ transactions: [passed] }), [], "the group reads uncommitted records");
-  assert.deepEqual(titles({ transactions: [{ ...transaction, transactional_id: null, hangs: true }] }), []);
+  const hidden = { ...transaction, transactional_id: null, open_for_seconds: null, not_permitted: true };
+  assert.deepEqual(titles({ transactions: [hidden] }), []);
+  assert.match(titles({ transactions: [{ ...hidden, silent_for_seconds: 40 }] }).join(), /^An open transaction holds/);
+  const changed = (change: Partial<GroupPartition>): string =>
+    titles({ group: { ...group, offsets: offsets.map((it) => ({ ...it, ...change })) } }).join();
+  assert.equal(changed({ end: null, lag: null }), "1 partition did not report an end offset");
+  assert.equal(changed({ end: null, lag: null, denied: true }), "The lag of 1 partition is hidden from you");
+  assert.equal(changed({ committed: null, lag: null }), "The group has never committed in 1 assigned partition");
+  assert.equal(changed({ committed: null, start: 9, lag: 0 }), "");
+  assert.equal(changed({ start: 6 }), "Records were deleted before the group consumed them");
   const stalled = (seconds: number): Partial<Evidence> => ({
     group: { ...group, offsets: offsets.map((it) => ({ ...it, stalled_seconds: seconds })) },
   });

@@ -28,6 +28,9 @@ const SOURCES: Record<string, string> = {
 /** Configs whose change can delete records. */
 const RETENTION = /^(log\.|local\.)?(retention\.|cleanup\.policy)/;
 
+/** A smaller number of milliseconds or bytes is most likely a larger one without its unit. */
+const RETENTION_WITHOUT_UNIT_MIN = 1_000_000;
+
 function inUnits({ name, value }: Config): string {
   if (!/^\d{4,18}$/.test(value ?? "")) return "";
   return name.endsWith(".ms") ? duration(Number(value) / 1000) : name.endsWith(".bytes") ? bytes(Number(value)) : "";
@@ -125,11 +128,16 @@ function EditConfig({ kind, name, config, isReset }: Resource & { config: Config
   const [form, bind] = useForm({ value: config.value ?? "" });
   const change = isReset ? { delete: config.name } : { set: `${config.name}=${form.value}` };
   const mayDelete = RETENTION.test(config.name);
+  const isAmount = /\.(ms|bytes)$/.test(config.name);
+  const isSmall = /^\s*\+?\d+\s*$/.test(form.value) && Number(form.value) < RETENTION_WITHOUT_UNIT_MIN;
+  const needsUnit = mayDelete && isAmount && isSmall && !isReset && form.value !== config.value;
+  const [unit, example] = config.name.endsWith(".ms") ? ["ms", "7d"] : ["B", "10GB"];
   return (
     <Change
       title={`${isReset ? "Reset" : "Edit"} ${config.name}`}
       submit={isReset ? "Reset" : "Save"}
       isDestructive={mayDelete}
+      isReady={!needsUnit}
       words={words("config alter", [kind, name], change)}
     >
       <p class="muted">{config.documentation?.replace(/<[^>]*>/g, "")}</p>
@@ -140,10 +148,18 @@ function EditConfig({ kind, name, config, isReset }: Resource & { config: Config
       ) : (
         <Field
           label="Value"
-          hint={/\.(ms|bytes)$/.test(config.name) ? "Units work too, such as 7d or 10GB." : undefined}
+          hint={
+            isAmount ? inUnits({ ...config, value: form.value }) || `Units work too, such as ${example}.` : undefined
+          }
         >
           <input class="mono" {...bind("value")} />
         </Field>
+      )}
+      {needsUnit && (
+        <Notice tone="failed">
+          That is {Number(form.value)} {unit}. Add the unit that you mean, as in {example} or {Number(form.value)}
+          {unit}.
+        </Notice>
       )}
       {mayDelete && <Notice tone="warning">Records that the new value does not retain are deleted permanently.</Notice>}
     </Change>

@@ -4,7 +4,7 @@ import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Finding } from "../lib/diagnosis";
 import { capitalize, visible } from "../lib/format";
-import type { Loaded } from "../lib/hooks";
+import { type Loaded, useConsole } from "../lib/hooks";
 import { href, navigate, type Parameters, parameter, withParameters } from "../lib/router";
 import type { Failure } from "../lib/types";
 
@@ -52,9 +52,10 @@ interface PageProps extends Children {
 }
 
 export function Page({ title, parent, badges, actions, children }: PageProps): JSX.Element {
+  const { clusterName } = useConsole();
   useEffect(() => {
-    document.title = `${visible(title)} · Ottla`;
-  }, [title]);
+    document.title = visible([title, clusterName, "Ottla"].filter(Boolean).join(" · "));
+  }, [title, clusterName]);
   return (
     <>
       <header class="page-header">
@@ -207,23 +208,57 @@ export function Await<T>({ loaded, needs, children }: AwaitProps<T>): JSX.Elemen
 export function Findings({ findings }: { findings: Finding[] }): JSX.Element {
   return (
     <>
-      {findings.map(({ severity, title, detail, advice, link }) => (
-        <Notice key={title + detail} tone={severity}>
+      {findings.map((finding) => (
+        <Notice key={finding.title + finding.detail} tone={finding.severity}>
           <strong>
-            <Name text={capitalize(title)} />
+            <Name text={capitalize(finding.title)} />
           </strong>
-          {detail && (
-            <p class="muted">
-              <Name text={detail} />
-            </p>
+          <FindingText finding={finding} />
+          {finding.symptoms && (
+            <ul class="symptoms">
+              {finding.symptoms.map((symptom) => (
+                <li key={symptom.title}>
+                  <Name text={capitalize(symptom.title)} />
+                  <FindingText finding={symptom} />
+                </li>
+              ))}
+            </ul>
           )}
-          <p>
-            <Prose text={advice} /> {link && <a href={link[1]}>{link[0]}</a>}
-          </p>
         </Notice>
       ))}
     </>
   );
+}
+
+function FindingText({ finding: { detail, links, advice, link } }: { finding: Finding }): JSX.Element {
+  return (
+    <>
+      {(detail || links) && (
+        <p class="muted">
+          {links?.map(([label, url], at) => (
+            <span key={label}>
+              {at > 0 && ", "}
+              <a href={url}>{label}</a>
+            </span>
+          ))}
+          <Name text={detail ?? ""} />
+        </p>
+      )}
+      {advice && (
+        <p>
+          <Prose text={advice} /> {link && <a href={link[1]}>{link[0]}</a>}
+        </p>
+      )}
+    </>
+  );
+}
+
+export function ClusterName({ name }: { name: string | null | undefined }): JSX.Element | null {
+  return name ? (
+    <div class="cluster-name" title="The cluster's name">
+      <Name text={name} />
+    </div>
+  ) : null;
 }
 
 export function Field({ label, hint, children }: Children & { label: string; hint?: string | undefined }): JSX.Element {

@@ -8,7 +8,7 @@ import { capitalize } from "../lib/format";
 import { useConsole } from "../lib/hooks";
 import { href, navigate } from "../lib/router";
 import type { CommandOutput, Failure } from "../lib/types";
-import { type Children, Copy, Name, Problem, Prose } from "./basics";
+import { type Children, ClusterName, Copy, Name, Problem, Prose } from "./basics";
 
 /** Opens a dialog, or closes it. The dialog lives outside the view, so a refresh of the view cannot remove it. */
 const ShowDialog = createContext<(dialog: ComponentChildren) => void>(() => {});
@@ -72,6 +72,7 @@ export function Dialog({ title, submit, isDestructive, isReady = true, onSubmit,
   const [show, showToast, element] = [useContext(ShowDialog), useContext(ShowToast), useRef<HTMLDialogElement>(null)];
   const [state, setState] = useState<{ isBusy?: boolean; error?: Failure }>({});
   const [closed] = useState(() => new AbortController());
+  const { clusterName } = useConsole();
   useEffect(() => {
     element.current?.showModal();
     return () => closed.abort();
@@ -93,6 +94,7 @@ export function Dialog({ title, submit, isDestructive, isReady = true, onSubmit,
   return (
     <dialog ref={element} aria-labelledby="dialog-title" onClose={() => show(null)}>
       <form onSubmit={handleSubmit} onInput={() => state.error && setState({})}>
+        <ClusterName name={clusterName} />
         <h2 id="dialog-title">
           <Name text={title} />
         </h2>

@@ -1,17 +1,22 @@
 // Explains why a group's consumers are stuck. Pure: the views load the evidence.
 
-import { count, duration, plural, quotaValue, ranges } from "./format";
+import { count, distance, duration, plural, quotaValue, ranges, sum } from "./format";
 import { href } from "./router";
-import type { Connection, Group, GroupEvent, OpenTransaction, Quota, QuotaUsage } from "./types";
+import type { Connection, Group, GroupEvent, GroupPartition, OpenTransaction, Quota, QuotaUsage } from "./types";
+
+export type Link = [label: string, url: string];
 
 export interface Finding {
   severity: "failed" | "warning" | "note";
   title: string;
   /** The affected resources, or the evidence. */
   detail?: string;
+  /** Affected resources that have pages. They come before `detail`. */
+  links?: Link[];
   /** What to do; text in backticks is code. */
   advice: string;
-  link?: [label: string, url: string];
+  link?: Link;
+  symptoms?: Finding[];
 }
 
 export interface Evidence {
@@ -39,7 +44,7 @@ const POISON_DELIVERIES = 3;
 export function diagnose(evidence: Evidence): Finding[] {
   const { group, events, nowMs } = evidence;
   const key = (it: { topic: string; partition: number }): string => `${it.topic}-${it.partition}`;
-  const committed = new Map(group.offsets.map((it) => [key(it), BigInt(it.committed ?? 0)]));
+  const committed = new Map(group.offsets.map((it) => [key(it), BigInt(it.committed ?? it.start ?? 0)]));
   // A group that has committed past the start of an open transaction does not read with read_committed.
   const ahead = evidence.transactions.filter((it) => {
     const offset = committed.get(key(it));
@@ -47,24 +52,33 @@ export function diagnose(evidence: Evidence): Finding[] {
   });
   const isReached = (it: OpenTransaction): boolean =>
     BigInt(it.from_offset) - (committed.get(key(it)) ?? 0n) <= MARKERS_MAX;
-  const blocked = new Set(ahead.filter((it) => isReached(it) && (isHanging(it) || isLong(it))).map(key));
+  const blocked = new Set(ahead.filter((it) => isReached(it) && isBlocking(it)).map(key));
+  const unblocked = group.members.length === 0 ? [] : group.offsets.filter((it) => !blocked.has(key(it)));
   return [
     ...transactionFindings(ahead),
     ...rebalanceLoop(events, nowMs, group.members.length),
     ...longRebalance(events, nowMs),
     ...quotaFindings(evidence),
+    ...unavailablePartitions(group.offsets),
+    ...deletedRecords(group),
     ...stateFindings(group),
-    ...stall(group.members.length === 0 ? [] : group.offsets.filter((it) => !blocked.has(key(it)))),
+    ...stall(unblocked.filter((it) => it.committed !== null)),
+    ...uncommittedPartitions(unblocked),
   ];
-}
-
-/** A running transaction whose id the user may not describe is reported as hanging too, but it is not idle. */
-export function isHanging(it: OpenTransaction): boolean {
-  return it.hangs && (it.transactional_id !== null || it.silent_for_seconds >= LONG_TRANSACTION_SECONDS);
 }
 
 function isLong(it: OpenTransaction): boolean {
   return !it.hangs && (it.open_for_seconds ?? 0) >= LONG_TRANSACTION_SECONDS;
+}
+
+/** For how long such a transaction has been open is unknown, but it is at least its idle time. */
+function isIdleAndHidden(it: OpenTransaction): boolean {
+  return it.not_permitted && it.silent_for_seconds >= LONG_TRANSACTION_SECONDS;
+}
+
+/** Younger transactions are normal. */
+export function isBlocking(it: OpenTransaction): boolean {
+  return it.hangs || isLong(it) || isIdleAndHidden(it);
 }
 
 function list(names: string[]): string {
@@ -74,7 +88,8 @@ function list(names: string[]): string {
 export function transactionFindings(transactions: OpenTransaction[]): Finding[] {
   const where = (all: OpenTransaction[]): string =>
     list(all.map((it) => `${it.topic}-${it.partition} from offset ${it.from_offset}`));
-  const hanging = transactions.filter(isHanging);
+  const hanging = transactions.filter((it) => it.hangs);
+  const hidden = transactions.filter(isIdleAndHidden);
   const long = transactions.filter(isLong);
   const findings: Finding[] = [];
   if (hanging.length > 0) {
@@ -82,8 +97,7 @@ export function transactionFindings(transactions: OpenTransaction[]): Finding[] 
       severity: "failed",
       title: "A hanging transaction blocks read_committed consumers",
       detail: where(hanging),
-      advice:
-        "No coordinator tracks it, so it never times out. Abort it. If you may not describe all transactional ids, it may be a running transaction.",
+      advice: "No coordinator tracks it, so it never times out. Abort it.",
       link: ["Show transactions", href("transactions")],
     });
   }
@@ -97,6 +111,15 @@ export function transactionFindings(transactions: OpenTransaction[]): Finding[] 
       detail: where(long),
       advice:
         "Consumers with `isolation.level=read_committed` wait until it ends or times out. If its producer is stuck, fence it.",
+      link: ["Show transactions", href("transactions")],
+    });
+  }
+  if (hidden.length > 0) {
+    findings.push({
+      severity: "note",
+      title: "An open transaction holds back read_committed consumers",
+      detail: where(hidden),
+      advice: "To see whose it is, and whether it hangs, you need Describe on all transactional ids.",
       link: ["Show transactions", href("transactions")],
     });
   }
@@ -233,7 +256,7 @@ function quotaFindings({ group, usages, connections, quotas }: Evidence): Findin
   );
   const mayApply = quotas.filter(slowsConsumers).filter(({ components }) => {
     const clientId = components["client-id"];
-    return clientIds.size > 0 && BigInt(group.total_lag) > 0n && (clientId == null || clientIds.has(clientId));
+    return clientIds.size > 0 && BigInt(group.known_lag) > 0n && (clientId == null || clientIds.has(clientId));
   });
   if (mayApply.length === 0) return active.slice(0, 5).map(throttledFinding);
   const detail = list(mayApply.map((it) => `${it.quota} of ${it.entity} is ${quotaValue(it.quota, it.limit)}`));
@@ -243,20 +266,81 @@ function quotaFindings({ group, usages, connections, quotas }: Evidence): Findin
   ];
 }
 
-function stateFindings(group: Group): Finding[] {
+/** Names the partitions by topic, as in `orders: 0–2, 5`. */
+function partitionList(offsets: GroupPartition[]): string {
+  const byTopic = new Map<string, number[]>();
+  for (const { topic, partition } of offsets) byTopic.get(topic)?.push(partition) ?? byTopic.set(topic, [partition]);
+
+  return list([...byTopic].map(([topic, partitions]) => `${topic}: ${ranges(partitions)}`));
+}
+
+function unavailablePartitions(offsets: GroupPartition[]): Finding[] {
   const findings: Finding[] = [];
-  const unavailable = group.offsets.filter((it) => it.end === null);
+  const unavailable = offsets.filter((it) => it.end === null && !it.denied);
+  const denied = offsets.filter((it) => it.denied);
+
   if (unavailable[0]) {
-    const { topic } = unavailable[0];
     findings.push({
       severity: "failed",
       title: `${plural(unavailable.length, "partition")} did not report an end offset`,
-      detail: `${topic}: ${ranges(unavailable.filter((it) => it.topic === topic).map((it) => it.partition))}`,
+      detail: partitionList(unavailable),
       advice: "The leader may be down, or the topic deleted.",
-      link: ["Show partitions", href("topic", { name: topic, tab: "partitions" })],
+      link: ["Show partitions", href("topic", { name: unavailable[0].topic, tab: "partitions" })],
     });
   }
-  if (group.members.length === 0 && BigInt(group.total_lag) > 0n) {
+  if (denied[0]) {
+    findings.push({
+      severity: "note",
+      title: `The lag of ${plural(denied.length, "partition")} is hidden from you`,
+      detail: partitionList(denied),
+      advice: "To see it, you need Describe on the topic.",
+    });
+  }
+  return findings;
+}
+
+function deletedRecords({ offsets, protocol }: Group): Finding[] {
+  const deletedIn = (it: GroupPartition): bigint => distance(it.committed, it.start) ?? 0n;
+  const behind = offsets.filter((it) => deletedIn(it) > 0n);
+  if (behind.length === 0) return [];
+
+  const next =
+    protocol === "share"
+      ? "The group continues at the log start."
+      : "Its consumers continue as `auto.offset.reset` says; with `latest`, they also skip the remaining records.";
+  return [
+    {
+      severity: "failed",
+      title: "Records were deleted before the group consumed them",
+      detail: `Up to ${plural(sum(behind.map(deletedIn)), "record")} in ${partitionList(behind)}`,
+      advice: `Its offset is below the log start offset. ${next} Check the topic's retention.`,
+    },
+  ];
+}
+
+/** Without a committed offset, the consumer may be at any offset. */
+function uncommittedPartitions(offsets: GroupPartition[]): Finding[] {
+  const uncommitted = offsets.filter((it) => it.committed === null && it.end !== null && it.lag === null);
+  const [first] = uncommitted;
+  if (!first) return [];
+
+  const records = sum(uncommitted.map((it) => distance(it.start ?? 0, it.end)));
+  const isStalled = uncommitted.some((it) => (it.stalled_seconds ?? 0) >= STALL_SECONDS);
+  return [
+    {
+      severity: isStalled ? "warning" : "note",
+      title: `The group has never committed in ${plural(uncommitted.length, "assigned partition")}`,
+      detail: `${partitionList(uncommitted)}; the lag is between 0 and ${count(records)}`,
+      advice:
+        "The consumer may be failing on its first record, for example in its deserializer; check its log. It may also have started at the end, or not commit at all.",
+      link: ["Show the first record", recordLink(first.topic, first.partition, String(first.start ?? 0))],
+    },
+  ];
+}
+
+function stateFindings(group: Group): Finding[] {
+  const findings: Finding[] = [];
+  if (group.members.length === 0 && BigInt(group.known_lag) > 0n) {
     const advice =
       "Start a consumer. Consumers that assign their own partitions are not members, and may still be running.";
     findings.push({ severity: "warning", title: "The group has lag but no members", advice });
@@ -275,7 +359,7 @@ function stateFindings(group: Group): Finding[] {
 }
 
 /** A lag of 1 without a record is a transaction marker, which many consumers never commit past. */
-function stall(offsets: Group["offsets"]): Finding[] {
+function stall(offsets: GroupPartition[]): Finding[] {
   const stalled = offsets.filter(
     (it) => (it.stalled_seconds ?? 0) >= STALL_SECONDS && (it.lag_seconds !== undefined || BigInt(it.lag ?? 0) > 1n),
   );

@@ -15,6 +15,12 @@ export function plural(value: Int | bigint, noun: string): string {
   return `${count(value)} ${noun}${BigInt(value) === 1n ? "" : "s"}`;
 }
 
+/** A lag that is unknown in some partitions is a lower bound. */
+export function lagText(total: Int | bigint | null, known: Int | bigint): string {
+  if (total !== null) return count(total);
+  return BigInt(known) > 0n ? `≥ ${count(known)}` : "unknown";
+}
+
 export function approximate(value: number): string {
   return compact.format(value);
 }

@@ -7,6 +7,16 @@ export interface Token {
 
 const INDENT_MAX = 24;
 
+/** Shows `\u00fc` as `ü`. Escapes of ASCII and control characters stay, so the text remains the same JSON. */
+export function unescapeJson(json: string): string {
+  return json.replace(/\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}|\\./gis, (escaped) => {
+    const units = escaped.length > 2 ? escaped.split(/\\u/i).slice(1) : [];
+    const text = String.fromCharCode(...units.map((it) => Number.parseInt(it, 16)));
+
+    return /^[^\p{ASCII}\p{C}\p{Z}]$/u.test(text) ? text : escaped;
+  });
+}
+
 export function indentJson(json: string): Token[] {
   const tokens: Token[] = [];
   let depth = 0;

@@ -2,6 +2,7 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { call, events, toFailure } from "./api";
+import type { PastedSchema } from "./pasted_schema";
 import type { Failure, KafkaRecord, ScanPage } from "./types";
 
 export type Start =
@@ -11,9 +12,15 @@ export interface Query {
   topic: string;
   partition: number | null;
   from: Start;
+  /** The end time, in milliseconds since the Unix epoch. */
+  until: number | null;
   filter: string;
+  /** The paths of the list's extra columns. */
+  columns: string[];
   committed: boolean;
-  formats: { key: string; value: string };
+  formats: { key: string; value: string; proto: PastedSchema | null };
+  /** Whether an export is merged by timestamp, as the list is. */
+  merged?: boolean;
 }
 
 export interface ScanState {

@@ -18,6 +18,7 @@ export interface CommandOutput<T> {
 
 export interface Session {
   signedIn: true;
+  clusterName: string | null;
   user: string | null;
   canSignOut: boolean;
   readOnly: boolean;
@@ -28,6 +29,7 @@ export interface Session {
 
 export interface SignedOut {
   signedIn: false;
+  clusterName: string | null;
   /** Empty if the console asks for an access code. */
   mechanisms: string[];
 }
@@ -43,16 +45,28 @@ export interface HealthFinding {
   detail: string;
   advice: string;
   affected: string[];
+  detail_names_affected: boolean;
+  /** For a symptom, the `problem` of the closest earlier finding that has no cause. */
+  cause: string | null;
+  check: string;
+}
+
+export interface Unchecked {
+  check: string;
+  reason: "not_permitted" | "not_ready" | "unknown";
+  detail: string;
 }
 
 export interface Health {
   healthy: boolean;
   brokers: number;
+  serving_brokers: number;
   topics: number;
   partitions: number;
   moving: number;
   findings: HealthFinding[];
   advisories: HealthFinding[];
+  unchecked: Unchecked[];
 }
 
 export interface Broker {
@@ -132,8 +146,18 @@ export interface TieredPartition {
   remote_bytes: number;
 }
 
+export interface GroupOffset {
+  group: string;
+  state: string;
+  topic: string;
+  partition: number;
+  /** Null if the partition is assigned, but the group has not committed in it. */
+  committed: Int | null;
+  end: Int | null;
+}
+
 export interface GroupOffsets {
-  offsets: { group: string; state: string; topic: string; partition: number; committed: Int; end: Int | null }[];
+  offsets: GroupOffset[];
   unchecked: number;
   errors: Failure[];
 }
@@ -156,6 +180,13 @@ export interface Payload {
   error: string | null;
 }
 
+export interface Batch {
+  transaction: "committed" | "aborted" | "uncommitted" | null;
+  producerId: Int | null;
+  producerEpoch: number | null;
+  compression: string | null;
+}
+
 export interface KafkaRecord {
   partition: number;
   offset: Int;
@@ -164,6 +195,9 @@ export interface KafkaRecord {
   value: Payload;
   headerCount: number;
   headers: [Payload, Payload][];
+  batch: Batch;
+  /** The values of the list's extra columns. */
+  cells: (string | null)[];
 }
 
 export interface ScanPage<T> {
@@ -194,10 +228,14 @@ export interface GroupPartition {
   topic: string;
   partition: number;
   committed: Int | null;
+  /** The log start offset. */
+  start: Int | null;
   end: Int | null;
   lag: Int | null;
+  /** Whether the user may not describe the topic. */
+  denied: boolean;
   lag_seconds?: number;
-  /** For how long the console has seen this committed offset with lag. */
+  /** For how long the console has seen the group at this offset with records left. */
   stalled_seconds?: number;
   client_id: string | null;
 }
@@ -219,12 +257,14 @@ export interface Group {
   coordinator: number;
   members: Member[];
   offsets: GroupPartition[];
-  total_lag: Int;
+  /** Null if the lag of a partition is unknown. */
+  total_lag: Int | null;
+  known_lag: Int;
   in_flight?: InFlight[];
 }
 
 /** The time, the lag in records, and the lag in seconds. */
-export type LagSample = [number, Int, number | null];
+export type LagSample = [number, Int | null, number | null];
 
 export interface GroupView {
   atMs: number;
@@ -249,6 +289,8 @@ export interface OpenTransaction {
   silent_for_seconds: number;
   open_for_seconds: number | null;
   hangs: boolean;
+  /** Whether it may belong to a transactional id that the user may not describe. */
+  not_permitted: boolean;
 }
 
 export interface Connection {

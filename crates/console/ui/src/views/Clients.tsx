@@ -64,7 +64,8 @@ function aggregate(
     clients.set(key, client);
     client.connections += 1;
     client.seconds = Math.max(client.seconds, it.connectedSeconds);
-    client.throttledMs += it.throttledMs;
+    // Connections are throttled at the same time, so their sum could exceed the client's age.
+    client.throttledMs = Math.max(client.throttledMs, it.throttledMs);
     for (const api of it.apis) client.apis.add(`${api.name} v${api.versions.join("/")}`);
     const old =
       earlier.get(`${it.broker} ${it.address}`) ??

@@ -18,7 +18,7 @@ const FORMATS: [string, string][] = [
 ];
 const HINTS: Record<string, string> = {
   decoded: "Keys and values as shown here, with JSON nested.",
-  ndjson: "Oldest first, so that ottla produce --input json can produce these records again.",
+  ndjson: "In each partition's order, so that ottla produce --input json can produce these records again.",
   csv: "A field that a spreadsheet would read as a formula starts with an apostrophe.",
 };
 const SUFFIXES: Record<string, string> = { decoded: "-decoded.ndjson", ndjson: ".ndjson", csv: ".csv" };
@@ -27,6 +27,8 @@ const CSV_HEADER = "\ufeffpartition,offset,timestamp,key_format,key,value_format
 const SIZE_MAX = 256 * 2 ** 20;
 const DURATION_MAX_MS = 10 * 60_000;
 const RETRIES_MAX = 5;
+/** Merging partitions by timestamp reads records again for each page, so a larger export takes them one by one. */
+const MERGED_RECORDS_MAX = 1000;
 
 interface Exported {
   /** One part for each page. */
@@ -80,11 +82,12 @@ async function read(
 export function Export({ query }: { query: Query }): JSX.Element {
   const [form, bind] = useForm({ format: "decoded", limit: "1000" });
   const [status, setStatus] = useState("");
+  const merged = Number(form.limit) <= MERGED_RECORDS_MAX;
   const save = async (closed: AbortSignal): Promise<string[]> => {
     // Records that are produced again must keep their order.
     const isReversed = form.format === "ndjson" && query.from === "newest";
     const { parts, records, stop, warnings } = await read(
-      query,
+      { ...query, merged },
       form.format,
       Number(form.limit),
       isReversed,
@@ -100,15 +103,15 @@ export function Export({ query }: { query: Query }): JSX.Element {
   return (
     <Dialog title={`Export records from ${query.topic}`} submit="Export" onSubmit={save}>
       <p class="muted">
-        The export uses the current start, partition and filter. It {query.committed ? "omits" : "includes"} the records
-        of aborted and open transactions.
+        The export uses the current start, end time, partition and filter. It {query.committed ? "omits" : "includes"}{" "}
+        the records of aborted and open transactions.
       </p>
       <Field label="Format" hint={HINTS[form.format]}>
         <select {...bind("format")}>
           <Options of={FORMATS} />
         </select>
       </Field>
-      <Field label="At most">
+      <Field label="At most" hint={merged ? "In the order of the list." : "One partition after another."}>
         <select {...bind("limit")}>
           <Options of={[100, 1000, 10_000, 100_000, 1_000_000].map((it) => [String(it), `${count(it)} records`])} />
         </select>

@@ -9,7 +9,7 @@ import { Table } from "../components/Table";
 import { call, query, run, statusRows } from "../lib/api";
 import { words } from "../lib/command";
 import { diagnose, recordLink, throttled } from "../lib/diagnosis";
-import { approximate, count, duration, NONE, plural, ranges } from "../lib/format";
+import { approximate, count, duration, lagText, NONE, plural, ranges } from "../lib/format";
 import { type Loaded, useConsole, useLoad } from "../lib/hooks";
 import { href, parameter } from "../lib/router";
 import type {
@@ -67,7 +67,7 @@ export function GroupPage(): JSX.Element {
             <Diagnosis view={view} events={events} />
             <Stats
               items={[
-                ["Lag", count(view.group.total_lag)],
+                ["Lag", lagText(view.group.total_lag, view.group.known_lag)],
                 ["Time behind", duration(view.history?.at(-1)?.[2])],
                 ["Members", count(view.group.members.length)],
                 ["Assignor", <Name key="assignor" text={view.group.assignor || NONE} />],
@@ -132,7 +132,7 @@ function Diagnosis({
   return (
     <>
       <Findings findings={findings} />
-      {failures.length > 0 && BigInt(group.total_lag) > 0n && (
+      {failures.length > 0 && group.total_lag !== 0 && (
         <Notice>
           {failures.map(([name, failure]) => (
             <p key={name}>
@@ -161,7 +161,7 @@ function Lag({ view: { group, history } }: { view: GroupView }): JSX.Element {
         <Plot
           title="Lag in records"
           times={times}
-          series={[["total", samples.map(([, lag]) => Number(lag))]]}
+          series={[["total", samples.map(([, lag]) => (lag === null ? null : Number(lag)))]]}
           format={approximate}
           emptyMax={10}
         />

@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { Await, Badge, Empty, GroupLink, Page, Search, searched } from "../components/basics";
 import { Table } from "../components/Table";
 import { call, query } from "../lib/api";
-import { count } from "../lib/format";
+import { count, lagText, NONE } from "../lib/format";
 import { useLoad, useSettled } from "../lib/hooks";
 import type { Int } from "../lib/types";
 
@@ -19,7 +19,8 @@ interface Listing {
 interface Summary {
   id: string;
   members?: number;
-  lag?: Int;
+  lag?: Int | null;
+  knownLag?: Int;
   error?: string;
 }
 
@@ -45,15 +46,16 @@ export function Groups(): JSX.Element {
     5,
   );
   const summaries = new Map(lags.data?.map((it) => [it.id, it]));
-  const column = (title: string, field: "members" | "lag") => ({
+  const column = (title: string, field: "members" | "knownLag", text: (summary: Summary) => string) => ({
     title,
     kind: "number" as const,
     ...(isSortable && { sort: (it: Listing): number => Number(summaries.get(it.group)?.[field] ?? -1) }),
-    cell: (it: Listing): JSX.Element => (
-      <span title={summaries.get(it.group)?.error ?? lags.error?.message}>
-        {count(summaries.get(it.group)?.[field])}
-      </span>
-    ),
+    cell: (it: Listing): JSX.Element => {
+      const summary = summaries.get(it.group);
+      return (
+        <span title={summary?.error ?? lags.error?.message}>{summary && !summary.error ? text(summary) : NONE}</span>
+      );
+    },
   });
   return (
     <Page title="Groups">
@@ -86,8 +88,8 @@ export function Groups(): JSX.Element {
                   (["", "consumer", it.kind].includes(it.protocol) ? "" : ` (${it.protocol.slice(0, 30)})`),
               },
               { title: "State", kind: "short", sort: (it) => it.state, cell: (it) => <GroupState state={it.state} /> },
-              column("Members", "members"),
-              column("Lag", "lag"),
+              column("Members", "members", (it) => count(it.members)),
+              column("Lag", "knownLag", (it) => lagText(it.lag ?? null, it.knownLag ?? 0)),
             ]}
           />
         )}

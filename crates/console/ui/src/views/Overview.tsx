@@ -24,6 +24,7 @@ import { Table } from "../components/Table";
 import { call, query, run, statusRows } from "../lib/api";
 import { type Finding, rebalanceLoop, throttled, throttledFinding, transactionFindings } from "../lib/diagnosis";
 import { approximate, bytes, capitalize, count, duration, NONE } from "../lib/format";
+import { groupByCause, toFinding } from "../lib/health";
 import { useConsole, useLoad } from "../lib/hooks";
 import { href, navigate, parameter, withParameters } from "../lib/router";
 import { combineTraffic } from "../lib/traffic";
@@ -33,28 +34,19 @@ import type {
   Failure,
   GroupEvent,
   Health,
-  HealthFinding,
   OpenTransaction,
   Quorum,
   QuotaUsage,
   Status,
   Topics,
   Traffic,
+  Unchecked,
 } from "../lib/types";
 import { CreateTopic, topicRates } from "./Topics";
 
 const FINDINGS_MAX = 5;
-
-function toFinding({ severity, detail, advice, affected }: HealthFinding): Finding {
-  const more = affected.length > 8 ? ` and ${count(affected.length - 8)} more` : "";
-  const label = affected.every((it) => /^\d+$/.test(it)) ? "Affected nodes" : "Affected";
-  return {
-    severity,
-    title: detail,
-    detail: affected.length > 0 ? `${label}: ${affected.slice(0, 8).join(", ")}${more}` : "",
-    advice,
-  };
-}
+/** What a static quorum reports as each directory id. */
+const ZERO_UUID = "AAAAAAAAAAAAAAAAAAAAAA";
 
 /** The problems that stall consumers although the cluster is healthy, and the checks that failed. */
 function useClientFindings(): [Finding[], string[]] {
@@ -112,45 +104,12 @@ export function Overview(): JSX.Element {
       actions={<Open dialog={<CreateTopic />}>Create topic</Open>}
     >
       <Await loaded={health}>
-        {({ result, warnings }) => (
+        {({ result }) => (
           <>
-            <Findings findings={[...result.findings.map(toFinding), ...clientFindings, ...notes]} />
-            {(warnings[0] || unchecked[0]) && (
-              <Notice>
-                {unchecked[0] && <p>Not fully checked: {unchecked.join(", ")}. Their pages say why.</p>}
-                {warnings[0] && (
-                  <p>
-                    <Prose text={capitalize(warnings[0])} />
-                  </p>
-                )}
-              </Notice>
-            )}
-            {result.topics === 0 && (
-              <Empty title="No topics yet">
-                <p>Create a topic, then produce a record to it from here.</p>
-                <Open class="primary" dialog={<CreateTopic />}>
-                  Create your first topic
-                </Open>
-              </Empty>
-            )}
-            <Stats
-              items={[
-                ["Brokers", count(result.brokers)],
-                [
-                  "Topics",
-                  <a key="topics" href={href("topics")}>
-                    {count(result.topics)}
-                  </a>,
-                ],
-                ["Partitions", count(result.partitions)],
-                [
-                  "Reassignments",
-                  <a key="moves" href={href("reassignments")}>
-                    {count(result.moving)}
-                  </a>,
-                ],
-              ]}
-            />
+            <Findings findings={[...groupByCause(result.findings), ...clientFindings, ...notes]} />
+            <NotChecked checks={result.unchecked} others={unchecked} />
+            {result.topics === 0 && result.healthy && <NoTopics />}
+            <Totals health={result} />
           </>
         )}
       </Await>
@@ -164,6 +123,66 @@ export function Overview(): JSX.Element {
         </Section>
       )}
     </Page>
+  );
+}
+
+function NotChecked({ checks, others }: { checks: Unchecked[]; others: string[] }): JSX.Element | null {
+  // A check that is not ready depends on a finding above.
+  const shown = checks.filter((it) => it.reason !== "not_ready");
+  if (shown.length + others.length === 0) return null;
+
+  return (
+    <Notice>
+      <details>
+        <summary>Not fully checked: {[...shown.map((it) => it.check), ...others].join(", ")}</summary>
+        {shown.map((it) => (
+          <p key={it.check}>
+            {capitalize(it.check)}: <Prose text={it.detail} />
+          </p>
+        ))}
+        {others[0] && <p>{capitalize(others.join(", "))}: their pages say why.</p>}
+      </details>
+    </Notice>
+  );
+}
+
+/** Brokers silently omit the topics that a user may not describe. */
+function NoTopics(): JSX.Element {
+  if (useConsole().user !== null) return <Notice>The cluster has no topics that you may describe.</Notice>;
+
+  return (
+    <Empty title="No topics yet">
+      <p>Create a topic, then produce a record to it from here.</p>
+      <Open class="primary" dialog={<CreateTopic />}>
+        Create your first topic
+      </Open>
+    </Empty>
+  );
+}
+
+function Totals({ health }: { health: Health }): JSX.Element {
+  const { brokers, serving_brokers: serving } = health;
+  const isMovingKnown = health.unchecked.every((it) => it.check !== "reassignments");
+
+  return (
+    <Stats
+      items={[
+        ["Brokers", serving === brokers ? count(brokers) : `${count(serving)} of ${count(brokers)}`],
+        [
+          "Topics",
+          <a key="topics" href={href("topics")}>
+            {count(health.topics)}
+          </a>,
+        ],
+        ["Partitions", count(health.partitions)],
+        [
+          "Reassignments",
+          <a key="moves" href={href("reassignments")}>
+            {isMovingKnown ? count(health.moving) : NONE}
+          </a>,
+        ],
+      ]}
+    />
   );
 }
 
@@ -368,7 +387,11 @@ function QuorumTable({ standbys }: { standbys: string[] }): JSX.Element {
             columns={[
               { title: "Node", cell: (it) => it.id },
               { title: "Role", cell: (it) => <Badge tone={it.role === "leader" ? "good" : "note"}>{it.role}</Badge> },
-              { title: "Directory id", kind: "short", cell: (it) => <span class="mono">{it.directory}</span> },
+              replicas.some((it) => it.role !== "observer" && it.directory !== ZERO_UUID) && {
+                title: "Directory id",
+                kind: "short",
+                cell: (it) => <span class="mono">{it.directory === ZERO_UUID ? NONE : it.directory}</span>,
+              },
               { title: "Log end offset", amount: (it) => it.log_end_offset },
               { title: "Lag", amount: (it) => it.lag },
             ]}

@@ -5,8 +5,10 @@ import { Field, Notice, Options } from "../components/basics";
 import { CommandLine, Dialog } from "../components/dialogs";
 import { call, events } from "../lib/api";
 import { commandLine, lines, quote, words } from "../lib/command";
-import { useConsole, useForm } from "../lib/hooks";
-import type { Int } from "../lib/types";
+import { useConsole, useForm, useLoad } from "../lib/hooks";
+import { hasSchemaId } from "../lib/payload";
+import { fetchPage, type Query } from "../lib/scan";
+import type { Int, KafkaRecord } from "../lib/types";
 
 function isInvalidJson(text: string): boolean {
   try {
@@ -24,8 +26,27 @@ function isBase64(text: string): boolean {
   }
 }
 
+/** Whether the topic's newest values start with a schema id; false if the user may not read them. */
+function useHasSchema(topic: string): boolean {
+  const formats = { key: "auto", value: "auto", proto: null };
+  const query: Query = {
+    topic,
+    partition: null,
+    from: "newest",
+    until: null,
+    filter: "",
+    columns: [],
+    committed: false,
+    formats,
+  };
+  const newest = useLoad(topic, (signal) => fetchPage<KafkaRecord>(query, query.from, 5, "preview", signal));
+
+  return newest.data?.records.some((it) => hasSchemaId(it.value)) ?? false;
+}
+
 export function Produce({ name, partitions }: { name: string; partitions: number }): JSX.Element {
   const [form, bind] = useForm({ key: "", value: "", headers: "", partition: "", encoding: "text" });
+  const hasSchema = useHasSchema(name);
   const headers = lines(form.headers).map((line) => {
     const at = line.indexOf("=");
     return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
@@ -68,6 +89,12 @@ export function Produce({ name, partitions }: { name: string; partitions: number
       )}
       {form.encoding === "text" && isInvalidJson(form.value) && (
         <small class="muted">This is not valid JSON. It is sent as it is.</small>
+      )}
+      {hasSchema && form.encoding === "text" && (
+        <Notice tone="warning">
+          This topic's values start with a schema id. Text is sent without one, so its consumers will fail on this
+          record.
+        </Notice>
       )}
       {isValueInvalid && <Notice tone="warning">The value is not padded base64.</Notice>}
       {form.encoding === "null" && (

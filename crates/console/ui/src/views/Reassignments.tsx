@@ -41,7 +41,24 @@ interface Job extends Omit<CommandOutput<unknown>, "result"> {
   progress: [done: number, total: number, status: string] | null;
 }
 
-type Plan = CommandOutput<{ topic: string; partition: number; from: number[]; to: number[]; bytes: number }[]>;
+interface PlannedMove {
+  topic: string;
+  partition: number;
+  from: number[];
+  to: number[];
+  bytes: number;
+  /** The chosen log directories, by broker. */
+  log_dirs: Record<string, string>;
+}
+
+type Plan = CommandOutput<PlannedMove[]>;
+
+function describeMove({ from, to, log_dirs }: PlannedMove): string {
+  if (from.join() !== to.join()) return `${from.join(", ")} → ${to.join(", ")}`;
+
+  const targets = Object.entries(log_dirs).map(([broker, path]) => `${path} on broker ${broker}`);
+  return targets.length > 0 ? `to ${targets.join(", ")}` : `stays on ${from.join(", ")}`;
+}
 
 export function Reassignments(): JSX.Element {
   const loaded = useLoad(
@@ -226,7 +243,7 @@ function PlanPreview({ loaded }: { loaded: Loaded<Plan> }): JSX.Element {
             empty={<Notice tone="good">Nothing needs to move.</Notice>}
             columns={[
               { title: "Partition", cell: (it) => <Name text={`${it.topic}-${it.partition}`} /> },
-              { title: "Brokers", kind: "short", cell: (it) => `${it.from.join(", ")} → ${it.to.join(", ")}` },
+              { title: "Move", cell: (it) => <Name text={describeMove(it)} /> },
               { title: "To copy", kind: "number", cell: (it) => bytes(it.bytes) },
             ]}
           />

@@ -3,14 +3,17 @@
 import type { JSX } from "preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { Await, Badge, Copy, Name, Notice, Problem } from "../components/basics";
+import { Open } from "../components/dialogs";
 import { call, toFailure } from "../lib/api";
 import { download } from "../lib/download";
 import { bytes, count, hexDump, time, visible } from "../lib/format";
 import { useConsole, useLoad } from "../lib/hooks";
 import { indentJson } from "../lib/json";
+import { hasSchemaId, readable } from "../lib/payload";
 import { withParameters } from "../lib/router";
 import type { Query } from "../lib/scan";
-import type { Failure, KafkaRecord, Payload } from "../lib/types";
+import type { Batch, Failure, KafkaRecord, Payload } from "../lib/types";
+import { ResendRecord } from "./Resend";
 
 /** Laying out more text than this would freeze the page for a noticeable time, so the user must ask for it. */
 const SHOWN_CHARACTERS = 32_000;
@@ -50,9 +53,17 @@ export function RecordDetail({
         <h2>
           Partition {partition}, offset {offset}
         </h2>
-        <a class="button small" href={withParameters({ open: null })}>
-          Close
-        </a>
+        {loaded.data && <TransactionBadge batch={loaded.data.batch} />}
+        <div class="actions">
+          {loaded.data && (
+            <Open class="small" label="Resend this record" dialog={<ResendRecord topic={topic} record={loaded.data} />}>
+              Resend
+            </Open>
+          )}
+          <a class="button small" href={withParameters({ open: null })}>
+            Close
+          </a>
+        </div>
       </div>
       {error && <Problem error={error} />}
       <Await loaded={loaded}>
@@ -60,6 +71,8 @@ export function RecordDetail({
           <>
             <p class="muted">
               {time(record.timestamp)} local time · <span class="mono">{record.timestamp}</span>
+              <br />
+              {describeBatch(record.batch)}
             </p>
             <Content title="Key" payload={record.key} onSave={() => save("key")} />
             <Content title="Value" payload={record.value} onSave={() => save("value")} />
@@ -71,6 +84,26 @@ export function RecordDetail({
   );
 }
 
+/** Marks the records that consumers with `read_committed` do not get. */
+export function TransactionBadge({ batch: { transaction } }: { batch: Batch }): JSX.Element | null {
+  if (transaction !== "aborted" && transaction !== "uncommitted") return null;
+  return <Badge tone={transaction === "aborted" ? "failed" : "warning"}>{transaction}</Badge>;
+}
+
+function describeBatch({ transaction, producerId, producerEpoch, compression }: Batch): string {
+  const transactions = {
+    committed: "committed transaction",
+    aborted: "aborted transaction",
+    uncommitted: "transaction beyond the last stable offset",
+  };
+  const parts = [
+    producerId === null ? "No producer id" : `Producer ${producerId}, epoch ${producerEpoch}`,
+    transaction && transactions[transaction],
+    compression && `compression ${compression}`,
+  ];
+  return parts.filter(Boolean).join(" · ");
+}
+
 function Content({ title, payload, onSave }: { title: string; payload: Payload; onSave: () => void }): JSX.Element {
   const { format, text } = payload;
   const [isExpanded, setExpanded] = useState(false);
@@ -79,7 +112,7 @@ function Content({ title, payload, onSave }: { title: string; payload: Payload; 
     const shown = isExpanded ? text : text.slice(0, SHOWN_CHARACTERS);
     if (format === "hex") return hexDump(shown);
     if (format === "text" || format === "integer") return visible(shown);
-    const tokens = indentJson(visible(shown));
+    const tokens = indentJson(readable(format, shown));
     if (shown.length > SHOWN_CHARACTERS) return tokens.map((it) => it.text).join("");
     return tokens.map((it, at) =>
       it.kind === "plain" ? (
@@ -115,7 +148,7 @@ function Content({ title, payload, onSave }: { title: string; payload: Payload; 
           Not decoded: <Name text={payload.error} />
         </Notice>
       )}
-      {format === "hex" && !hasSchemaRegistry && /^000000(?!0000)/.test(text) && payload.bytes > 8 && (
+      {!hasSchemaRegistry && hasSchemaId(payload) && (
         <Notice>
           This starts like a schema id. To decode it, set <code>ottla.console.schema.registry.url</code> or{" "}
           <code>--schema-registry</code>.

@@ -19,12 +19,12 @@ import {
 import { Configs } from "../components/Configs";
 import { Change, Open } from "../components/dialogs";
 import { Table } from "../components/Table";
-import { call } from "../lib/api";
+import { call, query } from "../lib/api";
 import { words } from "../lib/command";
-import { approximate, bytes, count, distance, NONE, plural, sum } from "../lib/format";
+import { approximate, bytes, count, distance, duration, lagText, NONE, plural, sum } from "../lib/format";
 import { useForm, useLoad, usePrevious } from "../lib/hooks";
 import { href, parameter } from "../lib/router";
-import type { GroupOffsets, Partition, Topic } from "../lib/types";
+import type { Config, GroupOffset, GroupOffsets, Partition, Topic } from "../lib/types";
 import { GroupState } from "./Groups";
 import { Produce } from "./Produce";
 import { Reassign } from "./Reassignments";
@@ -57,9 +57,25 @@ function rate(before: Topic | undefined, now: Topic): string {
   return approximate((Math.max(Number(added), 0) * 1000) / (now.atMs - before.atMs));
 }
 
+/** What the topic keeps; unknown without DescribeConfigs. */
+function retention(configs: Config[] | undefined): string {
+  const value = (name: string): string => configs?.find((it) => it.name === name)?.value ?? "";
+  if (value("cleanup.policy") === "") return NONE;
+
+  const [millis, size] = [Number(value("retention.ms")), Number(value("retention.bytes"))];
+  const limits = [millis >= 0 && duration(millis / 1000), size >= 0 && bytes(size)];
+  const rules = [
+    value("cleanup.policy").includes("compact") && "compacted",
+    ...(value("cleanup.policy").includes("delete") ? limits : []),
+  ];
+  return rules.filter(Boolean).join(", ") || "unlimited";
+}
+
 export function TopicPage(): JSX.Element {
   const [name, tab] = [parameter("name"), selectedTab(TABS)];
   const loaded = useLoad(name, (signal) => call<Topic>("topic", { name }, signal), 3);
+  const describeConfigs = words("config describe", ["topic", name], { all: true });
+  const configs = useLoad(loaded.data ? name : null, (signal) => query<Config[]>(describeConfigs, signal));
   const [topic, previous] = [loaded.data, usePrevious(loaded.data)];
   const actions = topic && !topic.internal && (
     <>
@@ -88,6 +104,7 @@ export function TopicPage(): JSX.Element {
                 ["Size on disk", bytes(sizeOf(topic))],
                 ["Partitions", count(topic.partitions.length)],
                 ["Replicas", count(topic.partitions[0]?.replicas.length)],
+                ["Retention", retention(configs.data)],
               ]}
             />
             <Tabs page="topic" keep={{ name }} tabs={TABS.filter(([id]) => id !== "tiering" || topic.tiered)} />
@@ -161,39 +178,58 @@ function Partitions({ name, topic }: Props): JSX.Element {
   );
 }
 
+interface Consumer {
+  id: string;
+  state: string;
+  partitions: number;
+  knownLag: bigint;
+  isLagComplete: boolean;
+}
+
+function summarizeGroups(offsets: GroupOffset[]): Consumer[] {
+  const groups = new Map<string, Consumer>();
+
+  for (const { group: id, state, committed, end } of offsets) {
+    const group = groups.get(id) ?? { id, state, partitions: 0, knownLag: 0n, isLagComplete: true };
+    const lag = end === 0 ? 0n : distance(committed, end);
+
+    group.partitions += 1;
+    group.knownLag += lag ?? 0n;
+    group.isLagComplete &&= lag !== null;
+    groups.set(id, group);
+  }
+  return [...groups.values()];
+}
+
 function Consumers({ name }: { name: string }): JSX.Element {
   const loaded = useLoad(name, (signal) => call<GroupOffsets>("topic-groups", { topics: [name] }, signal), 10);
   return (
     <Await loaded={loaded}>
       {({ offsets, unchecked }) => {
-        const groups = new Map<string, { id: string; state: string; partitions: number; lag: bigint }>();
-        for (const it of offsets) {
-          const { partitions, lag } = groups.get(it.group) ?? { partitions: 0, lag: 0n };
-          groups.set(it.group, {
-            id: it.group,
-            state: it.state,
-            partitions: partitions + 1,
-            lag: lag + (distance(it.committed, it.end) ?? 0n),
-          });
-        }
+        const groups = summarizeGroups(offsets);
         return (
           <>
             {unchecked > 0 && <Notice tone="warning">{plural(unchecked, "group")} could not be checked.</Notice>}
             <Table
               label="Consumers"
-              rows={[...groups.values()]}
+              rows={groups}
               rowKey={(it) => it.id}
               sortBy="Group"
               empty={
-                <Empty title="No group has committed an offset in this topic">
-                  A group appears here after its first commit.
+                <Empty title="No group consumes this topic">
+                  A group appears here when it is assigned a partition or commits an offset.
                 </Empty>
               }
               columns={[
                 { title: "Group", kind: "wide", sort: (it) => it.id, cell: (it) => <GroupLink id={it.id} /> },
                 { title: "State", kind: "short", cell: (it) => <GroupState state={it.state} /> },
                 { title: "Partitions", amount: (it) => it.partitions },
-                { title: "Lag", amount: (it) => it.lag },
+                {
+                  title: "Lag",
+                  kind: "number",
+                  sort: (it) => Number(it.knownLag),
+                  cell: (it) => lagText(it.isLagComplete ? it.knownLag : null, it.knownLag),
+                },
               ]}
             />
           </>
@@ -242,7 +278,7 @@ function DeleteTopic({ name, topic }: Props): JSX.Element {
 }
 
 function DeleteRecords({ name, topic }: Props): JSX.Element {
-  const [form, bind] = useForm({ scope: "time", time: "", offset: "", partition: "" });
+  const [form, bind] = useForm({ scope: "time", time: "", offset: "", partition: "", name: "" });
   const selected = topic.partitions.filter((it) => form.partition === "" || it.partition === Number(form.partition));
   const date = new Date(form.time);
   const before =
@@ -258,12 +294,17 @@ function DeleteRecords({ name, topic }: Props): JSX.Element {
     offset: `${amount} before that offset`,
     time: "every record before that time",
   }[form.scope];
+  const deletesAll = {
+    end: true,
+    offset: before !== "" && selected.every((it) => below(it) === it),
+    time: date.getTime() >= Date.now(),
+  }[form.scope];
   return (
     <Change
       title={`Delete records from ${name}`}
       submit="Delete records"
       isDestructive
-      isReady={before !== "" && !beyond}
+      isReady={before !== "" && !beyond && (!deletesAll || form.name === name)}
       done="Deleted the records"
       words={words("topic trim", [name], { before, partition: form.partition, yes: true })}
     >
@@ -303,6 +344,11 @@ function DeleteRecords({ name, topic }: Props): JSX.Element {
           This permanently deletes {loss} in {plural(selected.length, "partition")} of <Name text={name} />, whether or
           not they were consumed.
         </Notice>
+      )}
+      {deletesAll && !beyond && (
+        <Field label="Type the topic's name to confirm" hint="No record will be left.">
+          <input autocomplete="off" {...bind("name")} />
+        </Field>
       )}
     </Change>
   );

@@ -19,7 +19,7 @@ import { Change, Open } from "../components/dialogs";
 import { Table } from "../components/Table";
 import { call, query, run } from "../lib/api";
 import { words } from "../lib/command";
-import { isHanging, recordLink } from "../lib/diagnosis";
+import { isBlocking, recordLink } from "../lib/diagnosis";
 import { distance, duration, NONE, plural } from "../lib/format";
 import { useLoad } from "../lib/hooks";
 import type { GroupOffsets, Int, OpenTransaction } from "../lib/types";
@@ -30,11 +30,6 @@ interface Listing {
   producer_id: Int;
   coordinator: number;
 }
-
-/** Younger transactions are normal, so the groups that they block are not looked up. */
-const BLOCKING_SECONDS = 10;
-
-const isBlocking = (it: OpenTransaction): boolean => isHanging(it) || (it.open_for_seconds ?? 0) >= BLOCKING_SECONDS;
 
 export function Transactions(): JSX.Element {
   const open = useLoad("open", (signal) => run<OpenTransaction[]>(["txn", "open"], signal), 5);
@@ -51,10 +46,13 @@ export function Transactions(): JSX.Element {
           {({ result, errors }) => (
             <>
               <Incomplete errors={errors} />
+              {result.some((it) => it.not_permitted) && (
+                <Notice>To tell whether a transaction hangs, you need Describe on all transactional ids.</Notice>
+              )}
               <Table
                 label="Open transactions"
                 rows={searched(result, (it) => `${it.topic} ${it.transactional_id}`).toSorted(
-                  (one, other) => Number(isHanging(other)) - Number(isHanging(one)),
+                  (one, other) => Number(other.hangs) - Number(one.hangs),
                 )}
                 rowKey={(it) => `${it.topic} ${it.partition} ${it.producer_id}`}
                 empty={
@@ -67,8 +65,8 @@ export function Transactions(): JSX.Element {
                     title: "State",
                     kind: "short",
                     cell: (it) => (
-                      <Badge tone={isHanging(it) ? "failed" : isBlocking(it) ? "warning" : "note"}>
-                        {isHanging(it) ? "hanging" : "open"}
+                      <Badge tone={it.hangs ? "failed" : isBlocking(it) && !it.not_permitted ? "warning" : "note"}>
+                        {it.hangs ? "hanging" : "open"}
                       </Badge>
                     ),
                   },
@@ -89,7 +87,7 @@ export function Transactions(): JSX.Element {
                     cell: (it) =>
                       isBlocking(it) && groups.data ? <Blocked transaction={it} groups={groups.data} /> : NONE,
                   },
-                  { title: "Actions", kind: "actions", cell: (it) => <End transaction={it} /> },
+                  { title: "Actions", kind: "actions", cell: (it) => !it.not_permitted && <End transaction={it} /> },
                 ]}
               />
             </>
@@ -132,7 +130,7 @@ function Blocked({
   groups: GroupOffsets;
 }): JSX.Element {
   const consumers = groups.offsets.filter((it) => it.topic === topic && it.partition === partition);
-  const waiting = consumers.filter((it) => BigInt(it.committed) <= BigInt(from_offset));
+  const waiting = consumers.filter((it) => BigInt(it.committed ?? 0) <= BigInt(from_offset));
   const records = distance(from_offset, consumers[0]?.end ?? null);
   return (
     <>
@@ -184,7 +182,6 @@ function End({
         Consumers with read_committed will never see this transaction's records from offset {from_offset} on, even if it
         was committed in other partitions.
       </Notice>
-      <p class="muted">A transaction also appears to hang if you may not describe its transactional id.</p>
     </Change>
   );
   return (

@@ -67,8 +67,16 @@ export async function browseLikeAConsumer(page: Page, url: string, run: Cluster[
     const file = await downloaded(page, () =>
       submit(page, { Format: "NDJSON, exact bytes", "At most": "10,000 records" }),
     );
-    assert.deepEqual(parse(file.toString()), query.includes("from=") ? expected : expected.toReversed(), query);
+    const oldestFirst = query.includes("from=") ? expected : expected.toReversed();
+    const byPartition = (lines: Line[]): Line[] => lines.toSorted((one, other) => one.partition - other.partition);
+    assert.deepEqual(byPartition(parse(file.toString())), byPartition(oldestFirst), query);
   }
+  await page.goto(`${url}topic?name=history`);
+  await click(page, "Export");
+  const newest = await downloaded(page, () =>
+    submit(page, { Format: "NDJSON, exact bytes", "At most": "100 records" }),
+  );
+  assert.deepEqual(parse(newest.toString()), all.slice(-100));
   await page.goto(`${url}topic?name=history&from=live&filter=fresh`);
   await see(page, "Waiting for records…");
   await until(
