@@ -15,12 +15,25 @@ use crate::{process, workspace};
 const APPLETS: &str = "awk basename cat chmod chown cp cut date df dirname du echo env expr false find grep gzip head hostname id \
                        kill less ln ls mkdir mktemp mv netstat nslookup printf ps readlink rm sed seq sh sleep sort stat tail \
                        tar tee test timeout touch tr true uniq vi wc wget which xargs";
-/// Directories writable by the node's user and by group 0, because OpenShift runs containers with that group.
-const WRITABLE_DIRS: [&str; 5] = [
+/// Directories that are writable with all their contents, as in `apache/kafka` and Confluent's image: by the node's user,
+/// and by group 0, because OpenShift runs containers with that group.
+const WRITABLE_DIRS: [&str; 7] = [
+    "etc/confluent",
+    "etc/kafka",
+    "home/appuser",
+    "mnt/shared/config",
+    "opt/kafka",
+    "usr/logs",
+    "var/lib/kafka",
+];
+const EMPTY_DIRS: [&str; 8] = [
     "etc/kafka/secrets",
+    "home/appuser",
     "mnt/shared/config",
     "opt/kafka/config",
+    "opt/kafka/libs",
     "opt/kafka/logs",
+    "usr/logs",
     "var/lib/kafka/data",
 ];
 
@@ -29,7 +42,7 @@ pub(super) fn pack(contents: &PackageContents<'_>, packages: &Path, out: &Path) 
     let (mut layers, mut diff_ids) = (Vec::new(), Vec::new());
     for tar in [
         pack_base_layer(packages, layout.entry_path("base.tar")?)?,
-        pack_ottla_layer(contents, layout.entry_path("own.tar")?)?,
+        pack_ottla_layer(contents.binary, contents.tools, layout.entry_path("own.tar")?)?,
     ] {
         diff_ids.push(format!("sha256:{}", sha256(&tar)?));
         process::run(Command::new("gzip").arg("-n").arg(&tar))?;
@@ -108,25 +121,91 @@ fn pack_base_layer(packages: &Path, archive: PathBuf) -> Result<PathBuf> {
     tree.pack(archive)
 }
 
-fn pack_ottla_layer(contents: &PackageContents<'_>, archive: PathBuf) -> Result<PathBuf> {
+fn pack_ottla_layer(binary: &Path, tools: &[String], archive: PathBuf) -> Result<PathBuf> {
     let tree = PackageTree::new()?;
-    tree.copy(&workspace::root().join("packaging/image/etc"), "etc")?;
-    tree.copy(contents.binary, "usr/bin/ottla")?;
+    for name in ["etc", "usr"] {
+        tree.copy(&workspace::root().join("packaging/image").join(name), name)?;
+    }
+    tree.copy(binary, "usr/bin/ottla")?;
     tree.copy(&workspace::root().join("LICENSE"), "usr/share/doc/ottla/copyright")?;
-    for tool in contents.tools {
-        tree.link("/usr/bin/ottla", &format!("opt/kafka/bin/{tool}"))?;
+
+    for tool in tools {
+        let target = if tool == "kafka-run-class.sh" {
+            "/usr/libexec/ottla/run-class"
+        } else {
+            "/usr/bin/ottla"
+        };
+        tree.link(target, &format!("opt/kafka/bin/{tool}"))?;
         // Confluent's image has the tools in /usr/bin, without the `.sh` suffix.
         tree.link("ottla", &format!("usr/bin/{}", tool.trim_end_matches(".sh")))?;
     }
-    tree.link("/etc/kafka/docker/run", "etc/confluent/docker/run")?;
-    WRITABLE_DIRS.iter().try_for_each(|dir| tree.entry_path(dir).map(drop))?;
+
+    // A mount over a link would replace its target.
+    for step in ["configureDefaults", "configure", "launch"] {
+        tree.copy(&tree.root().join("etc/kafka/docker/run"), &format!("etc/kafka/docker/{step}"))?;
+    }
+    for name in ["run", "bash-config"] {
+        tree.link(&format!("/etc/kafka/docker/{name}"), &format!("etc/confluent/docker/{name}"))?;
+    }
+    tree.link("/usr/libexec/ottla/cacert-entrypoint", "__cacert_entrypoint.sh")?;
+    EMPTY_DIRS.iter().try_for_each(|dir| std::fs::create_dir_all(tree.root().join(dir)))?;
+
+    // One run of tar sets one owner, and a layer must not have an entry twice.
+    let writable = PackageTree::new()?;
+    for dir in WRITABLE_DIRS {
+        std::fs::rename(tree.root().join(dir), writable.entry_path(dir)?)?;
+    }
+    std::fs::create_dir(writable.root().join("tmp"))?;
+    writable.set_modes()?;
+
     let archive = tree.pack(archive)?;
     for (dirs, permissions) in [
-        (&WRITABLE_DIRS[..], ["--owner=1000", "--mode=775"]),
+        (&WRITABLE_DIRS[..], ["--owner=1000", "--mode=g+w"]),
         (&["tmp"], ["--owner=0", "--mode=1777"]),
     ] {
-        dirs.iter().try_for_each(|dir| std::fs::create_dir(tree.root().join(dir)))?;
-        process::run(tree.tar_command(&archive).arg("--append").args(permissions).args(dirs))?;
+        process::run(writable.tar_command(&archive).arg("--append").args(permissions).args(dirs))?;
     }
     Ok(archive)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn layer_has_the_scripts_and_owners_of_the_apache_image() -> Result<()> {
+        let dir = PackageTree::new()?;
+        dir.write("ottla", "")?;
+        let tools = ["kafka-run-class.sh", "kafka-topics.sh"].map(String::from);
+
+        let layer =
+            pack_ottla_layer(&dir.entry_path("ottla")?, &tools, dir.entry_path("layer.tar")?)?;
+
+        let listing = process::capture_stdout(Command::new("tar").arg("-tvf").arg(layer))?;
+        let mut entries = BTreeMap::new();
+        for line in listing.lines() {
+            let fields = Vec::from_iter(line.split_whitespace());
+            assert!(entries.insert(fields[5], fields[..2].join(" ")).is_none(), "{line}");
+        }
+
+        for (path, expected) in [
+            ("__cacert_entrypoint.sh", "lrwxrwxrwx 0/0"),
+            ("etc/confluent/docker/configure", "-rwxrwxr-x 1000/0"),
+            ("etc/kafka/", "drwxrwxr-x 1000/0"),
+            ("etc/kafka/docker/launch", "-rwxrwxr-x 1000/0"),
+            ("etc/passwd", "-rw-r--r-- 0/0"),
+            ("opt/kafka/", "drwxrwxr-x 1000/0"),
+            ("opt/kafka/bin/kafka-run-class.sh", "lrwxrwxrwx 1000/0"),
+            ("tmp/", "drwxrwxrwt 0/0"),
+            ("usr/libexec/ottla/run-class", "-rwxr-xr-x 0/0"),
+            ("usr/libexec/ottla/healthcheck", "-rwxr-xr-x 0/0"),
+            ("var/lib/kafka/", "drwxrwxr-x 1000/0"),
+            ("var/lib/kafka/data/", "drwxrwxr-x 1000/0"),
+        ] {
+            assert_eq!(entries.get(path).map(String::as_str), Some(expected), "{path}");
+        }
+        Ok(())
+    }
 }

@@ -129,6 +129,26 @@ impl Network {
         Container::start(&spec)
     }
 
+    /// Runs a copy of the image, with a writable root file system and no volumes.
+    pub(crate) fn start_writable(&self, options: &LaunchOptions) -> Result<Container> {
+        let root = self.dir.path().join(format!("{}-root", options.host));
+        capture_stdout(
+            Command::new("cp").arg("-aT").arg(unpacked_image()?.join("bundle/rootfs")).arg(&root),
+        )?;
+
+        let mut spec = self.spec(options)?;
+        spec["root"] = json!({"path": root, "readonly": false});
+        spec["process"]["capabilities"] = json!({});
+
+        // umoci mounts a tmpfs for each volume.
+        let volumes = &read_json("image.json")?["config"]["Volumes"];
+        let is_volume = |mount: &Value| {
+            mount["destination"].as_str().is_some_and(|path| volumes.get(path).is_some())
+        };
+        spec["mounts"].as_array_mut().context("mounts")?.retain(|mount| !is_volume(mount));
+        Container::start(&spec)
+    }
+
     /// Creates a writable `/tmp` mount for one host.
     pub(crate) fn tmp_mount(&self, host: &str) -> Result<(String, PathBuf)> {
         let dir = self.dir.path().join(format!("{host}-tmp"));
@@ -194,7 +214,8 @@ impl Container {
         let process =
             Process::start(&mut runc(&dir, &["run", "--no-new-keyring"]), &dir.path().join("log"))?;
         let mut container = Self { process, dir };
-        container.wait_for("true")?;
+        // Until runc has executed the command, the health check would see a container without a node.
+        container.wait_for("! grep -q runc /proc/1/comm")?;
         Ok(container)
     }
 

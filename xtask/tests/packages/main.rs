@@ -6,6 +6,7 @@
 
 mod chart;
 mod container;
+mod entrypoints;
 mod host_install;
 mod image;
 
