@@ -44,7 +44,7 @@ pub async fn list_offsets(
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
         }
     };
-    send_to_leaders(client, topics, request, |response, report| {
+    send_to_leaders(client, topics, "Describe", request, |response, report| {
         for topic in response.topics {
             for it in topic.partitions {
                 report(
@@ -70,7 +70,7 @@ pub async fn have_open_transactions(
         });
         DescribeProducersRequest { topics: topics.collect() }
     };
-    send_to_leaders(client, topics, request, |response, report| {
+    send_to_leaders(client, topics, "Read", request, |response, report| {
         for topic in response.topics {
             for it in topic.partitions {
                 let is_open = it.active_producers.iter().any(|it| 0 <= it.current_txn_start_offset);
@@ -81,10 +81,13 @@ pub async fn have_open_transactions(
     .await
 }
 
+/// The request needs the permission `operation` on each topic.
+///
 /// `read` passes each partition of a response to its callback: the topic, the partition, the error code and the value.
 async fn send_to_leaders<Q, T>(
     client: &Client,
     topics: &[TopicMetadata],
+    operation: &str,
     request: impl Fn(TopicPartitions) -> Q,
     read: impl Fn(Q::Response, &mut dyn FnMut(&str, i32, i16, T)),
 ) -> PartitionResults<T>
@@ -126,7 +129,13 @@ where
         };
         match response.map_err(Arc::new) {
             Ok(response) => read(response, &mut |topic, index, code, value| {
-                let checked = BrokerError::check(code, None, || format!("{topic}-{index}"));
+                let checked = BrokerError::check(code, None, || {
+                    if code == ErrorCode::TopicAuthorizationFailed.code() {
+                        format!("{topic}-{index} (requires {operation} on topic {topic})")
+                    } else {
+                        format!("{topic}-{index}")
+                    }
+                });
                 set(topic, index, checked.map(|()| value).map_err(|it| Arc::new(it.into())));
             }),
             Err(error) => {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{FindCoordinatorRequest, MetadataRequest, metadata_request};
 use ottla_types::{BoxFuture, ErrorCode, HostPort, NodeId, PartitionIndex};
@@ -15,6 +16,7 @@ use crate::connect::ConnectionMode;
 use crate::connection::{Connection, ConnectionOptions};
 use crate::error::{BrokerError, ClientError};
 use crate::metadata::{ClusterMetadata, Node, TopicMetadata};
+use crate::permission::{Requires as _, Resource};
 use crate::waits::{WaitRegistry, Waits};
 
 /// Options of a client.
@@ -360,12 +362,14 @@ impl Client {
                 let response = connection.send(&request).await?;
                 let node = match response.coordinators.first() {
                     Some(found) => {
-                        BrokerError::check(found.error_code, found.error_message.as_deref(), what)?;
+                        BrokerError::check(found.error_code, found.error_message.as_deref(), what)
+                            .requires(Operation::Describe, coordinator_type.resource(key))?;
                         found.node_id
                     }
                     None => {
                         let message = response.error_message.as_deref();
-                        BrokerError::check(response.error_code, message, what)?;
+                        BrokerError::check(response.error_code, message, what)
+                            .requires(Operation::Describe, coordinator_type.resource(key))?;
                         response.node_id
                     }
                 };
@@ -412,6 +416,13 @@ impl CoordinatorType {
         match self {
             Self::Group => "group",
             Self::Transaction => "transactional id",
+        }
+    }
+
+    pub(crate) const fn resource(self, key: &str) -> Resource<'_> {
+        match self {
+            Self::Group => Resource::Group(key),
+            Self::Transaction => Resource::TransactionalId(key),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ottla_auth::Operation;
 use ottla_types::ErrorCode;
 
 use crate::api::Request;
@@ -9,6 +10,7 @@ use crate::client::{Client, CoordinatorType};
 use crate::connect::ConnectionMode;
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
+use crate::permission::{GROUP_TOPICS, Requires as _, Resource};
 use crate::retry::{Retrier, RetryPolicy};
 
 #[derive(Clone, Debug)]
@@ -52,9 +54,18 @@ impl Coordinator {
         if moved.iter().any(|moved| moved.code() == code) {
             self.disconnect();
         }
+
+        let (operation, topics) = match self.coordinator_type {
+            CoordinatorType::Group => (Operation::Read, GROUP_TOPICS),
+            CoordinatorType::Transaction => {
+                (Operation::Write, Resource::Topics("the transaction's topics"))
+            }
+        };
         BrokerError::check(code, message, || {
             format!("{} {}", self.coordinator_type.name(), self.key)
         })
+        .requires(operation, self.coordinator_type.resource(&self.key))
+        .requires(operation, topics)
     }
 
     /// Drops the connection, so that the next request rediscovers the coordinator. It asks another broker, because an

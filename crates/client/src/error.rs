@@ -466,11 +466,6 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::UnsupportedSaslMechanism | ErrorCode::IllegalSaslState => {
             "Check security.protocol and sasl.mechanism in the client config (--command-config)."
         }
-        ErrorCode::TopicAuthorizationFailed
-        | ErrorCode::GroupAuthorizationFailed
-        | ErrorCode::ClusterAuthorizationFailed => {
-            "The principal needs an ACL that allows the operation."
-        }
         ErrorCode::UnsupportedVersion => "The broker does not support this version of the request.",
         ErrorCode::TopicDeletionDisabled => "Set delete.topic.enable=true on the brokers.",
         ErrorCode::OffsetOutOfRange => {
@@ -480,7 +475,7 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
             "The active controller changed; try again. If this persists, check that a majority of the controllers \
              are running."
         }
-        _ => return None,
+        _ => return crate::permission::grant_hint(code),
     })
 }
 

@@ -21,6 +21,7 @@ mod group;
 mod login;
 mod metadata;
 mod partitioner;
+mod permission;
 mod producer;
 mod retry;
 mod security;

@@ -1,10 +1,12 @@
 //! Cluster metadata: brokers, topics, leaders.
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{MetadataResponse, metadata_response};
 use ottla_types::{HostPort, LeaderEpoch, NodeId, PartitionIndex, Uuid};
 
 use crate::error::BrokerError;
+use crate::permission::{Requires as _, Resource};
 
 /// A Metadata response.
 #[derive(Clone, Debug, Default)]
@@ -110,7 +112,9 @@ impl TopicMetadata {
     fn from_wire(topic: metadata_response::MetadataResponseTopic) -> Self {
         let name = topic.name.as_deref().unwrap_or_default().to_owned();
         let what = || format!("topic {name}");
-        let error = BrokerError::check(topic.error_code, None, what).err();
+        let error = BrokerError::check(topic.error_code, None, what)
+            .requires(Operation::Describe, Resource::Topic(&name))
+            .err();
         let mut partitions: Vec<_> =
             topic.partitions.iter().filter_map(PartitionMetadata::from_wire).collect();
         partitions.sort_by_key(|partition| partition.index);

@@ -8,6 +8,7 @@ use ottla_protocol::describe_acls_request::DescribeAclsRequest;
 
 use super::{Admin, pick_error};
 use crate::error::{BrokerError, ClientError, via_controller};
+use crate::permission::{Requires as _, Resource};
 
 /// The wire code for "any" in the resource type, operation and permission fields of an ACL filter.
 const ANY: i8 = 1;
@@ -31,7 +32,8 @@ impl Admin {
         let (response, _) =
             self.send_to_any_broker("describing ACLs", &request, |r| r.error_code).await?;
         let message = response.error_message.as_deref();
-        BrokerError::check(response.error_code, message, || "ACLs".to_owned())?;
+        BrokerError::check(response.error_code, message, || "ACLs".to_owned())
+            .requires(Operation::Describe, Resource::Cluster)?;
         let mut acls = Vec::new();
         for resource in &response.resources {
             for entry in &resource.acls {
@@ -78,6 +80,7 @@ impl Admin {
         let results = response.results.iter().zip(acls).map(|(result, acl)| {
             let what = || format!("ACL for {}", acl.principal);
             BrokerError::check(result.error_code, result.error_message.as_deref(), what)
+                .requires(Operation::Alter, Resource::Cluster)
         });
         Ok(results.collect())
     }
@@ -110,7 +113,8 @@ impl Admin {
         for result in &response.filter_results {
             let what = || "ACLs".to_owned();
             let checked =
-                BrokerError::check(result.error_code, result.error_message.as_deref(), what);
+                BrokerError::check(result.error_code, result.error_message.as_deref(), what)
+                    .requires(Operation::Alter, Resource::Cluster);
             if let Err(rejection) = checked {
                 results.push(Err(rejection));
                 continue;

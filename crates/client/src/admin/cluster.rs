@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{
     AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeLogDirsRequest,
@@ -19,6 +20,7 @@ use super::{Admin, pick_error};
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError, via_controller};
 use crate::metadata::Node;
+use crate::permission::{Requires as _, Resource};
 
 /// The result of describing a cluster.
 #[derive(Clone, Debug)]
@@ -158,7 +160,8 @@ impl Admin {
             .retry_idempotent("describing the cluster", attempt, |response| response.error_code)
             .await?;
         let message = response.error_message.as_deref();
-        BrokerError::check(response.error_code, message, || "cluster".to_owned())?;
+        BrokerError::check(response.error_code, message, || "cluster".to_owned())
+            .requires(Operation::Alter, Resource::Cluster)?;
         let mut brokers: Vec<_> = response
             .brokers
             .iter()
@@ -199,7 +202,8 @@ impl Admin {
             )
             .await?;
         let what = || "metadata quorum".to_owned();
-        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)
+            .requires(Operation::Describe, Resource::Cluster)?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let partition = partitions.next().ok_or_else(|| missing_from_response(what()))?;
         let message = if partition.error_code == ErrorCode::NotLeaderOrFollower.code() {
@@ -208,7 +212,8 @@ impl Admin {
         } else {
             partition.error_message.as_deref()
         };
-        BrokerError::check(partition.error_code, message, what)?;
+        BrokerError::check(partition.error_code, message, what)
+            .requires(Operation::Describe, Resource::Cluster)?;
         let endpoints = response.nodes.iter().flat_map(|node| {
             node.listeners.iter().filter_map(|listener| {
                 let address = HostPort::new(listener.host.as_str(), listener.port);
@@ -259,7 +264,8 @@ impl Admin {
             return Ok(());
         }
         let message = response.error_message.as_deref();
-        Ok(BrokerError::check(response.error_code, message, || format!("controller {voter}"))?)
+        Ok(BrokerError::check(response.error_code, message, || format!("controller {voter}"))
+            .requires(Operation::Alter, Resource::Cluster)?)
     }
 
     /// Removes a voter from the quorum.
@@ -282,7 +288,8 @@ impl Admin {
             return Ok(());
         }
         let message = response.error_message.as_deref();
-        Ok(BrokerError::check(response.error_code, message, || format!("controller {voter}"))?)
+        Ok(BrokerError::check(response.error_code, message, || format!("controller {voter}"))
+            .requires(Operation::Alter, Resource::Cluster)?)
     }
 
     /// Connects to any broker, which forwards quorum requests. If the bootstrap node is a controller (it does not
@@ -353,10 +360,12 @@ impl Admin {
             self.send_to_any_broker(&via_controller("updating features"), &request, code).await?;
         for result in &response.results {
             let what = || format!("feature {}", result.feature);
-            BrokerError::check(result.error_code, result.error_message.as_deref(), what)?;
+            BrokerError::check(result.error_code, result.error_message.as_deref(), what)
+                .requires(Operation::Alter, Resource::Cluster)?;
         }
         let message = response.error_message.as_deref();
-        Ok(BrokerError::check(response.error_code, message, || "features".to_owned())?)
+        Ok(BrokerError::check(response.error_code, message, || "features".to_owned())
+            .requires(Operation::Alter, Resource::Cluster)?)
     }
 
     /// Unregisters a stopped broker from the cluster.
@@ -374,7 +383,8 @@ impl Admin {
             return Ok(());
         }
         let message = response.error_message.as_deref();
-        Ok(BrokerError::check(response.error_code, message, || format!("broker {broker}"))?)
+        Ok(BrokerError::check(response.error_code, message, || format!("broker {broker}"))
+            .requires(Operation::Alter, Resource::Cluster)?)
     }
 
     /// Unregisters a stopped controller (KIP-1312). This requires `metadata.version` 4.4-IV2.
@@ -392,7 +402,8 @@ impl Admin {
             return Ok(());
         }
         let message = response.error_message.as_deref();
-        Ok(BrokerError::check(response.error_code, message, || format!("controller {id}"))?)
+        Ok(BrokerError::check(response.error_code, message, || format!("controller {id}"))
+            .requires(Operation::Alter, Resource::Cluster)?)
     }
 
     /// Describes the log directories of a broker.
@@ -407,7 +418,8 @@ impl Admin {
             .retry_idempotent("describing log directories", attempt, |response| response.error_code)
             .await?;
         let what = || format!("log directories of broker {broker}");
-        BrokerError::check(response.error_code, None, what)?;
+        BrokerError::check(response.error_code, None, what)
+            .requires(Operation::Describe, Resource::Cluster)?;
         Ok(response.results.iter().map(log_dir_from_wire).collect())
     }
 }

@@ -1,5 +1,6 @@
 //! Admin calls for topic, broker, group and cluster configs: describe, list, alter.
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{
     DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
@@ -12,6 +13,7 @@ use super::topics::missing_from_response;
 use super::{Admin, pick_error};
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError, via_controller};
+use crate::permission::{Requires as _, Resource};
 
 /// The type of a config resource; the codes match Kafka's `ConfigResource.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,6 +77,18 @@ impl ConfigResource {
     /// Creates a resource of this type and name.
     pub fn new(kind: ResourceType, name: impl Into<String>) -> Self {
         Self { kind, name: name.into() }
+    }
+}
+
+impl ConfigResource {
+    fn acl_resource(&self) -> Resource<'_> {
+        match self.kind {
+            ResourceType::Topic => Resource::Topic(&self.name),
+            ResourceType::Group => Resource::Group(&self.name),
+            ResourceType::Broker | ResourceType::BrokerLogger | ResourceType::ClientMetrics => {
+                Resource::Cluster
+            }
+        }
     }
 }
 
@@ -233,7 +247,8 @@ impl Admin {
         let what = || format!("configs of {resource}");
         let result =
             response.results.into_iter().next().ok_or_else(|| missing_from_response(what()))?;
-        BrokerError::check(result.error_code, result.error_message.as_deref(), what)?;
+        BrokerError::check(result.error_code, result.error_message.as_deref(), what)
+            .requires(Operation::DescribeConfigs, resource.acl_resource())?;
         let mut entries: Vec<_> = result.configs.into_iter().map(ConfigEntry::from_wire).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
@@ -280,7 +295,8 @@ impl Admin {
         let (response, _) = self.retry_idempotent(&operation, attempt, code).await?;
         let what = || format!("configs of {resource}");
         let result = response.responses.first().ok_or_else(|| missing_from_response(what()))?;
-        Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)?)
+        Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)
+            .requires(Operation::AlterConfigs, resource.acl_resource())?)
     }
 
     /// Lists the resources of a type that have dynamic configs.
@@ -296,7 +312,8 @@ impl Admin {
             .send_to_any_broker("listing configs", &request, |response| response.error_code)
             .await?;
         let what = || format!("list of {} configs", kind.name());
-        BrokerError::check(response.error_code, None, what)?;
+        BrokerError::check(response.error_code, None, what)
+            .requires(Operation::DescribeConfigs, Resource::Cluster)?;
         let resources = response.config_resources.iter().filter_map(|resource| {
             let kind = ResourceType::from_code(resource.resource_type)?;
             Some(ConfigResource::new(kind, resource.resource_name.as_str()))

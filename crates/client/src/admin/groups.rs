@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use ottla_auth::Operation;
 use ottla_codec::{Message, Reader, Str};
 use ottla_protocol::{
     ApiKey, ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest,
@@ -17,6 +18,7 @@ use super::{Admin, Node, pick_error};
 use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
 use crate::error::{BrokerError, ClientError};
+use crate::permission::{GROUP_TOPICS, Requires as _, Resource};
 
 /// An entry in the list of groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +153,9 @@ impl Admin {
                 let fallback_codes = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion];
                 if !fallback_codes.iter().any(|code| code.code() == group.error_code) {
                     let what = || format!("group {id}");
-                    BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
+                    BrokerError::check(group.error_code, group.error_message.as_deref(), what)
+                        .requires(Operation::Describe, Resource::Group(id))
+                        .requires(Operation::Describe, GROUP_TOPICS)?;
                     return Ok(consumer_group_from_wire(&group, coordinator));
                 }
             }
@@ -161,7 +165,9 @@ impl Admin {
             let what = || format!("group {id}");
             let group =
                 response.groups.into_iter().next().ok_or_else(|| missing_from_response(what()))?;
-            BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
+            BrokerError::check(group.error_code, group.error_message.as_deref(), what)
+                .requires(Operation::Describe, Resource::Group(id))
+                .requires(Operation::Describe, GROUP_TOPICS)?;
             Ok(GroupDescription {
                 id: id.to_owned(),
                 state: group.group_state.as_str().to_owned(),
@@ -233,7 +239,7 @@ impl Admin {
             let response = connection
                 .send_capped(&request, MAX_OFFSET_VERSION_WITH_TOPIC_NAMES, timeout)
                 .await?;
-            committed_offsets(&response, || format!("offsets of group {id}"))
+            committed_offsets(&response, id)
         };
         self.client.retry(&format!("fetching the offsets of group {id}"), true, attempt).await
     }
@@ -285,7 +291,9 @@ impl Admin {
                 let what = || {
                     format!("offset of group {id} in {}-{}", topic.name, partition.partition_index)
                 };
-                BrokerError::check(partition.error_code, None, what)?;
+                BrokerError::check(partition.error_code, None, what)
+                    .requires(Operation::Read, Resource::Group(id))
+                    .requires(Operation::Read, Resource::Topic(&topic.name))?;
             }
         }
         Ok(())
@@ -317,11 +325,13 @@ impl Admin {
         let (response, _) = self
             .retry_idempotent("deleting offsets", attempt, |response| response.error_code)
             .await?;
-        BrokerError::check(response.error_code, None, || format!("offsets of group {id}"))?;
+        BrokerError::check(response.error_code, None, || format!("offsets of group {id}"))
+            .requires(Operation::Delete, Resource::Group(id))?;
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
             let what = || format!("offset of group {id} in {topic}-{index}");
-            BrokerError::check(partition.error_code, None, what)?;
+            BrokerError::check(partition.error_code, None, what)
+                .requires(Operation::Read, Resource::Topic(topic))?;
         }
         Ok(())
     }
@@ -345,7 +355,8 @@ impl Admin {
         if maybe_applied && result.error_code == ErrorCode::GroupIdNotFound.code() {
             return Ok(());
         }
-        Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)?)
+        Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)
+            .requires(Operation::Delete, Resource::Group(id))?)
     }
 }
 
@@ -416,9 +427,11 @@ pub(crate) fn decode_assignment(
 /// Extracts the offsets from an OffsetFetch response: from `groups` since version 8, from `topics` before that.
 fn committed_offsets(
     response: &OffsetFetchResponse,
-    what: impl Fn() -> String + Copy,
+    id: &str,
 ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
-    BrokerError::check(response.error_code, None, what)?;
+    let what = || format!("offsets of group {id}");
+    BrokerError::check(response.error_code, None, what)
+        .requires(Operation::Describe, Resource::Group(id))?;
     let mut offsets = BTreeMap::new();
     let mut insert =
         |topic: &Str, index: i32, offset: i64, epoch: i32, raw_metadata: Option<&Str>| {
@@ -434,10 +447,12 @@ fn committed_offsets(
             }
         };
     for group in &response.groups {
-        BrokerError::check(group.error_code, None, what)?;
+        BrokerError::check(group.error_code, None, what)
+            .requires(Operation::Describe, Resource::Group(id))?;
         for topic in &group.topics {
             for p in &topic.partitions {
-                BrokerError::check(p.error_code, None, what)?;
+                BrokerError::check(p.error_code, None, what)
+                    .requires(Operation::Describe, Resource::Topic(&topic.name))?;
                 let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
                 insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
             }
@@ -445,7 +460,9 @@ fn committed_offsets(
     }
     for topic in &response.topics {
         for p in &topic.partitions {
-            BrokerError::check(p.error_code, None, what)?;
+            BrokerError::check(p.error_code, None, what)
+                .requires(Operation::Describe, Resource::Group(id))
+                .requires(Operation::Describe, Resource::Topic(&topic.name))?;
             let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
             insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
         }

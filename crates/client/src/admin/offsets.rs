@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{
     DeleteRecordsRequest, ListOffsetsRequest, delete_records_request, list_offsets_request,
@@ -12,6 +13,7 @@ use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp};
 use super::topics::missing_from_response;
 use super::{Admin, is_transient};
 use crate::error::{BrokerError, ClientError};
+use crate::permission::{Requires as _, Resource};
 use crate::retry::{Retrier, RetryPolicy};
 
 /// The offset to look up; the wire values are the special timestamps of Kafka's `ListOffsetsRequest`.
@@ -81,10 +83,12 @@ impl Admin {
             let results = results.filter_map(|entry| {
                 let index = PartitionIndex::from_wire(entry.partition_index)?;
                 let what = || format!("offsets of {topic}-{index}");
-                let result = BrokerError::check(entry.error_code, None, what).map(|()| OffsetAt {
-                    offset: Offset::from_wire(entry.offset),
-                    timestamp: (entry.timestamp >= 0).then_some(Timestamp(entry.timestamp)),
-                });
+                let result = BrokerError::check(entry.error_code, None, what)
+                    .requires(Operation::Describe, Resource::Topic(topic))
+                    .map(|()| OffsetAt {
+                        offset: Offset::from_wire(entry.offset),
+                        timestamp: (entry.timestamp >= 0).then_some(Timestamp(entry.timestamp)),
+                    });
                 Some((index, result))
             });
             Ok(results.collect())
@@ -121,10 +125,12 @@ impl Admin {
             let results = results.filter_map(|entry| {
                 let index = PartitionIndex::from_wire(entry.partition_index)?;
                 let what = || format!("records of {topic}-{index}");
-                let result = BrokerError::check(entry.error_code, None, what).and_then(|()| {
-                    Offset::from_wire(entry.low_watermark)
-                        .ok_or_else(|| missing_from_response(what()))
-                });
+                let result = BrokerError::check(entry.error_code, None, what)
+                    .requires(Operation::Delete, Resource::Topic(topic))
+                    .and_then(|()| {
+                        Offset::from_wire(entry.low_watermark)
+                            .ok_or_else(|| missing_from_response(what()))
+                    });
                 Some((index, result))
             });
             Ok(results.collect())

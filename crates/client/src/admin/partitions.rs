@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{
     AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, DescribeTopicPartitionsRequest,
@@ -17,6 +18,7 @@ use super::{Admin, pick_error};
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError, via_controller};
 use crate::metadata::node_ids;
+use crate::permission::{Requires as _, Resource};
 
 /// A topic name and a partition index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,7 +92,8 @@ impl Admin {
             })
             .await?;
         let message = response.error_message.as_deref();
-        BrokerError::check(response.error_code, message, || "reassignments".to_owned())?;
+        BrokerError::check(response.error_code, message, || "reassignments".to_owned())
+            .requires(Operation::Describe, Resource::Cluster)?;
         let reassignments = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter_map(|partition| {
                 let index = PartitionIndex::from_wire(partition.partition_index)?;
@@ -137,7 +140,8 @@ impl Admin {
             })
             .await?;
         let message = response.error_message.as_deref();
-        BrokerError::check(response.error_code, message, || "reassignments".to_owned())?;
+        BrokerError::check(response.error_code, message, || "reassignments".to_owned())
+            .requires(Operation::Alter, Resource::Cluster)?;
         let errors: PartitionErrors<'_> = response
             .responses
             .iter()
@@ -181,14 +185,16 @@ impl Admin {
                 response.error_code
             })
             .await?;
-        BrokerError::check(response.error_code, None, || "elections".to_owned())?;
+        BrokerError::check(response.error_code, None, || "elections".to_owned())
+            .requires(Operation::Alter, Resource::Cluster)?;
         let outcomes = response.replica_election_results.iter().flat_map(|topic| {
             topic.partition_result.iter().filter_map(|it| {
                 let index = PartitionIndex::from_wire(it.partition_id)?;
                 let partition = TopicPartition::new(topic.topic.as_str(), index);
                 let message = it.error_message.as_deref();
                 let what = || format!("partition {partition}");
-                let result = BrokerError::check(it.error_code, message, what);
+                let result = BrokerError::check(it.error_code, message, what)
+                    .requires(Operation::Alter, Resource::Cluster);
                 Some((partition, result))
             })
         });
@@ -216,7 +222,8 @@ impl Admin {
             let (response, _) =
                 self.send_to_any_broker("describing partitions", &request, code).await?;
             for described in &response.topics {
-                BrokerError::check(described.error_code, None, || format!("topic {topic}"))?;
+                BrokerError::check(described.error_code, None, || format!("topic {topic}"))
+                    .requires(Operation::Describe, Resource::Topic(topic))?;
                 replicas.extend(described.partitions.iter().filter_map(|it| {
                     let index = PartitionIndex::from_wire(it.partition_index)?;
                     Some((index, node_ids(it.eligible_leader_replicas.as_deref()?)))
@@ -287,7 +294,9 @@ type PartitionErrors<'a> = BTreeMap<(&'a str, i32), (i16, Option<&'a str>)>;
 fn partition_outcome(partition: &TopicPartition, errors: &PartitionErrors<'_>) -> PartitionOutcome {
     let what = || format!("partition {partition}");
     let result = match errors.get(&(partition.topic.as_str(), partition.partition.to_wire())) {
-        Some((code, message)) => BrokerError::check(*code, *message, what),
+        Some((code, message)) => {
+            BrokerError::check(*code, *message, what).requires(Operation::Alter, Resource::Cluster)
+        }
         None => Err(missing_from_response(what())),
     };
     (partition.clone(), result)

@@ -1,5 +1,6 @@
 //! Admin calls for client quotas.
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
@@ -9,6 +10,7 @@ use ottla_protocol::{
 use super::Admin;
 use super::topics::missing_from_response;
 use crate::error::{BrokerError, ClientError, via_controller};
+use crate::permission::{Requires as _, Resource};
 
 /// The type of a quota entity component; an entity contains each type at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,7 +81,8 @@ impl Admin {
             .send_to_any_broker("describing quotas", &request, |response| response.error_code)
             .await?;
         let what = || "quotas".to_owned();
-        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)
+            .requires(Operation::DescribeConfigs, Resource::Cluster)?;
         let name = |name: Str| name.as_str().to_owned();
         let found = response.entries.unwrap_or_default().into_iter().map(|entry| {
             let entity = entry.entity.into_iter();
@@ -126,6 +129,7 @@ impl Admin {
             self.send_to_any_broker(&via_controller("altering quotas"), &request, code).await?;
         let what = || "quotas".to_owned();
         let entry = response.entries.first().ok_or_else(|| missing_from_response(what()))?;
-        Ok(BrokerError::check(entry.error_code, entry.error_message.as_deref(), what)?)
+        Ok(BrokerError::check(entry.error_code, entry.error_message.as_deref(), what)
+            .requires(Operation::AlterConfigs, Resource::Cluster)?)
     }
 }

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -16,6 +17,7 @@ use ottla_types::ErrorCode;
 
 use super::{Admin, pick_error};
 use crate::error::{BrokerError, ClientError, via_controller};
+use crate::permission::{Requires as _, Resource};
 
 /// A SCRAM mechanism in an admin call. A newer broker may report one that this client does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,13 +129,15 @@ impl Admin {
             })
             .await?;
         let what = || "SCRAM credentials".to_owned();
-        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)
+            .requires(Operation::Describe, Resource::Cluster)?;
         let has_credentials = |code: i16| code != ErrorCode::ResourceNotFound.code();
         let found =
             response.results.into_iter().filter(|result| has_credentials(result.error_code));
         let described = found.map(|result| {
             let checked =
-                BrokerError::check(result.error_code, result.error_message.as_deref(), what);
+                BrokerError::check(result.error_code, result.error_message.as_deref(), what)
+                    .requires(Operation::Describe, Resource::Cluster);
             let credentials = result.credential_infos.iter().map(|info| {
                 let mechanism =
                     ScramMechanism::ALL.into_iter().find(|it| it.code() == info.mechanism);
@@ -189,7 +193,8 @@ impl Admin {
             .await?;
         for result in &response.results {
             let what = || format!("SCRAM credentials of {}", result.user);
-            BrokerError::check(result.error_code, result.error_message.as_deref(), what)?;
+            BrokerError::check(result.error_code, result.error_message.as_deref(), what)
+                .requires(Operation::Alter, Resource::Cluster)?;
         }
         Ok(())
     }

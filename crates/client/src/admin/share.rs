@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -25,6 +26,7 @@ use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
 use crate::error::{BrokerError, ClientError};
 use crate::group::new_member_id;
+use crate::permission::{GROUP_TOPICS, Requires as _, Resource};
 use crate::share::Acknowledgement;
 
 /// A share group's progress in a partition.
@@ -84,7 +86,9 @@ impl Admin {
             {
                 return Ok(None);
             }
-            BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
+            BrokerError::check(group.error_code, group.error_message.as_deref(), what)
+                .requires(Operation::Describe, Resource::Group(id))
+                .requires(Operation::Describe, GROUP_TOPICS)?;
             Ok(Some(GroupDescription {
                 id: id.to_owned(),
                 state: group.group_state.as_str().to_owned(),
@@ -117,11 +121,13 @@ impl Admin {
         let attempt = || async {
             let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
             let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
-            BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
+            BrokerError::check(group.error_code, group.error_message.as_deref(), what)
+                .requires(Operation::Describe, Resource::Group(id))?;
             let mut offsets = BTreeMap::new();
             for topic in &group.topics {
                 for it in &topic.partitions {
-                    BrokerError::check(it.error_code, it.error_message.as_deref(), what)?;
+                    BrokerError::check(it.error_code, it.error_message.as_deref(), what)
+                        .requires(Operation::Describe, Resource::Topic(&topic.topic_name))?;
                     let found = PartitionIndex::from_wire(it.partition_index)
                         .zip(Offset::from_wire(it.start_offset));
                     offsets.extend(found.map(|(index, start)| {
@@ -170,9 +176,11 @@ impl Admin {
             };
             let response = self.client.connect_to_broker(leader).await?.send(&request).await?;
             let what = || format!("in-flight records of group {id} in {topic}");
-            BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
+            BrokerError::check(response.error_code, response.error_message.as_deref(), what)
+                .requires(Operation::Read, Resource::Group(id))?;
             for it in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-                BrokerError::check(it.error_code, it.error_message.as_deref(), what)?;
+                BrokerError::check(it.error_code, it.error_message.as_deref(), what)
+                    .requires(Operation::Read, Resource::Topic(topic))?;
                 by_partition.extend(
                     PartitionIndex::from_wire(it.partition_index).zip(in_flight_from_wire(&it)),
                 );
@@ -214,10 +222,12 @@ impl Admin {
         };
         let response = self.client.connect_to_leader(topic, index).await?.send(&request).await?;
         let what = || format!("offset {offset} of {topic}-{index} in group {id}");
-        BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
+        BrokerError::check(response.error_code, response.error_message.as_deref(), what)
+            .requires(Operation::Read, Resource::Group(id))?;
         let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
         Ok(all.try_for_each(|it| {
             BrokerError::check(it.error_code, it.error_message.as_deref(), what)
+                .requires(Operation::Read, Resource::Topic(topic))
         })?)
     }
 
@@ -256,10 +266,12 @@ impl Admin {
         let what = || format!("altering the offsets of group {id}");
         let attempt = || async {
             let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
-            BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
+            BrokerError::check(response.error_code, response.error_message.as_deref(), what)
+                .requires(Operation::Read, Resource::Group(id))?;
             let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
             Ok(all.try_for_each(|it| {
                 BrokerError::check(it.error_code, it.error_message.as_deref(), what)
+                    .requires(Operation::Read, GROUP_TOPICS)
             })?)
         };
         self.client.retry(&what(), true, attempt).await
@@ -279,9 +291,11 @@ impl Admin {
         let what = || format!("deleting the offsets of group {id} in {topic}");
         let attempt = || async {
             let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
-            BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
+            BrokerError::check(response.error_code, response.error_message.as_deref(), what)
+                .requires(Operation::Delete, Resource::Group(id))?;
             Ok(response.responses.iter().try_for_each(|it| {
                 BrokerError::check(it.error_code, it.error_message.as_deref(), what)
+                    .requires(Operation::Read, Resource::Topic(topic))
             })?)
         };
         self.client.retry(&what(), true, attempt).await

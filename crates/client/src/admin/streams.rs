@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{
     ApiKey, StreamsGroupDescribeRequest, streams_group_describe_response as wire,
@@ -13,6 +14,7 @@ use super::{Admin, GroupDescription, GroupMember, Node};
 use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
 use crate::error::{BrokerError, ClientError};
+use crate::permission::{GROUP_TOPICS, Requires as _, Resource};
 
 /// A streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +95,9 @@ impl Admin {
             if matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) {
                 return Ok(None);
             }
-            BrokerError::check(group.error_code, group.error_message.as_deref(), what)?;
+            BrokerError::check(group.error_code, group.error_message.as_deref(), what)
+                .requires(Operation::Describe, Resource::Group(id))
+                .requires(Operation::Describe, GROUP_TOPICS)?;
             let coordinator =
                 Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
             Ok(Some(streams_group_from_wire(group, coordinator)))

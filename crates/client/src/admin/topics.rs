@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
@@ -12,6 +13,7 @@ use ottla_types::{ErrorCode, NodeId, Uuid};
 
 use super::{Admin, is_transient, pick_error};
 use crate::error::{BrokerError, ClientError, via_controller};
+use crate::permission::{Requires as _, Resource};
 use crate::retry::{Retrier, RetryPolicy};
 
 /// A topic to create.
@@ -180,6 +182,7 @@ impl Admin {
                 return Ok(());
             }
             BrokerError::check(found.error_code, found.error_message.as_deref(), what)
+                .requires(Operation::Delete, Resource::Topic(name))
         };
         Ok(names.iter().map(result_for).collect())
     }
@@ -213,7 +216,8 @@ impl Admin {
         let what = || format!("topic {topic}");
         let found = response.results.first().ok_or_else(|| missing_from_response(what()))?;
         self.client.forget_topic(topic);
-        let checked = BrokerError::check(found.error_code, found.error_message.as_deref(), what);
+        let checked = BrokerError::check(found.error_code, found.error_message.as_deref(), what)
+            .requires(Operation::Alter, Resource::Topic(topic));
         if maybe_applied && found.error_code == ErrorCode::InvalidPartitions.code() {
             // An earlier attempt whose response was lost may have added the partitions.
             let metadata = self.client.refreshed_topic(topic, false).await?;
@@ -232,7 +236,8 @@ fn creation_result(
     let what = || format!("topic {name}");
     let found = response.topics.iter().find(|result| *result.name == *name);
     let found = found.ok_or_else(|| missing_from_response(what()))?;
-    BrokerError::check(found.error_code, found.error_message.as_deref(), what)?;
+    BrokerError::check(found.error_code, found.error_message.as_deref(), what)
+        .requires(Operation::Create, Resource::Topic(name))?;
     Ok(CreatedTopic {
         id: found.topic_id,
         partitions: u32::try_from(found.num_partitions).ok(),

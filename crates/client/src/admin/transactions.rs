@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use ottla_protocol::{
@@ -16,6 +17,7 @@ use super::{Admin, TopicPartition};
 use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
 use crate::error::{BrokerError, ClientError};
+use crate::permission::{Requires as _, Resource};
 
 /// An entry in the list of transactional ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +157,8 @@ impl Admin {
             let response = connection.send(&request).await?;
             let found = response.transaction_states.into_iter().next();
             let found = found.ok_or_else(|| missing_from_response(what()))?;
-            BrokerError::check(found.error_code, None, what)?;
+            BrokerError::check(found.error_code, None, what)
+                .requires(Operation::Describe, Resource::TransactionalId(id))?;
             let partitions = found.topics.iter().flat_map(|topic| {
                 let indexes =
                     topic.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
@@ -218,7 +221,8 @@ impl Admin {
             if found.error_code != 0 {
                 self.client.forget_topic(&partition.topic);
             }
-            BrokerError::check(found.error_code, found.error_message.as_deref(), what)?;
+            BrokerError::check(found.error_code, found.error_message.as_deref(), what)
+                .requires(Operation::Read, Resource::Topic(&partition.topic))?;
             let producers = found.active_producers.into_iter().filter_map(|it| {
                 Some(PartitionProducer {
                     producer: ProducerId::from_wire(it.producer_id)?,
@@ -262,7 +266,8 @@ impl Admin {
         let results = response.markers.iter().flat_map(|marker| &marker.topics);
         let result = results.flat_map(|topic| &topic.partitions).next();
         let result = result.ok_or_else(|| missing_from_response(what()))?;
-        Ok(BrokerError::check(result.error_code, None, what)?)
+        Ok(BrokerError::check(result.error_code, None, what)
+            .requires(Operation::Alter, Resource::Cluster)?)
     }
 
     /// Fences the producer of a transactional id, and aborts its open transaction.
@@ -286,7 +291,8 @@ impl Admin {
                 ..InitProducerIdRequest::default()
             };
             let response = connection.send(&request).await?;
-            Ok(BrokerError::check(response.error_code, None, || format!("transactional id {id}"))?)
+            Ok(BrokerError::check(response.error_code, None, || format!("transactional id {id}"))
+                .requires(Operation::Write, Resource::TransactionalId(id))?)
         };
         self.client.retry(&format!("fencing the producer of {id}"), true, attempt).await
     }

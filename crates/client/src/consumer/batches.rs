@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_auth::Operation;
 use ottla_codec::{RecordData, Str};
 use ottla_protocol::FetchRequest;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
@@ -18,6 +19,7 @@ use crate::aborted_transactions::AbortedTransactions;
 use crate::admin::duration_to_wire_ms;
 use crate::client::Client;
 use crate::error::{BrokerError, ClientError};
+use crate::permission::{Requires as _, Resource};
 
 /// The most headers in a record, which bounds its size in memory.
 const HEADERS_MAX: usize = 10_000;
@@ -86,7 +88,8 @@ impl Client {
             // A throttled response has no partitions.
             let found = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
             let found = found.unwrap_or_default();
-            BrokerError::check(found.error_code, None, what)?;
+            BrokerError::check(found.error_code, None, what)
+                .requires(Operation::Read, Resource::Topic(topic))?;
             let bytes = match found.records {
                 Some(RecordData::Bytes(bytes)) => bytes,
                 _ => Bytes::new(),

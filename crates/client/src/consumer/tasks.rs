@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_auth::Operation;
 use ottla_protocol::{FetchResponse, fetch_response};
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Uuid};
 use tokio::task::JoinSet;
@@ -22,6 +23,7 @@ use crate::connect::ConnectionMode;
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
 use crate::metadata::TopicMetadata;
+use crate::permission::{Requires as _, Resource};
 
 #[derive(Debug)]
 pub(super) enum TaskResult {
@@ -372,6 +374,7 @@ impl Consumer {
         partition: &fetch_response::PartitionData,
     ) -> Result<bool, ClientError> {
         let Err(rejection) = BrokerError::check(partition.error_code, None, || partition_name(key))
+            .requires(Operation::Read, Resource::Topic(&key.0))
         else {
             self.unblock_partition(key);
             return Ok(true);

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_auth::Operation;
 use ottla_codec::Str;
 use ottla_protocol::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -16,6 +17,7 @@ use super::tasks::{TaskResult, partition_name};
 use super::{Consumer, FetchPosition, FetchState, PartitionKey, ResetCause};
 use crate::error::{BrokerError, ClientError};
 use crate::metadata::TopicMetadata;
+use crate::permission::{Requires as _, Resource};
 
 /// How often the metadata is refreshed while its leader epoch is below a committed offset's. The number is limited
 /// because the offset may have been committed for an earlier topic with the same name.
@@ -137,7 +139,9 @@ impl Consumer {
             let end = ends
                 .remove(&key.1.to_wire())
                 .unwrap_or_else(|| EpochEndOffset { error_code, ..Default::default() });
-            let outcome = match BrokerError::check(end.error_code, None, || partition_name(&key)) {
+            let outcome = match BrokerError::check(end.error_code, None, || partition_name(&key))
+                .requires(Operation::Describe, Resource::Topic(&key.0))
+            {
                 Ok(()) => self.apply_epoch_end(&key, epoch, &end),
                 Err(rejection) => self.handle_validation_error(&[key], rejection.into()),
             };

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_auth::Operation;
 use ottla_codec::{RecordData, Str};
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::produce_response::PartitionProduceResponse;
@@ -16,6 +17,7 @@ use ottla_types::{ErrorCode, NodeId, Offset};
 use super::partition_queue::{BatchResult, PartitionQueue, RecordErrors};
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
+use crate::permission::{Requires as _, Resource};
 
 /// The result of a Produce request; `Ok(None)` with acks=0, which has no response.
 type ProduceOutcome = Result<Option<ProduceResponse>, Arc<ClientError>>;
@@ -129,7 +131,9 @@ impl InFlightRequest {
                 None,
             );
         };
-        match BrokerError::check(found.error_code, found.error_message.as_deref(), what) {
+        match BrokerError::check(found.error_code, found.error_message.as_deref(), what)
+            .requires(Operation::Write, Resource::Topic(&queue.topic))
+        {
             Ok(()) => (Ok(Offset::from_wire(found.base_offset)), None),
             Err(rejection) => {
                 (Err(Arc::new(rejection.into())), NodeId::from_wire(found.current_leader.leader_id))

@@ -25,6 +25,8 @@ use crate::client::CoordinatorType;
 use crate::coordinator::Coordinator;
 use crate::error::{BrokerError, ClientError};
 use crate::group::{GroupPosition, group_offsets_by_topic};
+use crate::permission::{Requires as _, Resource};
+use ottla_auth::Operation;
 
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
@@ -216,7 +218,8 @@ impl SharedProducer {
                 .await?
                 .send_capped(&request, MAX_INIT_PRODUCER_ID_VERSION, timeout)
                 .await?;
-            BrokerError::check(response.error_code, None, what)?;
+            BrokerError::check(response.error_code, None, what)
+                .requires(Operation::IdempotentWrite, Resource::Cluster)?;
             Ok(response)
         };
         let response = match &self.coordinator {
