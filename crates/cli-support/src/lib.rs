@@ -26,14 +26,15 @@ mod wait;
 
 pub use controller_file::ControllerFile;
 pub use membership::warn_if_fenced;
-pub use messages::{pluralize, unknown_topic, write_stderr};
+pub use messages::{escape_controls, pluralize, unknown_topic, write_stderr};
 pub use metadata_files::{MetadataFiles, UnusableFile};
 pub use outage::Outage;
 pub use random::random_uuid;
 pub use signals::{EnforcedSignals, Signals};
 pub use system_lookup::{SystemLookup, apply_java_trust_store, is_revocation_check_enabled};
 pub use text_file::{
-    LineError, decode_text, read_partition_list, read_properties, read_secrets, read_text,
+    LineError, decode_text, read_partition_list, read_properties, read_secrets, read_state_file,
+    read_text,
 };
 pub use wait::{
     MAX_STARTUP_TIME, METADATA_MAX_AGE, report_waits, startup_timeout, wait_until_sent,

@@ -1,5 +1,6 @@
 //! Helpers for composing and printing messages.
 
+use std::borrow::Cow;
 use std::io::Write as _;
 
 /// Writes to stderr. Unlike `eprint!`, does not panic if stderr is a closed pipe or a full disk: that error cannot be
@@ -25,4 +26,22 @@ pub fn unknown_topic<'a>(name: &str, existing: impl Iterator<Item = &'a str>) ->
         Some(similar) => format!("topic {name} does not exist; did you mean {similar}?"),
         None => format!("topic {name} does not exist"),
     }
+}
+
+/// Escapes control characters as in Rust string literals, so that a name from a cluster, such as a group id, can
+/// neither control the terminal nor forge a line.
+pub fn escape_controls(text: &str) -> Cow<'_, str> {
+    if !text.contains(char::is_control) {
+        return text.into();
+    }
+
+    let mut escaped = String::new();
+    for next in text.chars() {
+        if next.is_control() {
+            escaped.extend(next.escape_default());
+        } else {
+            escaped.push(next);
+        }
+    }
+    escaped.into()
 }

@@ -15,6 +15,9 @@ const MAX_PROPERTIES_BYTES: u64 = 16 << 20;
 /// Maximum size of a file that lists partitions, such as a reassignment or saved offsets.
 const MAX_PARTITION_LIST_BYTES: u64 = 64 << 20;
 
+/// Maximum size of any other text file, such as the payloads of a performance test.
+const MAX_TEXT_BYTES: u64 = 256 << 20;
+
 /// An error in a text file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LineError {
@@ -37,15 +40,23 @@ impl fmt::Display for LineError {
     }
 }
 
-/// Reads a text file. On failure, returns the reason as a suffix for the file name, or an empty string if the file does
-/// not exist.
+/// Reads a text file of at most 256 MiB. On failure, returns the reason as a suffix for the file name, or an empty
+/// string if the file does not exist.
 pub fn read_text(path: &str) -> Result<String, String> {
-    read_text_up_to(path, u64::MAX)
+    read_text_up_to(path, MAX_TEXT_BYTES)
 }
 
 /// Like [`read_text`], for a file that lists partitions; it may have at most 64 MiB.
 pub fn read_partition_list(path: &str) -> Result<String, String> {
     read_text_up_to(path, MAX_PARTITION_LIST_BYTES)
+}
+
+/// Reads the file in which a command keeps its progress.
+///
+/// # Errors
+/// Fails if the file cannot be read, or has more than 16 MiB.
+pub fn read_state_file(path: &Path) -> io::Result<Vec<u8>> {
+    read_up_to(path, MAX_PROPERTIES_BYTES)
 }
 
 /// Reads a properties file, or a file that a config refers to, in any encoding that a node accepts.
@@ -190,5 +201,9 @@ mod tests {
         let error = read_properties("/dev/zero".as_ref()).unwrap_err();
         assert_eq!(error.to_string(), "the file is too large: the limit is 16 MiB");
         assert!(read_partition_list("/dev/zero").unwrap_err().ends_with("the limit is 64 MiB"));
+        assert!(read_text("/dev/zero").unwrap_err().ends_with("the limit is 256 MiB"));
+
+        let error = read_state_file("/dev/zero".as_ref()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
     }
 }

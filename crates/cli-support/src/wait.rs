@@ -12,7 +12,8 @@ pub fn report_waits(client: &Client) {
     let mut waits = client.waits();
     tokio::spawn(async move {
         while let Some(waiting) = waits.next(REPORT_THRESHOLD).await {
-            crate::write_stderr(&format!("still {waiting}\n"));
+            let waiting = waiting.to_string();
+            crate::write_stderr(&format!("still {}\n", crate::escape_controls(&waiting)));
         }
     });
 }

@@ -1,6 +1,8 @@
 //! Loads key stores and trust stores of any format into memory.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -79,7 +81,7 @@ static PARSED_CRL_FILES: Mutex<BTreeMap<[u8; 32], Weak<[Crl]>>> = Mutex::new(BTr
 pub(crate) fn load_crls(settings: &TlsSettings) -> Result<Option<Arc<[Crl]>>, TlsError> {
     let Some(path) = &settings.crl_file else { return Ok(None) };
     let place = format!("CRL file {}", path.display());
-    let bytes = read(path, &place)?;
+    let bytes = read(path, &place, MAX_CRL_FILE_MIB)?;
     let digest = openssl::sha::sha256(&bytes);
     let mut parsed = PARSED_CRL_FILES.lock();
     parsed.retain(|_, crls| crls.strong_count() > 0);
@@ -101,7 +103,7 @@ fn load_identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
         }
         (_, _, Some(path)) => {
             let place = format!("key store {}", path.display());
-            let bytes = read(path, &place)?;
+            let bytes = read(path, &place, MAX_STORE_MIB)?;
             let entries = if settings.key_store_type == StoreType::Pem {
                 pem::decode_text(&bytes)
                     .and_then(|text| parse_pem_identity(&text, &text, key_password))
@@ -138,7 +140,7 @@ pub(crate) fn load_trusted_certificates(
         }
         (_, Some(path)) => {
             let place = format!("trust store {}", path.display());
-            let bytes = read(path, &place)?;
+            let bytes = read(path, &place, MAX_STORE_MIB)?;
             let found = if settings.trust_store_type == StoreType::Pem {
                 pem::decode_text(&bytes).and_then(|text| pem::parse_certificates(&text))
             } else {
@@ -176,10 +178,30 @@ pub fn trust_store(certificate: &str, password: &Secret, salt: &[u8]) -> Result<
     Ok(pkcs12::build_trust_store(&leaf, "ca", password.expose(), salt))
 }
 
-fn read(path: &Path, place: &str) -> Result<Zeroizing<Vec<u8>>, TlsError> {
-    std::fs::read(path)
-        .map(Zeroizing::new)
-        .map_err(|source| TlsError::Unreadable { place: place.to_owned(), source })
+const MAX_STORE_MIB: u64 = 16;
+const MAX_CRL_FILE_MIB: u64 = 512;
+
+fn read(path: &Path, place: &str, max_mib: u64) -> Result<Zeroizing<Vec<u8>>, TlsError> {
+    let read_bounded = || {
+        let file = File::open(path)?;
+        let length = file.metadata()?.len();
+        let limit = max_mib << 20;
+
+        if length <= limit {
+            // A buffer that grows would leave copies of a key behind.
+            let capacity = usize::try_from(length).unwrap_or_default();
+            let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
+
+            // A pipe or device has no length, so the read is limited too.
+            if file.take(limit + 1).read_to_end(&mut bytes)? as u64 <= limit {
+                return Ok(bytes);
+            }
+        }
+
+        let message = format!("the file is too large: the limit is {max_mib} MiB");
+        Err(io::Error::new(io::ErrorKind::FileTooLarge, message))
+    };
+    read_bounded().map_err(|source| TlsError::Unreadable { place: place.to_owned(), source })
 }
 
 /// Parses a JKS or PKCS12 store, detecting the format from the content. Java does not enforce the configured type

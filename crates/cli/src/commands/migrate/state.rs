@@ -52,7 +52,7 @@ struct Header {
 impl State {
     /// Reads the state file, which may be missing.
     pub(super) fn read(path: &Path, cluster_id: String) -> Result<Self, Failure> {
-        let bytes = match std::fs::read(path) {
+        let bytes = match ottla_cli_support::read_state_file(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Ok(Self { version: VERSION, cluster_id, ..Self::default() });
             }

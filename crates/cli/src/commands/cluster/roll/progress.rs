@@ -21,7 +21,7 @@ pub(super) struct Progress {
 impl Progress {
     /// Reads the state file; a missing file means that no node has been restarted.
     pub(super) fn read(path: &Path, cluster_id: String) -> Result<Self, Failure> {
-        let bytes = match std::fs::read(path) {
+        let bytes = match ottla_cli_support::read_state_file(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Ok(Self { version: VERSION, cluster_id, done: Vec::new() });
             }
