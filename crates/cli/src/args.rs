@@ -61,7 +61,7 @@ pub struct Cli {
 /// Options for connecting to the brokers.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ConnectionArgs {
-    /// Bootstrap brokers, as host:port[,host:port...]
+    /// Bootstrap brokers, as host:port[,host:port...]; the default port is 9092
     #[arg(
         short,
         long,
@@ -95,6 +95,10 @@ pub struct ConnectionArgs {
     /// Whether the user set `brokers` explicitly, by option, environment variable or named profile.
     #[arg(skip)]
     pub brokers_given: bool,
+
+    /// Whether the command never changes the cluster.
+    #[arg(skip)]
+    pub(crate) is_read_only: bool,
 
     /// Whether to suppress messages about what the client is waiting for.
     #[arg(skip)]

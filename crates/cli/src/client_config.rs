@@ -3,6 +3,7 @@
 //! A file may be shared with an application, so an entry that this client cannot apply is only a warning there; with
 //! `-X` it is an error. Messages never contain the value of an `ssl.*` or `sasl.*` key.
 
+pub(crate) mod brokers;
 pub(crate) mod keys;
 pub(crate) mod librdkafka;
 mod overrides;
@@ -34,6 +35,8 @@ pub(crate) struct ClientConfigs {
     hint: Option<String>,
     /// Whether the file has no entries, or some that were ignored. It may then name brokers in another syntax.
     is_file_doubtful: bool,
+    /// Whether there is a file or profile, and neither it nor `-X` sets the brokers.
+    lacks_brokers: bool,
 }
 
 impl ClientConfigs {
@@ -114,7 +117,7 @@ impl ConnectionArgs {
     /// `has_own_brokers` if the command's other arguments may name a cluster.
     ///
     /// # Errors
-    /// Fails if the profile or the config file cannot be read, or may name brokers that were not understood.
+    /// Fails if the profile or the config file cannot be read, or as [`Self::check_default_brokers`] does.
     pub fn load_configs(
         &mut self,
         has_own_brokers: bool,
@@ -140,7 +143,8 @@ impl ConnectionArgs {
         configs.resolve()?;
         configs.warn_if_unused(terminal);
 
-        configs.is_file_doubtful &= !configs.properties.contains_key("bootstrap.servers");
+        configs.lacks_brokers =
+            self.command_config.is_some() && !configs.properties.contains_key("bootstrap.servers");
 
         // OTTLA_BROKERS must not redirect a command that names its profile.
         let is_on_command_line =
@@ -152,20 +156,49 @@ impl ConnectionArgs {
             brokers.trim().clone_into(&mut self.brokers);
             self.brokers_given |= is_on_command_line || profile.is_some();
         }
+        self.brokers = brokers::with_default_ports(&self.brokers);
         self.configs = configs;
 
-        if has_own_brokers { Ok(()) } else { self.check_default_brokers() }
+        if has_own_brokers {
+            return Ok(());
+        }
+
+        self.check_default_brokers()?;
+        if self.falls_back_to_localhost() {
+            terminal.warn(format!(
+                "{}: bootstrap.servers is not set; reading from {}",
+                self.configs.source, self.brokers
+            ));
+        }
+        Ok(())
     }
 
     /// Call it after [`Self::load_configs`] if the command's other arguments name no cluster after all.
     ///
     /// # Errors
-    /// Fails if the command would go to localhost, although its file may name brokers that were not understood.
+    /// Fails if the command would go to localhost with a file or profile that may be meant for another cluster. Only a
+    /// command that changes nothing may do so, and only if the whole file was understood.
     pub fn check_default_brokers(&self) -> Result<(), Failure> {
-        if self.brokers_given || !self.configs.is_file_doubtful {
+        if !self.falls_back_to_localhost() {
             return Ok(());
         }
-        Err(missing_brokers(&self.configs.source))
+
+        let failure = missing_brokers(&self.configs.source);
+        if self.configs.is_file_doubtful {
+            return Err(failure);
+        }
+
+        if self.is_read_only {
+            return Ok(());
+        }
+        Err(failure.with_hint(
+            "This command can change a cluster, so it does not assume the local one. Pass -b HOST:PORT, such as \
+             -b localhost:9092, or set bootstrap.servers or OTTLA_BROKERS.",
+        ))
+    }
+
+    fn falls_back_to_localhost(&self) -> bool {
+        self.configs.lacks_brokers && !self.brokers_given
     }
 
     /// These arguments with the client configs of another file, and no others.

@@ -7,6 +7,8 @@ use ottla_types::ErrorCode;
 pub use ottla_types::format_with_causes;
 use serde::Serialize;
 
+use crate::units::describe_units;
+
 /// Exit codes; scripts rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[repr(u8)]
@@ -118,8 +120,23 @@ impl From<&ClientError> for Failure {
             _ if error.is_connection_failure() => Exit::Connection,
             _ => Exit::Failed,
         };
-        Self { exit, message: format_with_causes(error), hint: error.hint() }
+        Self {
+            exit,
+            message: format_with_causes(error),
+            hint: units_hint(error).or_else(|| error.hint()),
+        }
     }
+}
+
+/// Names the valid units if a broker has rejected a duration or size. Brokers know only plain numbers.
+fn units_hint(error: &ClientError) -> Option<String> {
+    let ClientError::Refused(BrokerError { message: Some(message), .. }) = error else {
+        return None;
+    };
+    let (_, rest) = message.split_once(" for configuration ")?;
+    let (key, _) = rest.split_once(": Not a number")?;
+
+    Some(format!("Give a whole number or add a unit: {}.", describe_units(key)?))
 }
 
 impl From<BrokerError> for Failure {
@@ -185,6 +202,25 @@ mod tests {
         ];
         let tried = errors.map(|error| (address.clone(), Box::new(error))).into();
         assert_eq!(Failure::from(ClientError::NoBroker { tried }).exit, Exit::Denied);
+    }
+
+    #[test]
+    fn rejected_duration_or_size_gets_the_valid_units() {
+        for (key, expected) in [
+            ("retention.ms", "7d"),
+            ("retention.bytes", "10GB"),
+            ("min.insync.replicas", "explain"),
+        ] {
+            let message =
+                format!("Invalid value 1X for configuration {key}: Not a number of type LONG");
+            let rejection = BrokerError {
+                what: "x".to_owned(),
+                code: ErrorCode::InvalidConfig,
+                message: Some(message),
+            };
+
+            assert!(Failure::from(rejection).hint.unwrap().contains(expected), "{key}");
+        }
     }
 
     #[test]

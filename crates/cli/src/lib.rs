@@ -26,6 +26,7 @@ mod http;
 mod output;
 mod run;
 mod settings;
+mod spellings;
 mod suggest;
 mod table;
 mod terminal;

@@ -6,7 +6,7 @@
 use serde::Serialize;
 
 use crate::args::OutputFormat;
-use crate::escape::{escape_controls, escape_message};
+use crate::escape::{escape_controls, escape_json};
 use crate::exit::{Exit, Failure};
 use crate::table::Table;
 
@@ -46,9 +46,9 @@ impl Text {
         self.out
     }
 
-    /// Adds a line, and escapes its control characters except line feeds and tabs.
+    /// Adds a line, and escapes its control characters, including line feeds.
     pub fn line(&mut self, line: impl AsRef<str>) {
-        self.styled_line(escape_message(line.as_ref()));
+        self.styled_line(escape_controls(line.as_ref()));
     }
 
     /// Adds a line that may have colours.
@@ -59,7 +59,7 @@ impl Text {
 
     /// Adds a label and its value, padding the label to a fixed width.
     pub fn field(&mut self, label: &str, value: impl AsRef<str>) {
-        self.line(format!("{label:<16}{}", escape_controls(value.as_ref(), &[])));
+        self.line(format!("{label:<16}{}", value.as_ref()));
     }
 
     /// Adds a table.
@@ -91,7 +91,7 @@ pub(crate) fn render(
         OutputFormat::Json => {
             let json =
                 serde_json::to_string_pretty(value).map_err(|e| to_failure(e.to_string()))?;
-            Ok(format!("{json}\n"))
+            Ok(escape_json(&json) + "\n")
         }
         OutputFormat::Yaml => serde_norway::to_string(value).map_err(|e| to_failure(e.to_string())),
     }
@@ -174,6 +174,22 @@ mod tests {
             "name: a\nsize_bytes: 3300\nleader: null\n"
         );
         assert!(!render(&sample, OutputFormat::Text, true).unwrap().contains("SIZE"));
+    }
+
+    #[test]
+    fn name_cannot_add_a_line_or_control_the_terminal() {
+        let sample = Sample { name: "a\nb\u{1b}\u{9b}", size_bytes: 0, leader: None };
+        let mut text = Text::default();
+
+        text.line(format!("group {}", sample.name));
+        assert_eq!(text.into_string(), "group a\\nb\\u{1b}\\u{9b}\n");
+
+        for (format, lines) in
+            [(OutputFormat::Text, 3), (OutputFormat::Json, 5), (OutputFormat::Yaml, 3)]
+        {
+            let output = render(&sample, format, false).unwrap();
+            assert_eq!(output.matches(char::is_control).count(), lines, "{output}");
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::args::{
     Cli, Command, ConnectionArgs, DevArgs, Origin, Origins, OutputFormat, ServerArgs,
     StorageCommand, StorageFormatArgs,
 };
+use crate::client_config::brokers;
 use crate::commands;
 use crate::commands::config::ConfigCommand;
 use crate::commands::console::ConsoleArgs;
@@ -23,6 +24,7 @@ use crate::commands::quorum::{QuorumCommand, QuorumRecoverArgs, QuorumRepairArgs
 use crate::commands::quota::QuotaCommand;
 use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
+use crate::spellings::add_equivalents;
 use crate::terminal::Terminal;
 
 /// Commands that the `ottla` binary executes itself, because they need code that this crate does not link.
@@ -75,13 +77,17 @@ impl Cli {
         }
         commands::load::escape_tool_flags(&mut arguments);
         let mut command = Self::command();
-        let mut matches = command.try_get_matches_from_mut(&arguments)?;
+        let mut matches = command
+            .try_get_matches_from_mut(&arguments)
+            .map_err(|error| add_equivalents(error, Self::command(), &arguments))?;
+        let is_read_only = brokers::is_read_only(&matches);
         let origins = find_origins(&matches);
         let cli = Self::from_arg_matches_mut(&mut matches);
         let mut cli = cli.map_err(|error| error.format(&mut command))?;
         cli.connection.origins = origins;
         cli.connection.brokers_given = origins.brokers != Origin::Default;
         cli.connection.quiet = cli.quiet;
+        cli.connection.is_read_only = is_read_only;
         restore_properties(&arguments, &mut cli.connection.properties);
         if let Some(message) = cli.find_unused_client_option() {
             return Err(command.error(ErrorKind::ArgumentConflict, message));
@@ -122,7 +128,13 @@ impl Cli {
     /// The terminal, configured from the global options.
     pub fn terminal(&self) -> Terminal {
         let output = if self.json { OutputFormat::Json } else { self.output };
-        Terminal::new(output, self.color, self.no_header, self.quiet)
+        let terminal = Terminal::new(output, self.color, self.no_header, self.quiet);
+
+        if self.command.as_ref().is_none_or(Command::quotes_own_files) {
+            terminal.with_line_feeds()
+        } else {
+            terminal
+        }
     }
 }
 
@@ -168,6 +180,19 @@ impl Command {
             | Self::Version
             | Self::Completion { .. } => false,
         }
+    }
+
+    /// Whether the command's messages are about the user's config or scenario files, and may have several lines.
+    fn quotes_own_files(&self) -> bool {
+        matches!(
+            self,
+            Self::Server(_)
+                | Self::Dev(_)
+                | Self::Storage(_)
+                | Self::Load(_)
+                | Self::Config(ConfigCommand::Check { .. } | ConfigCommand::Explain { .. })
+                | Self::Quorum(QuorumCommand::Recover(_) | QuorumCommand::Rejoin(_))
+        )
     }
 
     /// The HTTP options, if the command reads a node's HTTP listener.

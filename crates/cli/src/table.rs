@@ -18,7 +18,7 @@ impl Table {
     /// Adds a row, which must have as many cells as the header.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let cells: Vec<String> =
-            cells.into_iter().map(|cell| escape_controls(&cell, &[]).into_owned()).collect();
+            cells.into_iter().map(|cell| escape_controls(&cell).into_owned()).collect();
         assert!(
             cells.len() == self.header.len(),
             "row length does not match header {:?}",

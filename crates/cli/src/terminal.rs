@@ -7,7 +7,7 @@ use ottla_cli_support::write_stderr;
 
 use crate::args::{Color, OutputFormat};
 use crate::embedded::{push_bounded, write_output};
-use crate::escape::escape_message;
+use crate::escape::{escape_controls, escape_lines};
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, render};
 
@@ -23,6 +23,8 @@ pub struct Terminal {
     quiet: bool,
     /// Whether the command is [embedded](crate::embedded), and so must not use the process's standard streams.
     is_embedded: bool,
+    /// Whether a message may have several lines.
+    keeps_line_feeds: bool,
 }
 
 impl Terminal {
@@ -37,7 +39,20 @@ impl Terminal {
             Color::Auto if is_set("CLICOLOR_FORCE") => true,
             Color::Auto => io::stderr().is_terminal() && !dumb,
         };
-        Self { format, no_header, color, forces_color, quiet, is_embedded: false }
+        Self {
+            format,
+            no_header,
+            color,
+            forces_color,
+            quiet,
+            is_embedded: false,
+            keeps_line_feeds: false,
+        }
+    }
+
+    /// For a command whose messages quote the user's own files, and no names from a cluster.
+    pub(crate) fn with_line_feeds(self) -> Self {
+        Self { keeps_line_feeds: true, ..self }
     }
 
     pub(crate) fn embedded() -> Self {
@@ -98,7 +113,7 @@ impl Terminal {
                 push_bounded(&mut it.messages, line.as_ref().to_owned(), str::to_owned)
             });
         } else if !self.quiet {
-            write_stderr(&format!("{}\n", escape_message(line.as_ref())));
+            write_stderr(&format!("{}\n", self.escape(line.as_ref())));
         }
     }
 
@@ -109,11 +124,7 @@ impl Terminal {
                 push_bounded(&mut it.warnings, line.as_ref().to_owned(), str::to_owned)
             });
         }
-        write_stderr(&format!(
-            "{} {}\n",
-            self.paint("33", "warning:"),
-            escape_message(line.as_ref())
-        ));
+        write_stderr(&format!("{} {}\n", self.paint("33", "warning:"), self.escape(line.as_ref())));
     }
 
     /// Reports a failure on stderr. One with [`Exit::Ok`] only means that stdout was closed early, as by `| head`.
@@ -128,10 +139,10 @@ impl Terminal {
         write_stderr(&format!(
             "{} {}\n",
             self.paint("1;31", "error:"),
-            escape_message(&failure.message)
+            self.escape(&failure.message)
         ));
         if let Some(hint) = &failure.hint {
-            write_stderr(&format!("{}\n", escape_message(hint)));
+            write_stderr(&format!("{}\n", self.escape(hint)));
         }
     }
 
@@ -189,13 +200,17 @@ impl Terminal {
             return Err(Failure::usage("cannot ask for confirmation without a terminal")
                 .with_hint("Add --yes to confirm."));
         }
-        write!(io::stderr(), "{} [y/N] ", escape_message(question))?;
+        write!(io::stderr(), "{} [y/N] ", self.escape(question))?;
         let mut answer = String::new();
         io::stdin().lock().read_line(&mut answer)?;
         match answer.trim() {
             "y" | "Y" | "yes" => Ok(()),
             _ => Err(Failure::new(Exit::Failed, "nothing was changed")),
         }
+    }
+
+    fn escape(&self, text: &str) -> String {
+        if self.keeps_line_feeds { escape_lines(text) } else { escape_controls(text).into_owned() }
     }
 
     fn paint(&self, style: &str, text: &str) -> String {
@@ -215,6 +230,20 @@ mod tests {
     fn paint_follows_color_option() {
         assert_eq!(terminal(Color::Never).paint("31", "x"), "x");
         assert_eq!(terminal(Color::Always).paint("31", "x"), "\x1b[31mx\x1b[0m");
+    }
+
+    #[test]
+    fn line_feeds_are_kept_only_in_messages_about_own_files() {
+        for (line, expected) in [
+            ("group describe g", r"a\nb"),
+            ("metadata hash d", r"a\nb"),
+            ("server", "a\nb"),
+            ("config check f", "a\nb"),
+        ] {
+            let cli =
+                crate::Cli::from_arguments(["ottla"].into_iter().chain(line.split(' '))).unwrap();
+            assert_eq!(cli.terminal().escape("a\nb"), expected, "{line}");
+        }
     }
 
     #[test]

@@ -13,13 +13,20 @@ impl Cli {
         self.warnings.iter().for_each(|warning| self.terminal().warn(warning));
     }
 
-    /// The error message if `-X` or `--profile` is given to a command that would ignore it.
+    /// The error message if `-X` or `--profile` is given to a command that would ignore it, or a client option is
+    /// given without a command.
     pub(crate) fn find_unused_client_option(&mut self) -> Option<&'static str> {
         let has_properties = !self.connection.properties.is_empty();
         let has_profile = self.connection.origins.profile == Origin::CommandLine;
         let is_used =
             self.command.as_mut().is_some_and(|it| it.connects() || it.http_args().is_some());
+        let origins = self.connection.origins;
+        let names_cluster = origins.brokers.max(origins.file) == Origin::CommandLine;
+
         match &self.command {
+            None if names_cluster || has_properties || has_profile => Some(
+                "client options need a command, such as `ottla topic list`; `ottla server` runs a node",
+            ),
             Some(Command::Load(load)) if has_properties && !matches!(load, LoadCommand::Run(_)) => {
                 Some(
                     "-X does not apply to this command; use the tool's own options for client configs",
@@ -113,7 +120,7 @@ mod tests {
             ("topic list -b a:1 -F f --timeout 1 --client-id c --json --no-header -q", ""),
             ("version -b a:1 -F f --json", "--brokers --command-config"),
             ("--timeout 1 config keys --client-id c", "--timeout --client-id"),
-            ("-b a:1", "--brokers"),
+            ("server -b a:1", "--brokers"),
             ("server -o yaml", "--output"),
             ("dev --json -b a:1", "--brokers --json"),
             ("generate prometheus-rules --json --no-header", "--json --no-header"),

@@ -210,6 +210,11 @@ impl Scenario {
             || self.source_topic().is_some()
     }
 
+    pub(crate) fn writes_to(&self, topic: &str) -> bool {
+        matches!(self.action, Action::Produce { .. } | Action::Transaction { .. })
+            && self.topics.iter().any(|it| it == topic)
+    }
+
     /// The topic that this scenario copies from, if any.
     pub(crate) fn source_topic(&self) -> Option<&String> {
         if let Action::Transaction { from, .. } = &self.action { from.as_ref() } else { None }

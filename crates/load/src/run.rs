@@ -139,6 +139,8 @@ async fn run_plan(
         () = &mut interrupt => Err(LoadError::Interrupted),
     };
     if let Ok(shared) = &prepared {
+        // The user must learn about an existing topic before it gets records.
+        run.report_warnings();
         run.generate_load(shared, interrupt).await;
         run.judge_scenarios();
         let skip_checks = Arc::clone(&run.options.skip_checks);
@@ -204,6 +206,8 @@ impl Run<'_> {
             start_offsets: topics::end_offsets(&self.admin, plan).await?,
             journal: Default::default(),
         });
+        topics::warn_about_used_topics(plan, &shared.start_offsets, warnings);
+
         for (number, scenario) in plan.scenarios.iter().enumerate() {
             let settings = scenario_settings(&self.options, scenario)?;
             let runner = ScenarioRunner::new(

@@ -37,8 +37,15 @@ impl CreatedTopics {
             });
             match self.finish_request().await {
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+                    let writes = plan.scenarios.iter().any(|it| it.writes_to(&topic.name));
+                    let effect = if writes {
+                        "this run writes its test records into it"
+                    } else {
+                        "this run does not write to it"
+                    };
+
                     warnings.push(format!(
-                        "topic {} already exists; it is used unchanged and will not be deleted",
+                        "topic {} already exists and keeps its partitions and configs; {effect}, and will not delete it",
                         topic.name
                     ));
                 }
@@ -63,6 +70,24 @@ impl CreatedTopics {
             self.names.push(joined.map_err(|error| ClientError::Invalid(error.to_string()))??);
         }
         Ok(())
+    }
+}
+
+/// A warning for each topic outside `setup.topics` that has records and is about to get test records.
+pub(crate) fn warn_about_used_topics(
+    plan: &Plan,
+    ends: &BTreeMap<String, Offsets>,
+    warnings: &mut Vec<String>,
+) {
+    for (topic, offsets) in ends {
+        let has_records = offsets.values().any(|end| 0 < end.0);
+        let is_in_setup = plan.topics.iter().any(|it| it.name == *topic);
+
+        if has_records && !is_in_setup && plan.scenarios.iter().any(|it| it.writes_to(topic)) {
+            warnings.push(format!(
+                "topic {topic} is already in use; this run writes its test records into it"
+            ));
+        }
     }
 }
 

@@ -29,8 +29,9 @@ pub(crate) async fn run(
     };
 
     // The tool's own arguments may name other brokers.
+    let is_explicit = args.names_brokers(&connection.brokers);
     let words = args.into_words(&connection, terminal);
-    if words.contains(&connection.brokers) {
+    if !is_explicit && words.contains(&connection.brokers) {
         connection.check_default_brokers()?;
     }
 

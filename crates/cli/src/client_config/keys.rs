@@ -2,10 +2,12 @@
 
 use ottla_client::{ClientOptions, HostPort, Settings};
 
+use super::brokers::with_default_ports;
 use super::{Properties, librdkafka};
 use crate::args::parse_key_value;
 use crate::exit::Failure;
-use crate::units::expand_units;
+use crate::spellings::equivalent_of_rpk_key;
+use crate::units::{describe_units, expand_units};
 
 /// All supported keys, with both Java's and librdkafka's names.
 pub(crate) fn all() -> impl Iterator<Item = &'static str> {
@@ -19,7 +21,7 @@ pub(crate) fn parse_arguments(arguments: &[String]) -> Result<Properties, Failur
         let (key, value) = parse_key_value(argument)?;
         let (key, value) = normalize(&key, &value)?;
         if key == "bootstrap.servers" && !value.contains("${") {
-            HostPort::parse_list(&value).map_err(|error| error.to_string())?;
+            HostPort::parse_list(&with_default_ports(&value)).map_err(|error| error.to_string())?;
         }
         Ok((key, value))
     };
@@ -47,7 +49,12 @@ pub(super) fn normalize(key: &str, value: &str) -> Result<(String, String), Stri
     // not be ignored, or the command would go to the default address.
     if !value.contains("${") && !["security.protocol", "bootstrap.servers"].contains(&key) {
         let entry = Properties::from([(key.to_owned(), value.clone())]);
-        Settings::new(ClientOptions::new(Vec::new()), &entry).map_err(|error| error.to_string())?;
+        Settings::new(ClientOptions::new(Vec::new()), &entry).map_err(
+            |error| match describe_units(key).filter(|_| value.contains(char::is_alphabetic)) {
+                Some(units) => format!("{error}; {units}"),
+                None => error.to_string(),
+            },
+        )?;
     }
     Ok((key.to_owned(), value))
 }
@@ -70,6 +77,10 @@ fn unsupported_reason(key: &str) -> Option<&'static str> {
 }
 
 fn describe_unknown(key: &str) -> String {
+    if let Some(equivalent) = equivalent_of_rpk_key(key) {
+        return format!("{key} is not a supported client config: use {equivalent}");
+    }
+
     // Anything else may be part of a password that has slipped onto its own line.
     let is_key_like = key.len() < 100
         && key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'.' || byte == b'_');
@@ -120,6 +131,11 @@ mod tests {
                 "sasl.pasword is not a supported client config (did you mean sasl.password?)",
             ),
             ("hunter2=", "the key is not a supported client config"),
+            ("brokers=a", "brokers is not a supported client config: use -b or bootstrap.servers"),
+            (
+                "pass=hunter2",
+                "pass is not a supported client config: use sasl.password, with security.protocol and sasl.mechanism",
+            ),
             ("hunter2", "expected key=value"),
             (
                 "group.id=g",

@@ -187,14 +187,23 @@ pub(crate) async fn run(
             terminal.print_rows(acls.iter().map(AclRow::new).collect::<Vec<_>>(), "No ACLs.")?;
         }
         AclCommand::Grant(args) => {
-            let created = create_admin(connection)?.create_acls(&args.acls()?).await?;
-            created.into_iter().collect::<Result<Vec<()>, _>>()?;
+            let acls = args.acls()?;
+            let created = create_admin(connection)?.create_acls(&acls).await?;
+
+            for (acl, result) in acls.iter().zip(created) {
+                result?;
+                terminal.info(format!("ACL added: {}", describe(acl)));
+            }
         }
         AclCommand::Revoke(args) => {
             let acls = args.acls()?;
             let filters: Vec<AclFilter> = acls.iter().map(exact_filter).collect();
             let deleted = create_admin(connection)?.delete_acls(&filters).await?;
             let deleted = deleted.into_iter().collect::<Result<Vec<_>, _>>()?;
+            for acl in deleted.iter().flatten() {
+                terminal.info(format!("ACL removed: {}", describe(acl)));
+            }
+
             if let Some((acl, _)) =
                 acls.iter().zip(&deleted).find(|(_, removed)| removed.is_empty())
             {
@@ -210,6 +219,20 @@ pub(crate) async fn run(
         AclCommand::Explain(args) => explain::run(&args, connection, terminal).await?,
     }
     Ok(Exit::Ok)
+}
+
+/// An ACL as a phrase, such as `allow User:ada Read on topic orders`.
+fn describe(acl: &Acl) -> String {
+    let permission = acl.permission.name().to_lowercase();
+    let kind = acl.resource_type.name().to_lowercase().replace('_', " ");
+    let resource = match (acl.resource_type, acl.pattern_type) {
+        (ResourceType::Cluster, _) => "the cluster".to_owned(),
+        (_, PatternType::Prefixed) => format!("{kind} prefix {}", acl.resource_name),
+        _ => format!("{kind} {}", acl.resource_name),
+    };
+    let host = if acl.host == WILDCARD { String::new() } else { format!(" from {}", acl.host) };
+
+    format!("{permission} {} {} on {resource}{host}", acl.principal, acl.operation.title())
 }
 
 /// A filter that matches only this ACL.

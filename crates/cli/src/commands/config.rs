@@ -102,10 +102,10 @@ pub(crate) struct AlterArgs {
     /// Resource name or ID; omit for the cluster-wide broker default
     name: Option<String>,
     /// Set a config (repeatable); times and sizes accept units, such as 7d or 10GB
-    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse_config)]
+    #[arg(short, long, alias = "config", short_alias = 'c', value_name = "KEY=VALUE", value_parser = parse_config)]
     set: Vec<(String, String)>,
     /// Delete a config, reverting to the inherited or default value (repeatable)
-    #[arg(short, long, value_name = "KEY")]
+    #[arg(short, long, alias = "delete-config", value_name = "KEY")]
     delete: Vec<String>,
     /// Append a value to a list config (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
@@ -362,7 +362,7 @@ struct KeyExplanation {
 
 impl Render for KeyExplanation {
     fn text(&self, text: &mut Text) {
-        text.line(self.text.trim_end());
+        self.text.trim_end().lines().for_each(|line| text.line(line));
     }
 }
 

@@ -53,8 +53,15 @@ pub(crate) struct ConsumeArgs {
         allow_hyphen_values = true
     )]
     offset: Option<String>,
-    /// Only consume this partition (repeatable)
-    #[arg(short, long = "partition", value_name = "N", conflicts_with = "group")]
+    /// Only consume this partition, or these, as in 0,1 (repeatable)
+    #[arg(
+        short,
+        long = "partition",
+        alias = "partitions",
+        value_delimiter = ',',
+        value_name = "N",
+        conflicts_with = "group"
+    )]
     partitions: Vec<u32>,
     /// Join this consumer group and commit offsets; cannot be combined with --offset or --partition
     #[arg(short, long, value_name = "GROUP")]
@@ -120,6 +127,8 @@ impl ConsumeArgs {
         let format = RecordFormat::parse(&self.format)?;
         if self.format != DEFAULT_FORMAT && terminal.format() != OutputFormat::Text {
             terminal.warn("--format has no effect on JSON or YAML output");
+        } else if let Some(warning) = crate::spellings::format_warning(&self.format) {
+            terminal.warn(warning);
         }
         Ok(Printer { format, terminal })
     }

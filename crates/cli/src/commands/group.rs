@@ -29,6 +29,7 @@ use crate::units::Time;
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
     /// List groups
+    #[command(alias = "ls")]
     List,
     /// Show the members, offsets and lag of groups
     Describe {
@@ -360,8 +361,15 @@ async fn load_offsets_file(
         Err(LoadOffsetsError::Unreadable(reason)) => {
             Err(Failure::new(Exit::Failed, format!("failed to read {path}{reason}")))
         }
-        Err(LoadOffsetsError::Invalid(lines)) => Err(Failure::new(Exit::Failed, lines.join("\n"))
-            .with_hint("No offsets were changed. Each line must be topic,partition,offset.")),
+        Err(LoadOffsetsError::Invalid(mut lines)) => {
+            let last = lines.pop().unwrap_or_default();
+            lines
+                .iter()
+                .for_each(|line| terminal.report_failure(&Failure::new(Exit::Failed, line)));
+
+            Err(Failure::new(Exit::Failed, last)
+                .with_hint("No offsets were changed. Each line must be topic,partition,offset."))
+        }
     }
 }
 

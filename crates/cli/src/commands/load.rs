@@ -130,6 +130,11 @@ pub(crate) fn escape_tool_flags(arguments: &mut Vec<OsString>) {
 }
 
 impl PerfToolArgs {
+    /// Whether the tool's own arguments have this list of brokers.
+    pub fn names_brokers(&self, brokers: &str) -> bool {
+        self.words.iter().any(|word| word == brokers)
+    }
+
     /// The tool's arguments, including those that the global options imply.
     pub fn into_words(mut self, connection: &ConnectionArgs, terminal: Terminal) -> Vec<String> {
         add_connection_flags(&mut self.words, connection, terminal);

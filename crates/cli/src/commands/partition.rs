@@ -57,8 +57,14 @@ pub(crate) struct ListArgs {
 pub(crate) struct MoveArgs {
     /// Topic name
     topic: String,
-    /// Only reassign this partition (repeatable)
-    #[arg(short, long = "partition", value_name = "N")]
+    /// Only reassign this partition, or these, as in 0,1 (repeatable)
+    #[arg(
+        short,
+        long = "partition",
+        alias = "partitions",
+        value_delimiter = ',',
+        value_name = "N"
+    )]
     partitions: Vec<u32>,
     /// Broker IDs of the new replicas; the list is rotated for each partition, to spread the preferred leaders
     #[arg(long, value_name = "ID,ID...", value_delimiter = ',', group = "target")]

@@ -474,8 +474,11 @@ fn delivery_failure(error: &ClientError, topic: &str) -> Failure {
     // InitProducerId fails with this code if the principal may not write to any topic.
     if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
         let hint = format!("Grant access with `ottla acl grant USER write --topic {topic}`.");
-        return Failure::new(exit, format!("not authorized to write to topic {topic}"))
-            .with_hint(hint);
+        return Failure::new(
+            exit,
+            format!("not authorized to write to topic {topic} (requires Write on topic {topic})"),
+        )
+        .with_hint(hint);
     }
     let mut failure = Failure::new(exit, error.to_string());
     failure.hint = error.hint();

@@ -14,7 +14,7 @@ use crate::http::HttpArgs;
 use crate::output::TableRow;
 use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
-use crate::units::parse_config;
+use crate::units::{describe_units, parse_config};
 
 const QUOTA_KEYS: [&str; 5] = [
     "producer_byte_rate",
@@ -83,7 +83,10 @@ impl AlterArgs {
 
 fn parse_quota(text: &str) -> Result<(String, f64), String> {
     let (key, value) = parse_config(text)?;
-    let value = value.trim().parse().map_err(|_| format!("`{value}` is not a number"))?;
+    let value = value.trim().parse().map_err(|_| {
+        let units = describe_units(&key).map(|units| format!("; {units}")).unwrap_or_default();
+        format!("`{value}` is not a number{units}")
+    })?;
     Ok((key, value))
 }
 

@@ -1,9 +1,10 @@
 //! `ottla topic`: list, describe, create, alter, delete, trim.
 
+mod trim;
+
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use ottla_cli_support::offset_reset::{LeaderlessPolicy, lookup_offsets};
 use ottla_cli_support::pluralize;
 use ottla_client::{
     Admin, AlterOp, ConfigAlteration, ConfigResource, NewTopic, OffsetSpec, ResourceType,
@@ -21,12 +22,13 @@ use crate::output::{Render, TableRow, Text, format_list, format_or_dash};
 use crate::suggest::{is_missing, with_topic_suggestion};
 use crate::table::Table;
 use crate::terminal::Terminal;
-use crate::units::{Time, format_time, parse_config};
+use crate::units::parse_config;
 
 /// Commands of `ottla topic`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
     /// List topics
+    #[command(alias = "ls")]
     List {
         /// Include internal topics
         #[arg(long)]
@@ -48,7 +50,7 @@ pub(crate) enum TopicCommand {
     /// Delete topics and all their records
     Delete(DeleteArgs),
     /// Delete the oldest records of a topic
-    Trim(TrimArgs),
+    Trim(trim::TrimArgs),
 }
 
 /// Arguments of `ottla topic create`.
@@ -61,10 +63,10 @@ pub(crate) struct CreateArgs {
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
     /// Replication factor; defaults to the cluster's default.replication.factor
-    #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(short, long, alias = "replicas", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
     /// Set a topic config (repeatable); times and sizes accept units, such as 7d or 10GB
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_config)]
+    #[arg(short, long = "config", aliases = ["set", "topic-config"], value_name = "KEY=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
     /// Do not fail if a topic already exists
     #[arg(long)]
@@ -83,10 +85,10 @@ pub(crate) struct AlterArgs {
     #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
     /// Set a topic config (repeatable); times and sizes accept units, such as 7d or 10GB
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_config)]
+    #[arg(short, long = "config", visible_alias = "set", short_alias = 's', value_name = "KEY=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
     /// Delete a topic config, reverting to its default (repeatable)
-    #[arg(short, long = "delete-config", value_name = "KEY")]
+    #[arg(short, long = "delete-config", alias = "delete", value_name = "KEY")]
     deletes: Vec<String>,
     /// Validate the change without applying it
     #[arg(long)]
@@ -110,25 +112,6 @@ pub(crate) struct DeleteArgs {
     dry_run: bool,
 }
 
-/// Arguments of `ottla topic trim`.
-#[derive(Debug, Args)]
-pub(crate) struct TrimArgs {
-    /// Topic name
-    topic: String,
-    /// Delete the records before this offset, or before @TIME, such as @2024-01-31 or @-7d; `end` deletes all records
-    #[arg(long, value_name = "WHERE")]
-    before: String,
-    /// Only trim this partition (repeatable)
-    #[arg(short, long = "partition", value_name = "N")]
-    partitions: Vec<u32>,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
-    /// Show what would be deleted without deleting it
-    #[arg(long)]
-    dry_run: bool,
-}
-
 pub(crate) async fn run(
     command: TopicCommand,
     connection: &ConnectionArgs,
@@ -143,7 +126,7 @@ pub(crate) async fn run(
         TopicCommand::Create(args) => create(&admin, &args, terminal).await,
         TopicCommand::Alter(args) => alter(&admin, &args, terminal).await,
         TopicCommand::Delete(args) => delete(&admin, &args, terminal).await,
-        TopicCommand::Trim(args) => trim(&admin, &args, terminal).await,
+        TopicCommand::Trim(args) => trim::run(&admin, &args, terminal).await,
     }
 }
 
@@ -189,7 +172,8 @@ struct TopicReport {
     name: String,
     id: String,
     internal: bool,
-    configs: BTreeMap<String, Option<String>>,
+    /// `None` if the user may not read them.
+    configs: Option<BTreeMap<String, Option<String>>>,
     partitions: Vec<PartitionReport>,
 }
 
@@ -215,7 +199,10 @@ impl Render for Vec<TopicReport> {
             if topic.internal {
                 text.field("internal", "yes");
             }
-            for (at, (key, value)) in topic.configs.iter().enumerate() {
+            if topic.configs.is_none() {
+                text.field("configs", "not permitted");
+            }
+            for (at, (key, value)) in topic.configs.iter().flatten().enumerate() {
                 let label = if at == 0 { "configs" } else { "" };
                 text.field(label, format!("{key}={}", value.as_deref().unwrap_or("")));
             }
@@ -256,7 +243,7 @@ async fn describe(
     let mut found = Vec::new();
     let mut failures = Vec::new();
     for name in names {
-        match describe_topic(admin, name, offsets).await {
+        match describe_topic(admin, name, offsets, terminal).await {
             Ok(topic) => found.push(topic),
             Err(failure) => failures.push(failure),
         }
@@ -267,14 +254,34 @@ async fn describe(
     Ok(report_failures(terminal, names.len(), failures))
 }
 
-async fn describe_topic(admin: &Admin, name: &str, offsets: bool) -> Result<TopicReport, Failure> {
-    let topic = require_topic(admin, name).await?;
+/// The configs that are set on the topic; `None`, after a warning, if the user may not read them.
+async fn config_overrides(
+    admin: &Admin,
+    name: &str,
+    terminal: Terminal,
+) -> Result<Option<BTreeMap<String, Option<String>>>, Failure> {
     let resource = ConfigResource::new(ResourceType::Topic, name);
-    let configs = admin.describe_configs(&resource, None, false).await?;
-    let overrides = configs.into_iter().filter(|entry| entry.source.is_dynamic());
-    let overrides = overrides
-        .filter(|entry| entry.source == ottla_client::ConfigSource::Topic)
-        .map(|entry| (entry.name, entry.value));
+    let configs = match admin.describe_configs(&resource, None, false).await {
+        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+            terminal.warn(format!("showing the configs requires DescribeConfigs on topic {name}"));
+            return Ok(None);
+        }
+        configs => configs?,
+    };
+
+    let overrides =
+        configs.into_iter().filter(|entry| entry.source == ottla_client::ConfigSource::Topic);
+    Ok(Some(overrides.map(|entry| (entry.name, entry.value)).collect()))
+}
+
+async fn describe_topic(
+    admin: &Admin,
+    name: &str,
+    offsets: bool,
+    terminal: Terminal,
+) -> Result<TopicReport, Failure> {
+    let topic = require_topic(admin, name).await?;
+    let configs = config_overrides(admin, name, terminal).await?;
     let ids = |nodes: &[ottla_types::NodeId]| nodes.iter().map(|id| id.0).collect();
     let mut partitions: Vec<_> = topic
         .partitions
@@ -305,7 +312,7 @@ async fn describe_topic(admin: &Admin, name: &str, offsets: bool) -> Result<Topi
         name: name.to_owned(),
         id: topic.id.to_string(),
         internal: topic.internal,
-        configs: overrides.collect(),
+        configs,
         partitions,
     })
 }
@@ -510,65 +517,4 @@ async fn delete(admin: &Admin, args: &DeleteArgs, terminal: Terminal) -> Result<
         }
     }
     Ok(report_failures(terminal, args.topics.len(), failures))
-}
-
-/// The offset before which to delete in each partition, `None` for all records, and a description of those records.
-async fn trim_targets(
-    admin: &Admin,
-    args: &TrimArgs,
-    terminal: Terminal,
-) -> Result<(BTreeMap<PartitionIndex, Option<Offset>>, String), Failure> {
-    let text = args.before.as_str();
-    let invalid = |reason: &str| Failure::usage(format!("invalid --before {text:?}: {reason}"));
-    let time = text.strip_prefix('@').map(Time::parse).transpose().map_err(|it| invalid(&it))?;
-    // A time in another unit lies far in the future, and would delete every record.
-    if let Some(time) = time.as_ref().filter(|time| time.is_in_future()) {
-        let time = format_time(time.millis);
-        return Err(invalid(&format!("{time} is in the future; use `end` to delete all records")));
-    }
-    let before = (time.is_none() && text != "end").then(|| text.parse().map(Offset)).transpose();
-    let before = before.map_err(|_| invalid("expected an offset, @TIME or `end`"))?;
-    let indexes =
-        requested_partitions(&require_topic(admin, &args.topic).await?, &args.partitions)?;
-    let Some(time) = time else {
-        let scope = before
-            .map_or_else(|| "all records".to_owned(), |o| format!("records before offset {o}"));
-        return Ok((indexes.into_iter().map(|index| (index, before)).collect(), scope));
-    };
-    // Look up the end first, so that records that are produced in the meantime are kept.
-    let partitions = Vec::from_iter(indexes.into_iter().map(|index| (args.topic.clone(), index)));
-    let lookup = |spec| lookup_offsets(admin, &partitions, spec, LeaderlessPolicy::Fail);
-    let mut offsets = lookup(OffsetSpec::Latest).await?;
-    offsets.extend(lookup(OffsetSpec::At(time.timestamp(terminal))).await?);
-    let targets = offsets.into_iter().map(|((_, index), offset)| (index, Some(offset)));
-    Ok((targets.collect(), format!("records before {}", format_time(time.millis))))
-}
-
-async fn trim(admin: &Admin, args: &TrimArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    protect_metadata_topic(admin, &args.topic, terminal).await?;
-    let (targets, scope) = trim_targets(admin, args, terminal).await?;
-    let question = format!(
-        "Delete {scope} in {} of topic {}?",
-        pluralize(targets.len(), "partition"),
-        args.topic
-    );
-    if args.dry_run {
-        terminal.info(format!(
-            "would delete {scope} in {} of topic {}",
-            pluralize(targets.len(), "partition"),
-            args.topic
-        ));
-        return Ok(Exit::Ok);
-    }
-    terminal.confirm(args.yes, &question)?;
-    let mut failures = Vec::new();
-    for (index, result) in admin.delete_records(&args.topic, &targets).await? {
-        match result {
-            Ok(start) => {
-                terminal.info(format!("{}-{index}: log start offset is now {start}", args.topic))
-            }
-            Err(rejection) => failures.push(rejection.into()),
-        }
-    }
-    Ok(report_failures(terminal, targets.len(), failures))
 }

@@ -111,10 +111,12 @@ pub(crate) async fn run(
                 return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
             }
             set_password(&admin, &user, &[(mechanism, iterations)], terminal).await?;
+            terminal.info(format!("user {user} added, with {}", mechanism.name()));
         }
         UserCommand::Password { user } => {
             let existing = fetch_user_mechanisms(&admin, &user).await?;
             set_password(&admin, &user, &existing, terminal).await?;
+            terminal.info(format!("password of user {user} changed"));
         }
         UserCommand::Delete { user, yes } => {
             let login = &admin.client().options().connection.login;
@@ -128,6 +130,7 @@ pub(crate) async fn run(
                 let deletion = [ScramAlteration::Delete(mechanism)];
                 admin.alter_scram_credentials(&user, &deletion).await?;
             }
+            terminal.info(format!("user {user} deleted"));
         }
     }
     Ok(Exit::Ok)

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[test]
 fn profile_and_overrides_follow_their_precedence() -> Result<()> {
     let node = running_node(NodeOptions::default())?;
-    let (good, bad) = (node.bootstrap(), "no-port");
+    let (good, bad) = (node.bootstrap(), "bad:port");
     let check = |variables: &[(&str, &str)], line: &str, code, expected: &str| -> Result<String> {
         let mut command = command(&Vec::from_iter(line.split(' ')));
         command.env("XDG_CONFIG_HOME", node.dir()).envs(variables.iter().copied());

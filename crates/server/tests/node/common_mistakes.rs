@@ -77,7 +77,7 @@ const SITUATIONS: &[(&str, &str)] = &[
         "server STOPPED --override log.dirs=DIR/empty.properties",
     ),
     ("nothing listens on the address", "-b 127.0.0.1:1 --timeout 1 topic list"),
-    ("an address without a port", "-b localhost topic list"),
+    ("a port without a host", "-b 9092 topic list"),
     ("a URL instead of an address", "-b http://localhost:9092/ topic list"),
     ("a server that does not respond", "-b TAKEN --timeout 1 topic list"),
     ("a controller's listener", "-b CONTROLLER topic list"),

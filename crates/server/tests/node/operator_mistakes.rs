@@ -84,3 +84,69 @@ fn group_id_cannot_control_the_terminal() -> Result<()> {
     ensure!(listed.starts_with(r"a\u{1b}[2J\nb") && listed.lines().count() == 1, "{listed:?}");
     Ok(())
 }
+
+#[test]
+fn dry_run_of_trim_ends_as_the_real_command() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+    let run = |line: &str| run_line(node.bootstrap(), line, "a\nb\n");
+
+    for line in
+        ["topic create t -p 2", "topic create c -c cleanup.policy=compact", "produce t -p 0"]
+    {
+        check_failure(line, &run(line)?, 0, &[])?;
+    }
+
+    for (arguments, code, expected) in [
+        ("t --before 1000", 1, "OFFSET_OUT_OF_RANGE"),
+        ("t --before 1", 3, "records of t-1"),
+        ("c --before end", 1, "POLICY_VIOLATION"),
+        ("t --before 2 -p 0", 0, ""),
+    ] {
+        for mode in ["--dry-run", "--yes"] {
+            let line = format!("topic trim {arguments} {mode}");
+            check_failure(&line, &run(&line)?, code, &[expected])?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn line_feed_in_a_name_cannot_forge_a_message() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+
+    for line in ["group describe a\nforged", "group delete a\nforged --dry-run"] {
+        let stderr = run_line(node.bootstrap(), line, "")?.stderr;
+        ensure!(stderr.contains(r"a\nforged") && !stderr.contains("\nforged"), "{stderr}");
+    }
+    Ok(())
+}
+
+#[test]
+fn endless_trust_store_is_rejected_at_the_limit() -> Result<()> {
+    let line = "topic list -X security.protocol=SSL -X ssl.truststore.location=/dev/zero";
+    check_failure(line, &run_line("127.0.0.1:1", line, "")?, 2, &["the limit is 16 MiB"])
+}
+
+#[test]
+fn load_says_that_it_writes_into_an_existing_topic() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+    let file = node.dir().join("load.yaml");
+
+    for (setup, expected) in [
+        ("setup: {topics: {t: {partitions: 1}}}", None),
+        ("setup: {topics: {t: {partitions: 1}}}", Some("topic t already exists")),
+        ("", Some("topic t is already in use")),
+    ] {
+        std::fs::write(&file, format!("scenarios: {{w: {{topic: t, iterations: 1}}}}\n{setup}\n"))?;
+
+        let result = run_line(node.bootstrap(), &format!("load run {}", file.display()), "")?;
+
+        check_failure(setup, &result, 0, expected.as_slice())?;
+        ensure!(
+            result.stderr.contains("writes its test records") == expected.is_some(),
+            "{}",
+            result.stderr
+        );
+    }
+    Ok(())
+}

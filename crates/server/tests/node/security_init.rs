@@ -119,6 +119,69 @@ fn secrets_are_owner_only_and_nothing_is_overwritten() -> Result<()> {
 }
 
 #[test]
+fn denied_commands_name_the_missing_permission() -> Result<()> {
+    let node = InitializedNode::new()?;
+    let check = |user, line: &str, code, expected: &str| -> Result<String> {
+        let result = node.run(user, &Vec::from_iter(line.split(' ')), "secret\n")?;
+        check_failure(line, &result, code, &[expected])?;
+        Ok(result.stdout)
+    };
+    check("admin", "produce orders", 0, "")?;
+
+    for (line, confirmation) in [
+        (
+            "acl grant ada read describe --topic orders",
+            "ACL added: allow User:ada Read on topic orders",
+        ),
+        (
+            "acl grant ada DescribeConfigs --group g",
+            "ACL added: allow User:ada DescribeConfigs on group g",
+        ),
+        (
+            "acl revoke ada DescribeConfigs --group g",
+            "ACL removed: allow User:ada DescribeConfigs on group g",
+        ),
+        ("user add eve", "user eve added"),
+        ("user password eve", "password of user eve changed"),
+        ("user delete eve", "user eve deleted"),
+    ] {
+        ensure!(check("admin", line, 0, confirmation)?.is_empty(), "{line}");
+    }
+
+    let described =
+        check("ada", "topic describe orders", 0, "requires DescribeConfigs on topic orders")?;
+    ensure!(described.contains("PARTITION"), "{described}");
+
+    for (line, permission) in [
+        ("topic describe other", "Describe on topic other"),
+        ("topic create other", "Create on topic other"),
+        ("topic alter orders -p 2", "Alter on topic orders"),
+        ("topic alter orders -c retention.ms=1d", "AlterConfigs on topic orders"),
+        ("topic delete orders --yes", "Delete on topic orders"),
+        ("topic trim orders --before end --yes", "Delete on topic orders"),
+        ("topic trim orders --before end --dry-run", "Delete on topic orders"),
+        ("config describe topic orders", "DescribeConfigs on topic orders"),
+        ("config describe broker 1", "DescribeConfigs on the cluster"),
+        ("produce orders", "Write on topic orders"),
+        ("produce orders --acks 1", "Write on topic orders"),
+        ("consume orders -g g -e", "Describe on group g"),
+        ("txn describe x", "Describe on transactional id x"),
+        ("acl list", "Describe on the cluster"),
+        ("acl grant ada all --cluster", "Alter on the cluster"),
+        ("user list", "Describe on the cluster"),
+        ("quota list", "DescribeConfigs on the cluster"),
+        ("quorum describe", "Describe on the cluster"),
+        ("cluster log-dirs", "Describe on the cluster"),
+    ] {
+        check("ada", line, 5, &format!("(requires {permission})"))?;
+    }
+
+    check("admin", "acl grant ada describe --group g", 0, "")?;
+    check("ada", "consume orders -g g -e", 5, "requires Read on group g")?;
+    check("ada", "group delete g --yes", 5, "requires Delete on group g").map(drop)
+}
+
+#[test]
 fn generated_files_start_a_node_and_authenticate_users() -> Result<()> {
     let node = InitializedNode::new()?;
     node.run_ok("admin", &["produce", "orders"], "one\n")?;

@@ -30,10 +30,13 @@ impl OffsetRange {
             .map(|start| Self { start, end: None })
             .or_else(|| splits.find_map(|(start, end)| Self::parse_pair(start, end.get(1..)?)));
         let range = range.ok_or_else(|| {
-            Failure::usage(format!("invalid position or range {text:?}")).with_hint(
-                "Valid positions: beginning, end, 42, +10, -10, @2024-01-31T10:00, @-2h, @1700000000000. \
-                 Valid ranges: 10:20, -10:end, @-2h:-1h.",
-            )
+            let hint = match text.split('@').next() {
+                Some("s" | "e") => "Write @START for kcat's s@START, and @START:END or :@END for e@END.",
+                Some("stored") => "To resume at the committed offsets, use --group.",
+                _ => "Valid positions: beginning, end, 42, +10, -10, @2024-01-31T10:00, @-2h, @1700000000000. \
+                      Valid ranges: 10:20, -10:end, @-2h:-1h.",
+            };
+            Failure::usage(format!("invalid position or range {text:?}")).with_hint(hint)
         })?;
         let is_reversed = match (&range.start, &range.end) {
             (Position::Offset(start), Some(Position::Offset(end)))
@@ -80,8 +83,8 @@ impl OffsetRange {
 impl Position {
     fn parse(text: &str) -> Option<Self> {
         match (text, text.split_at_checked(1)) {
-            ("beginning" | "start" | "earliest", _) => Some(Self::Earliest),
-            ("end" | "latest", _) => Some(Self::Latest),
+            ("beginning" | "start" | "earliest" | "oldest", _) => Some(Self::Earliest),
+            ("end" | "latest" | "newest", _) => Some(Self::Latest),
             (_, Some(("+", count))) => count.parse().ok().map(Self::AfterStart),
             (_, Some(("-", count))) => count.parse().ok().map(Self::BeforeEnd),
             (_, Some(("@", time))) => Time::parse(time).ok().map(Self::Time),

@@ -35,8 +35,12 @@ impl Subscription {
             return Ok(this);
         }
         let compile = |pattern: &str| {
-            Regex::new(pattern)
-                .map_err(|error| Failure::usage(format!("invalid topic pattern: {error}")))
+            Regex::new(pattern).map_err(|error| {
+                // The lines before the reason only draw the pattern.
+                let text = error.to_string();
+                let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+                Failure::usage(format!("invalid topic pattern {pattern}: {reason}"))
+            })
         };
         args.topics.iter().try_for_each(|pattern| compile(pattern).map(drop))?;
         this.pattern = Some(compile(&format!("^(?:{})$", args.topics.join("|")))?);

@@ -277,7 +277,7 @@ impl Migration<'_> {
         if !self.args.yes && self.args.node.is_none() && down.is_none() {
             let mut text = Text::default();
             text.table(&plan::steps_table(&steps));
-            self.terminal.info(text.into_string());
+            text.into_string().split('\n').for_each(|line| self.terminal.info(line));
         }
         let question = format!("Restart {} with {}?", pluralize(steps.len(), "node"), self.target);
         self.terminal.confirm(self.args.yes, &question).map(|()| steps.len())

@@ -94,7 +94,7 @@ impl<'a> Executor<'a> {
                 terminal.info(&status);
             }
             bar.set_position((done + progress.failed) as u64);
-            bar.set_message(status);
+            bar.set_message(crate::escape::escape_controls(&status).into_owned());
             pause = if progress == before {
                 (pause * 5 / 4).min(POLL_INTERVALS.1)
             } else {
@@ -241,7 +241,7 @@ impl<'a> Executor<'a> {
 }
 
 fn with_resume_hint(mut failure: Failure) -> Failure {
-    let earlier = failure.hint.take().map(|hint| hint + "\n").unwrap_or_default();
+    let earlier = failure.hint.take().map(|hint| hint + " ").unwrap_or_default();
     failure.with_hint(
         earlier + "Moves that have started continue. Run the same command again to resume.",
     )

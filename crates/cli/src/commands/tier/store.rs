@@ -49,7 +49,13 @@ impl Store {
                 Failure::usage(format!("{} does not exist", file.display())).with_hint(hint)
             );
         }
-        Self::open(&read_settings(Some(file), &[], false)?.settings.texts())?.ok_or_else(|| {
+
+        // The error has a line for each problem, and this command's messages are single lines.
+        let loaded = read_settings(Some(file), &[], false).map_err(|failure| Failure {
+            message: failure.message.replace('\n', "; "),
+            ..failure
+        })?;
+        Self::open(&loaded.settings.texts())?.ok_or_else(|| {
             Failure::usage(format!(
                 "{} is not the config of a broker with tiered storage",
                 file.display()
