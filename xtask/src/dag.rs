@@ -144,6 +144,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "metadata-service",
             "telemetry",
             "broker",
+            "console",
             "server",
         ],
         "return the event to the caller, which logs it",

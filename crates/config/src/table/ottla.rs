@@ -59,8 +59,8 @@ pub(super) const KEYS: &[Key] = &[
     string("ottla.console.cluster.name").default_null()
         .doc("A name such as production, which the web console shows on every page and before each change."),
     string("ottla.console.listener.name").default_null()
-        .doc("The Kafka listener that the web console connects to. By default, one with SASL that accepts the user if \
-             any listener authenticates clients."),
+        .doc("The Kafka listener that the web console connects to. By default, one that accepts the user's password, \
+             if any has SASL."),
     string("ottla.console.schema.registry.url").default_null()
         .doc("The URL of a Confluent-compatible schema registry, with which the web console decodes records."),
     password("ottla.console.schema.registry.basic.auth.user.info").default_null()
