@@ -146,6 +146,10 @@ impl ConnectionArgs {
         configs.lacks_brokers =
             self.command_config.is_some() && !configs.properties.contains_key("bootstrap.servers");
 
+        if !has_own_brokers {
+            self.check_file_against_environment(&configs, terminal)?;
+        }
+
         // OTTLA_BROKERS must not redirect a command that names its profile.
         let is_on_command_line =
             self.origins.profile == Origin::CommandLine || self.overrides_brokers();
@@ -194,6 +198,35 @@ impl ConnectionArgs {
         Err(failure.with_hint(
             "This command can change a cluster, so it does not assume the local one. Pass -b HOST:PORT, such as \
              -b localhost:9092, or set bootstrap.servers or OTTLA_BROKERS.",
+        ))
+    }
+
+    /// OTTLA_BROKERS takes precedence over a file, but a file on the command line may be meant for another cluster.
+    fn check_file_against_environment(
+        &self,
+        configs: &ClientConfigs,
+        terminal: Terminal,
+    ) -> Result<(), Failure> {
+        let is_named = self.origins.file == Origin::CommandLine && !self.overrides_brokers();
+        if !is_named || self.origins.brokers != Origin::Environment {
+            return Ok(());
+        }
+
+        let problem = match configs.properties.get("bootstrap.servers") {
+            Some(named) if brokers::overlap(named, &self.brokers) => return Ok(()),
+            Some(named) => format!("names the brokers {}", named.trim()),
+            None if configs.properties.is_empty() => "has no client configs".to_owned(),
+            None => return Ok(()),
+        };
+
+        let message =
+            format!("{} {problem}, but OTTLA_BROKERS is {}", configs.source, self.brokers);
+        if self.is_read_only {
+            terminal.warn(format!("{message}; reading from OTTLA_BROKERS"));
+            return Ok(());
+        }
+        Err(Failure::usage(message).with_hint(
+            "This command can change a cluster. Select one with -b HOST:PORT, or unset OTTLA_BROKERS.",
         ))
     }
 

@@ -73,6 +73,14 @@ pub(crate) fn diagnose(observed: &Observations) -> Diagnosis {
     Diagnosis { findings: causes.into_findings(), unchecked: unchecked.collect() }
 }
 
+impl Diagnosis {
+    /// Whether replicas are out of sync, and `min.insync.replicas` of such a topic is unknown.
+    pub(crate) fn may_reject_writes(&self) -> bool {
+        self.findings.iter().any(|it| it.problem == "under_replicated")
+            && self.unchecked.iter().any(|it| it.check == check::PARTITIONS)
+    }
+}
+
 impl Causes {
     fn add_cause(&mut self, finding: Finding, brokers: BTreeSet<NodeId>) {
         self.0.push(Cause { finding, brokers, symptoms: Vec::new() });

@@ -143,7 +143,7 @@ impl Client {
             };
             let response = self.send_to_any_broker(&request).await?;
             BrokerError::check(response.error_code, None, || "metadata".to_owned())?;
-            let metadata = ClusterMetadata::from_wire(response);
+            let metadata = ClusterMetadata::from_wire(response, create_missing);
             if !metadata.brokers.is_empty() {
                 // A broker that is missing from the response is gone and must no longer be contacted.
                 let exists = |id: &NodeId| metadata.broker(*id).is_some();
@@ -346,6 +346,13 @@ impl Client {
     ) -> BoxFuture<'a, Result<(NodeId, Connection), ClientError>> {
         Box::pin(async move {
             let what = || format!("coordinator of {} {key}", coordinator_type.name());
+            // Only a member or a producer has its own connection. Its permission includes the lookup's.
+            let operation = match (mode, coordinator_type) {
+                (ConnectionMode::Shared, _) => Operation::Describe,
+                (ConnectionMode::Dedicated, CoordinatorType::Group) => Operation::Read,
+                (ConnectionMode::Dedicated, CoordinatorType::Transaction) => Operation::Write,
+            };
+
             let find = || async {
                 let connection = self.connect_to_any_broker().await?;
 
@@ -363,13 +370,13 @@ impl Client {
                 let node = match response.coordinators.first() {
                     Some(found) => {
                         BrokerError::check(found.error_code, found.error_message.as_deref(), what)
-                            .requires(Operation::Describe, coordinator_type.resource(key))?;
+                            .requires(operation, coordinator_type.resource(key))?;
                         found.node_id
                     }
                     None => {
                         let message = response.error_message.as_deref();
                         BrokerError::check(response.error_code, message, what)
-                            .requires(Operation::Describe, coordinator_type.resource(key))?;
+                            .requires(operation, coordinator_type.resource(key))?;
                         response.node_id
                     }
                 };

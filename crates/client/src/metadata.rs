@@ -71,7 +71,7 @@ pub struct PartitionMetadata {
 }
 
 impl ClusterMetadata {
-    pub(crate) fn from_wire(response: MetadataResponse) -> Self {
+    pub(crate) fn from_wire(response: MetadataResponse, creates_topics: bool) -> Self {
         let brokers = response.brokers.iter().filter_map(|broker| {
             let id = NodeId::from_wire(broker.node_id)?;
             Node::from_wire(id, &broker.host, broker.port, broker.rack.as_ref())
@@ -80,7 +80,11 @@ impl ClusterMetadata {
             cluster_id: response.cluster_id.as_deref().map(str::to_owned),
             controller: NodeId::from_wire(response.controller_id),
             brokers: brokers.collect(),
-            topics: response.topics.into_iter().map(TopicMetadata::from_wire).collect(),
+            topics: response
+                .topics
+                .into_iter()
+                .map(|it| TopicMetadata::from_wire(it, creates_topics))
+                .collect(),
         }
     }
 
@@ -109,12 +113,14 @@ impl TopicMetadata {
         self.partitions.get(self.partitions.binary_search_by_key(&index, |it| it.index).ok()?)
     }
 
-    fn from_wire(topic: metadata_response::MetadataResponseTopic) -> Self {
+    fn from_wire(topic: metadata_response::MetadataResponseTopic, may_create: bool) -> Self {
         let name = topic.name.as_deref().unwrap_or_default().to_owned();
         let what = || format!("topic {name}");
+        let resource = if may_create { Resource::NewTopic(&name) } else { Resource::Topic(&name) };
         let error = BrokerError::check(topic.error_code, None, what)
-            .requires(Operation::Describe, Resource::Topic(&name))
+            .requires(Operation::Describe, resource)
             .err();
+
         let mut partitions: Vec<_> =
             topic.partitions.iter().filter_map(PartitionMetadata::from_wire).collect();
         partitions.sort_by_key(|partition| partition.index);

@@ -11,6 +11,8 @@ use crate::error::BrokerError;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Resource<'a> {
     Topic(&'a str),
+    /// A topic that the request creates if it is missing.
+    NewTopic(&'a str),
     /// Topics that the response does not name, such as `the group's topics`.
     Topics(&'static str),
     Group(&'a str),
@@ -21,7 +23,9 @@ pub(crate) enum Resource<'a> {
 impl Resource<'_> {
     fn error_code(self) -> ErrorCode {
         match self {
-            Self::Topic(_) | Self::Topics(_) => ErrorCode::TopicAuthorizationFailed,
+            Self::Topic(_) | Self::NewTopic(_) | Self::Topics(_) => {
+                ErrorCode::TopicAuthorizationFailed
+            }
             Self::Group(_) => ErrorCode::GroupAuthorizationFailed,
             Self::TransactionalId(_) => ErrorCode::TransactionalIdAuthorizationFailed,
             Self::Cluster => ErrorCode::ClusterAuthorizationFailed,
@@ -33,6 +37,7 @@ impl fmt::Display for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Topic(name) => write!(f, "topic {name}"),
+            Self::NewTopic(name) => write!(f, "topic {name}, and Create if it does not exist"),
             Self::Topics(description) => f.write_str(description),
             Self::Group(id) => write!(f, "group {id}"),
             Self::TransactionalId(id) => write!(f, "transactional id {id}"),

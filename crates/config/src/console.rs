@@ -110,11 +110,20 @@ impl ConsoleConfig {
                 warnings.push(format!("{key} has no effect without {REGISTRY_URL}"));
             }
         }
-        let exposed = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
-        let Some(address) = exposed.filter(|_| is_explicit) else { return warnings };
         let has_sasl = config.listeners.broker().any(|it| {
             it.protocol.has_sasl() && self.listener.as_ref().is_none_or(|name| *name == it.name)
         });
+        if is_explicit && !has_sasl && config.http.token.is_some() && config.http.password.is_none()
+        {
+            warnings.push(
+                "browsers cannot open the console: it has no sign-in, and they cannot send the token; set \
+                 ottla.http.password.file too"
+                    .to_owned(),
+            );
+        }
+
+        let exposed = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
+        let Some(address) = exposed.filter(|_| is_explicit) else { return warnings };
         if has_sasl && !config.http.has_login() {
             warnings.push(format!(
                 "console users sign in on {address}, but its other routes show topic, group and client names to \

@@ -31,8 +31,12 @@ pub(crate) use groups::{LagHistories, sample_lags};
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 const BODY_MAX: usize = 64 << 10;
-/// The limit for the calls whose request holds a record, or a position in each partition.
-const LARGE_BODY_MAX: usize = 16 << 20;
+/// The limit for a request with a position in each partition, and a schema.
+const SCAN_BODY_MAX: usize = 4 << 20;
+/// The limit for a request with a record.
+const RECORD_BODY_MAX: usize = 16 << 20;
+/// How much more memory than its text a request may take, when it is parsed and copied.
+const REQUEST_EXPANSION: usize = 8;
 /// Smaller requests and responses are bounded by the number of connections alone.
 const UNCOUNTED_BYTES_MAX: usize = 256 << 10;
 /// JavaScript's `Number.MAX_SAFE_INTEGER`.
@@ -74,8 +78,8 @@ pub(crate) async fn handle(
                 // Permits are granted in order, and the session's comes first, so one user cannot take them all.
                 let _permits = (session.requests.acquire().await, console.requests.acquire().await);
                 let size = body.size_hint().upper().and_then(|it| usize::try_from(it).ok());
-                let request_buffer =
-                    reserve(&console.buffers, size.unwrap_or(usize::MAX).min(LARGE_BODY_MAX))?;
+                let size = size.unwrap_or(usize::MAX).min(body_limit(name));
+                let request_buffer = reserve(&console.buffers, size * REQUEST_EXPANSION)?;
 
                 let mut caller = session.caller();
                 caller.browser = guard::peer_address(request);
@@ -110,30 +114,37 @@ fn explain_unreachable(console: &Console, error: ApiError) -> ApiError {
     }
 }
 
-async fn dispatch(console: &Console, session: &Caller<'_>, name: &str, body: Body) -> ApiResult {
+fn body_limit(name: &str) -> usize {
     match name {
-        "command" => commands::run(console, session, read_json(body, BODY_MAX).await?).await,
-        "job-start" => commands::start_job(console, session, read_json(body, BODY_MAX).await?),
+        "produce" => RECORD_BODY_MAX,
+        "record" | "records" | "resend" => SCAN_BODY_MAX,
+        _ => BODY_MAX,
+    }
+}
+
+async fn dispatch(console: &Console, session: &Caller<'_>, name: &str, body: Body) -> ApiResult {
+    let limit = body_limit(name);
+
+    match name {
+        "command" => commands::run(console, session, read_json(body, limit).await?).await,
+        "job-start" => commands::start_job(console, session, read_json(body, limit).await?),
         "job-dismiss" => commands::dismiss_job(console, session),
         "job" => Ok(commands::describe_job(session)),
         "cluster" => cluster::describe(session).await,
         "disks" => cluster::disks(session).await,
         "reassignments" => cluster::reassignments(session).await,
-        "topics" => topics::list(session, read_json(body, BODY_MAX).await?).await,
-        "topic" => topics::describe(session, read_json(body, BODY_MAX).await?).await,
-        "topic-groups" => groups::of_topics(session, read_json(body, BODY_MAX).await?).await,
-        "group" => groups::describe(console, session, read_json(body, BODY_MAX).await?).await,
-        "group-lags" => Ok(groups::lags(session, read_json(body, BODY_MAX).await?).await),
-        "group-history" => status::group_history(session, read_json(body, BODY_MAX).await?).await,
-        "status" => status::of_brokers(session, read_json(body, BODY_MAX).await?).await,
-        "records" => records::scan(console, session, read_json(body, LARGE_BODY_MAX).await?).await,
-        "record" => records::get(console, session, read_json(body, LARGE_BODY_MAX).await?).await,
-        "produce" => {
-            produce::produce(console, session, read_json(body, LARGE_BODY_MAX).await?).await
-        }
+        "topics" => topics::list(session, read_json(body, limit).await?).await,
+        "topic" => topics::describe(session, read_json(body, limit).await?).await,
+        "topic-groups" => groups::of_topics(session, read_json(body, limit).await?).await,
+        "group" => groups::describe(console, session, read_json(body, limit).await?).await,
+        "group-lags" => Ok(groups::lags(session, read_json(body, limit).await?).await),
+        "group-history" => status::group_history(session, read_json(body, limit).await?).await,
+        "status" => status::of_brokers(session, read_json(body, limit).await?).await,
+        "records" => records::scan(console, session, read_json(body, limit).await?).await,
+        "record" => records::get(console, session, read_json(body, limit).await?).await,
+        "produce" => produce::produce(console, session, read_json(body, limit).await?).await,
         "resend" => {
-            Box::pin(produce::resend(console, session, read_json(body, LARGE_BODY_MAX).await?))
-                .await
+            Box::pin(produce::resend(console, session, read_json(body, limit).await?)).await
         }
         _ => Err(Failure::new(Exit::NotFound, "no such API call").into()),
     }

@@ -2,6 +2,7 @@
 
 mod columns;
 mod decode;
+mod end_time;
 mod export;
 mod fetch;
 mod filter;
@@ -13,6 +14,7 @@ mod scan;
 
 pub(crate) use columns::Column;
 pub(crate) use decode::{Decoder, Formats};
+pub(crate) use end_time::find_stop;
 pub(crate) use export::check_size as check_export_size;
 pub(crate) use fetch::{BatchInfo, Position, read_record, timestamp_at};
 pub(crate) use filter::Filter;

@@ -1,6 +1,6 @@
 //! Decodes Avro and Protobuf to JSON.
 //!
-//! Schemas and records come from anybody who may produce, and the libraries that parse them are recursive and have no
+//! Any producer can choose schemas and records, and the libraries that parse them are recursive and have no
 //! limits. They therefore run only in a [sandbox](crate::sandbox); everything below [`child`] belongs there.
 
 mod avro;

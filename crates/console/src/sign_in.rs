@@ -135,7 +135,7 @@ pub(crate) async fn sign_in(
 async fn authenticate(console: &Console, credentials: Credentials) -> Result<Session, ApiError> {
     let Credentials { user, password, mechanism } = credentials;
     let password = Secret::from(password);
-    let mut listeners = listeners(console)?;
+    let listeners = listeners(console)?;
     let mechanisms = offered_mechanisms(&listeners);
 
     if mechanisms.is_empty() {
@@ -157,11 +157,7 @@ async fn authenticate(console: &Console, credentials: Credentials) -> Result<Ses
         Some(mechanism) => {
             Login::Scram { mechanism, user: user.clone(), password, is_token: false }
         }
-        None => {
-            // SCRAM users are the same on all listeners. Those of PLAIN are not, and the first is usually the brokers'.
-            listeners.rotate_left(1);
-            Login::Plain { user: user.clone(), password }
-        }
+        None => Login::Plain { user: user.clone(), password },
     };
 
     let mut error =

@@ -11,6 +11,7 @@ pub mod lifecycle;
 mod peers;
 pub mod publisher;
 pub mod quorum;
+mod startup_obstacle;
 
 pub use heartbeat::HeartbeatWithLogReports;
 pub use peers::{

@@ -376,7 +376,13 @@ impl LifecycleTask {
                     }
                     self.args.forwarder.disconnect().await;
                 }
-                Err(error) => tracing::debug!(%error, "broker registration failed; retrying"),
+                Err(error) => {
+                    tracing::debug!(%error, "broker registration failed; retrying");
+
+                    if let Some(obstacle) = crate::startup_obstacle::of_registration(&error) {
+                        self.node.registration.set_obstacle(Some(obstacle));
+                    }
+                }
             }
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);

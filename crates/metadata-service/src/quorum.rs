@@ -58,6 +58,7 @@ pub use disk::{
     install_recovered_metadata, is_observer_log, read_snapshot_part, set_metadata_aside,
     starts_as_standby,
 };
+pub(crate) use fetch_snapshot::FetchError;
 use handle::BusyFlag;
 pub(crate) use handle::Command;
 pub use handle::{

@@ -23,7 +23,8 @@ impl ClusterAccess for OwnCluster {
     }
 
     fn requires_sign_in(&self) -> bool {
-        self.0.requires_sign_in()
+        // If no listener can be used any longer, the anonymous session must end too.
+        self.0.requires_sign_in().unwrap_or(true)
     }
 
     fn has_host_acls(&self) -> bool {

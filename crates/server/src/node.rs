@@ -176,7 +176,9 @@ pub(crate) fn exit_after_panic(name: &str) {
 fn fatal_failure(reason: &str) -> Failure {
     tracing::error!("{reason}; exiting");
     let disk_hint = match reason.contains("log director") {
-        true => " A failing disk can be removed from log.dirs.",
+        true => {
+            " The first error above has the cause. A failing disk can be removed from log.dirs."
+        }
         false => "",
     };
     Failure::new(Exit::Failed, reason).with_hint(format!(

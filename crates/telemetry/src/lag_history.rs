@@ -26,13 +26,26 @@ const LATEST_TIMESTAMP: i64 = -1;
 
 type PartitionKey = (Topic, PartitionIndex);
 
-/// For each group, the wall-clock time in milliseconds and the lag in records, which is unknown while a leader is.
 #[derive(Debug, Default)]
-pub(crate) struct LagHistory(BTreeMap<GroupId, VecDeque<(i64, Option<u64>)>>);
+pub(crate) struct LagHistory(BTreeMap<GroupId, GroupHistory>);
+
+#[derive(Debug, Default)]
+struct GroupHistory {
+    /// The wall-clock time in milliseconds, and the lag in records if it was known.
+    samples: VecDeque<(i64, Option<u64>)>,
+    /// The topics that the samples include, each with the time of the last one that does.
+    topics: BTreeMap<Topic, i64>,
+}
+
+#[derive(Debug)]
+struct Lag {
+    total: Option<u64>,
+    topics: BTreeSet<Topic>,
+}
 
 impl LagHistory {
     /// Adds a sample to each group in `lags`, and forgets all others.
-    fn add(&mut self, at_ms: i64, lags: BTreeMap<GroupId, Option<u64>>) {
+    fn add(&mut self, at_ms: i64, lags: BTreeMap<GroupId, Lag>) {
         self.0.retain(|group, _| lags.contains_key(group));
 
         for (group, lag) in lags {
@@ -40,27 +53,34 @@ impl LagHistory {
                 continue;
             }
 
-            let samples = self.0.entry(group).or_default();
+            let GroupHistory { samples, topics } = self.0.entry(group).or_default();
             // The clock may have been set back.
             while samples.pop_back_if(|(newer, _)| at_ms <= *newer).is_some() {}
             if samples.len() == SAMPLES_MAX {
                 samples.pop_front();
             }
-            samples.push_back((at_ms, lag));
+            samples.push_back((at_ms, lag.total));
+
+            let oldest_ms = samples.front().map_or(at_ms, |(at_ms, _)| *at_ms);
+            topics.extend(lag.topics.into_iter().map(|topic| (topic, at_ms)));
+            topics.retain(|_, last_ms| *last_ms >= oldest_ms);
         }
     }
 
-    pub(crate) fn to_json(&self, group: &str) -> Value {
-        let samples =
-            self.0.iter().find(|(id, _)| id.as_str() == group).map(|(_, samples)| samples);
-        json!({"samples": Vec::from_iter(samples.into_iter().flatten())})
+    /// It has no samples unless the caller may describe all their topics, as OffsetFetch requires.
+    pub(crate) fn to_json(&self, group: &str, may_describe_topic: impl Fn(&str) -> bool) -> Value {
+        let history = self.0.iter().find(|(id, _)| id.as_str() == group).map(|(_, it)| it);
+        let visible = history.filter(|it| it.topics.keys().all(|topic| may_describe_topic(topic)));
+
+        json!({"samples": Vec::from_iter(visible.into_iter().flat_map(|it| &it.samples))})
     }
 }
 
 /// The committed offsets of this broker's groups, and what it knows of their partitions' high watermarks.
 #[derive(Default)]
 struct Snapshot {
-    committed: Vec<(GroupId, PartitionKey, Offset)>,
+    /// For a group with members, this also has the other partitions of its topics, without an offset.
+    committed: BTreeMap<GroupId, BTreeMap<PartitionKey, Option<Offset>>>,
     ends: BTreeMap<PartitionKey, Offset>,
     /// The partitions without a local replica, by their leader.
     remote: BTreeMap<NodeId, BTreeMap<Topic, BTreeSet<PartitionIndex>>>,
@@ -105,9 +125,27 @@ impl Snapshot {
         let mut snapshot = Self::default();
 
         for (group, topic, index, committed) in telemetry.coordinators.groups.offsets() {
-            let Some(offset) = Offset::from_wire(committed.0) else { continue };
+            if image.partition(&topic, index).is_some() {
+                let offsets = snapshot.committed.entry(group).or_default();
+                offsets.insert((topic, index), Offset::from_wire(committed.0));
+            }
+        }
+
+        for (group, members) in telemetry.coordinators.groups.member_counts() {
+            if members > 0
+                && let Some(offsets) = snapshot.committed.get_mut(&group)
+            {
+                for topic in BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic.clone())) {
+                    for index in image.topic(&topic).iter().flat_map(|it| it.partitions.keys()) {
+                        offsets.entry((topic.clone(), *index)).or_insert(None);
+                    }
+                }
+            }
+        }
+
+        let partitions = snapshot.committed.values().flat_map(BTreeMap::keys).cloned();
+        for (topic, index) in BTreeSet::from_iter(partitions) {
             let Some(state) = image.partition(&topic, index) else { continue };
-            snapshot.committed.push((group, (topic.clone(), index), offset));
 
             // The high watermark of a replica outside the ISR may be far behind.
             let name = TopicName::parse(&topic).ok().map(|name| TopicPartition::new(name, index));
@@ -156,15 +194,22 @@ impl Snapshot {
         is_authorized
     }
 
-    fn into_lags(self) -> BTreeMap<GroupId, Option<u64>> {
-        let mut lags = BTreeMap::new();
+    fn into_lags(self) -> BTreeMap<GroupId, Lag> {
+        let lag_of = |(key, committed): (&PartitionKey, &Option<Offset>)| {
+            let end = *self.ends.get(key)?;
 
-        for (group, key, committed) in self.committed {
-            let lag = self.ends.get(&key).map(|end| end.0.saturating_sub(committed.0));
-            let total: &mut Option<u64> = lags.entry(group).or_insert(Some(0));
-            *total = total.zip(lag).map(|(total, lag)| total.saturating_add(lag));
-        }
-        lags
+            match committed {
+                Some(committed) => Some(end.0.saturating_sub(committed.0)),
+                None => (end == Offset::ZERO).then_some(0),
+            }
+        };
+
+        let lags = self.committed.into_iter().map(|(group, offsets)| {
+            let total =
+                offsets.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(lag_of(it)?)));
+            (group, Lag { total, topics: offsets.into_keys().map(|(topic, _)| topic).collect() })
+        });
+        lags.collect()
     }
 }
 
@@ -187,32 +232,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_is_unknown_if_one_end_offset_is() {
+    fn lag_is_unknown_without_an_end_offset_or_a_committed_offset() {
         let key = |index| (Topic::from("t"), PartitionIndex(index));
-        let committed = [("known", 0), ("unknown", 0), ("unknown", 1)];
 
-        let snapshot = Snapshot {
-            committed: committed
-                .map(|(group, index)| (GroupId::from(group), key(index), Offset(3)))
-                .into(),
-            ends: BTreeMap::from([(key(0), Offset(10))]),
-            remote: BTreeMap::new(),
-        };
-        assert_eq!(Vec::from_iter(snapshot.into_lags().into_values()), [Some(7), None]);
+        // Partition 1 is empty, 2 has records, and the end of 3 is unknown.
+        for (index, committed, expected) in
+            [(1, None, Some(7)), (2, Some(4), Some(8)), (2, None, None), (3, Some(4), None)]
+        {
+            let offsets = [(key(0), Some(Offset(3))), (key(index), committed.map(Offset))];
+            let snapshot = Snapshot {
+                committed: BTreeMap::from([(GroupId::from("g"), offsets.into())]),
+                ends: [(0, 10), (1, 0), (2, 5)]
+                    .map(|(index, end)| (key(index), Offset(end)))
+                    .into(),
+                remote: BTreeMap::new(),
+            };
+
+            assert_eq!(snapshot.into_lags().pop_first().unwrap().1.total, expected);
+        }
     }
 
     #[test]
-    fn history_is_bounded_and_forgets_deleted_groups() {
-        let lags = |count: usize| {
-            (0..count).map(|id| (GroupId::from(id.to_string().as_str()), Some(1))).collect()
+    fn history_is_bounded_and_hidden_from_users_who_may_not_describe_its_topics() {
+        let lags = |count: usize, topic: &str| {
+            let lag = || Lag { total: Some(1), topics: BTreeSet::from([Topic::from(topic)]) };
+            (0..count).map(|id| (GroupId::from(id.to_string().as_str()), lag())).collect()
         };
         let mut history = LagHistory::default();
 
-        history.add(0, lags(GROUPS_MAX + 1));
+        history.add(0, lags(GROUPS_MAX + 1, "old"));
         assert_eq!(history.0.len(), GROUPS_MAX);
 
-        (1..1_000).for_each(|at_ms| history.add(at_ms, lags(1)));
-        assert_eq!(Vec::from_iter(history.0.values().map(VecDeque::len)), [SAMPLES_MAX]);
-        assert_eq!(history.to_json("0")["samples"][0], json!([880, 1]));
+        history.add(1, lags(1, "new"));
+        assert_eq!(history.to_json("0", |topic| topic == "new")["samples"], json!([]));
+
+        (2..1_000).for_each(|at_ms| history.add(at_ms, lags(1, "new")));
+        assert_eq!(Vec::from_iter(history.0.values().map(|it| it.samples.len())), [SAMPLES_MAX]);
+        assert_eq!(history.to_json("0", |topic| topic == "new")["samples"][0], json!([880, 1]));
     }
 }

@@ -68,8 +68,12 @@ impl Telemetry {
     }
 
     /// The last hour of a group's total lag.
-    pub fn group_lag_status(&self, group: &str) -> Value {
-        self.lag_history.lock().to_json(group)
+    pub fn group_lag_status(
+        &self,
+        group: &str,
+        may_describe_topic: impl Fn(&str) -> bool,
+    ) -> Value {
+        self.lag_history.lock().to_json(group, may_describe_topic)
     }
 
     /// The last hour of throughput and latency.

@@ -32,7 +32,11 @@ pub(super) fn describe(
         (ConfigKind::Group, "group.history") => {
             telemetry.group_history_status(|group| group == name && may_describe(group))
         }
-        (ConfigKind::Group, "group.lag") if may_describe(name) => telemetry.group_lag_status(name),
+        (ConfigKind::Group, "group.lag") if may_describe(name) => {
+            telemetry.group_lag_status(name, |topic| {
+                ctx.permissions.allows_silently(Operation::Describe, ResourceType::Topic, topic)
+            })
+        }
         _ if kind != ConfigKind::Broker || name != telemetry.node.id().to_string() => return None,
         (_, "group.history") => telemetry.group_history_status(may_describe),
         (_, "clients") => telemetry.clients_status(),

@@ -32,7 +32,7 @@ impl ConsoleAccess {
 
         ConsoleMount {
             routes: routes(access.clone()),
-            requires_sign_in: Arc::new(move || access.requires_sign_in()),
+            requires_sign_in: Arc::new(move || access.requires_sign_in() == Ok(true)),
         }
     }
 
@@ -57,13 +57,14 @@ impl ConsoleAccess {
     }
 
     /// Whether users must sign in with a password that the brokers check.
-    pub fn requires_sign_in(&self) -> bool {
+    ///
+    /// # Errors
+    /// Returns a message for the user if the console cannot use any listener.
+    pub fn requires_sign_in(&self) -> Result<bool, String> {
         let config = self.telemetry.node.config.load();
-        let selected = select_listeners(&config, self.listener.as_deref());
+        let selected = select_listeners(&config, self.listener.as_deref())?;
 
-        selected.is_ok_and(|all| {
-            all.iter().all(|it| !password_mechanisms(&config, &it.name).is_empty())
-        })
+        Ok(selected.iter().all(|it| !password_mechanisms(&config, &it.name).is_empty()))
     }
 
     fn client_options(
@@ -123,7 +124,7 @@ fn select_listeners<'a>(
             return Err(format!("ottla.console.listener.name: this broker has no listener {name}"));
         }
     }
-    listeners.sort_by_key(|it| it.name != config.listeners.inter_broker);
+    listeners.sort_by_key(|it| (it.name != config.listeners.inter_broker, !it.protocol.has_tls()));
     let client_auth = |listener: &Listener| {
         let security = config.security.listeners.get(&listener.name);
         let security = security.filter(|it| it.protocol.has_tls());

@@ -46,13 +46,24 @@ pub(crate) fn with_default_ports(brokers: &str) -> String {
     Vec::from_iter(brokers.split(',').map(complete)).join(",")
 }
 
+/// Whether two lists of brokers have an address in common.
+pub(crate) fn overlap(one: &str, other: &str) -> bool {
+    let parse = |list: &str| {
+        let list = with_default_ports(list);
+        Vec::from_iter(list.split(',').filter_map(|it| it.trim().parse::<HostPort>().ok()))
+    };
+
+    let other = parse(other);
+    parse(one).iter().any(|address| other.contains(address))
+}
+
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;
     use ottla_testkit::TempDir;
 
     use super::*;
-    use crate::args::Cli;
+    use crate::args::{Cli, Origin};
 
     #[test]
     fn only_hosts_without_a_port_are_completed() {
@@ -76,6 +87,29 @@ mod tests {
             let found =
                 name.split(' ').try_fold(&root, |command, word| command.find_subcommand(word));
             assert!(found.is_some_and(|command| !command.has_subcommands()), "{name}");
+        }
+    }
+
+    #[test]
+    fn file_for_another_cluster_than_the_environment_stops_changes() {
+        let dir = TempDir::new("client-config").unwrap();
+        let file = dir.path().join("client.properties");
+
+        for (text, line, is_accepted) in [
+            ("bootstrap.servers=staging", "topic delete t --yes", false),
+            (r#"{"bootstrap.servers": "staging"}"#, "topic delete t --yes", false),
+            ("bootstrap.servers=staging", "topic list", true),
+            ("bootstrap.servers=b, a:9092", "topic delete t --yes", true),
+            ("security.protocol=PLAINTEXT", "topic delete t --yes", true),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let options = ["ottla", "-b", "a", "-F", file.to_str().unwrap()];
+            let mut cli = Cli::from_arguments(options.into_iter().chain(line.split(' '))).unwrap();
+            cli.connection.origins.brokers = Origin::Environment;
+
+            let loaded = cli.connection.load_configs(false, cli.terminal());
+
+            assert_eq!(loaded.is_ok(), is_accepted, "{text}: {line}");
         }
     }
 

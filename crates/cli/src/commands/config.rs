@@ -456,7 +456,10 @@ fn check(
     let (problems, notices, startup) = match validate_config(&input) {
         Ok(loaded) => {
             let store = super::tier::Store::open(&loaded.settings.texts());
-            let startup = store.and_then(|_| check_startup(&loaded));
+            let startup = store.and_then(|_| check_startup(&loaded)).map(|mut notes| {
+                notes.extend(describe_directories(&loaded.config.dirs.log_dirs));
+                notes
+            });
             (Vec::new(), loaded.notices, startup)
         }
         Err(rejected) => (rejected.problems, rejected.notices, Ok(Vec::new())),
@@ -475,6 +478,22 @@ fn check(
     }
     terminal.print(&report)?;
     Ok(if report.problems.is_empty() { Exit::Ok } else { Exit::Failed })
+}
+
+/// These are no problems of the config, which may be checked before formatting, or by another user.
+fn describe_directories(log_dirs: &[String]) -> Vec<String> {
+    let unwritable =
+        log_dirs.iter().filter_map(|dir| super::doctor::find_unwritable(Path::new(dir)));
+    let mut notes = Vec::from_iter(unwritable.map(|path| {
+        format!("this user cannot write to {}, so a node of this user would fail", path.display())
+    }));
+
+    let is_unformatted =
+        |dir: &String| Path::new(dir).join("meta.properties").try_exists().is_ok_and(|it| !it);
+    if log_dirs.iter().all(is_unformatted) {
+        notes.push("no log directory is formatted yet; see `ottla storage format`".to_owned());
+    }
+    notes
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 mod bootstrap;
 mod certificates;
 mod cluster;
+mod controllers;
 mod endpoint;
 mod leaders;
 mod machine;
@@ -30,6 +31,7 @@ use crate::run::StartupCheck;
 use crate::terminal::Terminal;
 
 pub use endpoint::describe_port_owner;
+pub(crate) use node::find_unwritable;
 
 /// Arguments of `ottla doctor`.
 #[derive(Debug, Args)]
@@ -70,10 +72,12 @@ impl Finding {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Report {
     brokers: String,
     healthy: bool,
+    /// Whether replicas are out of sync, and it is not known if that makes writes fail.
+    may_reject_writes: bool,
     findings: Vec<Finding>,
 }
 
@@ -104,6 +108,8 @@ impl Render for Report {
             text.line("healthy");
         } else if self.findings.iter().any(Finding::is_waiting) {
             text.line("not ready");
+        } else if !self.has_failure() {
+            text.line("unknown: writes with acks=all may fail");
         } else {
             text.line("not healthy");
         }
@@ -194,12 +200,13 @@ pub(crate) async fn run(
     let mut connection = connection.clone();
     connection.timeout = connection.timeout.min(REQUEST_TIMEOUT.as_secs());
     connection.origins.timeout = crate::args::Origin::CommandLine;
-    let mut report = Report { brokers: String::new(), healthy: false, findings: Vec::new() };
+    let mut report = Report::default();
     let mut node = None;
     if let Some(file) = &args.config {
         node = node::check(file, &args.overrides, check_startup, &mut report)?;
         if let Some(node) = &node {
             node::check_store(node, &mut report).await;
+            Box::pin(controllers::check(node, &mut report)).await;
         }
         let address = node.as_ref().and_then(LocalNode::client_address);
         match address {
@@ -221,7 +228,7 @@ pub(crate) async fn run(
         readiness::check(None, Some(node), &mut report).await;
     }
 
-    report.healthy = !report.has_failure();
+    report.healthy = !report.has_failure() && !report.may_reject_writes;
     terminal.print(&report)?;
     Ok(if report.healthy { Exit::Ok } else { Exit::Unhealthy })
 }

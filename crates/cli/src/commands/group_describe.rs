@@ -27,7 +27,7 @@ struct GroupReport {
     coordinator: u32,
     members: Vec<MemberRow>,
     offsets: Vec<OffsetRow>,
-    /// `None` if the lag of a partition is unknown.
+    /// `None` if the lag of a partition is unknown, or if no partition is known.
     total_lag: Option<u64>,
     /// The sum over the partitions whose lag is known.
     known_lag: u64,
@@ -121,6 +121,7 @@ impl GroupReport {
 
         match (self.total_lag, self.known_lag) {
             (Some(total), _) => total.to_string(),
+            (None, _) if self.offsets.is_empty() => "unknown; the group has no offsets".to_owned(),
             (None, 0) => format!("unknown in {unknown}"),
             (None, known) => format!("at least {known}; unknown in {unknown}"),
         }
@@ -292,7 +293,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
             .map(|(at, it)| member_row(it, threads.get(at)))
             .collect(),
         in_flight,
-        total_lag: offsets.iter().map(|row| row.lag).sum(),
+        total_lag: if offsets.is_empty() { None } else { offsets.iter().map(|row| row.lag).sum() },
         known_lag: offsets.iter().filter_map(|row| row.lag).sum(),
         offsets,
     })

@@ -22,8 +22,10 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     check_fenced(observed, causes);
     check_unregistered(observed, causes);
 
+    let sharing = check_shared_addresses(observed, causes);
     let live = observed.brokers.iter().filter(|it| !it.node.fenced);
-    for broker in live {
+
+    for broker in live.filter(|it| !sharing.contains(&it.node.id)) {
         if let Some(finding) = check_address(broker) {
             let ids = BTreeSet::from([broker.node.id]);
             causes.add(None, finding.naming(&ids));
@@ -119,11 +121,7 @@ fn advice_for_one_stopped(observed: &Observations, id: NodeId) -> &'static str {
 
 /// Finds brokers that have replicas but are not listed. Kafka before 4.0 does not list fenced brokers.
 fn check_unregistered(observed: &Observations, causes: &mut Causes) {
-    let partitions = observed.metadata.topics.iter().flat_map(|topic| &topic.partitions);
-    let mut ids = BTreeSet::from_iter(partitions.flat_map(|it| it.replicas.iter().copied()));
-    for broker in &observed.brokers {
-        ids.remove(&broker.node.id);
-    }
+    let ids = observed.unlisted_brokers();
     if ids.is_empty() {
         return;
     }
@@ -135,6 +133,25 @@ fn check_unregistered(observed: &Observations, causes: &mut Causes) {
         "Start the broker. If it is permanently lost, reassign its replicas with `ottla partition move`.",
     );
     causes.add_cause(finding.naming(&ids), ids);
+}
+
+/// Finds the live brokers that advertise the same address, and returns them.
+fn check_shared_addresses(observed: &Observations, causes: &mut Causes) -> BTreeSet<NodeId> {
+    let mut by_address = BTreeMap::<String, BTreeSet<NodeId>>::new();
+    for broker in observed.brokers.iter().filter(|it| !it.node.fenced) {
+        by_address.entry(broker.node.address.to_string()).or_default().insert(broker.node.id);
+    }
+    by_address.retain(|_, ids| ids.len() > 1);
+
+    for (address, ids) in &by_address {
+        let detail =
+            format!("{} advertise the same address, {address}", format_nodes("broker", ids));
+        let advice =
+            "Clients reach at most one of them. Give each its own address in advertised.listeners.";
+
+        causes.add(None, Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice).naming(ids));
+    }
+    by_address.into_values().flatten().collect()
 }
 
 /// Finds an advertised address that is certainly wrong.
@@ -151,6 +168,10 @@ fn check_address(BrokerObservation { node, contact, .. }: &BrokerObservation) ->
             ),
             format!("{ADDRESS_ADVICE} The name localhost resolves to each client's own machine."),
         ),
+        Contact::OtherBroker => (
+            format!("{advertises}, but from this machine that address reaches another broker"),
+            ADDRESS_ADVICE.to_owned(),
+        ),
         _ => return None,
     };
     Some(Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice))
@@ -166,7 +187,10 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
             Contact::Refused => "connection refused",
             Contact::Silent => "timed out",
             Contact::Failed(error) => error,
-            Contact::Responds | Contact::Wildcard | Contact::OtherCluster(_) => continue,
+            Contact::Responds
+            | Contact::Wildcard
+            | Contact::OtherCluster(_)
+            | Contact::OtherBroker => continue,
         };
 
         ids.insert(broker.node.id);
@@ -174,8 +198,9 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
     }
     let Some(example) = example else { return };
 
-    // The bootstrap broker is among them, and it has just responded at another address.
-    let is_address_wrong = !observed.brokers.iter().any(BrokerObservation::is_serving);
+    // Without a serving broker, the bootstrap broker is among them, and it has just responded at another address.
+    let is_address_wrong = ids.is_subset(&observed.still_fetching)
+        || !observed.brokers.iter().any(BrokerObservation::is_serving);
     let subject = format_subject("broker", &ids);
 
     let finding = if is_address_wrong {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_cli_support::pluralize;
 
-use super::finding::join_with_and;
+use super::finding::{format_subject, join_with_and};
 use super::{Causes, Finding, Gap, Observations, Severity, check};
 
 /// A feature that depends on a topic which is created on first use.
@@ -17,7 +17,9 @@ struct Feature {
     min_isr_key: &'static str,
 }
 
+const TOO_FEW_BROKERS: (&str, &str) = (check::INTERNAL_TOPICS, "too_few_brokers");
 const SHARE_TOPIC: &str = "__share_group_state";
+pub(super) const DEFAULT_REPLICAS_KEY: &str = "default.replication.factor";
 const AUTO_CREATE_KEY: &str = "auto.create.topics.enable";
 
 const FEATURES: [Feature; 4] = [
@@ -42,7 +44,7 @@ const FEATURES: [Feature; 4] = [
     Feature {
         name: "automatic topic creation",
         topic: None,
-        replicas_key: "default.replication.factor",
+        replicas_key: DEFAULT_REPLICAS_KEY,
         min_isr_key: "min.insync.replicas",
     },
 ];
@@ -50,7 +52,7 @@ const FEATURES: [Feature; 4] = [
 /// Why a feature would not work.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Obstacle {
-    /// The topic would have this many replicas, and fewer brokers are registered. Fenced brokers can get replicas.
+    /// The topic would have this many replicas, and fewer brokers can take one.
     Replicas(usize),
     /// Too few brokers are live for the new topic to accept writes.
     MinIsr,
@@ -67,30 +69,62 @@ pub(super) fn at_risk(observed: &Observations) -> Vec<&'static str> {
     obstacles(observed).into_values().flatten().filter_map(|it| it.topic).collect()
 }
 
-pub(super) fn check(observed: &Observations, causes: &mut Causes) {
-    for (obstacle, features) in obstacles(observed) {
-        let names = join_with_and(&Vec::from_iter(features.iter().map(|it| it.name)));
+/// Whether an Ottla broker creates topics automatically with the controller's replication factor.
+pub(super) fn uses_controller_default(observed: &Observations) -> bool {
+    let ottla = observed.brokers.iter().filter(|it| it.runs_ottla() == Some(true));
 
+    ottla.flat_map(|it| &it.configs).any(|configs| {
+        configs.get(AUTO_CREATE_KEY).is_some_and(|it| it == "true")
+            && !configs.contains_key(DEFAULT_REPLICAS_KEY)
+    })
+}
+
+/// The number of brokers that can take a new replica. Fenced ones can.
+fn placeable_brokers(observed: &Observations) -> usize {
+    let unlisted = if observed.lists_fenced { 0 } else { observed.unlisted_brokers().len() };
+    unlisted + observed.brokers.iter().filter(|it| !it.is_cordoned()).count()
+}
+
+fn too_few_brokers(observed: &Observations, features: &[&Feature], replicas: usize) -> Finding {
+    let names = join_with_and(&Vec::from_iter(features.iter().map(|it| it.name)));
+    let keys = join_with_and(&Vec::from_iter(features.iter().map(|it| it.replicas_key)));
+
+    let brokers = placeable_brokers(observed);
+    let cordoned = observed.brokers.iter().filter(|it| it.is_cordoned());
+    let cordoned = BTreeSet::from_iter(cordoned.map(|it| it.node.id));
+
+    let detail = format!(
+        "{names} will not work: a topic cannot be created with {} on {}",
+        pluralize(replicas, "replica"),
+        pluralize(brokers, "broker")
+    );
+    if cordoned.is_empty() {
+        let advice = format!("Start more brokers, or set {keys} to {brokers} and restart.");
+        return Finding::new(TOO_FEW_BROKERS, Severity::Failed, detail, advice);
+    }
+
+    Finding::new(
+        TOO_FEW_BROKERS,
+        Severity::Failed,
+        format!("{detail}, because {} cordoned", format_subject("broker", &cordoned)),
+        "Start more brokers, run `ottla broker undrain ID`, or clear cordoned.log.dirs.",
+    )
+}
+
+pub(super) fn check(observed: &Observations, causes: &mut Causes) {
+    let obstacles = obstacles(observed);
+    let lacks_brokers = obstacles.keys().any(|it| matches!(it, Obstacle::Replicas(_)));
+
+    for (obstacle, features) in obstacles {
         match obstacle {
             Obstacle::Replicas(replicas) => {
-                let brokers = observed.brokers.len();
-                let keys =
-                    join_with_and(&Vec::from_iter(features.iter().map(|it| it.replicas_key)));
-
-                let finding = Finding::new(
-                    (check::INTERNAL_TOPICS, "too_few_brokers"),
-                    Severity::Failed,
-                    format!(
-                        "{names} will not work: a topic cannot be created with {replicas} replicas on {}",
-                        pluralize(brokers, "broker")
-                    ),
-                    format!("Start more brokers, or set {keys} to {brokers} and restart."),
-                );
-                causes.add(None, finding);
+                causes.add(None, too_few_brokers(observed, &features, replicas));
             }
             Obstacle::MinIsr => {
+                let names = join_with_and(&Vec::from_iter(features.iter().map(|it| it.name)));
                 let fenced = observed.brokers.iter().filter(|it| it.node.fenced);
-                let cause = causes.find(&Vec::from_iter(fenced.map(|it| it.node.id)));
+                let down = fenced.map(|it| it.node.id).chain(observed.unlisted_brokers());
+                let cause = causes.find(&Vec::from_iter(down));
 
                 let finding = Finding::new(
                     (check::INTERNAL_TOPICS, "too_few_live_brokers"),
@@ -102,6 +136,15 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
             }
         }
     }
+
+    if let Ok(Some(reason)) = &observed.default_replicas_rejection
+        && !lacks_brokers
+    {
+        let detail = format!("automatic topic creation will not work: {reason}");
+        let advice =
+            format!("Start more brokers, or lower {DEFAULT_REPLICAS_KEY} on the controllers.");
+        causes.add(None, Finding::new(TOO_FEW_BROKERS, Severity::Failed, detail, advice));
+    }
 }
 
 pub(super) fn gap(observed: &Observations) -> Option<Gap> {
@@ -109,7 +152,7 @@ pub(super) fn gap(observed: &Observations) -> Option<Gap> {
         return Some(Gap::not_permitted(&format!("Describe on topic {topic}")));
     }
     if observed.brokers.iter().any(|it| it.configs.is_ok()) {
-        return None;
+        return observed.default_replicas_rejection.clone().err();
     }
 
     let asked = observed.brokers.iter().max_by_key(|it| it.is_serving())?;
@@ -149,7 +192,7 @@ fn obstacle(
 
     let number = |key: &str| configs.get(key)?.parse::<usize>().ok();
     let replicas = number(feature.replicas_key)?;
-    if replicas > observed.brokers.len() {
+    if replicas > placeable_brokers(observed) {
         return Some(Obstacle::Replicas(replicas));
     }
 

@@ -18,6 +18,10 @@ pub(crate) struct Observations {
     pub(crate) metadata: ClusterMetadata,
     /// The registered brokers, including fenced ones.
     pub(crate) brokers: Vec<BrokerObservation>,
+    /// Whether `brokers` can have fenced ones, which it cannot before Kafka 4.0.
+    pub(super) lists_fenced: bool,
+    /// The controller's reason for rejecting a topic with its own `default.replication.factor`, where that applies.
+    pub(super) default_replicas_rejection: Observed<Option<String>>,
     /// The cluster-wide broker defaults, which hold the broker modes and the balancer's configs.
     pub(super) defaults: Configs,
     pub(crate) reassignments: Observed<BTreeMap<TopicPartition, Reassignment>>,
@@ -27,6 +31,8 @@ pub(crate) struct Observations {
     pub(super) eligible: BTreeMap<TopicPartition, Vec<NodeId>>,
     /// The internal topics that the user may not describe, so that they may exist although `metadata` lacks them.
     pub(super) hidden_topics: BTreeSet<String>,
+    /// The unreachable brokers that have fetched metadata since, and so are running.
+    pub(super) still_fetching: BTreeSet<NodeId>,
     pub(super) has_share_groups: bool,
     pub(crate) quorum: QuorumState,
     /// The leader's description of another quorum with this cluster's id.
@@ -56,6 +62,8 @@ pub(crate) enum Contact {
     Silent,
     /// A broker of the cluster with this id responded.
     OtherCluster(String),
+    /// Another broker of this cluster responded.
+    OtherBroker,
     /// The address is one that only a listener can use, such as 0.0.0.0.
     Wildcard,
     /// Any other error, such as that of resolving the name or of the TLS handshake.
@@ -69,6 +77,8 @@ pub(crate) struct Directory {
     pub(crate) error: Option<String>,
     /// The usable and the total bytes of its file system.
     pub(crate) space: Option<(u64, u64)>,
+    /// Whether it takes no new replicas.
+    pub(super) is_cordoned: bool,
 }
 
 #[derive(Debug)]
@@ -99,6 +109,12 @@ impl BrokerObservation {
         !self.node.fenced && self.contact == Contact::Responds
     }
 
+    /// Whether the broker is known to take no new replicas.
+    pub(super) fn is_cordoned(&self) -> bool {
+        let online = self.directories.iter().flatten().filter(|it| it.error.is_none());
+        online.map(|it| it.is_cordoned).reduce(|all, one| all && one).unwrap_or(false)
+    }
+
     /// Whether the broker runs Ottla, if that is known.
     pub(super) fn runs_ottla(&self) -> Option<bool> {
         let configs = self.configs.as_ref().ok()?;
@@ -119,6 +135,17 @@ impl Observations {
     /// Whether each broker runs Ottla, as far as that is known.
     pub(super) fn runs_ottla(&self) -> BTreeMap<NodeId, bool> {
         self.brokers.iter().filter_map(|it| Some((it.node.id, it.runs_ottla()?))).collect()
+    }
+
+    /// The brokers that have replicas, but are not listed.
+    pub(super) fn unlisted_brokers(&self) -> BTreeSet<NodeId> {
+        let partitions = self.metadata.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut ids = BTreeSet::from_iter(partitions.flat_map(|it| it.replicas.iter().copied()));
+
+        for broker in &self.brokers {
+            ids.remove(&broker.node.id);
+        }
+        ids
     }
 
     pub(super) fn is_live(&self, id: NodeId) -> bool {

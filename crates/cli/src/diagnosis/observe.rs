@@ -7,22 +7,24 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::{join_all, select_ok};
 use ottla_client::{
-    Admin, BrokerError, Client, ClientError, ClusterMetadata, PartitionMetadata, ResourceType,
-    TopicPartition,
+    Admin, BrokerError, Client, ClientError, ClusterMetadata, NewTopic, PartitionMetadata,
+    QuorumDescription, ResourceType, TopicPartition,
 };
 use ottla_codec::Str;
-use ottla_protocol::DescribeConfigsRequest;
 use ottla_protocol::describe_configs_request::DescribeConfigsResource;
+use ottla_protocol::{ApiKey, DescribeConfigsRequest};
 use ottla_types::{ErrorCode, NodeId};
 
 use super::observations::{BrokerObservation, Observed};
-use super::{Gap, Observations, QuorumState, internal_topics, mixed};
+use super::{Contact, Gap, Observations, QuorumState, internal_topics, mixed};
 use crate::commands::partition::fetch_reassignments;
 use crate::commands::quorum::find_quorum_conflict;
 use crate::commands::reassignment::snapshot;
 
 /// How long the first broker may take to reach the controller before others are asked too.
 const SECOND_OPINION_DELAY: Duration = Duration::from_secs(1);
+/// A running node fetches the metadata at least twice in this time.
+const METADATA_FETCH_INTERVAL: Duration = Duration::from_millis(1_200);
 const SECOND_OPINIONS_MAX: usize = 4;
 const TOPICS_PER_REQUEST: usize = 1_000;
 /// Each topic takes a request. For any others, the advice is based on the ISR alone.
@@ -55,6 +57,10 @@ async fn observe_brokers(admin: &Admin) -> Result<Observations, ClientError> {
     let brokers = nodes.into_iter().map(|node| broker::observe(admin, node, &metadata));
     let brokers = join_all(brokers).await;
 
+    let connection = admin.client().connect_to_any_broker().await?;
+    let versions = connection.supported_version_range(ApiKey::DescribeCluster);
+    let lists_fenced = versions.is_some_and(|(_, newest)| newest >= 2);
+
     let features = admin.describe_features().await?;
     let has_share_groups = features
         .iter()
@@ -67,6 +73,9 @@ async fn observe_brokers(admin: &Admin) -> Result<Observations, ClientError> {
         min_isr: fetch_min_isr(admin, &metadata).await,
         eligible: fetch_eligible_replicas(admin, &metadata).await,
         hidden_topics: BTreeSet::new(),
+        still_fetching: BTreeSet::new(),
+        lists_fenced,
+        default_replicas_rejection: Ok(None),
         has_share_groups,
         metadata,
         brokers,
@@ -214,6 +223,8 @@ async fn add_controller_state(admin: &Admin, observed: &mut Observations) {
         }
     };
 
+    observed.still_fetching = Box::pin(find_still_fetching(admin, quorum, &observed.brokers)).await;
+
     let reassignments = fetch_reassignments(admin).await;
     observed.reassignments =
         reassignments.map_err(|it| Gap::from_error(&it, "Describe on the cluster"));
@@ -222,5 +233,49 @@ async fn add_controller_state(admin: &Admin, observed: &mut Observations) {
     match find_quorum_conflict(admin).await {
         Ok(conflict) => observed.quorum_conflict = conflict,
         Err(error) => observed.quorum = QuorumState::Unchecked(Gap::unknown(error)),
+    }
+
+    if internal_topics::uses_controller_default(observed) {
+        observed.default_replicas_rejection = Box::pin(validate_default_replicas(admin)).await;
+    }
+}
+
+/// Tells a wrong advertised address from a broker that has just stopped.
+async fn find_still_fetching(
+    admin: &Admin,
+    before: &QuorumDescription,
+    brokers: &[BrokerObservation],
+) -> BTreeSet<NodeId> {
+    let suspects = brokers.iter().filter(|it| !it.node.fenced && it.contact != Contact::Responds);
+    let mut ids = BTreeSet::from_iter(suspects.map(|it| it.node.id));
+    if ids.is_empty() {
+        return ids;
+    }
+
+    tokio::time::sleep(METADATA_FETCH_INTERVAL).await;
+    let QuorumState::Led(after, _) = describe_quorum(admin).await else { return BTreeSet::new() };
+
+    let last_fetch = |quorum: &QuorumDescription, id: NodeId| {
+        let entries = quorum.voters.iter().chain(&quorum.observers).filter(|it| it.id == id);
+        entries.filter_map(|it| it.last_fetch).max()
+    };
+    ids.retain(|id| {
+        after.leader == before.leader && last_fetch(&after, *id) > last_fetch(before, *id)
+    });
+    ids
+}
+
+/// No client API has a controller's configs, so this validates a topic with its defaults, which creates nothing.
+async fn validate_default_replicas(admin: &Admin) -> Observed<Option<String>> {
+    let topic =
+        NewTopic { name: "ottla-diagnosis".to_owned(), partitions: Some(1), ..NewTopic::default() };
+    let results = admin.create_topics(&[topic], true).await.map_err(Gap::unknown)?;
+
+    match results.into_iter().find_map(Result::err) {
+        None => Ok(None),
+        Some(error) if error.code == ErrorCode::InvalidReplicationFactor => {
+            Ok(Some(error.message.unwrap_or_else(|| error.code.message().to_owned())))
+        }
+        Some(error) => Err(Gap::from_error(&error.into(), "Create on the cluster")),
     }
 }

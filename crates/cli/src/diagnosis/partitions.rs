@@ -48,7 +48,7 @@ fn unhealthy_by_cause<'a>(
     causes: &Causes,
 ) -> BTreeMap<Option<usize>, Vec<Partition<'a>>> {
     let mut topics = Vec::from_iter(&observed.metadata.topics);
-    topics.sort_by_key(|topic| (topic.internal, &topic.name));
+    topics.sort_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
     let mut by_cause = BTreeMap::<_, Vec<_>>::new();
 
     for topic in topics {

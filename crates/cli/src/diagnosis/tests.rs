@@ -46,6 +46,7 @@ fn broker(id: u32) -> BrokerObservation {
         path: "/data".to_owned(),
         error: None,
         space: Some((1 << 39, 1 << 40)),
+        is_cordoned: false,
     }]);
     broker
 }
@@ -60,6 +61,9 @@ impl Observations {
         Self {
             metadata: ClusterMetadata::default(),
             brokers: (1..=count).map(broker).collect(),
+            still_fetching: BTreeSet::new(),
+            lists_fenced: true,
+            default_replicas_rejection: Ok(None),
             defaults: BTreeMap::new(),
             reassignments: Ok(BTreeMap::new()),
             min_isr: BTreeMap::from([("t".to_owned(), Ok(2))]),
@@ -257,6 +261,16 @@ fn wrong_advertised_addresses_are_named() {
     ];
     check(3, everywhere, &expected);
 
+    let running = |it: &mut Observations| {
+        it.lose_contact(2, Contact::Silent);
+        it.still_fetching.insert(NodeId(2));
+    };
+    check(
+        3,
+        running,
+        &["Failed: broker 2 is not reachable at the advertised address (b2:9092: timed out)"],
+    );
+
     check(3, |it| it.lose_contact(2, Contact::Wildcard), &["Failed: broker 2 advertises b2:9092"]);
     check(
         3,
@@ -265,6 +279,56 @@ fn wrong_advertised_addresses_are_named() {
             "Failed: broker 2 advertises b2:9092, but from this machine that address reaches a broker of cluster x",
         ],
     );
+}
+
+#[test]
+fn address_of_another_broker_is_a_failure() {
+    let shared = |it: &mut Observations| {
+        it.broker(2).node.address = HostPort::new("b1", 9092);
+        it.lose_contact(2, Contact::OtherBroker);
+    };
+    check(3, shared, &["Failed: brokers 1, 2 advertise the same address, b1:9092"]);
+
+    check(
+        3,
+        |it| it.lose_contact(2, Contact::OtherBroker),
+        &[
+            "Failed: broker 2 advertises b2:9092, but from this machine that address reaches another broker",
+        ],
+    );
+}
+
+#[test]
+fn new_topics_need_enough_brokers_that_take_replicas() {
+    let cordoned = |it: &mut Observations| {
+        it.set_config("auto.create.topics.enable", "false");
+        it.add_topic("__consumer_offsets", &[1, 2, 3], &[1, 2, 3]);
+        it.has_share_groups = false;
+        it.broker(3).directories.as_mut().unwrap()[0].is_cordoned = true;
+    };
+    let expected = "Failed: transactions will not work: a topic cannot be created with 3 replicas on 2 brokers, \
+        because broker 3 is cordoned";
+    check(3, cordoned, &[expected]);
+
+    let stopped_kafka_3 = |it: &mut Observations| {
+        it.lists_fenced = false;
+        it.add_topic("t", &[1, 2, 3], &[1, 2]);
+    };
+    check(2, stopped_kafka_3, &["Warning: broker 3 is down or unregistered", UNDER_REPLICATED]);
+
+    let controller_default =
+        |it: &mut Observations| it.default_replicas_rejection = Ok(Some("too few".to_owned()));
+    check(3, controller_default, &["Failed: automatic topic creation will not work: too few"]);
+}
+
+#[test]
+fn unknown_min_isr_is_not_taken_for_enough_replicas() {
+    let mut observed = Observations::of_brokers(3);
+    observed.add_topic("t", &[1, 2, 3], &[1, 2]);
+    assert!(!diagnose(&observed).may_reject_writes());
+
+    observed.restrict_user();
+    assert!(diagnose(&observed).may_reject_writes());
 }
 
 #[test]

@@ -33,6 +33,7 @@ pub struct FetchedBatches {
     limits: DecompressLimits,
     size: usize,
     throttle_time: Duration,
+    last_stable_offset: Option<Offset>,
 }
 
 /// One batch of [`FetchedBatches`].
@@ -100,6 +101,7 @@ impl Client {
                 batches: Batches::new(bytes),
                 aborted: AbortedTransactions::new(found.aborted_transactions),
                 limits: options.decompress,
+                last_stable_offset: Offset::from_wire(found.last_stable_offset),
                 throttle_time: Duration::from_millis(
                     response.throttle_time_ms.max(0).unsigned_abs().into(),
                 ),
@@ -125,6 +127,11 @@ impl FetchedBatches {
     /// For how long the broker throttles the client because of a quota.
     pub fn throttle_time(&self) -> Duration {
         self.throttle_time
+    }
+
+    /// The partition's last stable offset, unless the response was throttled.
+    pub fn last_stable_offset(&self) -> Option<Offset> {
+        self.last_stable_offset
     }
 }
 

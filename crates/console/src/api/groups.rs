@@ -129,7 +129,7 @@ async fn sample(console: &Console, session: &Caller<'_>, id: &str, is_viewed: bo
     let mut lagging = Vec::from_iter(rows.filter(|row| lag_of(row) != Some(0)));
     lagging.sort_by_key(|row| Reverse(lag_of(row)));
 
-    let mut max_seconds = lagging.is_empty().then_some(0);
+    let mut max_seconds = (total == Some(0)).then_some(0);
     for (rank, row) in lagging.into_iter().take(TRACKED_PARTITIONS_MAX).enumerate() {
         let has_lag = lag_of(row).is_some();
         let Some((position, fields)) = position_of(row).zip(row.as_object_mut()) else { continue };

@@ -1,26 +1,40 @@
 //! Produces a new record, or sends existing records again.
 
-use bytes::Bytes;
 use ottla_cli::{Exit, Failure, parse_json_record, require_topic};
 use ottla_client::{Acknowledged, ClientError, OutgoingRecord, Producer, ProducerOptions};
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, PartitionIndex};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::records::{self, RecordPosition, ScanRequest, parse_partition};
-use super::{ApiError, ApiResult, LARGE_BODY_MAX, ensure_writable};
+use super::{ApiError, ApiResult, RECORD_BODY_MAX, ensure_writable};
 use crate::records::{Output, check_export_size};
 use crate::routes::Console;
 use crate::session::Caller;
 
-/// The prefix of the headers that each kind of dead-letter producer adds, and the rest of the name of the one with the
-/// original topic: Spring, Kafka Connect, Kafka Streams and share groups.
-const DEAD_LETTER_HEADERS: [(&str, &str); 4] = [
-    ("kafka_dlt-", "original-topic"),
-    ("__connect.errors.", "topic"),
-    ("__streams.errors.", "topic"),
-    ("__dlq.errors.", "topic"),
+/// The headers that name a dead letter's original topic: those of Spring, of its retry topics, of Kafka Connect, of Kafka
+/// Streams and of share groups.
+const ORIGIN_HEADERS: [&str; 5] = [
+    "kafka_dlt-original-topic",
+    "kafka_original-topic",
+    "__connect.errors.topic",
+    "__streams.errors.topic",
+    "__dlq.errors.topic",
 ];
+/// The prefixes of all headers that they add.
+const ERROR_HEADERS: [&str; 8] = [
+    "kafka_dlt-",
+    "kafka_original-",
+    "kafka_exception-",
+    "kafka_key-exception-",
+    "retry_topic-",
+    "__connect.errors.",
+    "__streams.errors.",
+    "__dlq.errors.",
+];
+/// As many as the console reads.
+const HEADERS_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
 pub(super) struct ProduceRequest {
@@ -54,6 +68,7 @@ pub(super) async fn produce(
 ) -> ApiResult {
     ensure_writable(console, session, "produce")?;
 
+    check_header_count(&request.line)?;
     let mut record = parse_json_record(request.line.as_bytes(), false)?;
     record.partition = request.partition.map(parse_partition).transpose()?;
 
@@ -62,8 +77,26 @@ pub(super) async fn produce(
     Ok(json!({"partition": acknowledged.partition.0, "offset": acknowledged.offset.map(|it| it.0)}))
 }
 
+/// An empty header takes ten times its text's size in memory, so they are counted without being stored.
+fn check_header_count(line: &str) -> Result<(), ApiError> {
+    #[derive(Deserialize)]
+    struct Counted {
+        headers: Option<Vec<IgnoredAny>>,
+        headers_base64: Option<Vec<IgnoredAny>>,
+    }
+
+    let counted: Counted = serde_json::from_str(line)
+        .map_err(|_| ApiError::invalid("the record is not a JSON object with a list of headers"))?;
+    let lists = [counted.headers, counted.headers_base64];
+
+    if lists.iter().flatten().any(|headers| headers.len() > HEADERS_MAX) {
+        return Err(ApiError::invalid(format!("a record can have {HEADERS_MAX} headers")));
+    }
+    Ok(())
+}
+
 /// Sends the records with new timestamps, because retention could delete old ones at once. Their keys select the
-/// partitions. If some fail, the result has the first error, and no cursor to continue at.
+/// partitions, and records without a key stay together. If some fail, the result has the first error, and no cursor to continue at.
 pub(super) async fn resend(
     console: &Console,
     session: &Caller<'_>,
@@ -72,7 +105,8 @@ pub(super) async fn resend(
     ensure_writable(console, session, "resend")?;
 
     let ResendRequest { target, redrive, selection } = request;
-    if require_topic(&session.admin(), &target).await?.internal {
+    let topic = require_topic(&session.admin(), &target).await?;
+    if topic.internal {
         return Err(ApiError::invalid(format!("{target} is an internal topic")));
     }
 
@@ -81,7 +115,15 @@ pub(super) async fn resend(
     if redrive {
         selected.retain_mut(|record| prepare_redrive(record, &target));
     }
-    selected.iter_mut().for_each(|record| record.timestamp = None);
+
+    let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
+    for record in &mut selected {
+        record.timestamp = None;
+        record.partition = match (&record.key, record.partition) {
+            (None, Some(source)) => Some(PartitionIndex(source.0 % partitions)),
+            _ => None,
+        };
+    }
 
     let skipped = total - selected.len();
     let results = send(session, &target, selected).await?;
@@ -126,24 +168,19 @@ async fn read_selection(
     };
 
     let lines = lines.as_array().into_iter().flatten().filter_map(Value::as_str);
-    let records = lines.map(|line| parse_json_record(line.as_bytes(), false));
+    let records = lines.map(|line| parse_json_record(line.as_bytes(), true));
     Ok((state, records.collect::<Result<_, _>>()?))
 }
 
 /// Removes a dead letter's error headers. Returns false if it did not come from `topic`, or has no copy of the record.
 fn prepare_redrive(record: &mut OutgoingRecord, topic: &str) -> bool {
-    let suffix_of = |name: &Bytes| {
-        let mut kinds = DEAD_LETTER_HEADERS.into_iter();
-        kinds.find_map(|(prefix, origin)| {
-            Some(name.strip_prefix(prefix.as_bytes())? == origin.as_bytes())
-        })
-    };
-
     // After retries, the first one names the topic where the record began.
-    let origin = record.headers.iter().find(|(name, _)| suffix_of(name) == Some(true));
+    let origin = record.headers.iter().find(|(name, _)| ORIGIN_HEADERS.iter().any(|it| name == it));
     let is_from_topic = origin.is_some_and(|(_, value)| value.as_deref() == Some(topic.as_bytes()));
 
-    record.headers.retain(|(name, _)| suffix_of(name).is_none());
+    record
+        .headers
+        .retain(|(name, _)| !ERROR_HEADERS.iter().any(|it| name.starts_with(it.as_bytes())));
     is_from_topic && (record.key.is_some() || record.value.is_some())
 }
 
@@ -161,8 +198,8 @@ async fn send(
     options.may_reorder = false;
     options.delivery_timeout = session.options.api_timeout;
     // The topic's `max.message.bytes` decides.
-    options.request_bytes = 2 * LARGE_BODY_MAX;
-    options.buffer_bytes = 2 * LARGE_BODY_MAX;
+    options.request_bytes = 2 * RECORD_BODY_MAX;
+    options.buffer_bytes = 2 * RECORD_BODY_MAX;
 
     let mut producer = Producer::new(admin.client().clone(), options);
     let mut deliveries = Vec::new();
@@ -209,7 +246,19 @@ fn to_failure(error: &ClientError, topic: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
+
+    #[test]
+    fn headers_are_limited() {
+        let line =
+            |name, count| format!(r#"{{"{name}":[{}]}}"#, vec![r#"["",null]"#; count].join(","));
+
+        assert!(check_header_count(&line("headers", HEADERS_MAX)).is_ok());
+        assert!(check_header_count(&line("headers", HEADERS_MAX + 1)).is_err());
+        assert!(check_header_count(&line("headers_base64", HEADERS_MAX + 1)).is_err());
+    }
 
     #[test]
     fn only_dead_letters_of_the_target_are_redriven_without_their_error_headers() {
@@ -220,6 +269,7 @@ mod tests {
                 true,
             ),
             (r#"["__connect.errors.topic","t"],["__connect.errors.offset","1"]"#, "\"v\"", true),
+            (r#"["kafka_original-topic","t"],["retry_topic-attempts","3"]"#, "\"v\"", true),
             (r#"["__dlq.errors.topic","t"]"#, "\"v\"", true),
             (r#"["__dlq.errors.topic","t"]"#, "null", false),
             (r#"["__streams.errors.topic","other"]"#, "\"v\"", false),

@@ -4,6 +4,7 @@
 //! again until it has enough records. A live tail is a repeated backward scan down to the previous end offsets.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +18,7 @@ use serde_json::{Map, Value, json};
 use super::topics::offset_of;
 use super::{ApiError, ApiResult};
 use crate::records::{
-    BatchInfo, Column, Decoder, Direction, Filter, Formats, Order, Output, Range, Scan,
+    BatchInfo, Column, Decoder, Direction, Filter, Formats, Order, Output, Range, Scan, find_stop,
     read_record, render_detail,
 };
 use crate::routes::Console;
@@ -26,6 +27,8 @@ use crate::session::Caller;
 const PAGE_RECORDS_MAX: usize = 1_000;
 /// What is left of the last fetch of a page is read again, so an export has large pages.
 const EXPORT_PAGE_RECORDS_MAX: usize = 20_000;
+/// After this time, the remaining partitions are scanned to their end instead of up to the end time.
+const FIND_STOPS_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Deserialize)]
 pub(super) struct ScanRequest {
@@ -38,7 +41,7 @@ pub(super) struct ScanRequest {
     formats: Formats,
     limit: usize,
     output: Output,
-    /// Each partition ends before its first record after this time, in milliseconds since the Unix epoch.
+    /// The latest timestamp that matches, in milliseconds since the Unix epoch.
     #[serde(default)]
     until: Option<i64>,
     /// The paths of the list's extra columns.
@@ -129,8 +132,12 @@ pub(super) async fn scan(
             if topic.partitions.is_empty() {
                 return Err(Failure::new(Exit::NotFound, "the topic has no such partition").into());
             }
-            let (cursor, ends) =
-                find_ranges(admin.client(), topic, &request, &mut warnings).await?;
+            let (mut cursor, ends) =
+                find_ranges(admin.client(), &topic, &request, &mut warnings).await?;
+            if let Some(until) = request.until {
+                Box::pin(shorten_ranges(console, &client, (&topic, until), &mut cursor.ranges))
+                    .await;
+            }
             (cursor, Some(json!(ends).to_string()))
         }
     };
@@ -144,6 +151,7 @@ pub(super) async fn scan(
         topic: &request.topic,
         read_committed: request.committed,
         filter,
+        until: request.until,
         decoder,
         columns,
         output: request.output,
@@ -205,7 +213,7 @@ fn parse_offset(text: &str) -> Result<Offset, ApiError> {
 /// Looks up the offsets to scan in each partition. An unavailable partition becomes a warning.
 async fn find_ranges(
     client: &Client,
-    topic: TopicMetadata,
+    topic: &TopicMetadata,
     request: &ScanRequest,
     warnings: &mut Vec<String>,
 ) -> Result<(Cursor, Ends), ApiError> {
@@ -219,23 +227,14 @@ async fn find_ranges(
     let (topic_id, is_tail) = (topic.id.to_string(), previous.is_some());
     let mut ends = previous.filter(|it| it.topic_id == topic_id).unwrap_or_default().offsets;
     let lowest = if let Start::Offset(text) = &request.from { parse_offset(text)?.0 } else { 0 };
-    let topics = std::slice::from_ref(&topic);
-    let after_end =
-        request.until.map(|millis| OffsetSpec::At(Timestamp(millis.saturating_add(1).max(0))));
-    let cut_topics = if after_end.is_some() { topics } else { &[] };
-    let (cuts, starts, latest) = tokio::join!(
-        list_offsets(
-            client,
-            cut_topics,
-            after_end.unwrap_or(OffsetSpec::Latest),
-            request.committed
-        ),
+    let topics = std::slice::from_ref(topic);
+    let (starts, latest) = tokio::join!(
         list_offsets(client, topics, spec, request.committed),
         list_offsets(client, topics, OffsetSpec::Latest, request.committed),
     );
     let (mut ranges, mut unavailable) = (Vec::new(), Vec::new());
     for index in topic.partitions.iter().map(|it| it.index) {
-        let error = [&starts, &latest, &cuts]
+        let error = [&starts, &latest]
             .into_iter()
             .find_map(|all| all.get(&topic.name)?.get(&index)?.as_ref().err());
         let Some(end) = offset_of(&latest, &topic.name, index).filter(|_| error.is_none()) else {
@@ -248,7 +247,6 @@ async fn find_ranges(
         let previous_end = ends.insert(index.0, end).unwrap_or(0);
         let start =
             offset_of(&starts, &topic.name, index).unwrap_or(end).max(lowest).max(previous_end);
-        let end = offset_of(&cuts, &topic.name, index).map_or(end, |cut| cut.min(end));
         ranges.extend((start < end).then(|| Range::new(index, start, end)));
     }
     warnings.extend(describe_unavailable(&unavailable, topic.partitions.len())?);
@@ -262,6 +260,32 @@ async fn find_ranges(
         Cursor { topic_id: topic_id.clone(), is_tail, direction, ranges },
         Ends { topic_id, offsets: ends },
     ))
+}
+
+/// Removes the offsets after the end time, as far as they can be found. The scan checks each record's time anyway.
+async fn shorten_ranges(
+    console: &Console,
+    client: &Client,
+    (topic, until): (&TopicMetadata, i64),
+    ranges: &mut Vec<Range>,
+) {
+    let after = OffsetSpec::At(Timestamp(until.saturating_add(1).max(0)));
+    let found = list_offsets(client, std::slice::from_ref(topic), after, false).await;
+
+    let _permit = console.scans.acquire().await;
+    let deadline = Instant::now() + FIND_STOPS_TIME;
+
+    for range in ranges.iter_mut().take_while(|_| Instant::now() < deadline) {
+        let index = PartitionIndex(range.partition);
+        let Some(first_later) = offset_of(&found, &topic.name, index) else { continue };
+
+        if first_later < range.end {
+            let offsets = (first_later.max(range.start), range.end);
+            range.end =
+                find_stop((client, &console.scans), (&topic.name, index), offsets, until).await;
+        }
+    }
+    ranges.retain(|range| range.len() > 0);
 }
 
 /// A warning about the partitions that a scan skips, or an error if those are all.

@@ -1,12 +1,11 @@
 //! Extra columns of the record list: JSON fields and headers.
 
-use std::cell::RefCell;
-
 use ottla_client::ConsumedRecord;
+use serde_json::Value;
 
 use super::decode::Decoded;
 use super::filter::parse_path;
-use super::json_path::{Step, any_value};
+use super::json_path::Step;
 
 const COLUMNS_MAX: usize = 8;
 const PATH_BYTES_MAX: usize = 200;
@@ -50,12 +49,6 @@ impl Column {
 
     /// The values at the path, separated by commas; `None` if there is none.
     pub(super) fn cell(&self, record: &ConsumedRecord, decoded: &Decoded) -> Option<String> {
-        let cell = RefCell::new(None::<String>);
-        let add = |value: &[u8]| {
-            append(&mut cell.borrow_mut(), value);
-            true
-        };
-
         let (payload, path) = match self {
             Self::Key(path) => (&decoded.key, path),
             Self::Value(path) => (&decoded.value, path),
@@ -74,8 +67,59 @@ impl Column {
         if json.len() > PAYLOAD_BYTES_MAX {
             return Some("(too large)".to_owned());
         }
-        any_value(json, path, &add).then(|| cell.take()).flatten()
+
+        let mut cell = None;
+        append_values(&mut cell, &serde_json::from_slice(&quote_numbers(json)).ok()?, path);
+        cell
     }
+}
+
+/// Appends the values at `path`. Without an index, that includes all elements of an array, as in a filter.
+fn append_values(cell: &mut Option<String>, json: &Value, path: &[Step]) {
+    match (json, path) {
+        (Value::Array(items), [Step::Index(index), rest @ ..]) => {
+            items.get(*index).into_iter().for_each(|it| append_values(cell, it, rest));
+        }
+        (Value::Array(items), _) => items.iter().for_each(|it| append_values(cell, it, path)),
+        (Value::Object(fields), [Step::Field(name), rest @ ..]) => {
+            fields.get(name).into_iter().for_each(|it| append_values(cell, it, rest));
+        }
+        (Value::String(text), []) => append(cell, text.as_bytes()),
+        // The numbers are strings by now, so an object is shown without any quotes.
+        (other, []) => append(cell, other.to_string().replace('"', "").as_bytes()),
+        _ => {}
+    }
+}
+
+/// Turns the numbers into strings, because the parser would round those with many digits.
+fn quote_numbers(json: &[u8]) -> Vec<u8> {
+    #[derive(Clone, Copy, PartialEq)]
+    enum State {
+        Outside,
+        Number,
+        String,
+        Escape,
+    }
+
+    let mut quoted = Vec::with_capacity(json.len());
+    let mut state = State::Outside;
+
+    for byte in json {
+        let next = match (state, byte) {
+            (State::String, b'\\') => State::Escape,
+            (State::String, b'"') => State::Outside,
+            (State::String | State::Escape, _) | (_, b'"') => State::String,
+            (_, b'0'..=b'9' | b'-') | (State::Number, b'.' | b'e' | b'E' | b'+') => State::Number,
+            _ => State::Outside,
+        };
+
+        if (state == State::Number) != (next == State::Number) {
+            quoted.push(b'"');
+        }
+        quoted.push(*byte);
+        state = next;
+    }
+    quoted
 }
 
 fn append(cell: &mut Option<String>, value: &[u8]) {
@@ -108,7 +152,7 @@ mod tests {
         record.headers = vec![(Bytes::from("trace.id"), Some(Bytes::from("abc")))];
 
         let value = format!(
-            r#"{{"key":1,"user":{{"name":"Zo\u00eb"}},"items":[{{"n":1}},{{"n":2}}],"long":"{}"}}"#,
+            r#"{{"key":1,"exact":[-1.50e+3,"\"7",true,12345678901234567890123],"user":{{"name":"Zo\u00eb"}},"items":[{{"n":1}},{{"n":2}}],"long":"{}"}}"#,
             "é".repeat(999)
         );
         let decoded = Decoded {
@@ -120,7 +164,9 @@ mod tests {
         for (path, expected) in [
             ("key.id", Some("7")),
             ("key", Some("1")),
+            ("exact", Some("-1.50e+3, \"7, true, 12345678901234567890123")),
             ("value.user.name", Some("Zoë")),
+            ("user", Some("{name:Zoë}")),
             ("items.n", Some("1, 2")),
             ("items[1].n", Some("2")),
             ("header.trace.id", Some("abc")),

@@ -42,7 +42,7 @@ struct PastedSchema {
     source: String,
     /// Empty if keys are decoded without the schema.
     key_message: String,
-    /// Empty for the first message.
+    /// Empty for the first message that no other one uses.
     value_message: String,
 }
 

@@ -64,10 +64,13 @@ pub(super) async fn fetch(
         return Ok(Fetched { batches, is_stable: true });
     }
 
-    options.read_committed = false;
+    // Stable records can be missing from a response too, for example while they are read from remote storage.
+    let is_stable = batches.last_stable_offset().is_some_and(|stable| offset < stable);
+    options.read_committed = is_stable;
     options.max_wait = FETCH_WAIT;
+
     let batches = client.fetch_batches((topic, partition), offset, &options).await?;
-    Ok(Fetched { batches, is_stable: false })
+    Ok(Fetched { batches, is_stable })
 }
 
 impl BatchInfo {

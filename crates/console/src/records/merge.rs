@@ -26,11 +26,11 @@ pub(crate) enum Order {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Range {
     #[serde(rename = "p")]
-    pub(super) partition: u32,
+    pub(crate) partition: u32,
     #[serde(rename = "s")]
-    pub(super) start: u64,
+    pub(crate) start: u64,
     #[serde(rename = "e")]
-    pub(super) end: u64,
+    pub(crate) end: u64,
     /// No remaining record sorts before this key.
     #[serde(rename = "b")]
     bound: i64,

@@ -38,6 +38,8 @@ pub(crate) struct Scan<'a> {
     pub(crate) topic: &'a str,
     pub(crate) read_committed: bool,
     pub(crate) filter: Option<Filter>,
+    /// The latest timestamp that matches.
+    pub(crate) until: Option<i64>,
     pub(crate) decoder: Decoder<'a>,
     pub(crate) columns: Vec<Column>,
     pub(crate) output: Output,
@@ -368,6 +370,10 @@ impl Scan<'_> {
         let (offset, timestamp, started_at) = (record.offset.0, record.timestamp.0, Instant::now());
         read.next = offset + 1;
         read.timestamps = Some((read.timestamps.map_or(timestamp, |(first, _)| first), timestamp));
+        if self.until.is_some_and(|until| timestamp > until) {
+            return;
+        }
+
         let decoded = self.decoder.decode(record).await;
         let headers = record.headers.iter().flat_map(|(name, value)| value.iter().chain([name]));
         let parts =

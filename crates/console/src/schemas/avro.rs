@@ -44,7 +44,14 @@ impl AvroSchema {
         if matches!(self.root, Schema::Bytes) {
             return Ok(json!(STANDARD.encode(bytes)).to_string());
         }
-        let invalid = |error: apache_avro::Error| format!("invalid Avro data: {error}");
+        let invalid = |error: apache_avro::Error| {
+            // The library's advice is for programmers.
+            let text = error.to_string();
+            format!(
+                "invalid Avro data: {}",
+                text.split(". Change the limit").next().unwrap_or(&text)
+            )
+        };
         let schemas = Vec::from_iter(self.referenced.iter().chain([&self.root]));
         let resolved = ResolvedSchema::new_with_schemata(schemas).map_err(invalid)?;
         let names = resolved.get_names().clone();

@@ -1,7 +1,7 @@
 //! Decodes Protobuf to its canonical JSON, with the field names of the schema.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use prost_reflect::prost::Message as _;
@@ -90,7 +90,9 @@ impl ProtobufSchema {
                 [] => String::new(),
                 names => format!("; imports not found: {}", names.join(", ")),
             };
-            return Err(format!("invalid Protobuf schema: {error}{imports}"));
+            // Only the debug format has the line and the column.
+            let error = format!("{error:?}").replace(&format!("{ROOT_FILE}:"), "");
+            return Err(format!("invalid Protobuf schema: {}{imports}", error.trim()));
         }
 
         let file = compiler
@@ -100,13 +102,20 @@ impl ProtobufSchema {
         Ok(Self { file, message: None })
     }
 
-    /// Compiles a schema for payloads of the message with this name, with or without its package; or else of the first.
+    /// Compiles a schema for payloads of the message with this name, with or without its package; or else of the first
+    /// that is not a field of another.
     pub(super) fn parse_pasted(source: &str, name: &str) -> Result<Self, String> {
         let file = Self::parse(source, Vec::new())?.file;
         let pool = file.parent_pool();
 
+        let fields = file.messages().flat_map(|it| Vec::from_iter(it.fields()));
+        let nested = HashSet::<String>::from_iter(fields.filter_map(|field| {
+            let used = field.kind().as_message()?.clone();
+            (used != *field.parent_message()).then(|| used.full_name().to_owned())
+        }));
+
         let message = match name {
-            "" => file.messages().next(),
+            "" => file.messages().min_by_key(|it| nested.contains(it.full_name())),
             _ => pool
                 .get_message_by_name(&format!("{}.{name}", file.package_name()))
                 .or_else(|| pool.get_message_by_name(name)),

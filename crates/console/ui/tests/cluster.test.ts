@@ -186,7 +186,7 @@ browserTest("open pages report a broker that dies, and recover", async (page) =>
   await see(page, "healthy");
   await control("kill/3");
   const cause = page.locator(".notice", { hasText: /^Broker 3 is down/ });
-  await cause.getByRole("link", { name: "orders-0" }).waitFor();
+  await cause.getByRole("link", { name: "history-0", exact: true }).waitFor();
   await see(page, /Brokers\s*2 of 3/);
   await inspect(page, "broker-down");
   const shown = (): Promise<string[]> =>

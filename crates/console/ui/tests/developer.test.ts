@@ -7,6 +7,7 @@ import { browserTest, click, closeAll, fill, inspect, see, submit } from "./supp
 import { startHangingTransaction } from "./support/hanging";
 import { api, type Cluster, order, serve, start, startDev, stop, until } from "./support/processes";
 
+const BACKFILL_MS = Date.now() - 3_600_000;
 let node: Cluster;
 
 const jsonLines = (records: object[]): string => records.map((it) => `${JSON.stringify(it)}\n`).join("");
@@ -45,6 +46,18 @@ browserTest("the list has chosen fields as columns, and ends at a time", async (
   await inspect(page, "columns");
 });
 
+browserTest("an end time also finds the records behind a later one", async (page) => {
+  await node.run("topic create backfill");
+  for (const timestamp of [1000, 9000, 2000, 3000, 9000, 9000, 9000]) {
+    await node.run("produce backfill --input json", jsonLines([{ value: "v", timestamp_ms: BACKFILL_MS + timestamp }]));
+  }
+
+  for (const from of ["newest", "oldest"]) {
+    await page.goto(`${node.console}topic?name=backfill&from=${from}&until=${BACKFILL_MS + 5000}&filter=v`);
+    await see(page, "3 records · 4 of 4 offsets searched");
+  }
+});
+
 browserTest("text that JSON escapes is found, and shown as text", async (page) => {
   await node.run("topic create names");
   await node.run("produce names", '{"name":"Zo\\u00eb"}\n{"name":"Zoe"}\n');
@@ -77,7 +90,6 @@ browserTest("uncommitted and aborted records are marked, and not resent", async 
 browserTest("dead letters return to their topic, in order and without their error headers", async (page) => {
   const trace = ["trace", "t"];
   const letter = (id: number): object => ({
-    key: "k",
     value: `v${id}`,
     headers: [
       trace,
@@ -85,7 +97,8 @@ browserTest("dead letters return to their topic, in order and without their erro
       ["kafka_dlt-exception-message", "x"],
     ],
   });
-  await node.run("topic create mail mail-dlt");
+  await node.run("topic create mail --partitions 3");
+  await node.run("topic create mail-dlt");
   await node.run("produce mail-dlt --input json", jsonLines(Array.from({ length: 2400 }, (_, id) => letter(id))));
 
   await page.goto(`${node.console}topic?name=mail-dlt&open=0:0`);
@@ -97,7 +110,7 @@ browserTest("dead letters return to their topic, in order and without their erro
   await see(page, "Skipped 1,200 records");
 
   const redriven = (await consumeAll("mail")).map(({ key, value, headers }) => ({ key, value, headers }));
-  const expected = Array.from({ length: 1200 }, (_, at) => ({ key: "k", value: `v${2 * at + 1}`, headers: [trace] }));
+  const expected = Array.from({ length: 1200 }, (_, at) => ({ key: null, value: `v${2 * at + 1}`, headers: [trace] }));
   assert.deepEqual(redriven, expected);
 
   await click(page, "Resend this record");
@@ -113,14 +126,15 @@ browserTest("Protobuf without a registry is shown by field number, or with a pas
   await see(page, '{"1":"Ada L","2":36}');
 
   await click(page, "Schema");
-  await submit(page, {
-    "Contents of the .proto file":
-      'syntax = "proto3";\r\nmessage A {}\r\nmessage User { string name = 1; int32 age = 2; }',
-    "Value message": "User",
-  });
+  await submit(page, { "Contents of the .proto file": 'syntax = "proto3";\nmessage {' });
+  await see(page, /invalid Protobuf schema: 2:9/);
+
+  await click(page, "Schema");
+  const source = 'syntax = "proto3";\r\nmessage A {}\r\nmessage User { string name = 1; int32 age = 2; A a = 3; }';
+  await submit(page, { "Contents of the .proto file": source });
   await see(page, '{"name":"Ada L","age":36}');
 
-  await page.reload();
+  await page.goto(`${node.console}topic?name=events`);
   await see(page, '{"name":"Ada L","age":36}');
 });
 
@@ -205,5 +219,5 @@ browserTest("a group has lag history from before it was opened, and is told abou
   await node.run("topic trim backlog --before 8 --yes");
   await page.goto(`${node.console}group?id=slow`);
   await see(page, "Records were deleted before the group consumed them");
-  await see(page, "Up to 5 records in backlog: 0");
+  await see(page, "Up to 5 records in backlog (partition 0)");
 });

@@ -29,7 +29,7 @@ const SCHEMAS: Record<string, object> = {
     schemaType: "PROTOBUF",
     schema: `syntax = "proto3"; option (a) = ${"{a:".repeat(100_000)}1${"}".repeat(100_000)}; message M {}`,
   },
-  "/schemas/ids/5": { schema: '{"type":"array","items":"null"}' },
+  "/schemas/ids/5": { schema: '{"type":"array","items":{"type":"array","items":"null"}}' },
 };
 const registry = createServer(({ url, headers }, response) => {
   const schema = SCHEMAS[url ?? ""];
@@ -122,16 +122,17 @@ browserTest("Avro, Protobuf and JSON Schema records are decoded and filtered", a
   await see(page, "2 records · 4 of 4 offsets searched");
 });
 
-browserTest("a schema that overflows the stack or never ends leaves only its records undecoded", async (page) => {
-  const framed = ["\0\0\0\0\x04\0", `\0\0\0\0\x05${"\xfe".repeat(8)}\x7f`, "\0\0\0\0\x01\x06Ada\x48"];
+browserTest("a deep schema is decoded, and a record that exhausts the decoder's memory is not", async (page) => {
+  // 200 arrays of 400,000 nulls each.
+  const nulls = `\x90\x03${"\x80\xea\x30\0".repeat(200)}\0`;
+  const framed = ["\0\0\0\0\x04\0", `\0\0\0\0\x05${nulls}`, "\0\0\0\0\x01\x06Ada\x48"];
   await node.run("topic create bombs");
   await node.run("produce bombs --input json", framed.map((it) => `{"value_base64":"${btoa(it)}"}\n`).join(""));
 
-  for (const [offset, schema] of [4, 5].entries()) {
-    await page.goto(`${node.console}topic?name=bombs&from=oldest&open=0:${offset}`);
-    await see(page, `Not decoded: schema ${schema}:`);
-    await see(page, '{"name":"Ada","age":36}');
-  }
+  await page.goto(`${node.console}topic?name=bombs&from=oldest&open=0:1`);
+  await see(page, /Not decoded: schema 5: .*(crashed the decoder|took too long)/);
+  await see(page, '{"name":"Ada","age":36}');
+  await see(page, /^{}$/);
   assert.equal(node.process.exitCode ?? node.process.signalCode, null);
 });
 

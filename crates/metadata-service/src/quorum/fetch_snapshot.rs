@@ -46,25 +46,6 @@ pub(crate) enum FetchError {
     Interrupted,
 }
 
-impl FetchError {
-    /// Describes the error, without addresses, if it shows that the nodes' security settings do not fit together.
-    pub(super) fn describe_misconfiguration(&self) -> Option<String> {
-        let reason = match self {
-            Self::Rejected(code @ ErrorCode::ClusterAuthorizationFailed) => {
-                crate::lifecycle::rejection_reason(*code)
-            }
-            Self::Client(ClientError::Connect(ottla_net::ConnectError::Insecure { .. })) => {
-                "the TLS handshake with the controller failed"
-            }
-            Self::Client(ClientError::Login { .. } | ClientError::Refused(_)) => {
-                "SASL authentication with the controller failed"
-            }
-            _ => return None,
-        };
-        Some(format!("it cannot fetch the cluster metadata: {reason}"))
-    }
-}
-
 /// Syncs the log, because a start does not repair a gap that precedes a snapshot. Returns the argument for [`fetch`].
 pub(super) fn prepare(disk: &mut MetadataDisk, now: WallTime) -> Arc<MetadataSpace> {
     exit_on_error("syncing the metadata log", disk.sync_log(now));

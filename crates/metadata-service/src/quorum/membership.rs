@@ -27,7 +27,6 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::fetch_snapshot::FetchError;
 use super::log_fetcher::LogFetcher;
 use super::{QuorumHandle, QuorumStatus};
 use crate::peers::{connect, send_hello};
@@ -96,6 +95,7 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         greeted_leader,
         discovery_attempts: 0,
         leaderless_checks: 0,
+        obstacle: None,
         update_accepted_in_epoch: None,
         failed_updates: 0,
         checked_leader: None,
@@ -189,6 +189,8 @@ struct MembershipTask {
     discovery_attempts: usize,
     /// Consecutive checks without a known leader and leader address.
     leaderless_checks: usize,
+    /// The misconfiguration that the search for a leader has shown.
+    obstacle: Option<String>,
     /// In a static quorum, the epoch whose leader has accepted this voter's UpdateRaftVoter request.
     update_accepted_in_epoch: Option<LeaderEpoch>,
     /// Consecutive attempts to update this voter's entry that failed or were skipped.
@@ -219,6 +221,9 @@ impl MembershipTask {
                 continue;
             };
             self.leaderless_checks = 0;
+            if self.obstacle.take().is_some() {
+                self.args.node.registration.set_obstacle(None);
+            }
             self.greeted_leader.send_replace(None);
 
             if leader != self.local_voter.key.node
@@ -278,12 +283,16 @@ impl MembershipTask {
             .await
         {
             Ok(fetched) => fetched,
-            Err(FetchError::Rejected(ErrorCode::InconsistentClusterId)) => {
-                tracing::error!(%address, "a controller's cluster id does not match this node's");
-                return;
-            }
             Err(error) => {
                 tracing::debug!(%address, %error, "failed to discover the leader from a controller");
+
+                if let Some(cause) = crate::startup_obstacle::of_fetch(&error)
+                    && self.obstacle.is_none()
+                {
+                    tracing::error!(%address, "this node finds no quorum leader, and {cause}");
+                    node.registration.set_obstacle(Some(cause.clone()));
+                    self.obstacle = Some(cause);
+                }
                 return;
             }
         };

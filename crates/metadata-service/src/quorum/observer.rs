@@ -166,7 +166,7 @@ impl ObserverDriver {
 
     /// Keeps the reason why a broker cannot start, if it cannot even fetch the metadata.
     fn record_startup_obstacle(&mut self, error: Option<&FetchError>) {
-        let obstacle = error.and_then(FetchError::describe_misconfiguration);
+        let obstacle = error.and_then(crate::startup_obstacle::of_fetch);
 
         // One unreachable controller does not disprove what another has responded.
         if obstacle.is_some() || (error.is_none() && self.has_obstacle) {
@@ -221,7 +221,8 @@ impl ObserverDriver {
             tracing::debug!(%error, "metadata fetch failed again");
         } else {
             self.last_warning = Some(now);
-            tracing::warn!(%error, "metadata fetch failed; trying other controllers");
+            let cause = self.has_obstacle.then(|| self.args.node.registration.obstacle()).flatten();
+            tracing::warn!(%error, cause, "metadata fetch failed; trying other controllers");
         }
         self.observer.on_fetch_failed();
         self.send_fetch(BACKOFF);

@@ -49,12 +49,15 @@ fn report(brokers: &str, command: &str) -> Result<Value> {
     serde_json::from_str(&output.stdout).with_context(|| output.stderr.clone())
 }
 
+/// Runs one of the tools, and returns its report.
+type Tool<'a> = &'a dyn Fn() -> Result<Value>;
+
 /// Waits until each of the three has exactly one cause, which starts with `expected`; or none, if that is empty. A
 /// network fault can look different from inside a node, so the console has an expectation of its own.
 fn expect_causes(brokers: &str, http: &str, [outside, inside]: [&str; 2]) -> Result<()> {
     let console =
         || Ok(call(http, "command", &json!({"words": ["cluster", "health"]}))?["result"].take());
-    let tools: [(&str, &str, &dyn Fn() -> Result<Value>); 3] = [
+    let tools: [(&str, &str, Tool<'_>); 3] = [
         ("cluster health", outside, &|| report(brokers, "cluster health")),
         ("doctor", outside, &|| report(brokers, "doctor")),
         ("the console", inside, &console),
@@ -218,6 +221,67 @@ fn starting_node_says_what_it_waits_for() -> Result<()> {
     let error = call(&http, "session", &json!({})).err().context("the console has started")?;
     ensure!(error.to_string().contains("waiting for a metadata quorum leader"), "{error}");
     Ok(())
+}
+
+#[test]
+fn wrong_addresses_and_cluster_id_of_one_node_are_named() -> Result<()> {
+    let mut nodes = node_set(3, Role::Combined, &NodeOptions::default()).format()?;
+    let [http, own_http] = [free_port()?, free_port()?].map(|port| format!("127.0.0.1:{port}"));
+    nodes[0].set_property("ottla.http.listener", &http)?;
+    nodes[2].set_property("ottla.http.listener", &own_http)?;
+    nodes.start_range(0..2)?;
+
+    let closed = format!("127.0.0.1:{}", free_port()?);
+    for (address, expected) in [
+        (nodes[1].bootstrap().to_owned(), "brokers 2, 3 advertise the same address"),
+        (closed, "broker 3 is not reachable at the advertised address"),
+    ] {
+        nodes[2].set_property("advertised.listeners", &format!("PLAINTEXT://{address}"))?;
+        let _process = launch(&nodes[2], &address)?;
+
+        expect_causes(nodes[0].bootstrap(), &http, [expected; 2])?;
+    }
+
+    let meta = nodes[2].data_dir().join("meta.properties");
+    let text = std::fs::read_to_string(&meta)?;
+    std::fs::write(&meta, text.replace("cluster.id=", "cluster.id=other"))?;
+    let _process = launch(&nodes[2], "other-cluster")?;
+
+    wait_until("the console to name the cluster id", TIMEOUT, || {
+        let error = call(&own_http, "session", &json!({})).err();
+        error.is_some_and(|it| it.to_string().contains("formatted with a different cluster id"))
+    })?;
+
+    let file = properties_path(&nodes[2]);
+    let doctor = |overrides: &[&str]| {
+        let arguments =
+            [&["doctor", "--json", "--timeout", "1", "--config", &file], overrides].concat();
+        causes(&serde_json::from_str(&run_ottla(&arguments)?.stdout)?)
+    };
+
+    let found = doctor(&[])?;
+    ensure!(found[0].starts_with("the log directories belong to cluster other"), "{found:?}");
+
+    let voters = format!(
+        "controller.quorum.voters=1@{},2@{},3@{}",
+        nodes[0].bootstrap(),
+        nodes[1].bootstrap(),
+        nodes[2].controller_address()
+    );
+    let found = doctor(&["--override", &voters])?;
+    ensure!(found[0].ends_with("is a broker listener"), "{found:?}");
+    Ok(())
+}
+
+#[test]
+fn replication_factor_of_a_dedicated_controller_is_checked() -> Result<()> {
+    let http = format!("127.0.0.1:{}", free_port()?);
+    let controller = NodeOptions::default().with_property("default.replication.factor", "3");
+    let broker = NodeOptions::default().with_property("ottla.http.listener", &http);
+    let nodes =
+        node_set(1, Role::Controller, &controller).nodes(1, Role::Broker, &broker).start()?;
+
+    expect_causes(nodes[1].bootstrap(), &http, ["automatic topic creation will not work"; 2])
 }
 
 #[test]

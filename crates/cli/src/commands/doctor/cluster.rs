@@ -33,6 +33,7 @@ pub(super) async fn check(
     check_cluster_id(port, &observed.metadata, local, report);
 
     let diagnosis = diagnose(&observed);
+    report.may_reject_writes = diagnosis.may_reject_writes();
     for finding in &diagnosis.findings {
         report.add_diagnosed(finding);
     }

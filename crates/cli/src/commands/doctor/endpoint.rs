@@ -21,7 +21,7 @@ pub(super) async fn check(address: &HostPort, is_tls_failure: bool, report: &mut
         if is_loopback(address) {
             let detail = format!("nothing is listening on port {} of this machine", address.port);
             let advice = "Start a node with `ottla server FILE`, or a throwaway one with `ottla dev`; the `listeners` \
-                 config sets its port.";
+                 config sets its port. If the node has exited, the end of its log says why.";
             report.add_with_advice("port", Verdict::Failed, detail, advice);
         }
         return;

@@ -3,7 +3,7 @@
 //! Only reads files, queries the OS, and writes a test object to the store of tiered storage. It takes no locks, so a
 //! running node is unaffected.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use ottla_client::HostPort;
@@ -154,12 +154,12 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
         );
         return None;
     }
-    if !ottla_sys::is_writable(dir) {
+    if let Some(unwritable) = find_unwritable(dir) {
         // Only a warning: the node may run as another user.
         report.add_with_advice(
             CHECK,
             Verdict::Warning,
-            format!("the current user cannot write to {path}"),
+            format!("the current user cannot write to {}", unwritable.display()),
             "If the node runs as this user, change the directory's owner (chown) or point log.dirs at a \
              writable directory; otherwise run `ottla doctor` as the node's user.",
         );
@@ -176,6 +176,15 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
     }
     check_future_mtimes(dir, SystemTime::now(), report);
     check_meta_properties(dir, node, report)
+}
+
+/// A log directory or one of its partitions' directories, if this user cannot write to it.
+pub(crate) fn find_unwritable(dir: &Path) -> Option<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let partitions = entries.filter(|it| it.file_name().as_encoded_bytes().contains(&b'-'));
+    let mut paths = std::iter::once(dir.to_owned()).chain(partitions.map(|it| it.path()));
+
+    paths.find(|path| path.is_dir() && !ottla_sys::is_writable(path))
 }
 
 fn unformatted_dir_advice(LocalNode { config, file, .. }: &LocalNode) -> String {
@@ -281,6 +290,23 @@ impl LocalNode {
             return quorum.bootstrap_servers.clone();
         }
         quorum.voters.iter().map(|voter| voter.address.clone()).collect()
+    }
+
+    /// The config that has those addresses.
+    pub(super) fn controllers_key(&self) -> &'static str {
+        if self.config.quorum.voters.is_empty() {
+            "controller.quorum.bootstrap.servers"
+        } else {
+            "controller.quorum.voters"
+        }
+    }
+
+    pub(super) fn has_plaintext_controllers(&self) -> bool {
+        let listeners = &self.config.listeners;
+        let protocol =
+            listeners.controller_names.first().and_then(|it| listeners.protocols.get(it));
+
+        protocol.is_some_and(|it| !it.has_tls() && !it.has_sasl())
     }
 
     /// Reports which processes hold this node's ports. Called when the node did not respond.

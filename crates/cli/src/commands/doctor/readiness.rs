@@ -96,5 +96,8 @@ async fn report_unreachable_controllers(node: &LocalNode, report: &mut Report) {
     let detail = format!("no controller accepts connections at {}", unreachable.join(", "));
     let finding = report.add(check::QUORUM, Verdict::Warning, detail);
     finding.is_symptom = true;
-    finding.advice = Some("Start them: the quorum needs a majority of its voters.".to_owned());
+    finding.advice = Some(format!(
+        "Start them, or correct {}. The quorum needs a majority of its voters.",
+        node.controllers_key()
+    ));
 }

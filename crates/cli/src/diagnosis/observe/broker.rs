@@ -5,14 +5,16 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use ottla_client::{
-    Admin, BrokerError, ClientError, ClusterMetadata, ConfigResource, Connection, Node,
-    ResourceType,
+    Admin, BrokerError, ClientError, ClusterMetadata, ConfigResource, ConfigSource, Connection,
+    Node, ResourceType,
 };
 use ottla_net::{CallError, ConnectError};
 use ottla_protocol::{DescribeLogDirsRequest, MetadataRequest};
+use ottla_types::ErrorCode;
 use tokio::time::timeout;
 
 use crate::commands::cluster::nodes::SOFTWARE_KEYS;
+use crate::diagnosis::internal_topics::DEFAULT_REPLICAS_KEY;
 use crate::diagnosis::observations::{BrokerObservation, Directory, Observed};
 use crate::diagnosis::{Contact, Gap, internal_topics};
 use crate::exit::format_with_causes;
@@ -35,7 +37,13 @@ pub(super) async fn observe(
 
     let keys =
         SOFTWARE_KEYS.into_iter().chain(["process.roles"]).chain(internal_topics::config_keys());
-    broker.configs = describe_configs(admin, &broker.node, &Vec::from_iter(keys)).await;
+    let configs = describe_configs(admin, &broker.node, &Vec::from_iter(keys)).await;
+
+    // A broker describes only its own configs.
+    if configs.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::InvalidRequest)) {
+        return BrokerObservation::without_details(broker.node, Contact::OtherBroker);
+    }
+    broker.configs = configs.map_err(|it| Gap::from_error(&it, "DescribeConfigs on the cluster"));
 
     if broker.runs_ottla() == Some(true) {
         // An earlier release has no such page. A failure shows in the next request.
@@ -108,24 +116,24 @@ fn classify(error: &ClientError) -> Contact {
 
 async fn with_timeout<T>(
     node: &Node,
-    permission: &str,
     request: impl Future<Output = Result<T, ClientError>>,
-) -> Observed<T> {
-    match timeout(REQUEST_TIMEOUT, request).await {
-        Ok(result) => result.map_err(|error| Gap::from_error(&error, permission)),
-        Err(_) => Err(Gap::unknown(format!("broker {} did not respond in time", node.id))),
-    }
+) -> Result<T, ClientError> {
+    timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| {
+        Err(ClientError::TimedOut { what: format!("waiting for broker {}", node.id), last: None })
+    })
 }
 
 async fn describe_configs(
     admin: &Admin,
     node: &Node,
     keys: &[&str],
-) -> Observed<BTreeMap<String, String>> {
+) -> Result<BTreeMap<String, String>, ClientError> {
     let resource = ConfigResource::new(ResourceType::Broker, node.id.to_string());
     let request = Box::pin(admin.describe_configs(&resource, Some(keys), false));
-    let configs = with_timeout(node, "DescribeConfigs on the cluster", request).await?;
+    let mut configs = with_timeout(node, request).await?;
 
+    // Unless a broker sets this key, the controller's value applies (KIP-1211).
+    configs.retain(|it| it.name != DEFAULT_REPLICAS_KEY || it.source != ConfigSource::Default);
     Ok(configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect())
 }
 
@@ -138,7 +146,8 @@ async fn describe_directories(admin: &Admin, node: &Node) -> Observed<Vec<Direct
         BrokerError::check(response.error_code, None, || format!("broker {}", node.id))?;
         Ok(response.results)
     });
-    let results = with_timeout(node, "Describe on the cluster", request).await?;
+    let results = with_timeout(node, request).await;
+    let results = results.map_err(|error| Gap::from_error(&error, "Describe on the cluster"))?;
 
     let directories = results.into_iter().map(|it| Directory {
         path: it.log_dir.as_str().to_owned(),
@@ -146,6 +155,7 @@ async fn describe_directories(admin: &Admin, node: &Node) -> Observed<Vec<Direct
             .err()
             .map(|it| it.code.name().to_owned()),
         space: u64::try_from(it.usable_bytes).ok().zip(u64::try_from(it.total_bytes).ok()),
+        is_cordoned: it.is_cordoned,
     });
     Ok(directories.collect())
 }

@@ -266,12 +266,16 @@ function quotaFindings({ group, usages, connections, quotas }: Evidence): Findin
   ];
 }
 
-/** Names the partitions by topic, as in `orders: 0–2, 5`. */
+/** Names the partitions by topic, as in `orders (partitions 0–2, 5)`. */
 function partitionList(offsets: GroupPartition[]): string {
   const byTopic = new Map<string, number[]>();
   for (const { topic, partition } of offsets) byTopic.get(topic)?.push(partition) ?? byTopic.set(topic, [partition]);
 
-  return list([...byTopic].map(([topic, partitions]) => `${topic}: ${ranges(partitions)}`));
+  return list(
+    [...byTopic].map(
+      ([topic, partitions]) => `${topic} (partition${partitions.length > 1 ? "s" : ""} ${ranges(partitions)})`,
+    ),
+  );
 }
 
 function unavailablePartitions(offsets: GroupPartition[]): Finding[] {

@@ -4,7 +4,7 @@ export interface PastedSchema {
   source: string;
   /** Empty if keys are decoded without the schema. */
   keyMessage: string;
-  /** Empty for the first message. */
+  /** Empty for the first message that no other one uses. */
   valueMessage: string;
 }
 

@@ -27,7 +27,7 @@ export function ProtobufSchema({ topic, onSaved }: { topic: string; onSaved: () 
       </Field>
       <div class="row">
         <Field label="Value message">
-          <input class="mono" placeholder="the first one" {...bind("valueMessage")} />
+          <input class="mono" placeholder="the first that no other uses" {...bind("valueMessage")} />
         </Field>
         <Field label="Key message">
           <input class="mono" placeholder="none" {...bind("keyMessage")} />

@@ -5,6 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import { Field, Options, Toggle } from "../components/basics";
 import { Open } from "../components/dialogs";
 import { time } from "../lib/format";
+import { loadSchema } from "../lib/pasted_schema";
 import { navigate, type Parameters, parameter, withParameters } from "../lib/router";
 import { ProtobufSchema } from "./ProtobufSchema";
 
@@ -159,7 +160,7 @@ export function RecordControls({ topic, partitions, onRepeat, onSchemaSaved }: P
           </div>
           {select("Key format", "keys", FORMATS)}
           {select("Value format", "values", FORMATS)}
-          {[parameter("keys"), parameter("values")].includes("protobuf") && (
+          {([parameter("keys"), parameter("values")].includes("protobuf") || loadSchema(topic)) && (
             <Open readsOnly dialog={<ProtobufSchema topic={topic} onSaved={onSchemaSaved} />}>
               Schema
             </Open>

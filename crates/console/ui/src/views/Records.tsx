@@ -20,10 +20,11 @@ function readTime(name: string): number | null {
 }
 
 function readFormats(topic: string): Query["formats"] {
-  const key = parameter("keys") || "auto";
-  const value = parameter("values") || "auto";
+  const proto = loadSchema(topic);
+  const key = parameter("keys") || (proto?.keyMessage ? "protobuf" : "auto");
+  const value = parameter("values") || (proto ? "protobuf" : "auto");
 
-  return { key, value, proto: [key, value].includes("protobuf") ? loadSchema(topic) : null };
+  return { key, value, proto };
 }
 
 /** The start in the URL; null while its offset or time is missing. */
@@ -50,10 +51,7 @@ export function Records({
   const [, setSchemaVersion] = useState(0);
   const formats = readFormats(name);
   const until = isLive ? null : readTime("until");
-  const columns = parameter("columns")
-    .split(",")
-    .map((it) => it.trim())
-    .filter(Boolean);
+  const columns = (parameter("columns").match(/(?:"[^"]*"|[^,])+/g) ?? []).map((it) => it.trim()).filter(Boolean);
   const partition = parameter("partition") ? Number(parameter("partition")) : null;
   const query: Query | null = from && {
     topic: name,

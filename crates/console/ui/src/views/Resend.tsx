@@ -13,6 +13,7 @@ import type { Failure, Int, KafkaRecord } from "../lib/types";
 /** The headers in which Spring, Kafka Connect, Kafka Streams and share groups name a dead letter's original topic. */
 const ORIGIN_HEADERS = [
   "kafka_dlt-original-topic",
+  "kafka_original-topic",
   "__connect.errors.topic",
   "__streams.errors.topic",
   "__dlq.errors.topic",

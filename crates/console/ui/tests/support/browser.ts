@@ -101,6 +101,7 @@ export async function fill(scope: Page | Locator, fields: Record<string, string>
 /** Fills in the open dialog, submits it, and returns the command that it showed. */
 export async function submit(page: Page, fields: Record<string, string> = {}): Promise<string> {
   const dialog = page.getByRole("dialog");
+  await dialog.waitFor();
   await fill(dialog, fields);
   const command = (await dialog.locator(".command code").allInnerTexts()).join();
   await dialog.locator("button[type=submit]").click();
