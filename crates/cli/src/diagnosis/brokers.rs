@@ -40,6 +40,7 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
 enum FencedState {
     Down,
     Unresponsive,
+    Closing,
     Running,
 }
 
@@ -49,6 +50,7 @@ fn check_fenced(observed: &Observations, causes: &mut Causes) {
         let state = match broker.contact {
             Contact::Refused => FencedState::Down,
             Contact::Responds => FencedState::Running,
+            Contact::Closes => FencedState::Closing,
             _ => FencedState::Unresponsive,
         };
         by_state.entry(state).or_default().insert(broker.node.id);
@@ -61,10 +63,16 @@ fn check_fenced(observed: &Observations, causes: &mut Causes) {
             FencedState::Unresponsive => (
                 format!("{subject} fenced and not responding"),
                 format!(
-                    "If the process is running, it is starting, suspended or cut off; its log and its /readyz say what it \
-                     waits for. Otherwise: {}",
+                    "If the process is running, it is starting, suspended, cut off or has a hung disk; its log and its \
+                     /readyz say what it waits for. Otherwise: {}",
                     advice_for_stopped(observed, &ids)
                 ),
+            ),
+            FencedState::Closing => (
+                format!("{subject} fenced and closing connections"),
+                "A broker does that while the disk of its metadata log hangs; its log and its /readyz say so. Behind a \
+                 proxy, it may also be down or cut off."
+                    .to_owned(),
             ),
             FencedState::Running => (
                 format!("{subject} running, but fenced"),
@@ -186,6 +194,7 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
         let reason = match &broker.contact {
             Contact::Refused => "connection refused",
             Contact::Silent => "timed out",
+            Contact::Closes => "connection closed",
             Contact::Failed(error) => error,
             Contact::Responds
             | Contact::Wildcard

@@ -18,6 +18,7 @@ struct Feature {
 }
 
 const TOO_FEW_BROKERS: (&str, &str) = (check::INTERNAL_TOPICS, "too_few_brokers");
+const UNLISTED_ADVICE: &str = "That lasts until the missing brokers are started or replaced.";
 const SHARE_TOPIC: &str = "__share_group_state";
 pub(super) const DEFAULT_REPLICAS_KEY: &str = "default.replication.factor";
 const AUTO_CREATE_KEY: &str = "auto.create.topics.enable";
@@ -113,17 +114,26 @@ fn too_few_brokers(observed: &Observations, features: &[&Feature], replicas: usi
 
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     let obstacles = obstacles(observed);
+    let unlisted = Vec::from_iter(observed.unlisted_brokers());
     let lacks_brokers = obstacles.keys().any(|it| matches!(it, Obstacle::Replicas(_)));
 
     for (obstacle, features) in obstacles {
         match obstacle {
             Obstacle::Replicas(replicas) => {
-                causes.add(None, too_few_brokers(observed, &features, replicas));
+                let mut finding = too_few_brokers(observed, &features, replicas);
+                let mut cause = None;
+
+                // A lower replication factor is the wrong remedy for a broker that can return.
+                if replicas <= placeable_brokers(observed) + unlisted.len() {
+                    cause = causes.find(&unlisted);
+                    UNLISTED_ADVICE.clone_into(&mut finding.advice);
+                }
+                causes.add(cause, finding);
             }
             Obstacle::MinIsr => {
                 let names = join_with_and(&Vec::from_iter(features.iter().map(|it| it.name)));
                 let fenced = observed.brokers.iter().filter(|it| it.node.fenced);
-                let down = fenced.map(|it| it.node.id).chain(observed.unlisted_brokers());
+                let down = fenced.map(|it| it.node.id).chain(unlisted.iter().copied());
                 let cause = causes.find(&Vec::from_iter(down));
 
                 let finding = Finding::new(
@@ -143,7 +153,8 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
         let detail = format!("automatic topic creation will not work: {reason}");
         let advice =
             format!("Start more brokers, or lower {DEFAULT_REPLICAS_KEY} on the controllers.");
-        causes.add(None, Finding::new(TOO_FEW_BROKERS, Severity::Failed, detail, advice));
+        let cause = causes.find(&unlisted);
+        causes.add(cause, Finding::new(TOO_FEW_BROKERS, Severity::Failed, detail, advice));
     }
 }
 

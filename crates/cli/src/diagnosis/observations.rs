@@ -60,6 +60,8 @@ pub(crate) enum Contact {
     Refused,
     /// The connection or its first request timed out.
     Silent,
+    /// The connection was accepted, and closed without a response.
+    Closes,
     /// A broker of the cluster with this id responded.
     OtherCluster(String),
     /// Another broker of this cluster responded.

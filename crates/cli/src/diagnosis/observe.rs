@@ -30,11 +30,12 @@ const TOPICS_PER_REQUEST: usize = 1_000;
 /// Each topic takes a request. For any others, the advice is based on the ISR alone.
 const ELIGIBLE_TOPICS_MAX: usize = 100;
 
-/// Observes the cluster of `admin`.
+/// Observes the cluster of `admin`. Also returns the client for further requests, which is another one if the first
+/// broker is cut off from the controllers.
 ///
 /// # Errors
 /// Fails if no broker returns the cluster's metadata.
-pub(crate) async fn observe(admin: &Admin) -> Result<Observations, ClientError> {
+pub(crate) async fn observe(admin: &Admin) -> Result<(Observations, Admin), ClientError> {
     let mut observed = Box::pin(observe_brokers(admin)).await?;
 
     // After the other requests, because one that waits for a controller delays later ones on its connection.
@@ -47,7 +48,7 @@ pub(crate) async fn observe(admin: &Admin) -> Result<Observations, ClientError> 
 
     observed.quorum = quorum;
     Box::pin(add_controller_state(admin, &mut observed)).await;
-    Ok(observed)
+    Ok((observed, admin.clone()))
 }
 
 /// Observes what needs no controller.

@@ -175,6 +175,7 @@ fn fenced_broker_is_the_cause_of_what_follows() {
     for (contact, expected) in [
         (Contact::Refused, "Warning: broker 3 is down"),
         (Contact::Silent, "Warning: broker 3 is fenced and not responding"),
+        (Contact::Closes, "Warning: broker 3 is fenced and closing connections"),
         (Contact::Responds, "Warning: broker 3 is running, but fenced"),
     ] {
         let fault = |it: &mut Observations| {
@@ -315,6 +316,18 @@ fn new_topics_need_enough_brokers_that_take_replicas() {
         it.add_topic("t", &[1, 2, 3], &[1, 2]);
     };
     check(2, stopped_kafka_3, &["Warning: broker 3 is down or unregistered", UNDER_REPLICATED]);
+
+    let unregistered = |it: &mut Observations| {
+        it.set_config("auto.create.topics.enable", "false");
+        it.add_topic("__consumer_offsets", &[1, 2, 3], &[1, 2]);
+        it.has_share_groups = false;
+    };
+    let expected = [
+        "Failed: broker 3 is down or unregistered",
+        "- transactions will not work: a topic cannot be created with 3 replicas on 2 brokers",
+        "- 1 partition with out-of-sync replicas: __consumer_offsets-0",
+    ];
+    check(2, unregistered, &expected);
 
     let controller_default =
         |it: &mut Observations| it.default_replicas_rejection = Ok(Some("too few".to_owned()));

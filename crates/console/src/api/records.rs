@@ -138,6 +138,9 @@ pub(super) async fn scan(
                 Box::pin(shorten_ranges(console, &client, (&topic, until), &mut cursor.ranges))
                     .await;
             }
+            if request.committed && request.output != Output::Preview {
+                warnings.extend(Box::pin(describe_unstable(&client, &topic, &ends)).await);
+            }
             (cursor, Some(json!(ends).to_string()))
         }
     };
@@ -286,6 +289,24 @@ async fn shorten_ranges(
         }
     }
     ranges.retain(|range| range.len() > 0);
+}
+
+/// A warning about the offsets that a scan of committed records does not reach, because a transaction is open.
+async fn describe_unstable(client: &Client, topic: &TopicMetadata, ends: &Ends) -> Option<String> {
+    let latest = list_offsets(client, std::slice::from_ref(topic), OffsetSpec::Latest, false).await;
+    let mut behind = ends.offsets.iter().filter(|(index, stable)| {
+        offset_of(&latest, &topic.name, PartitionIndex(**index)).is_some_and(|end| end > **stable)
+    });
+
+    let (index, stable) = behind.next()?;
+    let others = match behind.count() {
+        0 => String::new(),
+        count => format!(", and the end of {count} more"),
+    };
+    Some(format!(
+        "skipped partition {index} from offset {stable}{others}: those records are behind an open transaction, or have \
+         just arrived"
+    ))
 }
 
 /// A warning about the partitions that a scan skips, or an error if those are all.

@@ -68,12 +68,17 @@ browserTest("text that JSON escapes is found, and shown as text", async (page) =
 });
 
 browserTest("uncommitted and aborted records are marked, and not resent", async (page) => {
-  await node.run("topic create payments payments-copy");
+  await node.run("topic create payments payments-draft payments-copy");
   await node.run("produce payments", "plain\n");
   await startHangingTransaction(node.bootstrap, "payments");
 
   await page.goto(`${node.console}topic?name=payments&open=0:1`);
   await see(page.getByRole("table"), "uncommitted");
+
+  await click(page, "Resend");
+  await submit(page, { "To topic": "payments-draft" });
+  await see(page, "Sent 1 record to payments-draft, but perhaps not all");
+  await see(page, "Skipped partition 0 from offset 1");
 
   await node.run("txn abort payments 0 1 --yes");
   await page.reload();

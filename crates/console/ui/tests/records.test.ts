@@ -29,7 +29,16 @@ const SCHEMAS: Record<string, object> = {
     schemaType: "PROTOBUF",
     schema: `syntax = "proto3"; option (a) = ${"{a:".repeat(100_000)}1${"}".repeat(100_000)}; message M {}`,
   },
-  "/schemas/ids/5": { schema: '{"type":"array","items":{"type":"array","items":"null"}}' },
+  "/schemas/ids/5": {
+    schema: JSON.stringify({
+      type: "array",
+      items: {
+        type: "record",
+        name: "R",
+        fields: Array.from({ length: 50 }, (_, at) => ({ name: `f${at}`, type: "null" })),
+      },
+    }),
+  },
 };
 const registry = createServer(({ url, headers }, response) => {
   const schema = SCHEMAS[url ?? ""];
@@ -123,8 +132,8 @@ browserTest("Avro, Protobuf and JSON Schema records are decoded and filtered", a
 });
 
 browserTest("a deep schema is decoded, and a record that exhausts the decoder's memory is not", async (page) => {
-  // 200 arrays of 400,000 nulls each.
-  const nulls = `\x90\x03${"\x80\xea\x30\0".repeat(200)}\0`;
+  // An array of 400,000 records, each with 50 nulls.
+  const nulls = "\x80\xea\x30\0";
   const framed = ["\0\0\0\0\x04\0", `\0\0\0\0\x05${nulls}`, "\0\0\0\0\x01\x06Ada\x48"];
   await node.run("topic create bombs");
   await node.run("produce bombs --input json", framed.map((it) => `{"value_base64":"${btoa(it)}"}\n`).join(""));

@@ -59,11 +59,11 @@ impl Render for Health {
 }
 
 pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
-    let observed = Box::pin(observe(admin)).await?;
+    let (observed, admin) = Box::pin(observe(admin)).await?;
     let Diagnosis { findings, mut unchecked } = diagnose(&observed);
     let healthy = findings.is_empty();
 
-    let (advisories, gap) = Box::pin(fetch_advisories(admin, &observed, healthy)).await;
+    let (advisories, gap) = Box::pin(fetch_advisories(&admin, &observed, healthy)).await;
     unchecked.extend(gap);
 
     let topics = &observed.metadata.topics;

@@ -17,7 +17,7 @@ pub(super) async fn check(
     report: &mut Report,
 ) {
     let observed = match Box::pin(observe(admin)).await {
-        Ok(observed) => observed,
+        Ok((observed, _)) => observed,
         Err(error) => return bootstrap::explain_metadata_error(admin, &error, report).await,
     };
 

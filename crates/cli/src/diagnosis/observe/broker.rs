@@ -110,6 +110,7 @@ fn classify(error: &ClientError) -> Contact {
         ClientError::Connect(ConnectError::TimedOut { .. })
         | ClientError::Call(CallError::TimedOut { .. })
         | ClientError::TimedOut { .. } => Contact::Silent,
+        ClientError::Call(CallError::Closed { .. } | CallError::Io { .. }) => Contact::Closes,
         other => Contact::Failed(format_with_causes(other)),
     }
 }

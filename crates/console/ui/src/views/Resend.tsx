@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { Field, Notice, Options } from "../components/basics";
 import { Dialog } from "../components/dialogs";
 import { ApiError, call, events, toFailure } from "../lib/api";
-import { count, plural } from "../lib/format";
+import { capitalize, count, plural } from "../lib/format";
 import { useForm, useLoad } from "../lib/hooks";
 import { backOff, type Query, type Start } from "../lib/scan";
 import type { Failure, Int, KafkaRecord } from "../lib/types";
@@ -52,10 +52,15 @@ function originOf(record: KafkaRecord | undefined): string | undefined {
 }
 
 function summarize({ sent, skipped, warnings }: Totals, target: string, stop: string | null): string[] {
-  const rest = stop === null ? "" : `, but not all: ${stop}`;
+  const caveat = warnings.size > 0 ? ", but perhaps not all:" : "";
+  const rest = stop === null ? caveat : `, but not all: ${stop}`;
   const others = skipped > 0 ? [`Skipped ${plural(skipped, "record")}: not a dead letter of ${target}, or empty`] : [];
 
-  return [`Sent ${plural(sent, "record")} to ${target}${rest}`, ...others, ...[...warnings].slice(0, 5)];
+  return [
+    `Sent ${plural(sent, "record")} to ${target}${rest}`,
+    ...[...warnings].slice(0, 5).map(capitalize),
+    ...others,
+  ];
 }
 
 /** Sends one page at a time, and returns why it stopped early. A failed page is not retried, which could duplicate it. */
