@@ -22,6 +22,7 @@ use ottla_types::NodeId;
 
 pub(crate) use advisories::fetch_advisories;
 pub(crate) use finding::{Finding, Gap, GapKind, Severity, Unchecked, abbreviate_list, check};
+pub(crate) use internal_topics::NO_SHARE_GROUPS;
 pub(crate) use mixed::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
 pub(crate) use observations::{Contact, Observations, QuorumState};
 pub(crate) use observe::observe;

@@ -17,6 +17,8 @@ struct Feature {
     min_isr_key: &'static str,
 }
 
+/// The problem of a cluster that has too few brokers only for share groups.
+pub(crate) const NO_SHARE_GROUPS: &str = "too_few_brokers_for_share_groups";
 const TOO_FEW_BROKERS: (&str, &str) = (check::INTERNAL_TOPICS, "too_few_brokers");
 const UNLISTED_ADVICE: &str = "That lasts until the missing brokers are started or replaced.";
 const SHARE_TOPIC: &str = "__share_group_state";
@@ -127,6 +129,8 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
                 if replicas <= placeable_brokers(observed) + unlisted.len() {
                     cause = causes.find(&unlisted);
                     UNLISTED_ADVICE.clone_into(&mut finding.advice);
+                } else if features.iter().all(|it| it.topic == Some(SHARE_TOPIC)) {
+                    finding.problem = NO_SHARE_GROUPS;
                 }
                 causes.add(cause, finding);
             }

@@ -154,6 +154,11 @@ fn misconfigurations_are_reported_by_their_cause() -> Result<()> {
         let inside =
             if key == "advertised.listeners" { "cannot reach its own broker" } else { expected };
         expect_causes(node.bootstrap(), &http, [expected, inside]).context(key)?;
+
+        let exits =
+            ["doctor", "cluster health"].map(|it| run_line(node.bootstrap(), it, "").ok()?.code);
+        let health_exit = if key.starts_with("share.") { 0 } else { 10 };
+        ensure!(exits == [Some(10), Some(health_exit)], "{key}: {exits:?}");
     }
     Ok(())
 }

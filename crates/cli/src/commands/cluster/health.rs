@@ -5,7 +5,7 @@ use ottla_client::Admin;
 use serde::Serialize;
 
 use crate::diagnosis::{
-    Diagnosis, Finding, Severity, Unchecked, diagnose, fetch_advisories, observe,
+    Diagnosis, Finding, NO_SHARE_GROUPS, Severity, Unchecked, diagnose, fetch_advisories, observe,
 };
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
@@ -46,7 +46,11 @@ impl Render for Health {
             text.line(format!("skipped {check}: {}", gap.detail));
         }
 
-        let verdict = if self.healthy { "healthy" } else { "not healthy" };
+        let verdict = match (self.healthy, self.findings.is_empty()) {
+            (true, true) => "healthy",
+            (true, false) => "healthy except for share groups",
+            (false, _) => "not healthy",
+        };
         let brokers = pluralize(self.brokers, "broker");
         let topics = pluralize(self.topics, "topic");
         let partitions = pluralize(self.partitions, "partition");
@@ -60,8 +64,14 @@ impl Render for Health {
 
 pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
     let (observed, admin) = Box::pin(observe(admin)).await?;
-    let Diagnosis { findings, mut unchecked } = diagnose(&observed);
-    let healthy = findings.is_empty();
+    let Diagnosis { mut findings, mut unchecked } = diagnose(&observed);
+
+    // Configs from Kafka 3 have no keys for share groups. On one or two brokers, a rolling restart that waits for
+    // this command would never continue.
+    let healthy = findings.iter().all(|it| it.problem == NO_SHARE_GROUPS);
+    if healthy {
+        findings.iter_mut().for_each(|it| it.severity = Severity::Warning);
+    }
 
     let (advisories, gap) = Box::pin(fetch_advisories(&admin, &observed, healthy)).await;
     unchecked.extend(gap);

@@ -74,7 +74,6 @@ export function Overview(): JSX.Element {
   const health = useLoad("health", (signal) => run<Health>(["cluster", "health"], signal), 5);
   const [clientFindings, unchecked] = useClientFindings();
   const result = health.error ? undefined : health.data?.result;
-  const isFailed = result?.findings.some((it) => it.severity === "failed");
   // During a migration, these list the brokers that run Kafka, and the standby controllers.
   const mixedBrokers = result?.advisories.find((it) => it.problem === "mixed_brokers");
   const mixedQuorum = result?.findings.find((it) => it.problem === "mixed_quorum");
@@ -82,17 +81,7 @@ export function Overview(): JSX.Element {
   const notes: Finding[] = mixedBrokers
     ? [{ ...toFinding(mixedBrokers), severity: "note", detail: "Traffic and clients cover only Ottla's brokers." }]
     : [];
-  const badge = result && (
-    <Badge tone={isFailed ? "failed" : result.healthy ? "good" : "warning"}>
-      {isFailed
-        ? "partly unavailable"
-        : !result.healthy
-          ? "degraded"
-          : clientFindings.length > 0
-            ? "brokers healthy"
-            : "healthy"}
-    </Badge>
-  );
+  const badge = result && <Verdict health={result} hasClientFindings={clientFindings.length > 0} />;
   return (
     <Page
       title="Overview"
@@ -124,6 +113,14 @@ export function Overview(): JSX.Element {
       )}
     </Page>
   );
+}
+
+function Verdict({ health, hasClientFindings }: { health: Health; hasClientFindings: boolean }): JSX.Element {
+  if (health.findings.some((it) => it.severity === "failed")) return <Badge tone="failed">partly unavailable</Badge>;
+  if (!health.healthy) return <Badge tone="warning">degraded</Badge>;
+  if (health.findings.length > 0) return <Badge tone="warning">healthy except for share groups</Badge>;
+
+  return <Badge tone="good">{hasClientFindings ? "brokers healthy" : "healthy"}</Badge>;
 }
 
 function NotChecked({ checks, others }: { checks: Unchecked[]; others: string[] }): JSX.Element | null {
