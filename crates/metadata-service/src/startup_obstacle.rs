@@ -4,7 +4,7 @@
 use ottla_client::ClientError;
 use ottla_net::ConnectError;
 use ottla_node_context::ForwardError;
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, NodeId};
 
 use crate::lifecycle::rejection_reason;
 use crate::quorum::FetchError;
@@ -37,6 +37,14 @@ pub(crate) fn of_registration(error: &ForwardError) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// The obstacle of a controller that has found the leader, but is not contacted by it.
+pub(crate) fn of_silent_leader(leader: NodeId) -> String {
+    format!(
+        "it gets no messages from the metadata quorum leader, node {leader}; check the controller listener's address in \
+         advertised.listeners, and that super.users has the controllers' principal"
+    )
 }
 
 fn of_connection(error: &ClientError) -> Option<&'static str> {

@@ -160,7 +160,9 @@ impl<S: Storage> FetcherTask<S> {
                     self.restart_after_backoff().await;
                 }
                 Ok(response) => {
-                    self.failures = 0;
+                    if std::mem::take(&mut self.failures) > 0 {
+                        *self.metrics.lasting_error.lock() = None;
+                    }
                     self.process_response(response, self.node.clock.now().since(now)).await;
                 }
                 Err(error) => {
@@ -173,6 +175,9 @@ impl<S: Storage> FetcherTask<S> {
                         false => {
                             tracing::debug!(leader = %self.leader, %error, "error sending fetch request")
                         }
+                    }
+                    if self.failures >= WARN_AFTER_FAILURES {
+                        *self.metrics.lasting_error.lock() = Some(error.to_string());
                     }
                     self.link.close();
                     self.leader_ignores_read_ahead = false;

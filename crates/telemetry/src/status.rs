@@ -36,6 +36,12 @@ impl Telemetry {
         crate::storage::describe_storage_problems(self).into()
     }
 
+    /// The leaders that this broker's replicas keep failing to fetch from, each with the last error.
+    pub fn fetch_errors_status(&self) -> Value {
+        let errors = self.replicas.fetchers.lasting_errors();
+        errors.into_iter().map(|(leader, error)| json!([leader.0, error])).collect()
+    }
+
     /// What a broker that has not registered yet is waiting for. The text names no address, because the probes that
     /// return it are unauthenticated.
     pub fn describe_startup_wait(&self) -> Option<String> {
@@ -48,7 +54,9 @@ impl Telemetry {
             (Some(obstacle), _) => obstacle,
             (None, Some(leader)) => format!("it is registering with the active controller, node {leader}"),
             (None, None) => {
-                "it is waiting for a metadata quorum leader; an election needs a majority of the voters".to_owned()
+                "it is waiting for a metadata quorum leader; either no majority of the voters is running, or this node \
+                 cannot reach them at the addresses in its config"
+                    .to_owned()
             }
         };
         Some(reason)

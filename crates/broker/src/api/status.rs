@@ -40,6 +40,7 @@ pub(super) fn describe(
         _ if kind != ConfigKind::Broker || name != telemetry.node.id().to_string() => return None,
         (_, "group.history") => telemetry.group_history_status(may_describe),
         (_, "clients") => telemetry.clients_status(),
+        (_, "fetch.errors") => telemetry.fetch_errors_status(),
         (_, "metadata.space") => telemetry.metadata_space_status(),
         (_, "problems") => telemetry.problems_status(),
         (_, "quotas") => telemetry.quotas_status(),

@@ -221,6 +221,13 @@ pub(crate) async fn run(
         report.brokers.clone_from(&connection.brokers);
         let admin = create_admin(&connection)?;
 
+        // The other brokers do not know why this node is not ready.
+        if let Some(node) = &node
+            && !node.is_among(&admin.client().options().bootstrap).await
+        {
+            readiness::check(None, Some(node), &mut report).await;
+        }
+
         if let Some(port) = Box::pin(bootstrap::check(&admin, node.as_ref(), &mut report)).await {
             Box::pin(cluster::check(&admin, port, node.as_ref(), &mut report)).await;
         }

@@ -33,6 +33,28 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     }
 
     check_unreachable(observed, causes);
+    check_fetch_errors(observed, causes);
+}
+
+/// Finds the brokers that cannot replicate from a leader without any other fault.
+fn check_fetch_errors(observed: &Observations, causes: &mut Causes) {
+    let is_serving = |id| observed.brokers.iter().any(|it| it.node.id == id && it.is_serving());
+
+    for broker in &observed.brokers {
+        let mut errors = broker.fetch_errors.iter().map(|(leader, error)| (NodeId(*leader), error));
+        let unexplained =
+            errors.find(|(leader, _)| is_serving(*leader) && causes.find(&[*leader]).is_none());
+        let Some((leader, error)) = unexplained else { continue };
+
+        let ids = BTreeSet::from([broker.node.id]);
+        let finding = Finding::new(
+            (check::BROKERS, "replication_failure"),
+            Severity::Warning,
+            format!("broker {} cannot fetch from broker {leader}: {error}", broker.node.id),
+            "Check the inter-broker listener's address, password and certificates on both, and the network between them.",
+        );
+        causes.add_cause(finding.naming(&ids), ids);
+    }
 }
 
 /// What the address of a fenced broker shows of its process.
@@ -129,7 +151,24 @@ fn advice_for_one_stopped(observed: &Observations, id: NodeId) -> &'static str {
 
 /// Finds brokers that have replicas but are not listed. Kafka before 4.0 does not list fenced brokers.
 fn check_unregistered(observed: &Observations, causes: &mut Causes) {
-    let ids = observed.unlisted_brokers();
+    let (running, ids): (BTreeSet<_>, BTreeSet<_>) = observed
+        .unlisted_brokers()
+        .into_iter()
+        .partition(|id| observed.still_fetching.contains(id));
+
+    if !running.is_empty() {
+        let finding = Finding::new(
+            (check::BROKERS, "missing_brokers"),
+            Severity::Warning,
+            format!(
+                "{} running, but not listed on this listener",
+                format_subject("broker", &running)
+            ),
+            "Clients and replicas see only the brokers that have a listener of the same name, so compare `listeners` on all \
+             brokers. If they agree, the broker is starting or has not registered; see its log.",
+        );
+        causes.add_cause(finding.naming(&running), running);
+    }
     if ids.is_empty() {
         return;
     }

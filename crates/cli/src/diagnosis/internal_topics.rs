@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_cli_support::pluralize;
+use ottla_metadata::controller::BrokerMode;
+use ottla_types::NodeId;
 
 use super::finding::{format_subject, join_with_and};
 use super::{Causes, Finding, Gap, Observations, Severity, check};
+use crate::commands::reassignment::snapshot;
 
 /// A feature that depends on a topic which is created on first use.
 struct Feature {
@@ -85,7 +88,15 @@ pub(super) fn uses_controller_default(observed: &Observations) -> bool {
 /// The number of brokers that can take a new replica. Fenced ones can.
 fn placeable_brokers(observed: &Observations) -> usize {
     let unlisted = if observed.lists_fenced { 0 } else { observed.unlisted_brokers().len() };
-    unlisted + observed.brokers.iter().filter(|it| !it.is_cordoned()).count()
+    unlisted + observed.brokers.len() - closed_brokers(observed).len()
+}
+
+/// The brokers that take no new replicas, because they are draining or cordoned.
+fn closed_brokers(observed: &Observations) -> BTreeSet<NodeId> {
+    let is_draining = |id| snapshot::has_mode(&observed.defaults, BrokerMode::Draining, id);
+    let closed = observed.brokers.iter().filter(|it| it.is_cordoned() || is_draining(it.node.id));
+
+    closed.map(|it| it.node.id).collect()
 }
 
 fn too_few_brokers(observed: &Observations, features: &[&Feature], replicas: usize) -> Finding {
@@ -93,15 +104,14 @@ fn too_few_brokers(observed: &Observations, features: &[&Feature], replicas: usi
     let keys = join_with_and(&Vec::from_iter(features.iter().map(|it| it.replicas_key)));
 
     let brokers = placeable_brokers(observed);
-    let cordoned = observed.brokers.iter().filter(|it| it.is_cordoned());
-    let cordoned = BTreeSet::from_iter(cordoned.map(|it| it.node.id));
+    let closed = closed_brokers(observed);
 
     let detail = format!(
         "{names} will not work: a topic cannot be created with {} on {}",
         pluralize(replicas, "replica"),
         pluralize(brokers, "broker")
     );
-    if cordoned.is_empty() {
+    if closed.is_empty() {
         let advice = format!("Start more brokers, or set {keys} to {brokers} and restart.");
         return Finding::new(TOO_FEW_BROKERS, Severity::Failed, detail, advice);
     }
@@ -109,7 +119,7 @@ fn too_few_brokers(observed: &Observations, features: &[&Feature], replicas: usi
     Finding::new(
         TOO_FEW_BROKERS,
         Severity::Failed,
-        format!("{detail}, because {} cordoned", format_subject("broker", &cordoned)),
+        format!("{detail}, because {} drained or cordoned", format_subject("broker", &closed)),
         "Start more brokers, run `ottla broker undrain ID`, or clear cordoned.log.dirs.",
     )
 }
@@ -126,7 +136,8 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
                 let mut cause = None;
 
                 // A lower replication factor is the wrong remedy for a broker that can return.
-                if replicas <= placeable_brokers(observed) + unlisted.len() {
+                if observed.lists_fenced && replicas <= placeable_brokers(observed) + unlisted.len()
+                {
                     cause = causes.find(&unlisted);
                     UNLISTED_ADVICE.clone_into(&mut finding.advice);
                 } else if features.iter().all(|it| it.topic == Some(SHARE_TOPIC)) {
@@ -206,7 +217,8 @@ fn obstacle(
     }
 
     let number = |key: &str| configs.get(key)?.parse::<usize>().ok();
-    let replicas = number(feature.replicas_key)?;
+    // The controller's default is unknown here, but a topic needs at least one replica.
+    let replicas = number(feature.replicas_key).or_else(|| feature.topic.is_none().then_some(1))?;
     if replicas > placeable_brokers(observed) {
         return Some(Obstacle::Replicas(replicas));
     }

@@ -31,7 +31,7 @@ pub(crate) struct Observations {
     pub(super) eligible: BTreeMap<TopicPartition, Vec<NodeId>>,
     /// The internal topics that the user may not describe, so that they may exist although `metadata` lacks them.
     pub(super) hidden_topics: BTreeSet<String>,
-    /// The unreachable brokers that have fetched metadata since, and so are running.
+    /// The unreachable and unlisted brokers that have fetched metadata since, and so are running.
     pub(super) still_fetching: BTreeSet<NodeId>,
     pub(super) has_share_groups: bool,
     pub(crate) quorum: QuorumState,
@@ -50,6 +50,8 @@ pub(crate) struct BrokerObservation {
     pub(crate) directories: Observed<Vec<Directory>>,
     /// The problems that an Ottla broker reports itself, as in `/healthz`.
     pub(super) storage_problems: Vec<String>,
+    /// The ids of the leaders that an Ottla broker keeps failing to fetch from, each with the last error.
+    pub(super) fetch_errors: Vec<(u32, String)>,
 }
 
 /// The result of connecting to a broker's advertised address.
@@ -103,6 +105,7 @@ impl BrokerObservation {
             configs: Err(gap.clone()),
             directories: Err(gap),
             storage_problems: Vec::new(),
+            fetch_errors: Vec::new(),
         }
     }
 

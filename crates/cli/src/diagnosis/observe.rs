@@ -25,6 +25,8 @@ use crate::commands::reassignment::snapshot;
 const SECOND_OPINION_DELAY: Duration = Duration::from_secs(1);
 /// A running node fetches the metadata at least twice in this time.
 const METADATA_FETCH_INTERVAL: Duration = Duration::from_millis(1_200);
+/// Several times as long as an election takes.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 const SECOND_OPINIONS_MAX: usize = 4;
 const TOPICS_PER_REQUEST: usize = 1_000;
 /// Each topic takes a request. For any others, the advice is based on the ISR alone.
@@ -197,7 +199,10 @@ async fn describe_quorum(admin: &Admin) -> QuorumState {
         [ErrorCode::RequestTimedOut, ErrorCode::NotLeaderOrFollower, ErrorCode::NotController];
 
     let sent_at = SystemTime::now();
-    match admin.describe_quorum().await {
+    let described = tokio::time::timeout(QUORUM_TIMEOUT, Box::pin(admin.describe_quorum())).await;
+    let timed_out = || Err(ClientError::TimedOut { what: String::new(), last: None });
+
+    match described.unwrap_or_else(|_| timed_out()) {
         Ok(quorum) if quorum.leader.is_some() => {
             QuorumState::Led(quorum, [sent_at, SystemTime::now()])
         }
@@ -224,7 +229,7 @@ async fn add_controller_state(admin: &Admin, observed: &mut Observations) {
         }
     };
 
-    observed.still_fetching = Box::pin(find_still_fetching(admin, quorum, &observed.brokers)).await;
+    observed.still_fetching = Box::pin(find_still_fetching(admin, quorum, observed)).await;
 
     let reassignments = fetch_reassignments(admin).await;
     observed.reassignments =
@@ -245,10 +250,12 @@ async fn add_controller_state(admin: &Admin, observed: &mut Observations) {
 async fn find_still_fetching(
     admin: &Admin,
     before: &QuorumDescription,
-    brokers: &[BrokerObservation],
+    observed: &Observations,
 ) -> BTreeSet<NodeId> {
-    let suspects = brokers.iter().filter(|it| !it.node.fenced && it.contact != Contact::Responds);
-    let mut ids = BTreeSet::from_iter(suspects.map(|it| it.node.id));
+    let live = observed.brokers.iter().filter(|it| !it.node.fenced);
+    let mut ids = observed.unlisted_brokers();
+
+    ids.extend(live.filter(|it| it.contact != Contact::Responds).map(|it| it.node.id));
     if ids.is_empty() {
         return ids;
     }

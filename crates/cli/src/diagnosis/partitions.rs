@@ -93,11 +93,16 @@ fn check_offline(observed: &Observations, partitions: &[Partition<'_>]) -> Optio
         candidates.into_iter().partition(|id| observed.is_live(*id));
     let mut advice = Vec::new();
 
+    let down = &down - &observed.still_fetching;
     if !down.is_empty() {
         let brokers = format_nodes("broker", &down);
         advice.push(format!("Start {brokers} to bring an eligible leader replica back online."));
     }
-    if !running.is_empty() {
+    // A partition also seems to have no leader if its leader lacks this listener.
+    let has_unlisted_broker = !observed.unlisted_brokers().is_disjoint(&observed.still_fetching);
+    if has_unlisted_broker {
+        advice.push("The leader may be a broker that is not listed.".to_owned());
+    } else if !running.is_empty() {
         let brokers = format_nodes("broker", &running);
         advice.push(format!(
             "An eligible replica is offline on {brokers}; search the broker log for `offline`."

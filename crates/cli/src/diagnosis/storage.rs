@@ -14,6 +14,9 @@ const LOW_SPACE_DIVISOR: u64 = 20;
 pub(crate) const DISK_SPACE_ADVICE: &str = "Writes fail when the disk is full: free up space, reduce retention (`ottla \
     config alter topic NAME --set retention.bytes=BYTES`), or add a directory to log.dirs.";
 
+/// With less, a batch of the default maximum size does not fit.
+const WRITABLE_BYTES_MIN: u64 = 1 << 20;
+
 /// How much of a disk is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskSpace {
@@ -39,13 +42,16 @@ impl DiskSpace {
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     for broker in &observed.brokers {
         let mut findings = check_directories(broker);
-        if findings.is_empty() {
-            findings.extend(check_reported_problems(broker));
+        if findings.iter().all(|it| it.severity == Severity::Warning) {
+            findings.splice(..0, check_reported_problems(broker));
         }
 
         let ids = BTreeSet::from([broker.node.id]);
         for finding in findings {
-            causes.add_cause(finding.naming(&ids), ids.clone());
+            // A disk that still works explains no other finding.
+            let affected =
+                if finding.severity == Severity::Failed { ids.clone() } else { BTreeSet::new() };
+            causes.add_cause(finding.naming(&ids), affected);
         }
     }
 }
@@ -75,11 +81,17 @@ fn check_directories(broker: &BrokerObservation) -> Vec<Finding> {
         } else if let Some((usable, total)) = directory.space
             && DiskSpace::of(usable, total) == DiskSpace::Full
         {
+            let (severity, state) = if usable < WRITABLE_BYTES_MIN {
+                (Severity::Failed, "a full")
+            } else {
+                (Severity::Warning, "an almost full")
+            };
+
             findings.push(Finding::new(
                 (check::LOG_DIRECTORIES, "full_log_directory"),
-                Severity::Failed,
+                severity,
                 format!(
-                    "broker {id} has a full log directory, {path}: {} free",
+                    "broker {id} has {state} log directory, {path}: {} free",
                     format_bytes(usable)
                 ),
                 DISK_SPACE_ADVICE,

@@ -308,8 +308,15 @@ fn new_topics_need_enough_brokers_that_take_replicas() {
         it.broker(3).directories.as_mut().unwrap()[0].is_cordoned = true;
     };
     let expected = "Failed: transactions will not work: a topic cannot be created with 3 replicas on 2 brokers, \
-        because broker 3 is cordoned";
+        because broker 3 is drained or cordoned";
     check(3, cordoned, &[expected]);
+
+    let drained = |it: &mut Observations| {
+        cordoned(it);
+        it.broker(3).directories.as_mut().unwrap()[0].is_cordoned = false;
+        it.defaults.insert(BrokerMode::Draining.config_key().to_owned(), Some("3".to_owned()));
+    };
+    check(3, drained, &[expected]);
 
     let stopped_kafka_3 = |it: &mut Observations| {
         it.lists_fenced = false;
@@ -368,6 +375,34 @@ fn disk_faults_are_the_cause_of_lost_replicas() {
         };
         check(3, fault, &[expected, UNDER_REPLICATED]);
     }
+}
+
+#[test]
+fn failing_fetches_are_a_cause_unless_the_leader_is_down() {
+    let wrong_password = |it: &mut Observations| {
+        it.add_topic("t", &[1, 2, 3], &[1, 2]);
+        it.broker(3).fetch_errors = vec![(1, "wrong password".to_owned())];
+    };
+    check(
+        3,
+        wrong_password,
+        &["Warning: broker 3 cannot fetch from broker 1: wrong password", UNDER_REPLICATED],
+    );
+
+    let leader_down = |it: &mut Observations| {
+        it.broker(3).fetch_errors = vec![(1, "refused".to_owned())];
+        it.fence(1, Contact::Refused);
+    };
+    check(3, leader_down, &["Warning: broker 1 is down"]);
+}
+
+#[test]
+fn disk_that_still_takes_writes_is_a_warning() {
+    check(
+        3,
+        |it| it.broker(3).directories.as_mut().unwrap()[0].space = Some((8 << 20, 1 << 40)),
+        &["Warning: broker 3 has an almost full log directory, /data: 8.0 MiB free"],
+    );
 }
 
 #[test]
@@ -469,6 +504,14 @@ fn only_current_entries_of_the_quorum_count_as_lagging() {
 fn unlisted_broker_with_replicas_is_reported() {
     let expected = ["Warning: broker 4 is down or unregistered", UNDER_REPLICATED];
     check(3, |it| it.add_topic("t", &[1, 2, 4], &[1, 2]), &expected);
+
+    let other_listener = |it: &mut Observations| {
+        it.add_topic("t", &[1, 2, 4], &[1, 2]);
+        it.still_fetching.insert(NodeId(4));
+    };
+    let expected =
+        ["Warning: broker 4 is running, but not listed on this listener", UNDER_REPLICATED];
+    check(3, other_listener, &expected);
 }
 
 #[test]

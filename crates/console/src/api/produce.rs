@@ -20,8 +20,9 @@ const ORIGIN_HEADERS: [&str; 5] = [
     "kafka_original-topic",
     "__connect.errors.topic",
     "__streams.errors.topic",
-    "__dlq.errors.topic",
+    SHARE_GROUP_ORIGIN,
 ];
+const SHARE_GROUP_ORIGIN: &str = "__dlq.errors.topic";
 /// The prefixes of all headers that they add.
 const ERROR_HEADERS: [&str; 8] = [
     "kafka_dlt-",
@@ -113,6 +114,13 @@ pub(super) async fn resend(
     let (mut result, mut selected) = read_selection(console, session, selection).await?;
     let total = selected.len();
     if redrive {
+        let mut headers = selected.iter().flat_map(|it| &it.headers);
+        if headers.any(|(name, _)| name == SHARE_GROUP_ORIGIN)
+            && let Some(warnings) = result.get_mut("warnings").and_then(Value::as_array_mut)
+        {
+            warnings.push(json!("a share group's dead letters do not have the original headers"));
+        }
+
         selected.retain_mut(|record| prepare_redrive(record, &target));
     }
 

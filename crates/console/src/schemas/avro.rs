@@ -45,12 +45,13 @@ impl AvroSchema {
             return Ok(json!(STANDARD.encode(bytes)).to_string());
         }
         let invalid = |error: apache_avro::Error| {
-            // The library's advice is for programmers.
-            let text = error.to_string();
-            format!(
-                "invalid Avro data: {}",
-                text.split(". Change the limit").next().unwrap_or(&text)
-            )
+            // The library's text has advice for programmers, and its own limit even if the process has reached another.
+            match error.to_string() {
+                text if text.starts_with("Unable to allocate") => {
+                    "decoding the record needs too much memory".to_owned()
+                }
+                text => format!("invalid Avro data: {text}"),
+            }
         };
         let schemas = Vec::from_iter(self.referenced.iter().chain([&self.root]));
         let resolved = ResolvedSchema::new_with_schemata(schemas).map_err(invalid)?;

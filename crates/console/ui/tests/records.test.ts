@@ -2,14 +2,15 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { readdirSync, renameSync, rmSync } from "node:fs";
+import { readdirSync, readFileSync, renameSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, before } from "node:test";
+import type { Payload } from "../src/lib/types";
 import { browserTest, click, closeAll, downloaded, inspect, see, submit } from "./support/browser";
 import { createProduceAndFind } from "./support/main_views";
-import { type Cluster, directory, startDev, stop } from "./support/processes";
+import { api, type Cluster, directory, startDev, stop } from "./support/processes";
 
 const SCHEMAS: Record<string, object> = {
   "/schemas/ids/1": {
@@ -139,10 +140,38 @@ browserTest("a deep schema is decoded, and a record that exhausts the decoder's 
   await node.run("produce bombs --input json", framed.map((it) => `{"value_base64":"${btoa(it)}"}\n`).join(""));
 
   await page.goto(`${node.console}topic?name=bombs&from=oldest&open=0:1`);
-  await see(page, /Not decoded: schema 5: .*(crashed the decoder|took too long)/);
+  await see(page, /Not decoded: schema 5: .*(too much memory|crashed the decoder|took too long)/);
   await see(page, '{"name":"Ada","age":36}');
   await see(page, /^{}$/);
-  assert.equal(node.process.exitCode ?? node.process.signalCode, null);
+
+  await page.close();
+  const formats = { key: "auto", value: "auto" };
+  const decode = async (): Promise<Payload> => {
+    const response = await api(node.console, "record", {
+      topic: "bombs",
+      partition: 0,
+      offset: "2",
+      formats,
+      raw: false,
+    });
+    return (await response.json()).value;
+  };
+
+  // A decoder that hangs fails one record. One that has died is replaced.
+  for (const [signal, error] of [
+    ["SIGSTOP", /took too long/],
+    ["SIGKILL", /^$/],
+  ] as const) {
+    assert.equal((await decode()).format, "avro");
+    const tasks = `/proc/${node.process.pid}/task`;
+    const children = readdirSync(tasks).flatMap(
+      (it) => readFileSync(`${tasks}/${it}/children`, "utf8").match(/\d+/g) ?? [],
+    );
+
+    assert.equal(children.length, 1);
+    process.kill(Number(children[0]), signal);
+    assert.match((await decode()).error ?? "", error);
+  }
 });
 
 browserTest("a record that would be too large when escaped is left out of an export, with a warning", async (page) => {

@@ -95,7 +95,7 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         greeted_leader,
         discovery_attempts: 0,
         leaderless_checks: 0,
-        obstacle: None,
+        has_logged_obstacle: false,
         update_accepted_in_epoch: None,
         failed_updates: 0,
         checked_leader: None,
@@ -128,6 +128,9 @@ async fn warn_while_leaderless(
         let leader = *greeted_leader.borrow();
         match (leader, status.voters.len()) {
             (Some(leader), _) => {
+                node.registration
+                    .set_obstacle(Some(crate::startup_obstacle::of_silent_leader(leader)));
+
                 let endpoint = quorum.local_voter.endpoints.first();
                 tracing::warn!(
                     %leader,
@@ -189,8 +192,8 @@ struct MembershipTask {
     discovery_attempts: usize,
     /// Consecutive checks without a known leader and leader address.
     leaderless_checks: usize,
-    /// The misconfiguration that the search for a leader has shown.
-    obstacle: Option<String>,
+    /// Whether the search for a leader has shown a misconfiguration.
+    has_logged_obstacle: bool,
     /// In a static quorum, the epoch whose leader has accepted this voter's UpdateRaftVoter request.
     update_accepted_in_epoch: Option<LeaderEpoch>,
     /// Consecutive attempts to update this voter's entry that failed or were skipped.
@@ -220,8 +223,9 @@ impl MembershipTask {
                 }
                 continue;
             };
-            self.leaderless_checks = 0;
-            if self.obstacle.take().is_some() {
+            // What kept this node from a leader is resolved. The registration reports its own obstacles again.
+            if std::mem::take(&mut self.leaderless_checks) > 0 {
+                self.has_logged_obstacle = false;
                 self.args.node.registration.set_obstacle(None);
             }
             self.greeted_leader.send_replace(None);
@@ -287,11 +291,11 @@ impl MembershipTask {
                 tracing::debug!(%address, %error, "failed to discover the leader from a controller");
 
                 if let Some(cause) = crate::startup_obstacle::of_fetch(&error)
-                    && self.obstacle.is_none()
+                    && !self.has_logged_obstacle
                 {
                     tracing::error!(%address, "this node finds no quorum leader, and {cause}");
-                    node.registration.set_obstacle(Some(cause.clone()));
-                    self.obstacle = Some(cause);
+                    node.registration.set_obstacle(Some(cause));
+                    self.has_logged_obstacle = true;
                 }
                 return;
             }

@@ -94,6 +94,18 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         self.assign(&mut self.state.lock(), partition, leader);
     }
 
+    /// The last error for each leader whose fetch requests keep failing.
+    pub fn lasting_errors(&self) -> BTreeMap<NodeId, String> {
+        let state = self.state.lock();
+        let active = state.tasks.iter().filter(|(_, fetcher)| fetcher.partition_count > 0);
+
+        active
+            .filter_map(|((leader, _), it)| {
+                Some((*leader, it.metrics.lasting_error.lock().clone()?))
+            })
+            .collect()
+    }
+
     /// Passes a partition that has moved to another log directory on to that directory's fetcher. Only its current
     /// fetcher may call this, between two requests, so that no two fetchers append to it in the same leader epoch.
     pub(super) fn hand_over(self: &Arc<Self>, partition: &Arc<Partition<S>>, from: FetcherId) {

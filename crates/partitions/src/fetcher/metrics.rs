@@ -11,7 +11,11 @@ use super::FetcherId;
 
 /// Metrics of one fetcher. As in Kafka, they are registered only while it has partitions to fetch.
 #[derive(Default)]
-pub(super) struct FetcherMetrics(Mutex<Option<FetcherMeters>>);
+pub(super) struct FetcherMetrics {
+    meters: Mutex<Option<FetcherMeters>>,
+    /// The last error, while the requests keep failing.
+    pub(super) lasting_error: Mutex<Option<String>>,
+}
 
 struct FetcherMeters {
     leader: HostPort,
@@ -22,7 +26,7 @@ struct FetcherMeters {
 impl FetcherMetrics {
     /// Records a request to the leader at this address.
     pub(super) fn record_request(&self, registry: &Registry, source: FetcherId, leader: &HostPort) {
-        let mut meters = self.0.lock();
+        let mut meters = self.meters.lock();
         if meters.as_ref().is_none_or(|meters| meters.leader != *leader) {
             let name = thread_name(source);
             registry.remove_by_label("clientId", &name);
@@ -42,21 +46,21 @@ impl FetcherMetrics {
 
     /// Records the number of bytes appended.
     pub(super) fn record_bytes(&self, bytes: usize) {
-        if let Some(meters) = &*self.0.lock() {
+        if let Some(meters) = &*self.meters.lock() {
             meters.bytes.mark(u64::try_from(bytes).unwrap_or_default());
         }
     }
 
     /// Unregisters the metrics, because there is nothing left to fetch.
     pub(super) fn unregister(&self, registry: &Registry, source: FetcherId) {
-        if self.0.lock().take().is_some() {
+        if self.meters.lock().take().is_some() {
             registry.remove_by_label("clientId", &thread_name(source));
         }
     }
 
     /// Requests per second, over about the last minute.
     pub(super) fn rate(&self, now: MonoTime) -> Option<f64> {
-        let meters = self.0.lock();
+        let meters = self.meters.lock();
         Some(meters.as_ref()?.requests.rates(now.since(MonoTime::ZERO)).one_minute)
     }
 }

@@ -280,6 +280,30 @@ fn wrong_addresses_and_cluster_id_of_one_node_are_named() -> Result<()> {
 }
 
 #[test]
+fn wrong_inter_broker_password_is_named() -> Result<()> {
+    let options =
+        NodeOptions::default().with_properties(&SASL_LISTENER).with_property(JAAS_KEY, JAAS_CONFIG);
+    let mut nodes =
+        node_set(1, Role::Combined, &options).nodes(1, Role::Broker, &options).format()?;
+    nodes[1]
+        .set_property(JAAS_KEY, &JAAS_CONFIG.replace("password=\"n\"", "password=\"wrong\""))?;
+    nodes.start_all()?;
+
+    let user = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=ada -X sasl.password=a";
+    let created = run_line(nodes[0].bootstrap(), &format!("{user} topic create t -p 2 -r 2"), "")?;
+    check_failure("topic create", &created, 0, &[])?;
+
+    wait_until("the cause", TIMEOUT, || {
+        let found = report(nodes[0].bootstrap(), &format!("{user} cluster health"))
+            .and_then(|it| causes(&it));
+
+        matches!(found.as_deref(), Ok([only]) if only.starts_with("broker 2 cannot fetch from broker 1")
+            && only.contains("SASL_AUTHENTICATION_FAILED"))
+    })?;
+    Ok(())
+}
+
+#[test]
 fn replication_factor_of_a_dedicated_controller_is_checked() -> Result<()> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let controller = NodeOptions::default().with_property("default.replication.factor", "3");

@@ -11,6 +11,9 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 
+const STARTING_HINT: &str = "A broker does not respond until it has joined the cluster; on its machine, `ottla doctor \
+    --config FILE` says what it waits for.";
+
 #[derive(Serialize)]
 struct Health {
     healthy: bool,
@@ -63,7 +66,15 @@ impl Render for Health {
 }
 
 pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
-    let (observed, admin) = Box::pin(observe(admin)).await?;
+    let (observed, admin) = Box::pin(observe(admin)).await.map_err(|error| {
+        let failure = Failure::from(&error);
+        if !error.is_connection_failure() {
+            return failure;
+        }
+
+        let hint = format!("{STARTING_HINT} {}", failure.hint.as_deref().unwrap_or_default());
+        failure.with_hint(hint.trim_end())
+    })?;
     let Diagnosis { mut findings, mut unchecked } = diagnose(&observed);
 
     // Configs from Kafka 3 have no keys for share groups. On one or two brokers, a rolling restart that waits for

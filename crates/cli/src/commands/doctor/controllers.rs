@@ -52,7 +52,7 @@ async fn ask_cluster_id(
     address: &HostPort,
 ) -> Option<Result<String, ClientError>> {
     drop(endpoint::connect(address).await?);
-    if node.listens_on(address.port) && endpoint::is_local_address(address).await {
+    if node.is_among(std::slice::from_ref(address)).await {
         return None;
     }
 

@@ -10,7 +10,7 @@ use ottla_client::HostPort;
 use ottla_config::{BrokerConfig, Input, Loaded, RawConfigs, properties};
 use ottla_types::WallTime;
 
-use super::{Report, Verdict, certificates, describe_port_owner};
+use super::{Report, Verdict, certificates, describe_port_owner, endpoint};
 use crate::commands::storage::joining_node_hint;
 use crate::commands::tier::Store;
 use crate::exit::{Exit, Failure};
@@ -155,14 +155,17 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
         return None;
     }
     if let Some(unwritable) = find_unwritable(dir) {
-        // Only a warning: the node may run as another user.
-        report.add_with_advice(
-            CHECK,
-            Verdict::Warning,
-            format!("the current user cannot write to {}", unwritable.display()),
-            "If the node runs as this user, change the directory's owner (chown) or point log.dirs at a \
-             writable directory; otherwise run `ottla doctor` as the node's user.",
-        );
+        let detail = format!("the current user cannot write to {}", unwritable.display());
+
+        if unwritable == dir {
+            // Only a warning: the node may run as another user.
+            let advice = "If the node runs as this user, change the directory's owner (chown) or point log.dirs at a \
+                 writable directory; otherwise run `ottla doctor` as the node's user.";
+            report.add_with_advice(CHECK, Verdict::Warning, detail, advice);
+        } else {
+            let advice = format!("Give everything in {path} to the node's user (chown -R).");
+            report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
+        }
     }
     match ottla_sys::disk_space(dir) {
         Ok(space) => report.add_disk_space(path, space.usable, space.total),
@@ -178,13 +181,27 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
     check_meta_properties(dir, node, report)
 }
 
-/// A log directory or one of its partitions' directories, if this user cannot write to it.
+/// A log directory, or one of its partitions' directories or segments, if this user cannot write to it.
 pub(crate) fn find_unwritable(dir: &Path) -> Option<PathBuf> {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let partitions = entries.filter(|it| it.file_name().as_encoded_bytes().contains(&b'-'));
-    let mut paths = std::iter::once(dir.to_owned()).chain(partitions.map(|it| it.path()));
+    let children =
+        |dir: &Path| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
+    // A running node may delete a file at any time.
+    let is_unwritable = |path: &Path| !ottla_sys::is_writable(path) && path.exists();
 
-    paths.find(|path| path.is_dir() && !ottla_sys::is_writable(path))
+    if is_unwritable(dir) {
+        return Some(dir.to_owned());
+    }
+
+    let has_dash =
+        |path: &Path| path.file_name().is_some_and(|it| it.as_encoded_bytes().contains(&b'-'));
+    let partitions = children(dir).filter(|it| has_dash(it) && it.is_dir());
+
+    let mut paths = partitions.flat_map(|partition| {
+        let segments =
+            children(&partition).filter(|it| it.extension().is_some_and(|it| it == "log"));
+        std::iter::once(partition).chain(segments)
+    });
+    paths.find(|it| is_unwritable(it))
 }
 
 fn unformatted_dir_advice(LocalNode { config, file, .. }: &LocalNode) -> String {
@@ -281,6 +298,16 @@ impl LocalNode {
 
     pub(super) fn listens_on(&self, port: u16) -> bool {
         self.config.listeners.all.iter().any(|listener| listener.port == port)
+    }
+
+    /// Whether one of the addresses reaches a listener of this node.
+    pub(super) async fn is_among(&self, addresses: &[HostPort]) -> bool {
+        for address in addresses {
+            if self.listens_on(address.port) && endpoint::is_local_address(address).await {
+                return true;
+            }
+        }
+        false
     }
 
     /// The controllers in the node's configuration.

@@ -11,6 +11,7 @@ use ottla_client::{
 use ottla_net::{CallError, ConnectError};
 use ottla_protocol::{DescribeLogDirsRequest, MetadataRequest};
 use ottla_types::ErrorCode;
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::commands::cluster::nodes::SOFTWARE_KEYS;
@@ -46,15 +47,21 @@ pub(super) async fn observe(
     broker.configs = configs.map_err(|it| Gap::from_error(&it, "DescribeConfigs on the cluster"));
 
     if broker.runs_ottla() == Some(true) {
-        // An earlier release has no such page. A failure shows in the next request.
-        let page = describe_configs(admin, &broker.node, &["ottla.status.problems"]).await;
-        let text = String::from_iter(page.unwrap_or_default().into_values());
-        broker.storage_problems = serde_json::from_str(&text).unwrap_or_default();
+        broker.storage_problems = read_status(admin, &broker.node, "ottla.status.problems").await;
+        broker.fetch_errors = read_status(admin, &broker.node, "ottla.status.fetch.errors").await;
     }
 
     // Last, because a hung disk may block it.
     broker.directories = describe_directories(admin, &broker.node).await;
     broker
+}
+
+/// An earlier release has no such page. A failure shows in the next request.
+async fn read_status<T: DeserializeOwned + Default>(admin: &Admin, node: &Node, key: &str) -> T {
+    let page = describe_configs(admin, node, &[key]).await;
+    let text = String::from_iter(page.unwrap_or_default().into_values());
+
+    serde_json::from_str(&text).unwrap_or_default()
 }
 
 async fn contact(admin: &Admin, node: &Node, metadata: &ClusterMetadata) -> Contact {

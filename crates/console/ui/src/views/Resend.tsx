@@ -52,7 +52,7 @@ function originOf(record: KafkaRecord | undefined): string | undefined {
 }
 
 function summarize({ sent, skipped, warnings }: Totals, target: string, stop: string | null): string[] {
-  const caveat = warnings.size > 0 ? ", but perhaps not all:" : "";
+  const caveat = [...warnings].some((it) => /^(skipped|partition)/.test(it)) ? ", but perhaps not all:" : "";
   const rest = stop === null ? caveat : `, but not all: ${stop}`;
   const others = skipped > 0 ? [`Skipped ${plural(skipped, "record")}: not a dead letter of ${target}, or empty`] : [];
 
@@ -130,7 +130,7 @@ export function ResendRecord({ topic, record }: { topic: string; record: KafkaRe
 
     if (result.error) throw new ApiError(result.error);
     events.dispatchEvent(new Event("changed"));
-    return summarize({ ...result, warnings: new Set() }, target, null);
+    return summarize({ ...result, warnings: new Set(result.warnings) }, target, null);
   };
 
   return (
