@@ -6,7 +6,7 @@ use crate::workspace::{self, Package};
 
 /// The layers from the bottom up. Each is a list of tiers, and a crate may depend only on crates of earlier tiers.
 const LAYERS: &[(&str, &[&[&str]])] = &[
-    ("foundation", &[&["codec", "types", "sys", "metrics", "pattern"]]),
+    ("foundation", &[&["codec", "types", "sys", "pattern"], &["metrics"]]),
     ("formats", &[&["config", "record", "schema", "protocol"]]),
     (
         CORES,

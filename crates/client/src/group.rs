@@ -89,7 +89,7 @@ pub struct GroupOptions {
     pub commit_interval: Option<Duration>,
     /// The rebalance protocol.
     pub protocol: GroupProtocol,
-    /// Also subscribes to all topics, including new ones, whose full name matches this regular expression.
+    /// Also subscribes to all topics, including new ones, whose full name matches this regular expression (RE2).
     pub pattern: Option<String>,
     /// Makes this a static member (`group.instance.id`, KIP-345): if it restarts within the session timeout, it gets its
     /// partitions back without a rebalance. The id must be unique in the group.

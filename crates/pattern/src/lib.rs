@@ -12,6 +12,8 @@ mod translator;
 
 use regex::{Regex, RegexBuilder};
 
+use crate::translator::Target;
+
 /// Kafka has no such limits, but any client can send an RE2 pattern. Java's come from operators.
 const RE2_COMPILED_BYTES_MAX: usize = 1 << 20;
 const JAVA_COMPILED_BYTES_MAX: usize = 10 << 20;
@@ -54,7 +56,7 @@ impl Dialect {
     /// # Errors
     /// The expression is invalid, unsupported or too large.
     pub fn compile(self, pattern: &str) -> Result<Regex, PatternError> {
-        self.build(&translator::translate(self, pattern)?)
+        self.build(&translator::translate(self, Target::Matching, pattern)?)
     }
 
     /// Compiles an expression that must match the whole text, as with Java's `matches`.
@@ -62,7 +64,25 @@ impl Dialect {
     /// # Errors
     /// See [`Self::compile`].
     pub fn compile_anchored(self, pattern: &str) -> Result<Regex, PatternError> {
-        self.build(&format!(r"\A(?:{})\z", translator::translate(self, pattern)?))
+        let translated = translator::translate(self, Target::Matching, pattern)?;
+        self.build(&format!(r"\A(?:{translated})\z"))
+    }
+
+    /// Returns the expression in the syntax of the `regex` crate. Its groups capture, with their numbers and names.
+    ///
+    /// # Errors
+    /// The expression is invalid or unsupported.
+    pub fn translate(self, pattern: &str) -> Result<String, PatternError> {
+        translator::translate(self, Target::Capturing, pattern)
+    }
+
+    /// Like [`Self::translate`], but for the `fancy-regex` crate, which also has Java's look-around, atomic groups,
+    /// possessive quantifiers and backreferences.
+    ///
+    /// # Errors
+    /// The expression is invalid or unsupported.
+    pub fn translate_with_backtracking(self, pattern: &str) -> Result<String, PatternError> {
+        translator::translate(self, Target::Backtracking, pattern)
     }
 
     fn build(self, translated: &str) -> Result<Regex, PatternError> {
@@ -113,6 +133,16 @@ mod tests {
                     || !matches(Dialect::Java, pattern, in_re2)
             );
         }
+    }
+
+    #[test]
+    fn translated_groups_keep_their_numbers_and_names() {
+        let translated = Dialect::Java.translate(r"(?:x)(?i:y)([\w-.]+)\<(?<rest>(.)+)").unwrap();
+        let regex = Regex::new(&translated).unwrap();
+        let groups = regex.captures("xYa-b<cd").unwrap();
+
+        assert_eq!([&groups[1], &groups[2], &groups["rest"], &groups[3]], ["a-b", "cd", "cd", "d"]);
+        assert!(Dialect::Java.translate("(?=a)").is_err());
     }
 
     #[test]

@@ -10,12 +10,27 @@ const RE2_REPEAT_MAX: u32 = 1000;
 
 const NO_OPERAND: PatternError = PatternError("missing argument to repetition operator");
 
+const BACKTRACKING_GROUPS: [&str; 5] = ["?=", "?!", "?<=", "?<!", "?>"];
+
+/// What the translation is used for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Target {
+    /// The `regex` crate, without capture groups, which would only take memory.
+    Matching,
+    /// The `regex` crate.
+    Capturing,
+    /// The `fancy-regex` crate.
+    Backtracking,
+}
+
 struct Translator<'a> {
     scanner: Scanner<'a>,
+    target: Target,
     output: String,
     /// Where each open group starts in the output, and the flags outside it.
     open_groups: Vec<(usize, Flags)>,
     group_names: BTreeSet<&'a str>,
+    capture_groups: usize,
     operand: Option<Operand>,
     follows_repetition: bool,
     folded_wide_classes: usize,
@@ -28,16 +43,22 @@ struct Operand {
     repetitions: usize,
 }
 
-/// Returns the expression in the syntax of the `regex` crate.
-pub(crate) fn translate(dialect: Dialect, pattern: &str) -> Result<String, PatternError> {
+/// Returns the expression in the syntax of the target.
+pub(crate) fn translate(
+    dialect: Dialect,
+    target: Target,
+    pattern: &str,
+) -> Result<String, PatternError> {
     let unquoted = (dialect == Dialect::Java).then(|| expand_java_quotes(pattern));
     let rest = unquoted.as_deref().unwrap_or(pattern);
 
     let mut translator = Translator {
         scanner: Scanner { dialect, flags: Flags::default(), rest, may_have_posix_name: true },
+        target,
         output: String::new(),
         open_groups: Vec::new(),
         group_names: BTreeSet::new(),
+        capture_groups: 0,
         operand: None,
         follows_repetition: false,
         folded_wide_classes: 0,
@@ -90,7 +111,11 @@ fn count_wide_classes(class: &str) -> usize {
     sets.sum::<usize>() + long_ranges.count()
 }
 
-impl Translator<'_> {
+impl<'a> Translator<'a> {
+    fn may_backtrack(&self) -> bool {
+        self.target == Target::Backtracking && self.scanner.is_java()
+    }
+
     fn translate_token(&mut self, first: char) -> Result<(), PatternError> {
         let repetition = match first {
             '*' | '+' | '?' => Some(first.to_string()),
@@ -128,6 +153,15 @@ impl Translator<'_> {
     }
 
     fn translate_escape(&mut self) -> Result<(), PatternError> {
+        if self.may_backtrack()
+            && let Some(reference) = self.parse_backreference()?
+        {
+            self.push_characters(&reference);
+            return Ok(());
+        }
+
+        // `fancy-regex` has only Unicode word boundaries.
+        let has_ascii_boundaries = self.target != Target::Backtracking;
         let scanner = &mut self.scanner;
 
         if scanner.skip("A") {
@@ -135,9 +169,9 @@ impl Translator<'_> {
         } else if scanner.skip("z") || (scanner.is_java() && scanner.skip("Z")) {
             self.push_atom(r"\z");
         } else if scanner.skip("b") {
-            self.push_atom(r"(?-u:\b)");
+            self.push_atom(if has_ascii_boundaries { r"(?-u:\b)" } else { r"\b" });
         } else if scanner.skip("B") {
-            self.push_atom(r"(?-u:\B)");
+            self.push_atom(if has_ascii_boundaries { r"(?-u:\B)" } else { r"\B" });
         } else if scanner.skip("Q") {
             let text =
                 scanner.take_until(r"\E").unwrap_or_else(|| std::mem::take(&mut scanner.rest));
@@ -149,6 +183,27 @@ impl Translator<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Parses what follows a backslash. Java takes further digits as long as they name a group that has been opened.
+    fn parse_backreference(&mut self) -> Result<Option<String>, PatternError> {
+        if self.scanner.skip("k<") {
+            let name = self.scanner.take_until(">").filter(|name| self.group_names.contains(name));
+            return Ok(Some(format!(r"\k<{}>", name.ok_or(PatternError::GROUP_NAME)?)));
+        }
+
+        let mut ahead = self.scanner;
+        let Ok(mut group @ 1..) = ahead.take_digits(10, 1).parse::<usize>() else {
+            return Ok(None);
+        };
+
+        loop {
+            self.scanner = ahead;
+            match ahead.take_digits(10, 1).parse().map(|digit: usize| group * 10 + digit) {
+                Ok(longer) if longer <= self.capture_groups => group = longer,
+                _ => return Ok(Some(format!(r"(?:\{group})"))),
+            }
+        }
     }
 
     fn push_literal(&mut self, code: u32) {
@@ -209,7 +264,8 @@ impl Translator<'_> {
         }
         let Operand { start, repetitions } = self.operand.ok_or(NO_OPERAND)?;
 
-        if is_java && !is_lazy && self.scanner.skip("+") {
+        let is_possessive = is_java && !is_lazy && self.scanner.skip("+");
+        if is_possessive && !self.may_backtrack() {
             return Err(PatternError("possessive quantifiers are not supported"));
         }
         if repetitions >= NESTING_MAX {
@@ -226,6 +282,10 @@ impl Translator<'_> {
         if is_lazy != self.scanner.flags.swaps_greed {
             self.output.push('?');
         }
+        if is_possessive {
+            self.output.insert_str(start, "(?>");
+            self.output.push(')');
+        }
 
         self.operand = (!is_java).then_some(Operand { start, repetitions: repetitions + 1 });
         self.follows_repetition = true;
@@ -236,25 +296,38 @@ impl Translator<'_> {
         let outer_flags = self.scanner.flags;
         let is_java = self.scanner.is_java();
 
-        let backtracking = ["?=", "?!", "?<=", "?<!", "?>"];
-        if is_java && backtracking.iter().any(|prefix| self.scanner.rest.starts_with(prefix)) {
-            return Err(PatternError("look-around and atomic groups are not supported"));
-        }
+        let backtracking = BACKTRACKING_GROUPS.iter().find(|it| self.scanner.rest.starts_with(*it));
 
-        if self.scanner.skip("?<") || (!is_java && self.scanner.skip("?P<")) {
-            self.parse_group_name()?;
-        } else if self.scanner.skip("?") && !self.parse_flags()? {
+        let opening = if is_java && let Some(prefix) = backtracking {
+            if !self.may_backtrack() {
+                return Err(PatternError("look-around and atomic groups are not supported"));
+            }
+            self.scanner.skip(prefix);
+            format!("({prefix}")
+        } else if self.scanner.skip("?<") || (!is_java && self.scanner.skip("?P<")) {
+            let name = self.parse_group_name()?;
+            self.open_capture_group(format!("(?P<{name}>"))
+        } else if !self.scanner.skip("?") {
+            self.open_capture_group("(".to_owned())
+        } else if self.parse_flags()? {
+            "(?:".to_owned()
+        } else {
             self.operand = self.operand.filter(|_| !is_java);
             return Ok(());
-        }
+        };
 
         if self.open_groups.len() >= NESTING_MAX {
             return Err(PatternError::TOO_DEEP);
         }
         self.open_groups.push((self.output.len(), outer_flags));
-        self.output += "(?:";
+        self.output += &opening;
         self.operand = None;
         Ok(())
+    }
+
+    fn open_capture_group(&mut self, opening: String) -> String {
+        self.capture_groups += 1;
+        if self.target == Target::Matching { "(?:".to_owned() } else { opening }
     }
 
     fn close_group(&mut self) -> Result<(), PatternError> {
@@ -266,7 +339,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    fn parse_group_name(&mut self) -> Result<(), PatternError> {
+    fn parse_group_name(&mut self) -> Result<&'a str, PatternError> {
         let name = self.scanner.take_until(">").ok_or(PatternError::GROUP_NAME)?;
 
         let is_valid = if self.scanner.is_java() {
@@ -282,7 +355,7 @@ impl Translator<'_> {
         if !self.group_names.insert(name) {
             return Err(PatternError("duplicate capture group name"));
         }
-        Ok(())
+        Ok(name)
     }
 
     /// Applies what follows `(?`. Returns true if that opens a group, and false if the flags stand alone.

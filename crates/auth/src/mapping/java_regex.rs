@@ -4,6 +4,7 @@
 //! limit is not mapped to a principal. Names longer than [`NAME_MAX`] match no expression.
 
 use fancy_regex::{Captures, Regex, RegexBuilder};
+use ottla_pattern::Dialect;
 
 /// The maximum number of backtracking steps per search.
 const BACKTRACK_LIMIT: usize = 100_000;
@@ -29,7 +30,17 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
+    /// What cannot be translated, such as `(?x)`, is read in the syntax of `fancy-regex`, as in release 0.1.2.
     pub(super) fn new(text: &str) -> Result<Self, String> {
+        let translated = Dialect::Java.translate_with_backtracking(text);
+
+        translated
+            .map_err(|error| error.to_string())
+            .and_then(|translated| Self::compile(&translated))
+            .or_else(|error| Self::compile(&escape_quoted_sections(text)).map_err(|_| error))
+    }
+
+    fn compile(text: &str) -> Result<Self, String> {
         let compile = |text: &str| {
             RegexBuilder::new(text)
                 .delegate_size_limit(SIZE_LIMIT)
@@ -38,7 +49,7 @@ impl Pattern {
                 .map(Box::new)
                 .map_err(|error| error.to_string())
         };
-        let text = &escape_quoted_sections(text);
+
         Ok(Self { unanchored: compile(text)?, anchored: compile(&format!(r"\A(?:{text})\z"))? })
     }
 

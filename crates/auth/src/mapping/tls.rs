@@ -185,10 +185,30 @@ mod tests {
     }
 
     #[test]
+    fn patterns_have_javas_meaning() {
+        for (pattern, name, expected) in [
+            (r"CN=([\w-.]+)", "CN=a-b.c", Some("a-b.c")),
+            (r"CN=(\w+)", "CN=é", None),
+            (r"(?!x)CN=(\w+)", "CN=é", None),
+            (r"CN=(\d)", "CN=٣", None),
+            (r"CN=(\p{Alpha}+)\<\h", "CN=a< ", Some("a")),
+            (r"CN=([a-c&&[^b]]+)\b", "CN=ac", Some("ac")),
+            (r"CN=(a*+)a", "CN=aa", None),
+            (r"CN=(?>(a+))b", "CN=aab", Some("aa")),
+            (r"CN=(.)\11", "CN=aa1", Some("a")),
+            (r"(?i)cn=(?<first>.)\k<first>", "CN=aA", Some("a")),
+            (r"(?x) CN= (a)", "CN=a", Some("a")),
+        ] {
+            let rules = TlsNameRules::parse(&format!("RULE:{pattern}/$1/")).unwrap();
+            assert_eq!(rules.apply(name).ok().as_deref(), expected, "{pattern} applied to {name}");
+        }
+    }
+
+    #[test]
     fn errors_name_the_invalid_rule_or_the_unmapped_name() {
         let error = TlsNameRules::parse("DEFAULT, RULE:(a/b/").unwrap_err();
         assert!(
-            error.to_string().starts_with("invalid rule `RULE:(a/b/`: Parsing error"),
+            error.to_string().starts_with("invalid rule `RULE:(a/b/`: missing closing )"),
             "{error}"
         );
         let rules = TlsNameRules::parse("RULE:a/b/").unwrap();

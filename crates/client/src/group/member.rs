@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use ottla_codec::Str;
+use ottla_pattern::Dialect;
 use ottla_protocol::OffsetCommitRequest;
 use ottla_protocol::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -88,7 +89,10 @@ impl Member {
     pub(super) async fn subscribed_topics(&self) -> Result<BTreeSet<String>, ClientError> {
         let mut topics: BTreeSet<String> = self.topics.iter().cloned().collect();
         if let Some(pattern) = &self.options.pattern {
-            let regex = Regex::new(&format!("^(?:{pattern})$"));
+            // Release 0.1.2 read the `regex` crate's syntax, which RE2 rejects in part.
+            let regex = Dialect::Re2
+                .compile_anchored(pattern)
+                .or_else(|error| Regex::new(&format!("^(?:{pattern})$")).map_err(|_| error));
             let regex = regex.map_err(|error| {
                 ClientError::Invalid(format!("invalid pattern {pattern}: {error}"))
             })?;

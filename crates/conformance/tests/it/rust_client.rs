@@ -195,7 +195,7 @@ async fn check_pattern_subscription(
 ) -> Result<()> {
     let (client, mut settings) =
         cluster.client_with(&format!("{configs} metadata.max.age.ms=200"))?;
-    settings.group.pattern = Some(format!("{name}-[0-9]"));
+    settings.group.pattern = Some(format!(r"{name}-[\d-.]"));
     let mut member = GroupConsumer::new(
         client,
         format!("{name}-pattern"),

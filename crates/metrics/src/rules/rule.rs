@@ -1,5 +1,6 @@
 //! A single rule: its pattern and the metric that it produces.
 
+use ottla_pattern::Dialect;
 use regex::bytes::{Captures, Regex, RegexBuilder};
 
 use super::Bean;
@@ -175,11 +176,6 @@ struct Pattern {
 
 impl Pattern {
     fn new(text: &str) -> Result<Self, String> {
-        // Disable Unicode: `\w` and `\d` match only ASCII in Java, and byte matching is faster.
-        let compile = |text: &str| {
-            let regex = RegexBuilder::new(text).unicode(false).build();
-            regex.map_err(|error| error.to_string())
-        };
         // Wrap the pattern as jmx_exporter does. The leading `.*` must stay greedy, or groups would capture other text.
         let full_regex = compile(&format!("^.*(?:{text}).*$"))?;
         let halves =
@@ -198,6 +194,15 @@ impl Pattern {
     fn may_read_value(&self, bean: &str) -> bool {
         let may_match = |bean_regex: &Regex| bean_regex.is_match(bean.as_bytes());
         self.reads_value && self.bean_regex.as_ref().is_none_or(may_match)
+    }
+}
+
+/// What cannot be translated, such as `(?x)`, is read in the syntax of the `regex` crate, as in release 0.1.2.
+fn compile(text: &str) -> Result<Regex, String> {
+    match Dialect::Java.translate(text) {
+        Ok(translated) => Regex::new(&translated).map_err(|error| error.to_string()),
+        // `\w` and `\d` match only ASCII in Java.
+        Err(error) => RegexBuilder::new(text).unicode(false).build().map_err(|_| error.to_string()),
     }
 }
 

@@ -207,6 +207,19 @@ fn errors_name_the_invalid_setting() {
 }
 
 #[test]
+fn patterns_have_javas_syntax() {
+    assert_renders(
+        r"
+rules:
+  - pattern: '\Qkafka.log\E\<type=Log, name=(?<name>\p{Alpha}+), topic=([\w-.]+), partition=0\>\<\>Value'
+    name: log_${name}
+    labels: {topic: $2}
+",
+        "# TYPE log_Size untyped\nlog_Size{topic=\"orders.v1\"} 32590",
+    );
+}
+
+#[test]
 fn ignored_keys_and_values_are_reported() {
     let rules = MetricsRules::parse(
         r#"

@@ -102,7 +102,7 @@ fn pattern_follows_created_and_deleted_topics() -> Result<()> {
     consumer.wait_for_output("second\n", TIMEOUT)?;
     member.wait_for_output("second\n", TIMEOUT)?;
     assert!(!consumer.output().contains("other"));
-    let in_group = "consume -r log.* x -g g --from-beginning -e";
+    let in_group = r"consume -r log[\w-.]+ x -g g --from-beginning -e";
     assert_eq!(run(in_group, "", "group g does not exist; creating it")?, "second\n");
     Ok(())
 }

@@ -49,7 +49,7 @@ pub(super) fn join(
     if consumer.reset.is_none() {
         terminal.warn("despite auto.offset.reset=none, a partition without a committed offset starts at its end");
     }
-    options.pattern = subscription.pattern.as_ref().map(ToString::to_string);
+    options.pattern = subscription.pattern.as_ref().map(|pattern| pattern.text.clone());
     let topics = if options.pattern.is_some() { Vec::new() } else { subscription.names() };
     let mut member = GroupConsumer::new(admin.client().clone(), group, topics, consumer, options);
     ottla_cli_support::warn_if_fenced(&mut member, move |text| terminal.warn(text));

@@ -1,6 +1,7 @@
 //! The topics to consume, by name or by pattern.
 
 use ottla_client::{Admin, Client, ClientError, TopicMetadata};
+use ottla_pattern::Dialect;
 use regex::Regex;
 
 use super::ConsumeArgs;
@@ -11,7 +12,26 @@ pub(super) struct Subscription {
     /// The topics that exist when the command starts.
     pub(super) topics: Vec<TopicMetadata>,
     /// With `--regex`, the patterns as one expression that matches whole names.
-    pub(super) pattern: Option<Regex>,
+    pub(super) pattern: Option<TopicPattern>,
+}
+
+pub(super) struct TopicPattern {
+    /// In RE2's syntax, as a group coordinator expects it.
+    pub(super) text: String,
+    regex: Regex,
+}
+
+impl TopicPattern {
+    fn new(text: String) -> Result<Self, Failure> {
+        // Release 0.1.2 read the `regex` crate's syntax, which RE2 rejects in part.
+        let regex =
+            Dialect::Re2.compile(&text).or_else(|error| Regex::new(&text).map_err(|_| error));
+
+        match regex {
+            Ok(regex) => Ok(Self { text, regex }),
+            Err(error) => Err(Failure::usage(format!("invalid topic pattern {text}: {error}"))),
+        }
+    }
 }
 
 impl Subscription {
@@ -34,16 +54,12 @@ impl Subscription {
             }
             return Ok(this);
         }
-        let compile = |pattern: &str| {
-            Regex::new(pattern).map_err(|error| {
-                // The lines before the reason only draw the pattern.
-                let text = error.to_string();
-                let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-                Failure::usage(format!("invalid topic pattern {pattern}: {reason}"))
-            })
-        };
-        args.topics.iter().try_for_each(|pattern| compile(pattern).map(drop))?;
-        this.pattern = Some(compile(&format!("^(?:{})$", args.topics.join("|")))?);
+
+        for pattern in &args.topics {
+            TopicPattern::new(pattern.clone())?;
+        }
+
+        this.pattern = Some(TopicPattern::new(format!("^(?:{})$", args.topics.join("|")))?);
         this.topics = this.matching_topics(admin.client()).await?;
         if this.topics.is_empty() && !waits {
             let message = format!("no topic matches {}", args.topics.join(" or "));
@@ -63,7 +79,7 @@ impl Subscription {
         let requested = self.pattern.is_none().then_some(names.as_slice());
         let mut topics = client.metadata(requested, false).await?.topics;
         topics.retain(|topic| match &self.pattern {
-            Some(pattern) => !topic.internal && pattern.is_match(&topic.name),
+            Some(pattern) => !topic.internal && pattern.regex.is_match(&topic.name),
             None => !topic.partitions.is_empty(),
         });
         Ok(topics)
