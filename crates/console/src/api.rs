@@ -79,7 +79,7 @@ pub(crate) async fn handle(
                 let _permits = (session.requests.acquire().await, console.requests.acquire().await);
                 let size = body.size_hint().upper().and_then(|it| usize::try_from(it).ok());
                 let size = size.unwrap_or(usize::MAX).min(body_limit(name));
-                let request_buffer = reserve(&console.buffers, size * REQUEST_EXPANSION)?;
+                let request_buffer = reserve_request(console, size)?;
 
                 let mut caller = session.caller();
                 caller.browser = guard::peer_address(request);
@@ -181,6 +181,17 @@ fn json_text(mut value: Value) -> String {
 
 fn json_response(value: Value) -> Response {
     (JSON, json_text(value)).into_response()
+}
+
+fn reserve_request(console: &Console, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
+    let bytes_max = console.buffered_bytes_max / REQUEST_EXPANSION;
+    if bytes > bytes_max {
+        return Err(ApiError::invalid(format!(
+            "this node has only enough memory for requests of {bytes_max} bytes; use `ottla produce` for a larger record"
+        )));
+    }
+
+    reserve(&console.buffers, bytes * REQUEST_EXPANSION)
 }
 
 fn reserve(buffers: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {

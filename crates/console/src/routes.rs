@@ -35,6 +35,8 @@ pub(crate) struct Console {
     pub(crate) schema_decoder: SchemaDecoder,
     /// A permit for each byte of the large requests and responses in transfer.
     pub(crate) buffers: Arc<Semaphore>,
+    /// The number of permits of `buffers`.
+    pub(crate) buffered_bytes_max: usize,
     worker: Mutex<Option<Arc<Worker>>>,
 }
 
@@ -53,6 +55,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
 pub fn routes(settings: Settings) -> Router {
     let memory_bytes =
         ottla_sys::memory_max().and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+    let buffered_bytes_max = BUFFERED_BYTES_MAX.min(memory_bytes / MEMORY_DIVISOR);
 
     let console = Console {
         settings,
@@ -61,7 +64,8 @@ pub fn routes(settings: Settings) -> Router {
         sign_ins: Semaphore::new(SIGN_INS_MAX),
         scans: ScanLimiter::new(memory_bytes),
         schema_decoder: SchemaDecoder::default(),
-        buffers: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX.min(memory_bytes / MEMORY_DIVISOR))),
+        buffers: Arc::new(Semaphore::new(buffered_bytes_max)),
+        buffered_bytes_max,
         worker: Mutex::default(),
     };
     let paths = ["/", "/console", "/console/", "/console/{*path}"];

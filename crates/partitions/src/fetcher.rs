@@ -243,8 +243,12 @@ impl<S: Storage> FetcherTask<S> {
         }
     }
 
-    async fn wait_for_work(&self) {
+    async fn wait_for_work(&mut self) {
         if self.partitions.is_empty() {
+            // The errors say nothing about a leader that has returned since.
+            self.failures = 0;
+            *self.metrics.lasting_error.lock() = None;
+
             let registry = &self.node.metrics;
             self.metrics.unregister(registry, (self.leader, self.number));
         }

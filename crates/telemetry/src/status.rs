@@ -42,11 +42,14 @@ impl Telemetry {
         errors.into_iter().map(|(leader, error)| json!([leader.0, error])).collect()
     }
 
-    /// What a broker that has not registered yet is waiting for. The text names no address, because the probes that
-    /// return it are unauthenticated.
+    /// What a broker that has not registered yet is waiting for, or what keeps a controller from the quorum. The text
+    /// names no address, because the probes that return it are unauthenticated.
     pub fn describe_startup_wait(&self) -> Option<String> {
         let registration = &self.node.registration;
-        if !self.node.is_broker() || registration.epoch().is_some() {
+        if !self.node.is_broker() {
+            return if self.quorum.leader().is_none() { registration.obstacle() } else { None };
+        }
+        if registration.epoch().is_some() {
             return None;
         }
 

@@ -174,7 +174,7 @@ impl Report {
     fn add_disk_space(&mut self, subject: &str, usable: u64, total: u64) {
         let verdict = match DiskSpace::of(usable, total) {
             DiskSpace::Enough => Verdict::Ok,
-            DiskSpace::Low => Verdict::Warning,
+            DiskSpace::Low | DiskSpace::AlmostFull => Verdict::Warning,
             DiskSpace::Full => Verdict::Failed,
         };
 

@@ -127,7 +127,10 @@ fn too_few_brokers(observed: &Observations, features: &[&Feature], replicas: usi
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     let obstacles = obstacles(observed);
     let unlisted = Vec::from_iter(observed.unlisted_brokers());
-    let lacks_brokers = obstacles.keys().any(|it| matches!(it, Obstacle::Replicas(_)));
+    // A lack of brokers for share groups alone does not make a cluster unhealthy, so it must not hide another finding.
+    let lacks_brokers = obstacles.iter().any(|(obstacle, features)| {
+        matches!(obstacle, Obstacle::Replicas(_)) && !is_only_share_groups(features)
+    });
 
     for (obstacle, features) in obstacles {
         match obstacle {
@@ -140,7 +143,7 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
                 {
                     cause = causes.find(&unlisted);
                     UNLISTED_ADVICE.clone_into(&mut finding.advice);
-                } else if features.iter().all(|it| it.topic == Some(SHARE_TOPIC)) {
+                } else if is_only_share_groups(&features) {
                     finding.problem = NO_SHARE_GROUPS;
                 }
                 causes.add(cause, finding);
@@ -171,6 +174,10 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
         let cause = causes.find(&unlisted);
         causes.add(cause, Finding::new(TOO_FEW_BROKERS, Severity::Failed, detail, advice));
     }
+}
+
+fn is_only_share_groups(features: &[&Feature]) -> bool {
+    features.iter().all(|it| it.topic == Some(SHARE_TOPIC))
 }
 
 pub(super) fn gap(observed: &Observations) -> Option<Gap> {

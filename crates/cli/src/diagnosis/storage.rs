@@ -18,10 +18,11 @@ pub(crate) const DISK_SPACE_ADVICE: &str = "Writes fail when the disk is full: f
 const WRITABLE_BYTES_MIN: u64 = 1 << 20;
 
 /// How much of a disk is free.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DiskSpace {
     Enough,
     Low,
+    AlmostFull,
     Full,
 }
 
@@ -29,8 +30,10 @@ impl DiskSpace {
     pub(crate) fn of(usable_bytes: u64, total_bytes: u64) -> Self {
         let share = total_bytes / LOW_SPACE_DIVISOR;
 
-        if usable_bytes < MIN_FREE_BYTES.min(share) {
+        if usable_bytes < WRITABLE_BYTES_MIN.min(share) {
             Self::Full
+        } else if usable_bytes < MIN_FREE_BYTES.min(share) {
+            Self::AlmostFull
         } else if usable_bytes < MIN_FREE_BYTES.max(share) {
             Self::Low
         } else {
@@ -79,9 +82,9 @@ fn check_directories(broker: &BrokerObservation) -> Vec<Finding> {
                 "The disk has failed: repair it and restart the broker. The broker's log has the error.",
             ));
         } else if let Some((usable, total)) = directory.space
-            && DiskSpace::of(usable, total) == DiskSpace::Full
+            && let space @ (DiskSpace::AlmostFull | DiskSpace::Full) = DiskSpace::of(usable, total)
         {
-            let (severity, state) = if usable < WRITABLE_BYTES_MIN {
+            let (severity, state) = if space == DiskSpace::Full {
                 (Severity::Failed, "a full")
             } else {
                 (Severity::Warning, "an almost full")

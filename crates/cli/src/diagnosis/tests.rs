@@ -339,6 +339,16 @@ fn new_topics_need_enough_brokers_that_take_replicas() {
     let controller_default =
         |it: &mut Observations| it.default_replicas_rejection = Ok(Some("too few".to_owned()));
     check(3, controller_default, &["Failed: automatic topic creation will not work: too few"]);
+
+    let also_share_groups = |it: &mut Observations| {
+        controller_default(it);
+        it.set_config("share.coordinator.state.topic.replication.factor", "4");
+    };
+    let expected = [
+        "Failed: share groups will not work: a topic cannot be created with 4 replicas on 3 brokers",
+        "Failed: automatic topic creation will not work: too few",
+    ];
+    check(3, also_share_groups, &expected);
 }
 
 #[test]

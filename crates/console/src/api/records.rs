@@ -134,12 +134,22 @@ pub(super) async fn scan(
             }
             let (mut cursor, ends) =
                 find_ranges(admin.client(), &topic, &request, &mut warnings).await?;
+
+            // The partitions that are read up to their end, where an open transaction can hide records.
+            let mut read_to_end = ends.offsets.clone();
             if let Some(until) = request.until {
                 Box::pin(shorten_ranges(console, &client, (&topic, until), &mut cursor.ranges))
                     .await;
+
+                for range in &cursor.ranges {
+                    if read_to_end.get(&range.partition).is_some_and(|end| range.end < *end) {
+                        read_to_end.remove(&range.partition);
+                    }
+                }
+                cursor.ranges.retain(|range| range.len() > 0);
             }
             if request.committed && request.output != Output::Preview {
-                warnings.extend(Box::pin(describe_unstable(&client, &topic, &ends)).await);
+                warnings.extend(Box::pin(describe_unstable(&client, &topic, &read_to_end)).await);
             }
             (cursor, Some(json!(ends).to_string()))
         }
@@ -270,7 +280,7 @@ async fn shorten_ranges(
     console: &Console,
     client: &Client,
     (topic, until): (&TopicMetadata, i64),
-    ranges: &mut Vec<Range>,
+    ranges: &mut [Range],
 ) {
     let after = OffsetSpec::At(Timestamp(until.saturating_add(1).max(0)));
     let found = list_offsets(client, std::slice::from_ref(topic), after, false).await;
@@ -288,13 +298,16 @@ async fn shorten_ranges(
                 find_stop((client, &console.scans), (&topic.name, index), offsets, until).await;
         }
     }
-    ranges.retain(|range| range.len() > 0);
 }
 
 /// A warning about the offsets that a scan of committed records does not reach, because a transaction is open.
-async fn describe_unstable(client: &Client, topic: &TopicMetadata, ends: &Ends) -> Option<String> {
+async fn describe_unstable(
+    client: &Client,
+    topic: &TopicMetadata,
+    ends: &BTreeMap<u32, u64>,
+) -> Option<String> {
     let latest = list_offsets(client, std::slice::from_ref(topic), OffsetSpec::Latest, false).await;
-    let mut behind = ends.offsets.iter().filter(|(index, stable)| {
+    let mut behind = ends.iter().filter(|(index, stable)| {
         offset_of(&latest, &topic.name, PartitionIndex(**index)).is_some_and(|end| end > **stable)
     });
 

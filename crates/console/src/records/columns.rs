@@ -1,11 +1,12 @@
 //! Extra columns of the record list: JSON fields and headers.
 
+use std::cell::RefCell;
+
 use ottla_client::ConsumedRecord;
-use serde_json::Value;
 
 use super::decode::Decoded;
 use super::filter::parse_path;
-use super::json_path::Step;
+use super::json_path::{Step, any_value};
 
 const COLUMNS_MAX: usize = 8;
 const PATH_BYTES_MAX: usize = 200;
@@ -47,7 +48,7 @@ impl Column {
         })
     }
 
-    /// The values at the path, separated by commas; `None` if there is none.
+    /// The scalars at or below the path, separated by commas; `None` if there is none.
     pub(super) fn cell(&self, record: &ConsumedRecord, decoded: &Decoded) -> Option<String> {
         let (payload, path) = match self {
             Self::Key(path) => (&decoded.key, path),
@@ -68,26 +69,15 @@ impl Column {
             return Some("(too large)".to_owned());
         }
 
-        let mut cell = None;
-        append_values(&mut cell, &serde_json::from_slice(&quote_numbers(json)).ok()?, path);
-        cell
-    }
-}
+        // A parsed document can take over a hundred times the memory of its text, so it is only streamed.
+        let cell = RefCell::new(None);
+        let add = |value: &[u8]| {
+            append(&mut cell.borrow_mut(), value);
+            true
+        };
 
-/// Appends the values at `path`. Without an index, that includes all elements of an array, as in a filter.
-fn append_values(cell: &mut Option<String>, json: &Value, path: &[Step]) {
-    match (json, path) {
-        (Value::Array(items), [Step::Index(index), rest @ ..]) => {
-            items.get(*index).into_iter().for_each(|it| append_values(cell, it, rest));
-        }
-        (Value::Array(items), _) => items.iter().for_each(|it| append_values(cell, it, path)),
-        (Value::Object(fields), [Step::Field(name), rest @ ..]) => {
-            fields.get(name).into_iter().for_each(|it| append_values(cell, it, rest));
-        }
-        (Value::String(text), []) => append(cell, text.as_bytes()),
-        // The numbers are strings by now, so an object is shown without any quotes.
-        (other, []) => append(cell, other.to_string().replace('"', "").as_bytes()),
-        _ => {}
+        let is_found = any_value(&quote_numbers(json), path, &add);
+        if is_found { cell.into_inner() } else { None }
     }
 }
 
@@ -166,7 +156,7 @@ mod tests {
             ("key", Some("1")),
             ("exact", Some("-1.50e+3, \"7, true, 12345678901234567890123")),
             ("value.user.name", Some("Zoë")),
-            ("user", Some("{name:Zoë}")),
+            ("user", Some("Zoë")),
             ("items.n", Some("1, 2")),
             ("items[1].n", Some("2")),
             ("header.trace.id", Some("abc")),

@@ -10,7 +10,7 @@ use super::ScanLimiter;
 use super::fetch::{FETCH_BYTES_MIN, fetch};
 
 const FETCHES_MAX: usize = 4;
-/// The scan stops before this many batches in a row, if they begin after the end time.
+/// The scan stops after this many batches in a row, if they begin after the end time.
 const LATER_BATCHES_MIN: usize = 3;
 
 /// An offset in `first_later..=end`. It is `end` unless the log shows that the records after it are later.
@@ -20,7 +20,6 @@ pub(crate) async fn find_stop(
     (first_later, end): (u64, u64),
     until_ms: i64,
 ) -> u64 {
-    let mut stop = first_later;
     let mut next = first_later;
     let mut later_batches = 0;
 
@@ -40,7 +39,6 @@ pub(crate) async fn find_stop(
 
             // The base timestamp is that of the first record, unless the broker or compaction has set a time.
             if header.base_timestamp.min(header.max_timestamp).0 <= until_ms {
-                stop = next;
                 later_batches = 0;
             } else {
                 later_batches += 1;
@@ -48,7 +46,7 @@ pub(crate) async fn find_stop(
         }
 
         if next >= end || later_batches >= LATER_BATCHES_MIN {
-            return stop.min(end);
+            return next.min(end);
         }
     }
     end

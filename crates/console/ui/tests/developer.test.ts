@@ -48,13 +48,14 @@ browserTest("the list has chosen fields as columns, and ends at a time", async (
 
 browserTest("an end time also finds the records behind a later one", async (page) => {
   await node.run("topic create backfill");
-  for (const timestamp of [1000, 9000, 2000, 3000, 9000, 9000, 9000]) {
-    await node.run("produce backfill --input json", jsonLines([{ value: "v", timestamp_ms: BACKFILL_MS + timestamp }]));
+  for (const batch of [[1000], [9000], [2000], [3000], [9000], [9000, 4000]]) {
+    const records = batch.map((timestamp) => ({ value: "v", timestamp_ms: BACKFILL_MS + timestamp }));
+    await node.run("produce backfill --input json", jsonLines(records));
   }
 
   for (const from of ["newest", "oldest"]) {
     await page.goto(`${node.console}topic?name=backfill&from=${from}&until=${BACKFILL_MS + 5000}&filter=v`);
-    await see(page, "3 records · 4 of 4 offsets searched");
+    await see(page, "4 records · 7 of 7 offsets searched");
   }
 });
 

@@ -116,6 +116,7 @@ async fn warn_while_leaderless(
     greeted_leader: watch::Receiver<Option<NodeId>>,
 ) {
     let MembershipArgs { node, controllers, quorum, .. } = args;
+    let mut has_set_obstacle = false;
 
     loop {
         controllers.wait_until_leaderless_for(NO_LEADER_WARNING_DELAY).await;
@@ -126,11 +127,13 @@ async fn warn_while_leaderless(
         }
 
         let leader = *greeted_leader.borrow();
+        if leader.is_some() || has_set_obstacle {
+            node.registration.set_obstacle(leader.map(crate::startup_obstacle::of_silent_leader));
+            has_set_obstacle = leader.is_some();
+        }
+
         match (leader, status.voters.len()) {
             (Some(leader), _) => {
-                node.registration
-                    .set_obstacle(Some(crate::startup_obstacle::of_silent_leader(leader)));
-
                 let endpoint = quorum.local_voter.endpoints.first();
                 tracing::warn!(
                     %leader,

@@ -108,8 +108,16 @@ fn reassignment_under_load_loses_no_records() -> Result<()> {
     // Leader and follower learn at different times that a reassignment has completed, so the sums may differ.
     ensure!(0.0 < copied("in") && 0.0 < copied("out"), "reassignment bytes were not counted");
 
+    // The internal topics do not exist yet, and need three brokers that are not drained.
+    let health = run_ottla(&["-b", cluster.bootstrap(), "cluster", "health"])?;
+    ensure!(
+        health.stdout.matches("FAILED").count() == 1
+            && health.stdout.contains("because broker 2 is drained"),
+        "{}",
+        health.stdout
+    );
+
     // A broker without replicas can be removed once it is stopped.
-    run(&["cluster", "health"])?;
     cluster.stop_node(2)?;
     let is_fenced = || run(&["broker", "list"]).is_ok_and(|text| text.contains("fenced"));
     wait_until("the broker to be fenced", TIMEOUT, is_fenced)?;

@@ -6,7 +6,7 @@ use ottla_client::{Admin, ClusterMetadata};
 use super::node::LocalNode;
 use super::{Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions};
 use crate::diagnosis::{
-    Diagnosis, DiskSpace, GapKind, Observations, QuorumState, check, diagnose, observe,
+    Diagnosis, DiskSpace, GapKind, Observations, QuorumState, Severity, check, diagnose, observe,
 };
 
 /// Adds findings about the cluster of the broker that has responded on `port`.
@@ -39,9 +39,11 @@ pub(super) async fn check(
     }
 
     let serving = Vec::from_iter(observed.brokers.iter().filter(|it| it.is_serving()));
-    let has_storage_finding =
-        diagnosis.findings.iter().any(|it| it.check == check::LOG_DIRECTORIES);
-    if !has_storage_finding {
+    let has_storage_failure = diagnosis
+        .findings
+        .iter()
+        .any(|it| it.check == check::LOG_DIRECTORIES && it.severity == Severity::Failed);
+    if !has_storage_failure {
         for broker in &serving {
             leaders::check(admin, &broker.node, &observed.metadata, report).await;
         }
@@ -138,7 +140,7 @@ fn report_free_space(observed: &Observations, report: &mut Report) {
             let subject = format!("broker {} {}", broker.node.id, directory.path);
 
             match directory.space {
-                Some((usable, total)) if DiskSpace::of(usable, total) == DiskSpace::Full => {}
+                Some((usable, total)) if DiskSpace::of(usable, total) >= DiskSpace::AlmostFull => {}
                 Some((usable, total)) => report.add_disk_space(&subject, usable, total),
                 None => {
                     let detail = format!("{subject}: the broker does not report its free space");

@@ -157,15 +157,12 @@ fn check_directory(path: &str, node: &LocalNode, report: &mut Report) -> Option<
     if let Some(unwritable) = find_unwritable(dir) {
         let detail = format!("the current user cannot write to {}", unwritable.display());
 
-        if unwritable == dir {
-            // Only a warning: the node may run as another user.
-            let advice = "If the node runs as this user, change the directory's owner (chown) or point log.dirs at a \
-                 writable directory; otherwise run `ottla doctor` as the node's user.";
-            report.add_with_advice(CHECK, Verdict::Warning, detail, advice);
-        } else {
-            let advice = format!("Give everything in {path} to the node's user (chown -R).");
-            report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
-        }
+        // Only a warning: the node may run as another user, also if this one can write to the log directory itself.
+        let advice = format!(
+            "If the node runs as this user, give it everything in {path} (chown -R) or point log.dirs at a writable \
+             directory; otherwise run `ottla doctor` as the node's user."
+        );
+        report.add_with_advice(CHECK, Verdict::Warning, detail, advice);
     }
     match ottla_sys::disk_space(dir) {
         Ok(space) => report.add_disk_space(path, space.usable, space.total),

@@ -63,7 +63,9 @@ fn undrain_stops_a_drain_and_the_controller_removes_its_throttle() -> Result<()>
     let arguments = operator.arguments("broker drain 1 --throttle 1 --max-moves 1");
     let mut drain = Process::start(&mut command(&arguments), &dir.path().join("log"))?;
     operator.expect("partition list --moving", "partition", json!([0]))?;
-    ensure!(operator.advisories()?.contains("draining_brokers"));
+    // The internal topics now lack a broker, so the cluster is not healthy.
+    let health = operator.attempt("cluster health")?;
+    ensure!(health.stdout.contains("1 broker draining"), "{}", health.stdout);
     operator.run("broker undrain 1")?;
     ensure!(drain.wait(TIMEOUT)?.code() == Some(7), "{}", drain.output());
     // A second command must neither raise the rate nor replace the lists.
