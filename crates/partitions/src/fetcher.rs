@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ottla_client::ClientError;
 use ottla_codec::Str;
 use ottla_log::{Shortage, Storage};
 use ottla_metrics::Counter;
@@ -74,6 +75,8 @@ struct FetcherTask<S: Storage> {
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// Number of consecutive failures after which a warning is logged.
 const WARN_AFTER_FAILURES: u32 = 8;
+/// A request that fails only after this time is enough, because eight timeouts take minutes.
+const WARN_AFTER_WAIT: Duration = Duration::from_secs(10);
 const MAX_FAILURE_COUNT: u32 = 16;
 
 impl<S: Storage> FetcherTask<S> {
@@ -166,24 +169,25 @@ impl<S: Storage> FetcherTask<S> {
                     self.process_response(response, self.node.clock.now().since(now)).await;
                 }
                 Err(error) => {
-                    // A single failure is normal after a leader has died. A leader that stays unreachable is worth one
-                    // warning.
-                    match self.failures == WARN_AFTER_FAILURES {
-                        true => {
-                            tracing::warn!(leader = %self.leader, %error, "fetch requests to the leader keep failing")
-                        }
-                        false => {
-                            tracing::debug!(leader = %self.leader, %error, "error sending fetch request")
-                        }
-                    }
-                    if self.failures >= WARN_AFTER_FAILURES {
-                        *self.metrics.lasting_error.lock() = Some(error.to_string());
-                    }
+                    self.report_failure(&error, self.node.clock.now().since(now));
                     self.link.close();
                     self.leader_ignores_read_ahead = false;
                     self.restart_after_backoff().await;
                 }
             }
+        }
+    }
+
+    /// A single failure is normal after a leader has died. A leader that stays unreachable is worth one warning.
+    fn report_failure(&self, error: &ClientError, waited: Duration) {
+        let is_lasting = self.failures >= WARN_AFTER_FAILURES || waited >= WARN_AFTER_WAIT;
+        let is_new =
+            is_lasting && self.metrics.lasting_error.lock().replace(error.to_string()).is_none();
+
+        if is_new {
+            tracing::warn!(leader = %self.leader, %error, "fetch requests to the leader keep failing");
+        } else {
+            tracing::debug!(leader = %self.leader, %error, "error sending fetch request");
         }
     }
 

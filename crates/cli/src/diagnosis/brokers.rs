@@ -253,9 +253,18 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
 
     let finding = if is_address_wrong {
         let detail = format!("{subject} not reachable at the advertised address ({example})");
-        let advice = format!(
-            "Clients use a bootstrap address only to discover the advertised ones. {ADDRESS_ADVICE}"
-        );
+        let mut brokers = observed.brokers.iter().filter(|it| ids.contains(&it.node.id));
+        let may_listen = brokers.any(|it| matches!(it.contact, Contact::Silent | Contact::Closes));
+
+        let advice = if may_listen {
+            "The broker is running. Either its advertised.listeners is wrong for this machine, a firewall or proxy blocks \
+             that address, or it has reached its limit of open files or connections, which its log would say."
+                .to_owned()
+        } else {
+            format!(
+                "Clients use a bootstrap address only to discover the advertised ones. {ADDRESS_ADVICE}"
+            )
+        };
         Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice)
     } else {
         let advice = match observed.quorum {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_client::{QuorumDescription, QuorumReplica};
-use ottla_types::NodeId;
+use ottla_types::{NodeId, Uuid};
 
 use super::finding::format_subject;
 use super::{Causes, Finding, Gap, Observations, QuorumState, Severity, check, mixed};
@@ -90,21 +90,42 @@ fn check_voters(observed: &Observations, quorum: &QuorumDescription, causes: &mu
         count => count.to_string(),
     };
 
-    let finding = Finding::new(
-        LAGGING,
-        Severity::Warning,
-        format!(
-            "{} down or lagging, so {remaining} more can fail without the quorum losing its majority",
-            format_subject("controller", &ids)
-        ),
-        "Start the controller, and check that it can reach the others. If it was reformatted, run `ottla quorum remove \
-         ID`, then `ottla quorum add FILE`.",
+    let (state, advice) = if ids.iter().all(|id| is_reformatted(quorum, *id)) {
+        (
+            "reformatted and cannot vote",
+            "Run `ottla quorum remove ID`, then `ottla quorum add FILE`.",
+        )
+    } else {
+        (
+            "down or lagging",
+            "Start the controller, and check that it can reach the others. If it was reformatted, run `ottla quorum remove \
+             ID`, then `ottla quorum add FILE`.",
+        )
+    };
+
+    let subject = format_subject("controller", &ids);
+    let detail = format!(
+        "{subject} {state}, so {remaining} more can fail without the quorum losing its majority"
     );
+    let finding = Finding::new(LAGGING, Severity::Warning, detail, advice);
 
     // A dedicated controller must not be hidden under the fault of another node.
     let found = BTreeSet::from_iter(ids.iter().map(|id| causes.find(&[*id])));
     let cause = found.first().copied().flatten();
     causes.add(cause, finding.naming(&ids));
+}
+
+/// Whether a voter's node follows the metadata log with another directory id.
+fn is_reformatted(quorum: &QuorumDescription, id: NodeId) -> bool {
+    let Some(voter) = quorum.voters.iter().find(|it| it.id == id) else { return false };
+
+    // A plain broker, and any node of a static quorum, may have no directory id.
+    quorum.observers.iter().any(|it| {
+        it.id == id
+            && it.directory != voter.directory
+            && ![it.directory, voter.directory].contains(&Uuid::ZERO)
+            && !lags(quorum, it)
+    })
 }
 
 /// Finds live brokers that lag. The leader keeps listing a stopped or unregistered broker for a few minutes.

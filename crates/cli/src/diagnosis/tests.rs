@@ -8,7 +8,7 @@ use ottla_client::{
     Reassignment, TopicMetadata, TopicPartition,
 };
 use ottla_metadata::controller::BrokerMode;
-use ottla_types::{PartitionIndex, Timestamp};
+use ottla_types::{PartitionIndex, Timestamp, Uuid};
 
 use super::observations::{BrokerObservation, Directory};
 use super::*;
@@ -508,6 +508,27 @@ fn only_current_entries_of_the_quorum_count_as_lagging() {
         |it| it.described_quorum().voters[2] = replica(3, 0),
         &[&format!("Warning: {LAST_VOTER}")],
     );
+}
+
+#[test]
+fn voter_that_fetches_with_another_directory_was_reformatted() {
+    let in_directory = |mut replica: QuorumReplica, directory| {
+        replica.directory = Uuid::from_parts(1, directory);
+        replica
+    };
+    let observing = |observer: QuorumReplica| {
+        move |it: &mut Observations| {
+            it.described_quorum().voters[2] = in_directory(replica(3, 0), 1);
+            it.described_quorum().observers = vec![observer];
+        }
+    };
+
+    let down = format!("Warning: {LAST_VOTER}");
+    let reformatted = down.replace("down or lagging", "reformatted and cannot vote");
+
+    check(3, observing(in_directory(replica(3, NOW_MS), 2)), &[&reformatted]);
+    check(3, observing(in_directory(replica(3, 0), 2)), &[&down]);
+    check(3, observing(replica(3, NOW_MS)), &[&down]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use ottla_testkit::{
 };
 use serde_json::{Value, json};
 
-use crate::support::{check_line, http_get, running_node};
+use crate::support::{check_line, http_get, run_line, running_node};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PARTITIONS: usize = 700;
@@ -40,6 +40,10 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     let (status, text) = http_get(&http, "/healthz")?;
     ensure!(status == 503 && text.contains("new connections are delayed"), "{status} {text}");
     ensure!(http_get(&http, "/readyz")?.0 == 200);
+
+    let doctor = run_line(node.bootstrap(), "doctor --timeout 1", "")?.stdout;
+    ensure!(doctor.starts_with("FAILED  open files"), "{doctor}");
+
     drop(flood);
     wait_until("health", TIMEOUT, || http_get(&http, "/healthz").is_ok_and(|it| it.0 == 200))?;
     run_ottla_at(node.bootstrap(), &["produce", "t"], "after\n")?;

@@ -304,6 +304,27 @@ fn wrong_inter_broker_password_is_named() -> Result<()> {
 }
 
 #[test]
+fn dropped_packets_between_brokers_are_named_after_one_timeout() -> Result<()> {
+    simulated!();
+    binary();
+
+    // The session outlasts the fetch timeout, so the leader that is cut off keeps its partition.
+    let timeouts = ["broker.session.timeout.ms=120000", "replica.socket.timeout.ms=15000"];
+    let cluster = Cluster::start_with_separate_roles(2, 1, &timeouts)?;
+    cluster.run_ottla(&["topic", "create", "t", "-p", "2", "-r", "2"], "")?;
+    cluster.wait_in_sync("t")?;
+    cluster.inject_fault("/cut/2")?;
+
+    wait_until("the cause", TIMEOUT, || {
+        let found = report(cluster.bootstrap_of(1), "cluster health").and_then(|it| causes(&it));
+        found.is_ok_and(|all| {
+            all.iter().any(|it| it.starts_with("broker 1 cannot fetch from broker 2"))
+        })
+    })?;
+    Ok(())
+}
+
+#[test]
 fn replication_factor_of_a_dedicated_controller_is_checked() -> Result<()> {
     let http = format!("127.0.0.1:{}", free_port()?);
     let controller = NodeOptions::default().with_property("default.replication.factor", "3");

@@ -6,7 +6,7 @@ use ottla_protocol::SaslHandshakeRequest;
 use ottla_types::ErrorCode;
 
 use super::node::LocalNode;
-use super::{Report, Verdict, endpoint, readiness};
+use super::{Report, Verdict, endpoint, machine, readiness};
 use crate::exit::{Exit, Failure};
 
 /// Connects to a bootstrap address, and returns its port. Otherwise adds findings, with the cause first.
@@ -44,10 +44,12 @@ async fn explain_connection_error(
     }
 
     let before = report.findings.len();
-    let mut is_starting = false;
+    let mut is_running = false;
     for address in &admin.client().options().bootstrap {
-        if readiness::check(Some(address), local, report).await {
-            is_starting = true;
+        if readiness::check(Some(address), local, report).await
+            || machine::check_lack_of_files(address, report).await
+        {
+            is_running = true;
         } else {
             endpoint::check(address, is_tls_failure(error), report).await;
         }
@@ -60,7 +62,7 @@ async fn explain_connection_error(
     }
 
     if let Some(node) = local
-        && !is_starting
+        && !is_running
     {
         node.check_ports(report);
     }

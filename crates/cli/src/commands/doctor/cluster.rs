@@ -6,7 +6,8 @@ use ottla_client::{Admin, ClusterMetadata};
 use super::node::LocalNode;
 use super::{Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions};
 use crate::diagnosis::{
-    Diagnosis, DiskSpace, GapKind, Observations, QuorumState, Severity, check, diagnose, observe,
+    Contact, Diagnosis, DiskSpace, GapKind, Observations, QuorumState, Severity, check, diagnose,
+    observe,
 };
 
 /// Adds findings about the cluster of the broker that has responded on `port`.
@@ -31,6 +32,11 @@ pub(super) async fn check(
         );
     }
     check_cluster_id(port, &observed.metadata, local, report);
+
+    // Before the diagnosis, which sees only the timeout that follows from it.
+    for broker in observed.brokers.iter().filter(|it| it.contact == Contact::Silent) {
+        machine::check_lack_of_files(&broker.node.address, report).await;
+    }
 
     let diagnosis = diagnose(&observed);
     report.may_reject_writes = diagnosis.may_reject_writes();

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use ottla_client::{Node, QuorumDescription};
+use ottla_client::{HostPort, Node, QuorumDescription};
 use ottla_types::Timestamp;
 
 use super::{Report, Verdict, endpoint};
@@ -61,25 +61,51 @@ fn to_epoch_millis(time: SystemTime) -> i64 {
 const CLOCK_SKEW_WARN_MS: u64 = 2_000;
 const CLOCK_SKEW_FAIL_MS: u64 = 60_000;
 
+const OPEN_FILES: &str = "open files";
+const FILE_LIMIT_ADVICE: &str = "Every connection and active partition needs file descriptors. Raise the broker's \
+    limit: ulimit -n 100000, LimitNOFILE=100000 in a systemd unit, or --ulimit nofile=100000 for Docker.";
+
+/// Returns true, and adds a finding, if the process at an unresponsive address runs here and lacks file descriptors.
+pub(super) async fn check_lack_of_files(address: &HostPort, report: &mut Report) -> bool {
+    if !endpoint::is_local_address(address).await {
+        return false;
+    }
+
+    let holder = ottla_sys::port_holder(address.port).ok().flatten();
+    let Some((pid, name)) = holder.and_then(|holder| holder.process) else { return false };
+    let Ok(files) = ottla_sys::open_files(pid) else { return false };
+    let (Some(open), Some(max)) = (files.open, files.max) else { return false };
+
+    // Ottla stops accepting connections when up to an eighth of the limit is left.
+    if open < max - max / 6 {
+        return false;
+    }
+
+    let detail = format!(
+        "process {pid} ({name}) at {address} is nearly out of file descriptors: {open} of {max} are open"
+    );
+    report.add_with_advice(OPEN_FILES, Verdict::Failed, detail, FILE_LIMIT_ADVICE);
+    true
+}
+
 /// Checks the open file limit of a broker on this machine.
 pub(super) async fn check_open_files(node: &Node, report: &mut Report) {
-    const CHECK: &str = "open files";
     if !endpoint::is_local_address(&node.address).await {
         let detail = format!("broker {} is on another machine", node.id);
-        report.add(CHECK, Verdict::Skipped, detail);
+        report.add(OPEN_FILES, Verdict::Skipped, detail);
         return;
     }
     let holder = ottla_sys::port_holder(node.address.port).ok().flatten();
     let Some((pid, name)) = holder.and_then(|holder| holder.process) else {
         let detail = format!("no permission to inspect the process of broker {}", node.id);
-        report.add(CHECK, Verdict::Skipped, detail).reason = Some(GapKind::NotPermitted);
+        report.add(OPEN_FILES, Verdict::Skipped, detail).reason = Some(GapKind::NotPermitted);
         return;
     };
     let files = match ottla_sys::open_files(pid) {
         Ok(files) => files,
         Err(error) => {
             let detail = format!("process {pid} ({name}): {error}");
-            report.add(CHECK, Verdict::Skipped, detail);
+            report.add(OPEN_FILES, Verdict::Skipped, detail);
             return;
         }
     };
@@ -88,15 +114,9 @@ pub(super) async fn check_open_files(node: &Node, report: &mut Report) {
     let detail = format!("broker {}, process {pid} ({name}): {open} of {max}", node.id);
     match open_files_verdict(files.open.unwrap_or(0), files.max) {
         Verdict::Ok => {
-            report.add(CHECK, Verdict::Ok, detail);
+            report.add(OPEN_FILES, Verdict::Ok, detail);
         }
-        verdict => report.add_with_advice(
-            CHECK,
-            verdict,
-            detail,
-            "Every connection and active partition needs file descriptors. Raise the broker's limit: ulimit -n \
-             100000, LimitNOFILE=100000 in a systemd unit, or --ulimit nofile=100000 for Docker.",
-        ),
+        verdict => report.add_with_advice(OPEN_FILES, verdict, detail, FILE_LIMIT_ADVICE),
     }
 }
 

@@ -41,4 +41,8 @@ pub(super) async fn check(admin: &Admin, report: &mut Report) {
         let advice = "Unless its topics are still to be created, an administrator must grant access with `ottla acl grant`.";
         report.add_with_advice(CHECK, Verdict::Warning, detail, advice);
     }
+
+    let detail =
+        "the ACLs of groups and transactional ids depend on their names, which are not known here";
+    report.add(CHECK, Verdict::Skipped, detail);
 }
