@@ -159,23 +159,33 @@ impl Quorum {
         let learners = self.raw.raft.prs().conf().to_conf_state();
         let learners = learners.get_learners().iter().copied().filter_map(RaftId::from_wire);
         let learners = learners.filter_map(|id| Some(peer(self.peer_key(id)?, id)));
-        let learners: Vec<ReplicaView> = learners.collect();
+        let mut learners: Vec<ReplicaView> = learners.collect();
         let live = self.observers.seen.iter();
         let live =
             live.filter(|(_, seen)| now.mono.since(seen.last_fetch) < OBSERVER_SESSION_TIMEOUT);
-        let live = live.filter(|(key, _)| !learners.iter().any(|learner| learner.key == **key));
         let observers = live.map(|(key, seen)| ReplicaView {
             key: *key,
             end: Some(seen.end),
             last_fetch: Some(wall(seen.last_fetch)),
             last_caught_up: seen.last_caught_up.map(wall),
         });
+
+        // A node can be both, if it has changed its roles. A learner remains for minutes after its last response.
+        let mut others = Vec::new();
+        for observer in observers {
+            match learners.iter_mut().find(|learner| learner.key == observer.key) {
+                Some(learner) if observer.last_fetch > learner.last_fetch => *learner = observer,
+                Some(_) => {}
+                None => others.push(observer),
+            }
+        }
+
         Some(QuorumView {
             leader: self.config.own.node,
             epoch: leading.epoch,
             high_watermark: self.log_end,
             voters: voters.collect(),
-            observers: learners.iter().copied().chain(observers).collect(),
+            observers: [learners, others].concat(),
         })
     }
 

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use ottla_quorum::{
-    DiskContents, Input, Now, Output, PeerEntry, PeerMessage, Quorum, QuorumConfig, ReplicaKey,
+    DiskContents, Input, Now, Output, PeerEntry, PeerHello, PeerMessage, Quorum, QuorumConfig,
+    ReplicaKey, Voter,
 };
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::scaled;
@@ -200,6 +201,21 @@ fn a_leader_describes_its_voters_and_observers() {
     );
     assert!(quorum.describe(time_at_millis(400_000)).unwrap().observers.is_empty());
     assert_eq!(follower().describe(time_at_millis(5)), None);
+}
+
+#[test]
+fn controller_that_restarts_as_a_broker_is_described_by_its_fetches() {
+    let config = QuorumConfig::new("cluster", key(1), static_voters(&[1]), 5);
+    let mut quorum = Quorum::open(config, &DiskContents::default(), time_at_millis(0)).unwrap();
+    deliver(&mut quorum, &message(VOTE)).unwrap();
+
+    let hello = PeerHello::new("cluster", &Voter::new(key(2), Vec::new())).encode();
+    assert!(quorum.handle_hello(time_at_millis(1_000), hello).unwrap().is_some());
+    quorum.record_observer_fetch(time_at_millis(20_000), key(2), Offset(1));
+
+    let observers = quorum.describe(time_at_millis(21_000)).unwrap().observers;
+    let caught_up = Vec::from_iter(observers.iter().map(|it| (it.key, it.last_caught_up)));
+    assert_eq!(caught_up, [(key(2), Some(WallTime::from_millis(20_000)))]);
 }
 
 prop_compose! {
