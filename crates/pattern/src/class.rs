@@ -7,6 +7,8 @@ use crate::{NESTING_MAX, PatternError};
 const POSIX_NAMES: &str =
     "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
 
+const ASCII_CASE_BIT: u32 = 0x20;
+
 const UNCLOSED: PatternError = PatternError("missing closing ]");
 
 /// Translates what follows a `[`.
@@ -51,14 +53,41 @@ fn translate_member(scanner: &mut Scanner<'_>, depth: usize) -> Result<String, P
     let is_dash_literal =
         scanner.rest.starts_with("-]") || (scanner.is_java() && scanner.rest.starts_with("-["));
     if is_dash_literal || !scanner.skip("-") {
-        return Ok(range(first, first));
+        return Ok(translate_range(scanner, first, first));
     }
 
     match parse_character(scanner)? {
-        Escape::CodePoint(last) if last >= first => Ok(range(first, last)),
+        Escape::CodePoint(last) if last >= first => Ok(translate_range(scanner, first, last)),
         Escape::CodePoint(_) => Err(PatternError::CLASS_RANGE),
         Escape::Class(_) => Err(PatternError::ESCAPE),
     }
+}
+
+fn translate_range(scanner: &Scanner<'_>, first: u32, last: u32) -> String {
+    // `fancy-regex` removes escapes before it passes a class on, so single colons could form a POSIX name.
+    if first == u32::from(':') && last == first {
+        return r"\x{3A}-\x{3A}".to_owned();
+    }
+
+    range(first, last) + &other_ascii_case(scanner, first, last)
+}
+
+/// The ASCII letters of a range in their other case, as class members. Empty unless only their case is ignored.
+pub(crate) fn other_ascii_case(scanner: &Scanner<'_>, first: u32, last: u32) -> String {
+    let mut members = String::new();
+    if !scanner.ignores_ascii_case_only() {
+        return members;
+    }
+
+    for (a, z) in [('A', 'Z'), ('a', 'z')] {
+        let first_letter = first.max(a.into());
+        let last_letter = last.min(z.into());
+
+        if first_letter <= last_letter {
+            members += &range(first_letter ^ ASCII_CASE_BIT, last_letter ^ ASCII_CASE_BIT);
+        }
+    }
+    members
 }
 
 fn translate_posix_name(scanner: &mut Scanner<'_>) -> Result<Option<String>, PatternError> {

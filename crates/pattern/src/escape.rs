@@ -1,7 +1,7 @@
 //! The escapes that stand for a character or a set of characters, inside and outside a class.
 
 use crate::PatternError;
-use crate::scanner::Scanner;
+use crate::scanner::{Flags, Scanner};
 
 /// Classes in the syntax of the `regex` crate.
 pub(crate) const ANY: &str = r"[\x00-\x{10FFFF}]";
@@ -13,9 +13,23 @@ const JAVA_VERTICAL_SPACE: &str = r"[\x0A-\x0D\x85\x{2028}\x{2029}]";
 
 const CATEGORIES: &str = "C Cc Cf Co L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps \
                           S Sc Sk Sm So Z Zl Zp Zs";
-/// Java's names of the ASCII classes.
-const POSIX_NAMES: &str =
-    "Alnum Alpha ASCII Blank Cntrl Digit Graph Lower Print Punct Space Upper XDigit";
+
+/// Java's names of the POSIX classes, and their meaning with the flag `U`.
+const POSIX_CLASSES: [(&str, &str); 13] = [
+    ("Alnum", r"[\p{Alphabetic}\p{Nd}]"),
+    ("Alpha", r"\p{Alphabetic}"),
+    ("ASCII", "[[:ascii:]]"),
+    ("Blank", r"[\p{Zs}\t]"),
+    ("Cntrl", r"\p{Cc}"),
+    ("Digit", r"\p{Nd}"),
+    ("Graph", r"[^\p{Z}\p{Cc}\p{Cn}]"),
+    ("Lower", r"\p{Lowercase}"),
+    ("Print", r"[^\p{Zl}\p{Zp}\p{Cc}\p{Cn}]"),
+    ("Punct", r"\p{P}"),
+    ("Space", r"\p{White_Space}"),
+    ("Upper", r"\p{Uppercase}"),
+    ("XDigit", r"[\p{Nd}\p{Hex_Digit}]"),
+];
 
 pub(crate) enum Escape {
     /// It may be a surrogate, which matches nothing.
@@ -135,7 +149,8 @@ fn parse_property(scanner: &mut Scanner<'_>) -> Result<String, PatternError> {
     let name = name.ok_or(PatternError::CLASS_RANGE)?;
 
     if scanner.is_java() {
-        return java_property(&name)
+        return java_property(&name, scanner.flags)
+            .map(|class| widen_to_all_cases(class, scanner.flags))
             .ok_or(PatternError("unknown or unsupported character property"));
     }
 
@@ -158,16 +173,44 @@ fn re2_property(name: &str) -> Option<String> {
     }
 }
 
-fn java_property(name: &str) -> Option<String> {
-    if POSIX_NAMES.split(' ').any(|posix| posix == name) {
-        return Some(format!("[[:{}:]]", name.to_ascii_lowercase()));
+fn java_property(name: &str, flags: Flags) -> Option<String> {
+    if let Some((_, unicode_class)) = POSIX_CLASSES.iter().find(|(posix, _)| *posix == name) {
+        return Some(if flags.has_unicode_classes {
+            (*unicode_class).to_owned()
+        } else {
+            format!("[[:{}:]]", name.to_ascii_lowercase())
+        });
     }
 
     match name.split_once('=') {
         Some(("sc" | "script", script)) => unicode_property("sc=", script),
         Some(("gc" | "general_category", name)) => category(name),
         Some(_) => None,
-        None => category(name).or_else(|| unicode_property("", name.strip_prefix("Is")?)),
+        None => category(name).or_else(|| java_unicode_property(name.strip_prefix("Is")?)),
+    }
+}
+
+/// Translates what follows `Is`.
+fn java_unicode_property(name: &str) -> Option<String> {
+    let posix = POSIX_CLASSES.iter().find(|(posix, _)| posix.eq_ignore_ascii_case(name));
+
+    posix
+        .map(|(_, unicode_class)| (*unicode_class).to_owned())
+        .or_else(|| category(name))
+        .or_else(|| unicode_property("", name))
+}
+
+/// When Java ignores case, a property of one case stands for all three.
+fn widen_to_all_cases(class: String, flags: Flags) -> String {
+    if !flags.ignores_case {
+        return class;
+    }
+
+    match class.as_str() {
+        "[[:lower:]]" | "[[:upper:]]" => "[[:alpha:]]".to_owned(),
+        r"\p{gc=Ll}" | r"\p{gc=Lt}" | r"\p{gc=Lu}" => r"\p{gc=LC}".to_owned(),
+        r"\p{Lowercase}" | r"\p{Uppercase}" => r"\p{Cased}".to_owned(),
+        _ => class,
     }
 }
 

@@ -12,6 +12,8 @@ pub(crate) struct Flags {
     pub(crate) swaps_greed: bool,
     /// Java's `U`.
     pub(crate) has_unicode_classes: bool,
+    /// Java's `u`, which `U` implies.
+    pub(crate) has_unicode_case: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +28,12 @@ pub(crate) struct Scanner<'a> {
 impl<'a> Scanner<'a> {
     pub(crate) fn is_java(&self) -> bool {
         self.dialect == Dialect::Java
+    }
+
+    /// Whether case is ignored, but only that of ASCII letters. The `regex` crate has no such mode: its `(?i)k` also
+    /// matches the Kelvin sign.
+    pub(crate) fn ignores_ascii_case_only(&self) -> bool {
+        self.flags.ignores_case && self.is_java() && !self.flags.has_unicode_case
     }
 
     pub(crate) fn next_char(&mut self) -> Option<char> {

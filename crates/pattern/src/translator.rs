@@ -156,7 +156,8 @@ impl<'a> Translator<'a> {
         if self.may_backtrack()
             && let Some(reference) = self.parse_backreference()?
         {
-            self.push_characters(&reference);
+            let flag = if self.scanner.flags.ignores_case { "i" } else { "" };
+            self.push_atom(&format!("(?{flag}:{reference})"));
             return Ok(());
         }
 
@@ -201,17 +202,24 @@ impl<'a> Translator<'a> {
             self.scanner = ahead;
             match ahead.take_digits(10, 1).parse().map(|digit: usize| group * 10 + digit) {
                 Ok(longer) if longer <= self.capture_groups => group = longer,
-                _ => return Ok(Some(format!(r"(?:\{group})"))),
+                _ => return Ok(Some(format!(r"\{group}"))),
             }
         }
     }
 
     fn push_literal(&mut self, code: u32) {
-        self.push_characters(&class::range(code, code));
+        let literal = class::range(code, code);
+        let other_case = class::other_ascii_case(&self.scanner, code, code);
+
+        if other_case.is_empty() {
+            self.push_characters(&literal);
+        } else {
+            self.push_atom(&format!("[{literal}{other_case}]"));
+        }
     }
 
     fn push_characters(&mut self, atom: &str) {
-        if self.scanner.flags.ignores_case {
+        if self.scanner.flags.ignores_case && !self.scanner.ignores_ascii_case_only() {
             self.folded_wide_classes += count_wide_classes(atom);
             self.push_atom(&format!("(?i:{atom})"));
         } else {
@@ -372,10 +380,12 @@ impl<'a> Translator<'a> {
                 'i' => flags.ignores_case = is_set,
                 'm' => flags.is_multi_line = is_set,
                 's' => flags.dot_matches_newline = is_set,
-                'U' if is_java => flags.has_unicode_classes = is_set,
+                'U' if is_java => {
+                    flags.has_unicode_classes = is_set;
+                    flags.has_unicode_case = is_set;
+                }
                 'U' => flags.swaps_greed = is_set,
-                // Case folding always follows Unicode.
-                'u' if is_java => {}
+                'u' if is_java => flags.has_unicode_case = is_set,
                 'c' | 'd' | 'x' if is_java => {
                     return Err(PatternError("the flags c, d and x are not supported"));
                 }

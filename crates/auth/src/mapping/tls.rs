@@ -197,6 +197,13 @@ mod tests {
             (r"CN=(?>(a+))b", "CN=aab", Some("aa")),
             (r"CN=(.)\11", "CN=aa1", Some("a")),
             (r"(?i)cn=(?<first>.)\k<first>", "CN=aA", Some("a")),
+            (r"(?i)CN=(\w+)", "CN=\u{212A}afka", None),
+            (r"(?i)CN=(kafka|[a-z]+)", "CN=\u{212A}afka", None),
+            (r"(?i)CN=(k[a-f]fka)", "cn=KAFKA", Some("KAFKA")),
+            (r"(?iu)CN=(é)", "CN=É", Some("É")),
+            (r"(?U)CN=(\p{Alpha}+).*", "CN=José,O=x", Some("José")),
+            (r"CN=([[:alnum:]]+)", "CN=bob", None),
+            (r"CN=([a\-z\&\&~~]+)", "CN=-&~", Some("-&~")),
             (r"(?x) CN= (a)", "CN=a", Some("a")),
         ] {
             let rules = TlsNameRules::parse(&format!("RULE:{pattern}/$1/")).unwrap();

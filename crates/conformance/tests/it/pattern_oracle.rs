@@ -44,6 +44,13 @@ fn evaluate(dialect: Dialect, pattern: &str, texts: &[&str]) -> String {
     }
 }
 
+/// Flags, classes and letters whose meaning depends on each other. The texts include a Kelvin sign and a long s.
+const CASE_FLAGS: &str = "(?:) (?i) (?U) (?iU)";
+const CASE_CLASSES: &str = r"k S é [a-z] [^k] [Z-a] [é] [a-z&&[^k]] \w \W \p{Lu} \P{Ll} \p{IsLt} \p{IsLowercase}
+    \p{Alnum} \p{Alpha} \p{ASCII} \p{Blank} \p{Cntrl} \p{Digit} \p{Graph} \p{Lower} \p{Print} \p{Punct} \p{Space}
+    \p{Upper} \p{XDigit} \p{IsAlnum} \p{IsPunct} \p{IsUpper}";
+const CASE_TEXTS: &str = "aAkKsSzZéÉßǅ中٣1_$¿ \t\u{A0}\u{85}\u{2028}\u{212A}\u{17F}";
+
 fn compare(dialect: Dialect, name: &str, further: (&[&str], &[&str])) -> Result<()> {
     let (seed, count) = (seed(1), case_count(5000));
     let _replay = ReplayHint::new(format!(
@@ -57,6 +64,15 @@ fn compare(dialect: Dialect, name: &str, further: (&[&str], &[&str])) -> Result<
     let generate = |_| (0..=random.below(6)).map(|_| *random.choose(&tokens)).collect::<String>();
     let patterns: Vec<String> = (0..count).map(generate).collect();
 
+    compare_patterns(dialect, name, &patterns, &texts)
+}
+
+fn compare_patterns(
+    dialect: Dialect,
+    name: &str,
+    patterns: &[String],
+    texts: &[&str],
+) -> Result<()> {
     let encoded_texts = Vec::from_iter(texts.iter().map(|text| BASE64.encode(text)));
     let arguments = [name].into_iter().chain(encoded_texts.iter().map(String::as_str));
     let input: String = patterns.iter().map(|pattern| BASE64.encode(pattern) + "\n").collect();
@@ -69,7 +85,7 @@ fn compare(dialect: Dialect, name: &str, further: (&[&str], &[&str])) -> Result<
     let mut matching = 0;
 
     for (pattern, expected) in patterns.iter().zip(expected) {
-        let found = evaluate(dialect, pattern, &texts);
+        let found = evaluate(dialect, pattern, texts);
         matching += usize::from(found.contains('1'));
 
         if found != expected && found != "unsupported" && expected != "crash" {
@@ -98,4 +114,20 @@ fn patterns_mean_the_same_as_in_re2() -> Result<()> {
 fn patterns_mean_the_same_as_in_java() -> Result<()> {
     ensure_java!();
     compare(Dialect::Java, "java", (&["(?u)", r"\cI", r"\H", r"\V"], &[]))
+}
+
+#[test]
+fn case_and_unicode_flags_mean_the_same_as_in_java() -> Result<()> {
+    ensure_java!();
+
+    let mut patterns = Vec::new();
+    for flags in CASE_FLAGS.split(' ') {
+        patterns.extend(CASE_CLASSES.split_whitespace().map(|class| format!("{flags}{class}")));
+    }
+
+    // With both flags, the `regex` crate also folds this set, which is a documented difference.
+    patterns.retain(|pattern| pattern != r"(?iU)\p{ASCII}");
+
+    let texts = Vec::from_iter(CASE_TEXTS.split_inclusive(|_| true));
+    compare_patterns(Dialect::Java, "java", &patterns, &texts)
 }
