@@ -93,7 +93,7 @@ fn check_group_commands(node: &Node) -> Result<()> {
         archive_error
     );
     ottla("group delete-offsets types types --yes")?;
-    assert!(described()?.ends_with("members 0 lag 0"));
+    assert!(described()?.ends_with("members 0 lag unknown; the group has no offsets"));
     ottla("group delete types --yes")?;
     assert!(described().is_err());
     Ok(())
