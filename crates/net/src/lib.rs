@@ -60,6 +60,7 @@ pub use handshake::TlsPeer;
 pub use http::{Endpoint, FetchError, HttpConnection, HttpResponse, InvalidUrl, StreamingResponse};
 pub use listener::{
     BindError, BoundListener, ListenerOptions, canonical, format_like_java, is_near_open_files_max,
+    reserved_open_files,
 };
 pub use outbound::{CallError, ConnectError, Outbound, OutboundOptions};
 pub use quota::{ConnectionLimits, ListenerLimits};

@@ -121,7 +121,12 @@ const HEADROOM_MAX: u64 = 128;
 /// files and outbound connections.
 pub fn is_near_open_files_max() -> bool {
     // The check needs an open descriptor; the Rust runtime guarantees that stderr is one.
-    ottla_sys::is_near_open_files_max(io::stderr(), |limit| (limit / 8).min(HEADROOM_MAX))
+    ottla_sys::is_near_open_files_max(io::stderr(), reserved_open_files)
+}
+
+/// How many file descriptors listeners leave unused, under an open file limit of `limit`.
+pub fn reserved_open_files(limit: u64) -> u64 {
+    (limit / 8).min(HEADROOM_MAX)
 }
 
 impl BoundListener {

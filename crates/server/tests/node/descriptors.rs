@@ -51,6 +51,44 @@ fn connections_leave_descriptors_for_files_and_health_checks() -> Result<()> {
     node.stop().map(drop)
 }
 
+#[test]
+fn doctor_names_exhausted_descriptors_if_the_backlog_is_full() -> Result<()> {
+    let options = NodeOptions::default().with_property("socket.listen.backlog.size", "2");
+    let mut node = running_node(options)?;
+    let _limit = DescriptorLimit::lower(node.process()?.pid(), 60)?;
+
+    let address = node.bootstrap().parse()?;
+    let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(2)).ok();
+    let flood = Vec::from_iter((0..100).map_while(connect));
+    ensure!(flood.len() < 100, "the backlog is not full");
+
+    let doctor = run_line(node.bootstrap(), "doctor --timeout 1", "")?.stdout;
+    ensure!(doctor.starts_with("FAILED  open files"), "{doctor}");
+
+    drop(flood);
+    node.stop().map(drop)
+}
+
+#[test]
+fn doctor_does_not_blame_descriptors_while_the_node_responds() -> Result<()> {
+    let mut node = running_node(NodeOptions::default())?;
+    let pid = node.process()?.pid();
+    let _limit = DescriptorLimit::lower(pid, 200)?;
+
+    // The node stops accepting connections at 175 descriptors.
+    let mut clients = Vec::new();
+    while std::fs::read_dir(format!("/proc/{pid}/fd"))?.count() < 168 {
+        let mut client = JsonClient::connect(node.bootstrap())?;
+        client.call(("ApiVersions", 0), &json!({}))?;
+        clients.push(client);
+    }
+
+    let line = "doctor --timeout 1 -X security.protocol=SSL";
+    let doctor = run_line(node.bootstrap(), line, "")?.stdout;
+    ensure!(doctor.contains("security.protocol") && !doctor.contains("open files"), "{doctor}");
+    node.stop().map(drop)
+}
+
 fn produce_to_each_partition(node: &Node) -> Result<()> {
     // Too large for a read buffer, and together too large for the socket's buffers.
     let value = "x".repeat(40_000);

@@ -67,7 +67,7 @@ const FILE_LIMIT_ADVICE: &str = "Every connection and active partition needs fil
 
 /// Returns true, and adds a finding, if the process at an unresponsive address runs here and lacks file descriptors.
 pub(super) async fn check_lack_of_files(address: &HostPort, report: &mut Report) -> bool {
-    if !endpoint::is_local_address(address).await {
+    if !endpoint::is_own_host(address).await {
         return false;
     }
 
@@ -76,8 +76,9 @@ pub(super) async fn check_lack_of_files(address: &HostPort, report: &mut Report)
     let Ok(files) = ottla_sys::open_files(pid) else { return false };
     let (Some(open), Some(max)) = (files.open, files.max) else { return false };
 
-    // Ottla stops accepting connections when up to an eighth of the limit is left.
-    if open < max - max / 6 {
+    // The count varies, because files and outbound connections come and go.
+    let is_near_limit = max.saturating_sub(open) <= 2 * ottla_net::reserved_open_files(max);
+    if !is_near_limit || endpoint::responds(address).await {
         return false;
     }
 
