@@ -53,6 +53,19 @@ impl Source {
         if self.is_test_file() { 0 } else { self.test.iter().filter(|t| !**t).count() }
     }
 
+    /// Counts the production lines that are neither blank nor only a comment.
+    pub(crate) fn production_code_lines(&self) -> usize {
+        if self.is_test_file() {
+            return 0;
+        }
+
+        let lines = self.text.lines().zip(&self.comment).zip(&self.test);
+        let is_code = |((line, is_comment), is_test): &((&str, &bool), &bool)| {
+            !line.trim().is_empty() && !**is_comment && !**is_test
+        };
+        lines.filter(is_code).count()
+    }
+
     /// Returns the source without comments, literals and `#[cfg(test)]` items. Line numbers are preserved.
     pub(crate) fn production_code(&self) -> String {
         let lines =

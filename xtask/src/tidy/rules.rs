@@ -44,14 +44,15 @@ pub(super) fn check(source: &Source, violations: &mut Vec<Violation>) {
     check_vague_words(source, violations);
 }
 
-/// Maximum number of lines in a file, excluding tests. Data tables (`table.rs` and `table/`) are exempt.
+/// Maximum number of lines in a file, excluding tests, comments and blank lines.
+/// Data tables (`table.rs` and `table/`) are exempt.
 const FILE_LINES_MAX: usize = 600;
 
 fn check_file_length(source: &Source, violations: &mut Vec<Violation>) {
     let is_table = source.path.contains("/table/") || source.path.ends_with("/table.rs");
-    let lines = source.production_lines();
-    if FILE_LINES_MAX < lines && !is_table {
-        let problem = format!("{lines} lines exceed the limit of {FILE_LINES_MAX}");
+    let lines = source.production_code_lines();
+    if lines > FILE_LINES_MAX && !is_table {
+        let problem = format!("{lines} lines of code exceed the limit of {FILE_LINES_MAX}");
         violations.push(violation(source, 0, problem, "split the file by responsibility"));
     }
 }
@@ -294,7 +295,7 @@ mod tests {
 
     #[test]
     fn each_rule_reports_a_planted_violation_only_where_it_applies() {
-        let long = "fn f() {}\n".repeat(FILE_LINES_MAX - 1);
+        let long = "/// A function.\nfn f() {}\n\n".repeat(FILE_LINES_MAX + 1);
         let catch_all = "match x {\n    true => 1,\n    other => 2,\n}";
         for (path, exempt_path, body, expected) in [
             (CORE, Some(SHELL), "fn f() { Instant::now(); }", "`Instant::now` in a core"),
