@@ -80,7 +80,7 @@ impl AuthState {
             Self::AwaitingHandshake => true,
             Self::Authenticated { expires_at, .. } => {
                 expires_at.is_some()
-                    && last_reauth.is_none_or(|last| MIN_REAUTH_INTERVAL <= now.since(last))
+                    && last_reauth.is_none_or(|last| now.since(last) >= MIN_REAUTH_INTERVAL)
             }
             Self::Exchanging { .. } | Self::Failed(_) => false,
         }
@@ -135,7 +135,8 @@ impl ClientIdentity {
     /// The identity of a client that has not authenticated yet.
     fn unauthenticated() -> Arc<Self> {
         static UNAUTHENTICATED: LazyLock<Arc<ClientIdentity>> = LazyLock::new(|| {
-            let (principal, host) = (Principal::anonymous(), String::new());
+            let principal = Principal::anonymous();
+            let host = String::new();
             Arc::new(ClientIdentity { principal, by_token: false, host })
         });
         UNAUTHENTICATED.clone()
@@ -338,7 +339,8 @@ impl Authentication {
     /// # Errors
     /// Same as [`Self::new`].
     pub(crate) fn build_listeners(&self, config: &BrokerConfig) -> Result<ListenerAuthMap, String> {
-        let (current, all) = (self.listeners.load(), &config.security.listeners);
+        let current = self.listeners.load();
+        let all = &config.security.listeners;
         let build = |(name, security): (&String, &ListenerSecurity)| {
             let is_same = |it: &&Arc<ListenerAuth>| {
                 it.settings.sasl == security.sasl
@@ -426,8 +428,11 @@ impl Authentication {
         nonce: ottla_auth::NonceBytes,
         now: WallTime,
     ) -> ExchangeContext<'a> {
-        let (modules, issuer, kerberos) = (auth.modules(mechanism), auth.issuer(), auth.kerberos());
-        let (decoy, tokens) = (&self.decoy, self.tokens.as_ref());
+        let modules = auth.modules(mechanism);
+        let issuer = auth.issuer();
+        let kerberos = auth.kerberos();
+        let decoy = &self.decoy;
+        let tokens = self.tokens.as_ref();
         ExchangeContext { modules, issuer, kerberos, image, decoy, nonce, now, tokens }
     }
 

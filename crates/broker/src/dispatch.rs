@@ -290,8 +290,8 @@ impl Dispatcher {
         body: Bytes,
     ) -> Result<Handled, Cow<'static, str>> {
         let inquiry = ottla_quorum::Inquiry::parse(body, self.parts.node.cluster_id());
-        let (inquiry, quorum) =
-            (inquiry.map_err(|error| error.to_string())?, self.parts.quorum.clone());
+        let inquiry = inquiry.map_err(|error| error.to_string())?;
+        let quorum = self.parts.quorum.clone();
         Ok(Handled::later(async move {
             let Some(response) = quorum.inquire(inquiry).await else {
                 return ServiceResponse::Close("this controller is stopping".into());

@@ -11,7 +11,7 @@ const LONG_REQUEST_BYTES: usize = 4 << 20;
 /// Wakes an idle worker to poll the sockets, if handling this many partitions and bytes will take long.
 pub(crate) fn prepare(partitions: usize, bytes: usize) {
     let cost = partitions.saturating_mul(BYTES_PER_PARTITION).saturating_add(bytes);
-    if LONG_REQUEST_BYTES <= cost
+    if cost >= LONG_REQUEST_BYTES
         && let Ok(runtime) = tokio::runtime::Handle::try_current()
     {
         // The first task goes to this worker's LIFO slot, which wakes no worker. The second one displaces it.

@@ -494,8 +494,11 @@ impl Node {
         replicas.fetchers.stop().await;
         self.housekeeping.stop().await;
 
-        let (replicas, handle) = (replicas.clone(), quorum.clone());
-        let (publisher, quorum, mover) = (self.publisher, self.quorum, self.mover);
+        let replicas = replicas.clone();
+        let handle = quorum.clone();
+        let publisher = self.publisher;
+        let quorum = self.quorum;
+        let mover = self.mover;
         let closed = tokio::task::spawn_blocking(move || {
             mover.stop();
             replicas.cleaner.stop();

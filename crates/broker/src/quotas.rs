@@ -122,8 +122,8 @@ impl Quotas {
         let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty()) else {
             return Duration::ZERO;
         };
-        let (window, usage) =
-            (quota_window(&config.clients), self.get_or_create_sensor(kind, &quota, now));
+        let window = quota_window(&config.clients);
+        let usage = self.get_or_create_sensor(kind, &quota, now);
         let mut meter = usage.meter.lock();
         meter.rate.record(amount, &window, now);
         let throttle = meter.rate.throttle_time(quota.limit, &window, now);
@@ -146,8 +146,8 @@ impl Quotas {
         let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty()) else {
             return (true, Duration::ZERO);
         };
-        let (window, usage) =
-            (quota_window(&config.clients), self.get_or_create_sensor(kind, &quota, now));
+        let window = quota_window(&config.clients);
+        let usage = self.get_or_create_sensor(kind, &quota, now);
         let mut meter = usage.meter.lock();
         let was_idle = meter.rate.rate(&window, now) <= 0.0;
         meter.rate.record(bytes as f64, &window, now);
@@ -256,7 +256,7 @@ impl Quotas {
         let sensor = existing.unwrap_or_else(|| {
             // Clients choose their own client ids, so the number of entries is capped; beyond the cap, a new client's
             // usage is not tracked.
-            match MAX_USAGE_ENTRIES <= self.usage.len() && !self.try_evict_idle(now) {
+            match self.usage.len() >= MAX_USAGE_ENTRIES && !self.try_evict_idle(now) {
                 true => Arc::default(),
                 false => self.usage.entry(key).or_default().clone(),
             }
@@ -293,8 +293,8 @@ impl Quotas {
                 _ => &config.clients,
             });
             let mut meter = usage.meter.lock();
-            let (rate, tokens) =
-                (meter.rate.rate(&window, now), meter.bucket.tokens(limit, &window, now));
+            let rate = meter.rate.rate(&window, now);
+            let tokens = meter.bucket.tokens(limit, &window, now);
             let throttled_ms = usage.throttled.read(since_start(now)).map_or(0.0, |(mean, _)| mean);
             Some(QuotaUsage { kind, user, client_id, limit, rate, tokens, throttled_ms })
         };

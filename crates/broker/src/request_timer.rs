@@ -101,7 +101,8 @@ impl RequestTimer {
         };
         metrics.record_request(self.version, self.bytes, &phases);
         if let Some(traced) = &self.traced {
-            let (traces, clock) = (&self.parts.telemetry.requests.traces, self.parts.node.clock);
+            let traces = &self.parts.telemetry.requests.traces;
+            let clock = self.parts.node.clock;
             traces.finish_span(traced, clock, self.received, &phases, errors);
         }
     }

@@ -53,7 +53,8 @@ impl AutoTopicCreator {
         if new_topics.is_empty() {
             return;
         }
-        let (creator, client) = (self.clone(), client.cloned());
+        let creator = self.clone();
+        let client = client.cloned();
         tokio::spawn(async move {
             creator.create(creator.topic_definitions(&new_topics), client.as_ref()).await;
             let mut in_flight = creator.in_flight.lock();
@@ -74,7 +75,8 @@ impl AutoTopicCreator {
         let request = CreateTopicsRequest { topics, timeout_ms, ..Default::default() };
         let results = match client {
             Some(client) => {
-                let (api, version) = (ApiKey::CreateTopics, CREATE_TOPICS_VERSION);
+                let api = ApiKey::CreateTopics;
+                let version = CREATE_TOPICS_VERSION;
                 let ctx = RequestContext { api, version, ..client.clone() };
                 send_for_client(&self.forwarder, &ctx, &request).await
             }
@@ -90,7 +92,8 @@ impl AutoTopicCreator {
             if [ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&code) {
                 continue;
             }
-            let (name, why) = (topic.name, topic.error_message.as_deref());
+            let name = topic.name;
+            let why = topic.error_message.as_deref();
             let key = match name.as_str() {
                 OFFSETS_TOPIC => "offsets.topic.replication.factor",
                 TRANSACTION_TOPIC => "transaction.state.log.replication.factor",
@@ -127,8 +130,8 @@ impl AutoTopicCreator {
             }
             if &**name == TRANSACTION_TOPIC {
                 let topic = &config.topics.transaction_log;
-                let (segment, min_isr) =
-                    (topic.segment_bytes.to_string(), topic.min_insync_replicas.to_string());
+                let segment = topic.segment_bytes.to_string();
+                let min_isr = topic.min_insync_replicas.to_string();
                 return creatable_topic(
                     name,
                     topic.partitions,
@@ -166,8 +169,8 @@ impl AutoTopicCreator {
 
 /// Defines the share state topic. It has no retention limit, because share coordinators delete old records themselves.
 fn share_state_topic(name: &TopicName, topic: &ottla_config::InternalTopic) -> CreatableTopic {
-    let (segment, min_isr) =
-        (topic.segment_bytes.to_string(), topic.min_insync_replicas.to_string());
+    let segment = topic.segment_bytes.to_string();
+    let min_isr = topic.min_insync_replicas.to_string();
     let configs = [
         ("cleanup.policy", "delete"),
         ("compression.type", "producer"),

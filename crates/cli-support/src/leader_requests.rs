@@ -73,7 +73,7 @@ pub async fn have_open_transactions(
     send_to_leaders(client, topics, "Read", request, |response, report| {
         for topic in response.topics {
             for it in topic.partitions {
-                let is_open = it.active_producers.iter().any(|it| 0 <= it.current_txn_start_offset);
+                let is_open = it.active_producers.iter().any(|it| it.current_txn_start_offset >= 0);
                 report(&topic.name, it.partition_index, it.error_code, is_open);
             }
         }
@@ -99,8 +99,8 @@ where
     let what = "partition".to_owned();
     let no_leader = BrokerError { what, code: ErrorCode::LeaderNotAvailable, message: None };
     let no_leader = Arc::new(ClientError::from(no_leader));
-    let (mut results, mut by_leader) =
-        (PartitionResults::new(), BTreeMap::<NodeId, TopicPartitions>::new());
+    let mut results = PartitionResults::new();
+    let mut by_leader = BTreeMap::<NodeId, TopicPartitions>::new();
     for topic in topics {
         let name = Str::from(topic.name.as_str());
         let pending = topic.partitions.iter().map(|it| (it.index, Err(no_leader.clone())));
@@ -115,7 +115,8 @@ where
         }
     }
     let send = |(leader, led): (NodeId, TopicPartitions)| {
-        let (client, request) = (client.clone(), request(led.clone()));
+        let client = client.clone();
+        let request = request(led.clone());
         async move {
             (led, async { client.connect_to_broker(leader).await?.send(&request).await }.await)
         }

@@ -44,7 +44,8 @@ impl MetadataFiles {
             let path = path.to_owned();
             |error| UnusableFile { path, error }
         };
-        let (limit, mut read) = (limit.unwrap_or(Offset(u64::MAX)), Self::default());
+        let limit = limit.unwrap_or(Offset(u64::MAX));
+        let mut read = Self::default();
         let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log");
         if !path.is_dir() {
             let result =
@@ -57,7 +58,7 @@ impl MetadataFiles {
         let mut files: Vec<PathBuf> = files.map_err(error_at(path))?;
         files.sort();
         let is_usable_snapshot = |path: &&PathBuf| {
-            snapshot_id(path).is_some_and(|(end, _)| Offset::ZERO < end && end <= limit)
+            snapshot_id(path).is_some_and(|(end, _)| end > Offset::ZERO && end <= limit)
         };
         if let Some(newest) = files.iter().rfind(is_usable_snapshot) {
             read.load_snapshot(newest).map_err(error_at(newest))?;
@@ -95,8 +96,10 @@ impl MetadataFiles {
     /// because a running node may still be writing it.
     fn replay(&mut self, path: &Path, limit: Offset) -> io::Result<()> {
         let apply = |batch: &Batch, valid: bool| {
-            let (header, end) = (batch.header(), self.image.end());
-            let (base, epoch) = (header.base_offset, header.leader_epoch.unwrap_or_default());
+            let header = batch.header();
+            let end = self.image.end();
+            let base = header.base_offset;
+            let epoch = header.leader_epoch.unwrap_or_default();
             if base < end || limit < header.next_offset() {
                 return Ok(());
             }

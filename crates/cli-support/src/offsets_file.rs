@@ -193,7 +193,8 @@ impl Columns {
             && !is_table
             && cells.get(self.offset + 1).is_some_and(is_digit_group)
         {
-            let (found, expected) = (cells.len(), self.width);
+            let found = cells.len();
+            let expected = self.width;
             let message = format!(
                 "found {found} columns, but the header has {expected}; remove any thousands separators"
             );
@@ -268,7 +269,7 @@ fn split_cells(line: &str, separator: char) -> Result<Vec<String>, &'static str>
             None => break,
         }
     }
-    while 1 < found.len() && found.last().is_some_and(String::is_empty) {
+    while found.len() > 1 && found.last().is_some_and(String::is_empty) {
         found.pop();
     }
     // A spreadsheet that did not split the line into cells quotes the entire line.

@@ -100,13 +100,15 @@ pub fn walk_batches(data: Bytes, mut visit: impl FnMut(u64, &Batch, bool)) -> Op
 pub fn index_entries(data: &[u8], kind: FileKind) -> Vec<IndexEntry> {
     let offset = |entry: &[u8; 8]| {
         let (offset, position) = entry.split_at(4);
-        let (relative_offset, position) = (read_i32(offset), read_i32(position));
+        let relative_offset = read_i32(offset);
+        let position = read_i32(position);
         ((relative_offset, position) != (0, 0))
             .then_some(IndexEntry::Offset { relative_offset, position })
     };
     let time = |entry: &[u8; 12]| {
         let (time, offset) = entry.split_at(8);
-        let (timestamp_ms, relative_offset) = (read_i64(time), read_i32(offset));
+        let timestamp_ms = read_i64(time);
+        let relative_offset = read_i32(offset);
         ((timestamp_ms, relative_offset) != (0, 0))
             .then_some(IndexEntry::Time { timestamp_ms, relative_offset })
     };

@@ -46,7 +46,8 @@ impl EnforcedSignals {
     /// # Errors
     /// Fails if the handlers cannot be installed.
     pub fn new() -> std::io::Result<Self> {
-        let (mut signals, (sender, receiver)) = (Signals::new()?, mpsc::channel(1));
+        let mut signals = Signals::new()?;
+        let (sender, receiver) = mpsc::channel(1);
         tokio::spawn(async move {
             loop {
                 let code = signals.next().await;

@@ -95,7 +95,8 @@ fn read_text_up_to(path: &str, limit: u64) -> Result<String, String> {
 }
 
 fn read_up_to(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    let file = File::open(path)?;
+    let mut bytes = Vec::new();
     // A pipe or device has no length, so the read is limited too.
     if limit < file.metadata()?.len()
         || limit < file.take(limit.saturating_add(1)).read_to_end(&mut bytes)? as u64

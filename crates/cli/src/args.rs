@@ -345,7 +345,7 @@ pub struct DevArgs {
 impl DevArgs {
     /// Whether the nodes run in several processes.
     pub fn is_cluster(&self) -> bool {
-        1 < self.nodes || 0 < self.controllers
+        self.nodes > 1 || self.controllers > 0
     }
 }
 

@@ -301,7 +301,8 @@ pub(crate) fn select_supported(
     entries: Vec<Property>,
     is_profile: bool,
 ) -> (Properties, Vec<String>) {
-    let (mut supported, mut ignored) = (Properties::new(), Vec::new());
+    let mut supported = Properties::new();
+    let mut ignored = Vec::new();
     for Property { key, value, line } in entries {
         let entry = match key.as_str() {
             "group.instance.id" if !is_profile => Err(format!(

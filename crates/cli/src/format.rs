@@ -122,7 +122,8 @@ fn parse_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, Failure> {
 
 /// Replaces the escapes in a separator. Any other backslash is an ordinary character.
 pub(crate) fn unescape(text: &str) -> Vec<u8> {
-    let (mut bytes, mut chars) = (Vec::new(), text.chars());
+    let mut bytes = Vec::new();
+    let mut chars = text.chars();
     while let Some(next) = chars.next() {
         let mut after_escape = chars.clone();
         match (next == '\\').then(|| parse_escape(&mut after_escape)) {
@@ -138,7 +139,7 @@ pub(crate) fn unescape(text: &str) -> Vec<u8> {
 
 fn write_headers(record: &ConsumedRecord, out: &mut Vec<u8>) {
     for (at, (key, value)) in record.headers.iter().enumerate() {
-        if 0 < at {
+        if at > 0 {
             out.push(b',');
         }
         out.extend_from_slice(key);

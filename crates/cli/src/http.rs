@@ -137,7 +137,8 @@ fn connection_failure(message: String) -> Failure {
 impl HttpTarget {
     /// Returns the response's status code, status text and body.
     async fn send(&self, path: &str, post: Option<String>) -> io::Result<(u16, String, Bytes)> {
-        let (stream, authority) = (self.connect().await?, self.address.to_string());
+        let stream = self.connect().await?;
+        let authority = self.address.to_string();
         let mut connection = match &self.tls {
             Some(tls) => {
                 let stream = TlsStream::connect(stream, tls, &self.address.host, REQUEST_TIMEOUT);

@@ -119,7 +119,7 @@ pub(crate) fn format_bytes(count: u64) -> String {
     let mut tenths = u128::from(count) * 10 / 1024;
     let mut units = UNITS.iter();
     let mut unit = units.next();
-    while 10_240 <= tenths
+    while tenths >= 10_240
         && let Some(next) = units.next()
     {
         tenths /= 1024;

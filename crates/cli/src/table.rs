@@ -66,7 +66,7 @@ fn render_line(cells: &[String], columns: &[Column]) -> String {
     let mut line = String::new();
     for (at, (cell, column)) in cells.iter().zip(columns).enumerate() {
         let padding = " ".repeat(column.width.saturating_sub(width(cell)));
-        if 0 < at {
+        if at > 0 {
             line.push_str("  ");
         }
         if column.is_number {

@@ -39,7 +39,7 @@ impl Time {
             None if text == "now" => Some(now),
             None => parse_date(text).or_else(|| parse_explicit_millis(text)),
         };
-        millis.filter(|millis| 0 <= *millis).map(Self::from_millis).ok_or_else(|| {
+        millis.filter(|millis| *millis >= 0).map(Self::from_millis).ok_or_else(|| {
             "expected a time such as 2024-01-31, 2024-01-31T10:00:00+01:00, -2h or 1700000000000"
                 .to_owned()
         })
@@ -176,7 +176,7 @@ pub(crate) fn parse_seconds_up_to<const MAX: u64>(text: &str) -> Result<u64, Str
     let seconds = parse_seconds(text)?;
     match seconds {
         0 => Err("expected at least 1 second".to_owned()),
-        _ if MAX < seconds => Err(format!("expected at most {MAX} seconds")),
+        _ if seconds > MAX => Err(format!("expected at most {MAX} seconds")),
         _ => Ok(seconds),
     }
 }

@@ -43,7 +43,8 @@ impl Cli {
     }
 
     pub(crate) fn describe_unused_options(&mut self) -> Vec<String> {
-        let (no_client, no_results) = (self.reason_for_no_client(), self.reason_for_no_results());
+        let no_client = self.reason_for_no_client();
+        let no_results = self.reason_for_no_results();
         let no_brokers = match &self.command {
             Some(Command::Profile(ProfileCommand::Set(_))) => None,
             _ => no_client,

@@ -128,7 +128,8 @@ impl Connection {
                 return Err(ConnectError::Refused { address: socket, source }.into());
             }
             Err(_) => {
-                let (host, port) = (address.host, address.port);
+                let host = address.host;
+                let port = address.port;
                 return Err(ConnectError::TimedOut { host, port, timeout }.into());
             }
         };
@@ -318,7 +319,7 @@ impl Connection {
         let delays_responses =
             self.supported_version_range(ApiKey::Fetch).is_none_or(|(_, highest)| highest < 8);
         let throttle_ms = u64::try_from(millis).unwrap_or_default();
-        if 0 < throttle_ms && !delays_responses {
+        if throttle_ms > 0 && !delays_responses {
             let until = Instant::now() + Duration::from_millis(throttle_ms);
             let mut current = self.throttled_until.lock().unwrap_or_else(PoisonError::into_inner);
             *current = (*current).max(Some(until));
@@ -382,7 +383,8 @@ impl Connection {
 }
 
 async fn resolve(address: &HostPort) -> Result<Vec<SocketAddr>, ClientError> {
-    let (host, port) = (address.host.as_str(), address.port);
+    let host = address.host.as_str();
+    let port = address.port;
     let addresses = tokio::net::lookup_host((host, port)).await.map(Vec::from_iter);
     let no_address = || io::Error::new(io::ErrorKind::NotFound, "no address");
     addresses.and_then(|all| if all.is_empty() { Err(no_address()) } else { Ok(all) }).map_err(

@@ -214,7 +214,7 @@ pub(crate) async fn authenticate(
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
         let response = connection.send(&request).await?;
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
-        let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|time| 0 < *time);
+        let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|time| *time > 0);
         let lifetime = lifetime.map(Duration::from_millis);
         let scram_failed = |error: ScramError| failed(error.to_string());
         match state {
@@ -229,11 +229,13 @@ pub(crate) async fn authenticate(
                 let next = gssapi.respond(response.auth_bytes.to_vec()).await;
                 let (next, gssapi) = next.map_err(failed)?;
                 let next_state = |gssapi| SaslState::Gssapi(Box::new(gssapi));
-                (message, state) = (next, gssapi.map_or(SaslState::AwaitingResult, next_state));
+                message = next;
+                state = gssapi.map_or(SaslState::AwaitingResult, next_state);
             }
             SaslState::Scram(client) => {
                 let (next, verifier) = client.answer(&response.auth_bytes).map_err(scram_failed)?;
-                (message, state) = (next, SaslState::ScramFinal(verifier));
+                message = next;
+                state = SaslState::ScramFinal(verifier);
             }
         }
     }

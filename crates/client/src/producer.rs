@@ -102,7 +102,8 @@ impl Producer {
         let coordinator =
             id.map(|id| Coordinator::new(client.clone(), CoordinatorType::Transaction, id));
         if coordinator.is_some() {
-            (options.idempotent, options.acks) = (true, Acks::All);
+            options.idempotent = true;
+            options.acks = Acks::All;
         }
         options.idempotent &= options.acks == Acks::All;
         let in_flight_limit =
@@ -220,7 +221,7 @@ impl Producer {
         topic: &'a str,
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            if YIELD_BYTES <= self.bytes_since_yield {
+            if self.bytes_since_yield >= YIELD_BYTES {
                 // Yield so that the sender task can run: Tokio schedules it on this thread when this task wakes it.
                 tokio::task::yield_now().await;
                 self.bytes_since_yield = 0;

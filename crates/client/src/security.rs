@@ -75,7 +75,8 @@ impl Security {
 
         let login = uses_sasl.then(|| {
             let require = |name| text(name).ok_or(SecurityError::Missing(name));
-            let (mechanism, jaas) = (require("sasl.mechanism")?, require("sasl.jaas.config")?);
+            let mechanism = require("sasl.mechanism")?;
+            let jaas = require("sasl.jaas.config")?;
             Ok::<_, SecurityError>(Login::from_settings(mechanism, jaas, &text)?)
         });
         #[cfg(feature = "tls")]

@@ -201,7 +201,7 @@ fn parse_compression(text: &str) -> Result<Compression, &'static str> {
 fn set_retries(settings: &mut Settings, text: &str) -> Result<(), &'static str> {
     let retries = parse_value(text)?;
     settings.producer.retries = Some(retries);
-    settings.producer.idempotent &= 0 < retries;
+    settings.producer.idempotent &= retries > 0;
     Ok(())
 }
 

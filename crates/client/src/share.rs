@@ -48,7 +48,8 @@ pub struct ShareOptions {
 
 impl Default for ShareOptions {
     fn default() -> Self {
-        let (max_wait, limits) = (Duration::from_millis(500), DecompressLimits::default());
+        let max_wait = Duration::from_millis(500);
+        let limits = DecompressLimits::default();
         Self { max_records: 500, is_record_limit: false, max_bytes: 50 << 20, max_wait, limits }
     }
 }
@@ -207,7 +208,8 @@ impl ShareConsumer {
         &mut self,
     ) -> Result<(BTreeMap<NodeId, BTreeMap<TopicIdPartition, Arc<str>>>, bool), ClientError> {
         let assigned = self.assignment.borrow_and_update().clone();
-        let (mut leaders, mut all_have_leaders) = (BTreeMap::<_, BTreeMap<_, _>>::new(), true);
+        let mut leaders = BTreeMap::<_, BTreeMap<_, _>>::new();
+        let mut all_have_leaders = true;
         for (topic, partition_id) in assigned {
             match self.member.coordinator.client.leader_id(&topic, partition_id.1).await {
                 Ok(leader) => drop(leaders.entry(leader).or_default().insert(partition_id, topic)),

@@ -109,9 +109,10 @@ impl AccessTokens {
         endpoint.connect_timeout =
             limit("sasl.login.connect.timeout.ms", endpoint.connect_timeout)?;
         endpoint.answer_timeout = limit("sasl.login.read.timeout.ms", endpoint.answer_timeout)?;
-        let (defaults, default_retry) = (TokenRenewal::default(), LoginRetry::default());
-        let (factor, jitter) =
-            ("sasl.login.refresh.window.factor", "sasl.login.refresh.window.jitter");
+        let defaults = TokenRenewal::default();
+        let default_retry = LoginRetry::default();
+        let factor = "sasl.login.refresh.window.factor";
+        let jitter = "sasl.login.refresh.window.jitter";
         let renewal = TokenRenewal {
             window_factor: parse_number(setting, factor)?.unwrap_or(defaults.window_factor),
             window_jitter: parse_number(setting, jitter)?.unwrap_or(defaults.window_jitter),
@@ -205,7 +206,8 @@ impl TokenSource {
     }
 
     async fn fetch(&self) -> Result<(Secret, TokenLifetime), TokenError> {
-        let (start, mut failures) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut failures = 0;
         let token = loop {
             let error = match self.request_token().await {
                 Ok(token) => break token,
@@ -239,7 +241,8 @@ impl TokenSource {
         if response.status == 200 || response.status == 201 {
             return granted_token(&response.body).map_err(|error| self.unusable_token_error(error));
         }
-        let (from, reason) = (self.endpoint.to_string(), parse_token_error(&response.body));
+        let from = self.endpoint.to_string();
+        let reason = parse_token_error(&response.body);
         Err(TokenError::Rejected { from, status: response.status, reason })
     }
 

@@ -245,7 +245,7 @@ impl Reader {
         let text = Str::from_utf8_lossy(self.bytes_exact(field, len)?);
         // U+FFFD takes three bytes, so replacing invalid bytes can make the string too long to encode again.
         let encoded_len = text.as_bytes().len();
-        if MAX_STRING_LEN < encoded_len {
+        if encoded_len > MAX_STRING_LEN {
             let kind = DecodeErrorKind::TooLong { len: encoded_len, limit: MAX_STRING_LEN };
             return Err(DecodeError { field, kind });
         }

@@ -67,7 +67,7 @@ fn decode_lossy(mut rest: &[u8]) -> String {
             [0xed, 0xa0..=0xbf, ..] => 2,
             _ => chunk.invalid().len(),
         };
-        if 0 < invalid_len {
+        if invalid_len > 0 {
             text.push(char::REPLACEMENT_CHARACTER);
         }
         (_, rest) = unread.split_at(invalid_len);

@@ -83,7 +83,8 @@ impl Loader {
             ("listeners", "host.name", "port"),
             ("advertised.listeners", "advertised.host.name", "advertised.port"),
         ] {
-            let (host, port) = (self.settings.take(host), self.settings.take(port));
+            let host = self.settings.take(host);
+            let port = self.settings.take(port);
             let Some(origin) =
                 host.as_ref().or(port.as_ref()).map(|setting| setting.origin.clone())
             else {

@@ -82,7 +82,8 @@ impl Layers {
             let value = effective.get(key.name).map(|text| normalize_value(key, text));
             let mut synonyms = Vec::new();
             if overrides.contains_key(key.name) {
-                let (name, value) = (key.name.to_owned(), value.clone());
+                let name = key.name.to_owned();
+                let value = value.clone();
                 synonyms.push(ConfigSynonym { name, value, source: Source::Topic });
             }
             if let Some(first) = key.synonyms.first() {
@@ -103,7 +104,8 @@ impl Layers {
             let name = key.name.to_owned();
             let mut synonyms = Vec::new();
             if group_value.is_some() {
-                let (name, value) = (name.clone(), value.clone());
+                let name = name.clone();
+                let value = value.clone();
                 synonyms.push(ConfigSynonym { name, value, source: Source::Group });
             }
             match (key.synonyms.first(), key.default_text()) {

@@ -79,8 +79,9 @@ impl Layers {
         let mut ignored = Vec::new();
         let cluster = valid_configs(cluster, Target::ClusterDefault, &mut ignored);
         let broker = valid_configs(broker, Target::Broker, &mut ignored);
-        let (empty, without_new_listeners) =
-            (RawConfigs::new(), dynamic_listeners::fallback_configs(&self.static_config, &broker));
+        let empty = RawConfigs::new();
+        let without_new_listeners =
+            dynamic_listeners::fallback_configs(&self.static_config, &broker);
         let mut only_listeners = without_new_listeners.clone();
         only_listeners.retain(|name, _| is_listener_config(name));
         let mut candidates = vec![
@@ -192,8 +193,8 @@ impl Layers {
                 "{name} is not applied, because the dynamic configs stored with it are invalid for this node"
             )));
         }
-        let (providers, mut texts) =
-            (Providers::read_declared(&self.static_config)?, (*self.merged).clone());
+        let providers = Providers::read_declared(&self.static_config)?;
+        let mut texts = (*self.merged).clone();
         let is_dynamic = |name| self.cluster.contains_key(name) || self.broker.contains_key(name);
         for (name, text) in self
             .merged

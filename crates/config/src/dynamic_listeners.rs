@@ -32,7 +32,8 @@ pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs)
     let name_of = |entry: &String| {
         parse_listener_endpoint(entry).map(|(name, ..)| name.to_uppercase()).unwrap_or_default()
     };
-    let (stored, static_listeners) = (split_list(stored), config.listeners);
+    let stored = split_list(stored);
+    let static_listeners = config.listeners;
     let stored_map = dynamic.get("listener.security.protocol.map").map(|map| split_list(map));
     let is_unchanged = |entry: &String, name: &String| {
         let has_protocol = |pair: &String| {
@@ -62,7 +63,8 @@ pub(crate) fn check_against_static(
     static_config: &BrokerConfig,
     new: &BrokerConfig,
 ) -> Result<(), ConfigError> {
-    let (old, new) = (&static_config.listeners, &new.listeners);
+    let old = &static_config.listeners;
+    let new = &new.listeners;
     let fail = |text: String| Err(ConfigError::rule_violation(text));
     if !old.controller().eq(new.controller()) {
         return fail("Controller listeners cannot be updated dynamically".to_owned());

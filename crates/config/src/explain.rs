@@ -37,7 +37,7 @@ pub fn explain(name: &str, settings: Option<&Settings>) -> Result<String, String
     }
     let mut out = String::new();
     for (at, (resource, key)) in found.iter().enumerate() {
-        if 0 < at {
+        if at > 0 {
             out.push('\n');
         }
         let settings = settings.filter(|_| *resource == "broker");

@@ -108,7 +108,8 @@ struct Section {
 /// Parses a file into JAAS sections, `name { module; module; };`, honoring Java's comments and quoting. Errors report
 /// line numbers but no names: if a quote is missing, a name may be part of a password.
 fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String> {
-    let (mut sections, mut names) = (Vec::new(), BTreeSet::new());
+    let mut sections = Vec::new();
+    let mut names = BTreeSet::new();
     let (mut current, mut pending, mut line): (Option<Section>, String, usize) =
         (None, String::new(), 1);
     let mut rest = text.trim_start_matches('\u{feff}').chars().peekable();

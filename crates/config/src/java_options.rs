@@ -113,7 +113,8 @@ impl SystemProperties {
     /// Expands each `${name}` in the contents of a quoted JAAS value, as Java does. Returns `None` if a property is not
     /// set or the value expands to nothing. `${env:..}`, `${file:..}` and `${{..}}` are left unchanged.
     pub(crate) fn expand(&self, quoted: &str) -> Option<String> {
-        let (mut expanded, mut rest) = (String::new(), quoted);
+        let mut expanded = String::new();
+        let mut rest = quoted;
         while let Some((before, after)) = rest.split_once("${") {
             let close = if after.starts_with('{') { "}}" } else { "}" };
             let Some((name, after)) = after.split_once(close) else { break };

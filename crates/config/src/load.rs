@@ -57,7 +57,7 @@ pub struct Rejected {
 impl fmt::Display for Rejected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, problem) in self.problems.iter().enumerate() {
-            if 0 < at {
+            if at > 0 {
                 f.write_str("\n")?;
             }
             problem.fmt(f)?;
@@ -423,7 +423,8 @@ impl Loader {
                 && let Some(reason) =
                     security_checks::ineffective_reason(name, &texts, &config.security)
             {
-                let (name, origin) = (name.to_owned(), setting.origin.clone());
+                let name = name.to_owned();
+                let origin = setting.origin.clone();
                 self.notices.push(Notice::Inert { name, origin, reason });
             }
         }
@@ -446,7 +447,8 @@ impl Loader {
             self.notices.push(Notice::Doubtful(text));
         }
         let lifecycle = &config.lifecycle;
-        let (heartbeat, session) = (lifecycle.heartbeat_interval, lifecycle.session_timeout);
+        let heartbeat = lifecycle.heartbeat_interval;
+        let session = lifecycle.session_timeout;
         if session < heartbeat * 2 {
             self.notices.push(Notice::Doubtful(format!(
                 "broker.heartbeat.interval.ms ({} ms) is more than half of \

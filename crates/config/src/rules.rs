@@ -40,9 +40,9 @@ fn check_node_id(r: &mut Reader<'_>) {
 fn check_logs(r: &mut Reader<'_>) {
     let hour = 3_600_000;
     let roll = r.number_or_null("log.roll.ms").unwrap_or_else(|| r.number("log.roll.hours") * hour);
-    r.require(1 <= roll, || "log.roll.ms must be greater than or equal to 1".to_owned());
+    r.require(roll >= 1, || "log.roll.ms must be greater than or equal to 1".to_owned());
     let jitter = r.number_or_null("log.roll.jitter.ms").unwrap_or(0);
-    r.require(0 <= jitter, || "log.roll.jitter.ms must be greater than or equal to 0".to_owned());
+    r.require(jitter >= 0, || "log.roll.jitter.ms must be greater than or equal to 0".to_owned());
     let retention = r
         .number_or_null("log.retention.ms")
         .or_else(|| r.number_or_null("log.retention.minutes"))
@@ -328,7 +328,8 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
         }
     }
     for (name, listener) in secured.iter().filter(|(_, it)| it.protocol.has_tls()) {
-        let (listeners, store) = (&config.listeners, &listener.tls.trust_store);
+        let listeners = &config.listeners;
+        let store = &listener.tls.trust_store;
         let verifies_peers = listener.tls.client_auth != ClientAuth::None
             || *name == listeners.inter_broker
             || listeners.controller_names.contains(name);

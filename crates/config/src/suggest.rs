@@ -16,7 +16,8 @@ fn edit_distance(left: &str, right: &str, limit: usize) -> Option<usize> {
         return None;
     }
 
-    let (left, right) = (left.as_bytes(), right.as_bytes());
+    let left = left.as_bytes();
+    let right = right.as_bytes();
     let mut second_previous_row: Vec<usize> = Vec::new();
     let mut previous_row: Vec<usize> = (0..=right.len()).collect();
     for (row, a) in left.iter().enumerate() {
@@ -24,7 +25,7 @@ fn edit_distance(left: &str, right: &str, limit: usize) -> Option<usize> {
         for (column, b) in right.iter().enumerate() {
             let replaced = previous_row[column] + usize::from(a != b);
             let mut best = replaced.min(previous_row[column + 1] + 1).min(current_row[column] + 1);
-            let swapped = 0 < row && 0 < column && left[row - 1] == *b && right[column - 1] == *a;
+            let swapped = row > 0 && column > 0 && left[row - 1] == *b && right[column - 1] == *a;
             if swapped {
                 best = best.min(second_previous_row[column - 1] + 1);
             }

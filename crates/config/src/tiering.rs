@@ -165,7 +165,8 @@ impl TieringConfig {
                 "with compression or encryption, it must not exceed a quarter of ottla.tier.cache.bytes",
             );
         }
-        let (store, metadata) = (store.finish(), metadata.finish());
+        let store = store.finish();
+        let metadata = metadata.finish();
         config.ignored = [store.0, metadata.0].concat();
         let problems = [store.1, metadata.1].concat();
         if problems.is_empty() { Ok(Some(config)) } else { Err(problems) }
@@ -213,7 +214,8 @@ impl RemoteMetadataTopic {
         // Kafka's default is always 3. Following the offsets topic lets a single broker work without another setting.
         let replication_factor = count("replication.factor", 32_767)
             .unwrap_or_else(|| r.count("offsets.topic.replication.factor"));
-        let (partitions, min_isr) = (count("num.partitions", 10_000), count("min.isr", 32_767));
+        let partitions = count("num.partitions", 10_000);
+        let min_isr = count("min.isr", 32_767);
         let retention = "remote.log.metadata.topic.retention.ms";
         let is_unlimited = keys.text(retention).is_none_or(|text| text == "-1");
         Self {

@@ -32,7 +32,8 @@ pub fn validate_topic_configs(
     }
     let texts = effective_topic_texts(broker, overrides);
     let number = |name: &str| texts.get(name).and_then(|text| text.trim().parse::<i64>().ok());
-    let (min, max) = (number("min.compaction.lag.ms"), number("max.compaction.lag.ms"));
+    let min = number("min.compaction.lag.ms");
+    let max = number("max.compaction.lag.ms");
     if let (Some(min), Some(max)) = (min, max)
         && max < min
     {

@@ -169,8 +169,9 @@ fn forward_connection(
     upstream.set_nodelay(true)?;
     let in_flight = InFlightRequests::default();
     let streams = (downstream.try_clone()?, upstream.try_clone()?);
-    let (thread_shared, thread_in_flight, broker) =
-        (shared.clone(), in_flight.clone(), broker.to_owned());
+    let thread_shared = shared.clone();
+    let thread_in_flight = in_flight.clone();
+    let broker = broker.to_owned();
     std::thread::spawn(move || {
         let (mut downstream, mut upstream) = streams;
         forward_requests(
@@ -186,7 +187,8 @@ fn forward_connection(
     });
     let shared = shared.clone();
     std::thread::spawn(move || {
-        let (mut downstream, mut upstream) = (downstream, upstream);
+        let mut downstream = downstream;
+        let mut upstream = upstream;
         forward_responses(&shared, &in_flight, &mut upstream, &mut downstream).ok();
         downstream.shutdown(std::net::Shutdown::Both).ok();
         upstream.shutdown(std::net::Shutdown::Both).ok();
@@ -298,10 +300,10 @@ fn rewrite_addresses(
             rewrite(&mut it.host, &mut it.port);
             it.coordinators.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));
         }),
-        ApiKey::Produce if 10 <= version => replace!(ProduceResponse, |it| {
+        ApiKey::Produce if version >= 10 => replace!(ProduceResponse, |it| {
             it.node_endpoints.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));
         }),
-        ApiKey::Fetch if 16 <= version => replace!(FetchResponse, |it| {
+        ApiKey::Fetch if version >= 16 => replace!(FetchResponse, |it| {
             it.node_endpoints.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));
         }),
         _ => Ok(frame),

@@ -78,7 +78,8 @@ pub fn parse(text: &str) -> Result<Vec<Step>> {
 fn parse_request(line: usize, text: &str) -> Result<Step> {
     let (text, at_controller) = text.strip_prefix('@').map_or((text, false), |text| (text, true));
     let mut parts = text.splitn(3, ' ');
-    let (name, versions) = (parts.next().context("no API")?, parts.next().context("no versions")?);
+    let name = parts.next().context("no API")?;
+    let versions = parts.next().context("no versions")?;
     let api =
         ApiKey::all().find(|a| a.name() == name).with_context(|| format!("unknown API {name}"))?;
     let supported = api.versions();
@@ -298,7 +299,8 @@ pub fn differences(left: &Json, right: &Json) -> Vec<(String, String, String)> {
     if left.is_string() != right.is_string() {
         return vec![("answer".into(), left.to_string(), right.to_string())];
     }
-    let (left, right) = (flatten(left), flatten(right));
+    let left = flatten(left);
+    let right = flatten(right);
     let paths: BTreeSet<&String> = left.keys().chain(right.keys()).collect();
     let value = |side: &BTreeMap<String, String>, path: &String| {
         side.get(path).cloned().unwrap_or_else(|| "absent".into())

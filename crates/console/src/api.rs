@@ -245,7 +245,7 @@ fn quote_large_integers(value: &mut Value) {
         Value::Object(fields) => fields.values_mut().for_each(quote_large_integers),
         Value::Number(number) => {
             let magnitude = number.as_u64().or_else(|| number.as_i64().map(i64::unsigned_abs));
-            if magnitude.is_some_and(|it| SAFE_INTEGER_MAX < it) {
+            if magnitude.is_some_and(|it| it > SAFE_INTEGER_MAX) {
                 *value = Value::String(number.to_string());
             }
         }

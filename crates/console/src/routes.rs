@@ -157,7 +157,8 @@ impl Console {
         if let Some(running) = &*worker {
             return Ok(running.clone());
         }
-        let (started, console) = (Arc::new(Worker::start()?), Arc::downgrade(self));
+        let started = Arc::new(Worker::start()?);
+        let console = Arc::downgrade(self);
         drop(started.spawn(async move || session::run_housekeeping(console).await));
         Ok(worker.insert(started).clone())
     }

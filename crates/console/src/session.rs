@@ -66,7 +66,8 @@ impl Session {
         if options.connection.client_id == "ottla" {
             CLIENT_ID.clone_into(&mut options.connection.client_id);
         }
-        (options.api_timeout, options.start_patience) = (CALL_TIMEOUT, Duration::ZERO);
+        options.api_timeout = CALL_TIMEOUT;
+        options.start_patience = Duration::ZERO;
         options.connection.request_timeout = REQUEST_TIMEOUT;
         options.connection.outbound.connect_timeout = CONNECT_TIMEOUT;
         let (lag_histories, job, clients, brokers) = Default::default();
@@ -145,7 +146,7 @@ impl Drop for Caller<'_> {
     fn drop(&mut self) {
         let brokers = self.admin.client().broker_addresses();
         // A client that has only looked up a coordinator knows just that broker.
-        if 1 < brokers.len() {
+        if brokers.len() > 1 {
             *self.session.brokers.lock() = brokers;
         }
         let mut clients = self.session.clients.lock();
@@ -153,7 +154,7 @@ impl Drop for Caller<'_> {
         let Some(clients) = clients.as_mut().filter(|it| it.created_at <= self.started_at) else {
             return;
         };
-        if SLOW_CALL <= self.started_at.elapsed() {
+        if self.started_at.elapsed() >= SLOW_CALL {
             clients.idle.clear();
         } else if clients.idle.len() < IDLE_CLIENTS_MAX {
             self.admin.client().forget_topics();
@@ -188,8 +189,8 @@ impl Sessions {
     /// At a limit, the least recently used session ends: the same user's, if that user has too many.
     pub(crate) fn insert(&mut self, key: SessionKey, session: Arc<Session>, now: Instant) {
         let is_own = |entry: &Entry| entry.session.user == session.user;
-        let has_too_many = SESSIONS_PER_USER_MAX <= self.0.values().filter(|it| is_own(it)).count();
-        if has_too_many || SESSIONS_MAX <= self.0.len() {
+        let has_too_many = self.0.values().filter(|it| is_own(it)).count() >= SESSIONS_PER_USER_MAX;
+        if has_too_many || self.0.len() >= SESSIONS_MAX {
             let candidates = self.0.iter().filter(|(_, entry)| !has_too_many || is_own(entry));
             if let Some(oldest) =
                 candidates.min_by_key(|(_, entry)| entry.used_at).map(|(key, _)| *key)
@@ -209,9 +210,9 @@ impl Sessions {
     fn expire(&mut self, now: Instant) -> bool {
         let before = self.0.len();
         self.0.retain(|_, entry| entry.is_live(now));
-        let is_old = |clients: &mut Clients| CLIENT_LIFETIME <= now - clients.created_at;
+        let is_old = |clients: &mut Clients| now - clients.created_at >= CLIENT_LIFETIME;
         let closed = self.0.values().filter_map(|it| it.session.clients.lock().take_if(is_old));
-        0 < closed.count() || self.0.len() < before
+        closed.count() > 0 || self.0.len() < before
     }
 }
 

@@ -116,9 +116,11 @@ impl<K: CoordinatorKind> Coordinator<K> {
     /// Applies a metadata delta: loads partitions that this broker now leads and unloads the others.
     pub(crate) fn apply_delta(&self, replicas: &ReplicaManager, delta: &ImageDelta) {
         let node = Some(replicas.node.id());
-        let (mut lost, mut led) = (Vec::new(), Vec::new());
+        let mut lost = Vec::new();
+        let mut led = Vec::new();
         for changed in delta.partitions.iter().filter(|changed| &*changed.topic.name == K::TOPIC) {
-            let (topic, index) = (changed.topic.id, changed.partition);
+            let topic = changed.topic.id;
+            let index = changed.partition;
             match &changed.state.new {
                 Some(state) if state.leader == node => led.push((topic, index, state.leader_epoch)),
                 _ => lost.push((topic, index)),
@@ -210,7 +212,8 @@ impl<K: CoordinatorKind> Coordinator<K> {
     /// Whether the shard may have outlived this broker's leadership, because its partition is on a hung disk. The
     /// published image may also be older than the shard, which is why the epochs are compared.
     fn is_deposed(&self, shard: &Shard<K>) -> bool {
-        let (node, image) = (self.0.node.id(), self.0.node.image.load());
+        let node = self.0.node.id();
+        let image = self.0.node.image.load();
         let topic = image.topic_by_id(shard.topic_id());
         let state = topic.and_then(|topic| topic.partitions.get(&shard.index()));
         state.is_some_and(|it| it.leader != Some(node) && shard.first_epoch < it.leader_epoch)

@@ -59,7 +59,8 @@ impl Coordinators {
         let transactions = TransactionHandle::start(replicas, &groups, &producer_ids);
         let verifier = TransactionVerifier::new(transactions.clone(), links);
         let shares = ShareHandle::start(replicas, &groups, forwarder);
-        let (node, applied_config) = (replicas.node.clone(), ArcSwapOption::empty());
+        let node = replicas.node.clone();
+        let applied_config = ArcSwapOption::empty();
         Self { groups, shares, transactions, producer_ids, verifier, node, applied_config }
     }
 

@@ -75,7 +75,8 @@ impl Blocks {
 impl ProducerIds {
     /// The first block is not fetched until an id is needed.
     pub(crate) fn new(node: Arc<NodeContext>, forwarder: Forwarder) -> Self {
-        let (blocks, fetch_lock) = (Mutex::default(), tokio::sync::Mutex::default());
+        let blocks = Mutex::default();
+        let fetch_lock = tokio::sync::Mutex::default();
         Self(Arc::new(Inner { node, forwarder, blocks, fetch_lock }))
     }
 
@@ -131,7 +132,8 @@ impl ProducerIds {
 impl Inner {
     async fn fetch_block(&self) -> Result<Range<u64>, ForwardError> {
         // Do not use the image's broker epoch: right after startup it still belongs to the previous process.
-        let (node, epoch) = (self.node.id(), self.node.registration.raw_epoch());
+        let node = self.node.id();
+        let epoch = self.node.registration.raw_epoch();
         let (start, count) = self.forwarder.allocate_producer_ids(node, epoch).await?;
         match (u64::try_from(start), u64::try_from(count)) {
             (Ok(start), Ok(count @ 1..)) => Ok(start..start.saturating_add(count)),

@@ -90,8 +90,9 @@ impl ShareHandle {
         let make_request = |topic, index| {
             StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index))
         };
-        let (mut done, mut added, mut failed) =
-            (PartitionSet::new(), PartitionSet::new(), Vec::new());
+        let mut done = PartitionSet::new();
+        let mut added = PartitionSet::new();
+        let mut failed = Vec::new();
         for (key, result) in
             self.store.call_for_each_partition(group, &work.partitions, make_request).await
         {

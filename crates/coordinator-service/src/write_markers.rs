@@ -44,9 +44,11 @@ pub async fn write_markers(
     groups: &GroupHandle,
     markers: Vec<WritableTxnMarker>,
 ) -> Vec<WritableTxnMarkerResult> {
-    let (now, timeout) = (Instant::now(), replicas.node.config.load().network.request_timeout);
+    let now = Instant::now();
+    let timeout = replicas.node.config.load().network.request_timeout;
     let markers = Arc::<[_]>::from(markers);
-    let (replicas, groups) = (replicas.clone(), groups.clone());
+    let replicas = replicas.clone();
+    let groups = groups.clone();
     let append = move |marker: &WritableTxnMarker, topic: &str, index| {
         start_write(&replicas, &groups, marker, topic, index)
     };
@@ -138,7 +140,8 @@ fn start_write(
     };
     let bumps_epochs =
         TransactionVersion::from_level(marker.transaction_version.into()).bumps_epochs();
-    let (committed, coordinator_epoch) = (marker.transaction_result, marker.coordinator_epoch);
+    let committed = marker.transaction_result;
+    let coordinator_epoch = marker.coordinator_epoch;
     if topic == OFFSETS_TOPIC {
         let producer = TransactionProducer { id, epoch };
         let end = EndTransaction { producer, committed, coordinator_epoch, bumps_epochs };

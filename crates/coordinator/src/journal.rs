@@ -245,11 +245,11 @@ impl<C, W> Journal<C, W> {
     /// Pops the next change or waiting request of the oldest append, if that append is below `high_watermark`.
     pub fn next_committed(&mut self, high_watermark: Offset) -> Option<Committed<C, W>> {
         loop {
-            if 0 < self.committed.changes {
+            if self.committed.changes > 0 {
                 self.committed.changes -= 1;
                 return self.changes.pop_front().map(Committed::Change);
             }
-            if 0 < self.committed.waiting {
+            if self.committed.waiting > 0 {
                 self.committed.waiting -= 1;
                 return self.waiting.pop_front().map(Committed::Waiting);
             }
@@ -274,7 +274,7 @@ impl<C, W> Journal<C, W> {
 
     /// When the oldest waiting request times out.
     pub fn next_deadline(&self) -> Option<MonoTime> {
-        let awaited = self.appended.iter().find(|appended| 0 < appended.count.waiting)?;
+        let awaited = self.appended.iter().find(|appended| appended.count.waiting > 0)?;
         Some(awaited.deadline)
     }
 

@@ -100,7 +100,8 @@ impl Cluster {
             loop {
                 for node in &mut self.nodes {
                     if let Some(status) = node.take_exit_status() {
-                        let (id, tail) = (node.spec.id, node.log_tail());
+                        let id = node.spec.id;
+                        let tail = node.log_tail();
                         let text = format!("node {id} exited with {status}:\n{tail}");
                         return Err(Failure::new(Exit::Failed, text));
                     }
@@ -125,7 +126,8 @@ impl Cluster {
     pub(crate) fn reap(&mut self) {
         for node in &mut self.nodes {
             if let Some(status) = node.take_exit_status() {
-                let (id, log) = (node.spec.id, node.spec.log_file());
+                let id = node.spec.id;
+                let log = node.spec.log_file();
                 ottla_cli::write_stderr(&format!(
                     "node {id} exited with {status}; see {}\n",
                     log.display()

@@ -105,7 +105,8 @@ impl EmbeddedCluster {
     /// # Errors
     /// Fails if the node is already running or the binary cannot be executed.
     pub fn start(&mut self, node: NodeId) -> io::Result<()> {
-        let (network, program) = (self.network.clone(), self.program.clone());
+        let network = self.network.clone();
+        let program = self.program.clone();
         network.start_node(node, || self.node_mut(node).start_program(&program))
     }
 

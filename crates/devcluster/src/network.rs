@@ -65,7 +65,8 @@ impl Network {
         // This socket never listens. It keeps other processes from getting the port while the proxy is closed.
         let reserved = bind(0)?;
         let port = reserved.local_addr()?.port();
-        let (network, mut listener) = (self.clone(), bind(port)?.listen(BACKLOG));
+        let network = self.clone();
+        let mut listener = bind(port)?.listen(BACKLOG);
         tokio::spawn(async move {
             let _reserved = reserved;
             loop {

@@ -86,7 +86,8 @@ pub(crate) fn plan_nodes(
             };
             is_needed.then(|| open(ports)).transpose()
         };
-        let (broker, controller) = (listener(is_broker)?, listener(is_controller)?);
+        let broker = listener(is_broker)?;
+        let controller = listener(is_controller)?;
         let client_port = match port {
             _ if !is_broker => None,
             None => Some(ports.allocate_port()?),

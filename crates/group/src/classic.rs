@@ -133,7 +133,7 @@ impl ClassicGroup {
 
     /// Whether some client knows that the group exists: it has a pending member, or a join phase has completed.
     pub(crate) fn is_known_to_clients(&self) -> bool {
-        !self.pending_join.is_empty() || Generation::ZERO < self.generation
+        !self.pending_join.is_empty() || self.generation > Generation::ZERO
     }
 
     pub(crate) fn state(&self) -> &State {
@@ -372,7 +372,7 @@ impl ClassicGroup {
         let mut chosen: Option<(&ProtocolName, usize)> = None;
         for (name, _) in &leader.protocols {
             let count = votes.get(name).copied().unwrap_or(0);
-            if chosen.is_none_or(|(_, max_votes)| max_votes < count) && 0 < count {
+            if chosen.is_none_or(|(_, max_votes)| max_votes < count) && count > 0 {
                 chosen = Some((name, count));
             }
         }
@@ -397,7 +397,7 @@ impl ClassicGroup {
             if increment {
                 *count += 1;
             } else {
-                assert!(0 < *count, "a protocol's support count must not go negative");
+                assert!(*count > 0, "a protocol's support count must not go negative");
                 *count -= 1;
             }
             if *count == 0 {

@@ -172,7 +172,8 @@ impl EditableGroup for ConsumerGroup {
         match change {
             Change::Epoch(epoch, hash) => {
                 let before = Undo::Epoch(self.epoch, self.metadata_hash);
-                (self.epoch, self.metadata_hash) = (epoch, hash);
+                self.epoch = epoch;
+                self.metadata_hash = hash;
                 before
             }
             Change::Subscription(id, subscription) => {
@@ -326,7 +327,7 @@ impl ConsumerGroup {
     ) {
         let counts = self.subscribed_topics.entry(topic.clone()).or_default();
         let counter = counter(counts);
-        assert!(increment || 0 < *counter, "a subscription count must not go negative");
+        assert!(increment || *counter > 0, "a subscription count must not go negative");
         *counter = if increment { *counter + 1 } else { *counter - 1 };
         if *counts == SubscriptionCount::default() {
             self.subscribed_topics.remove(topic);

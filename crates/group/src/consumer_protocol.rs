@@ -70,7 +70,7 @@ fn wire_len(len: usize) -> u32 {
 
 fn read_version(reader: &mut Reader) -> Option<i16> {
     let version = reader.i16("version").ok()?;
-    (0 <= version).then(|| version.min(VERSION_MAX))
+    (version >= 0).then(|| version.min(VERSION_MAX))
 }
 
 fn read_subscription(
@@ -84,13 +84,13 @@ fn read_subscription(
         parsed.topics.push(Topic::from(&*reader.string("topic")?));
     }
     reader.nullable_bytes("user data")?;
-    if 1 <= version {
+    if version >= 1 {
         parsed.owned = read_partitions(reader)?;
     }
-    if 2 <= version {
+    if version >= 2 {
         reader.i32("generation")?;
     }
-    if 3 <= version {
+    if version >= 3 {
         parsed.rack = reader.nullable_string("rack")?.map(|rack| rack.to_string());
     }
     Ok(parsed)

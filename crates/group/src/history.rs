@@ -98,7 +98,7 @@ impl History {
         let event = GroupEvent { at: now.wall, group: group.clone(), what: change };
         self.bytes += event.size();
         self.events.push_back(event);
-        while HISTORY_BYTES_MAX < self.bytes
+        while self.bytes > HISTORY_BYTES_MAX
             && let Some(oldest) = self.events.pop_front()
         {
             self.bytes -= oldest.size();

@@ -112,7 +112,9 @@ fn group_key(group: &GroupId) -> Bytes {
 }
 
 fn offset_key(group: &GroupId, topic: &Topic, partition: PartitionIndex) -> Bytes {
-    let (group, topic, partition) = (to_wire_str(group), to_wire_str(topic), partition.to_wire());
+    let group = to_wire_str(group);
+    let topic = to_wire_str(topic);
+    let partition = partition.to_wire();
     encode_versioned(OFFSET_COMMIT, &OffsetCommitKey { group, topic, partition })
 }
 
@@ -296,7 +298,7 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
             group.add_member(member, &protocol_type);
         }
     }
-    if 0 < group.members().len() {
+    if group.members().len() > 0 {
         group.restore_as_stable();
     }
     group.protocol_type = (!protocol_type.is_empty()).then_some(protocol_type);

@@ -180,7 +180,8 @@ impl ShareGroup {
     pub(crate) fn describe(&self, topics: &dyn Topics) -> DescribedConsumerGroup {
         let with_names = |all: PartitionSet| {
             Vec::from_iter(all.into_iter().filter_map(|(topic_id, partitions)| {
-                let (topic, partitions) = (topics.name_of(topic_id)?, Vec::from_iter(partitions));
+                let topic = topics.name_of(topic_id)?;
+                let partitions = Vec::from_iter(partitions);
                 Some(ConsumerAssignment { topic_id, topic, partitions })
             }))
         };

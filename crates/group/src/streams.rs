@@ -105,7 +105,8 @@ impl EditableGroup for StreamsGroup {
             Change::Metadata(new) => Change::Metadata(replace(&mut self.metadata, new)),
             Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),
             Change::Topology(new) => {
-                (self.resolved_topology, self.endpoints) = (None, None);
+                self.resolved_topology = None;
+                self.endpoints = None;
                 self.description = TopologyDescription::default();
                 Change::Topology(replace(&mut self.topology, new))
             }

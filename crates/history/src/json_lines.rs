@@ -115,7 +115,9 @@ type Row = ([Option<u64>; 3], usize);
 
 fn parse(line: &str) -> Result<Operation, &'static str> {
     let mut rest = Cursor(line.trim());
-    let (mut client, mut begun, mut ended) = (None, None, None);
+    let mut client = None;
+    let mut begun = None;
+    let mut ended = None;
     let mut deed: Option<(&str, Vec<Row>)> = None;
     let mut outcome = None;
     rest.expect_char('{')?;

@@ -17,7 +17,8 @@ pub(crate) fn check(
     observed_offsets: &ObservedOffsets,
     report: &mut Report,
 ) {
-    let (mut last_sent, mut last_read) = (LastOffsets::new(), LastOffsets::new());
+    let mut last_sent = LastOffsets::new();
+    let mut last_read = LastOffsets::new();
     for (at, Operation { client, deed, .. }) in operations.iter().enumerate() {
         let client = *client;
         match deed {

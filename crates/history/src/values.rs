@@ -51,7 +51,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) -> ObservedOf
         observations.entry(read.partition).or_default().push(observation);
     }
     for (client, sent, outcome) in sends(operations) {
-        let is_read = states.get(&sent.value).is_some_and(|state| 0 < state.read_times);
+        let is_read = states.get(&sent.value).is_some_and(|state| state.read_times > 0);
         if outcome != Outcome::Acked || is_read {
             continue;
         }
@@ -66,7 +66,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) -> ObservedOf
             value: Some(sent.value),
         });
     }
-    for state in states.values().filter(|state| 0 < state.read_times) {
+    for state in states.values().filter(|state| state.read_times > 0) {
         *report.read_times.entry(state.read_times).or_default() += 1;
     }
     observations
@@ -127,7 +127,8 @@ fn record_read(
     state.location.get_or_insert(location);
     state.read_times += 1;
     if let Some(anomaly) = anomaly {
-        let (partition, offset) = (read.partition, Some(read.offset));
+        let partition = read.partition;
+        let offset = Some(read.offset);
         report.add_finding(Finding { anomaly, client, partition, offset, value: Some(read.value) });
     }
 }

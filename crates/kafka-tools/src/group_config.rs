@@ -44,7 +44,8 @@ pub(crate) fn set_member_options(
 ) -> ToolResult<()> {
     let properties = properties.resolve_references()?;
     let text = |key| properties.get(key).map(|value| value.trim().to_owned());
-    (options.instance_id, options.remote_assignor) = (text(INSTANCE_ID), text(REMOTE_ASSIGNOR));
+    options.instance_id = text(INSTANCE_ID);
+    options.remote_assignor = text(REMOTE_ASSIGNOR);
     if options.instance_id.as_deref() == Some("") {
         return Err(EarlyExit::config_exception(format!(
             "Invalid value  for configuration {INSTANCE_ID}: String must be non-empty"

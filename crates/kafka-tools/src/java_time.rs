@@ -27,7 +27,8 @@ pub(crate) fn to_strftime(pattern: &str) -> ToolResult<String> {
     const FIELDS: &str = "yyyy=%Y yy=%y MMMM=%B MMM=%b MM=%m M=%-m dd=%d d=%-d EEEE=%A EEE=%a HH=%H H=%-H hh=%I h=%-I \
                           a=%p mm=%M ss=%S SSS=%3f Z=%z XX=%z XXX=%:z";
     let letters: Vec<char> = pattern.chars().collect();
-    let (mut format, mut quoted) = (String::new(), false);
+    let mut format = String::new();
+    let mut quoted = false;
     for run in letters.chunk_by(char::eq).map(String::from_iter) {
         if run.starts_with('\'') {
             format += &"'".repeat(run.len() / 2);

@@ -203,7 +203,7 @@ pub(crate) fn usage(specs: &[OptionSpec]) -> String {
     for (left, about) in rows {
         let mut left = left;
         for line in wrap_lines(about, WIDTH - OPTION_COLUMN_WIDTH) {
-            if OPTION_COLUMN_WIDTH <= left.len() {
+            if left.len() >= OPTION_COLUMN_WIDTH {
                 let _ = writeln!(text, "{left}");
                 left.clear();
             }

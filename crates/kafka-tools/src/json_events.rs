@@ -22,7 +22,9 @@ pub(crate) fn print_event(name: &str, parts: &[&Value]) -> bool {
 pub(crate) fn print_record_data(record: &ConsumedRecord) {
     let [key, value] =
         [&record.key, &record.value].map(|it| it.as_deref().map(String::from_utf8_lossy));
-    let (topic, partition, offset) = (&*record.topic, record.partition.0, record.offset.0);
+    let topic = &*record.topic;
+    let partition = record.partition.0;
+    let offset = record.offset.0;
     let data = json!({"key": key, "value": value, "topic": topic, "partition": partition, "offset": offset});
     print_event("record_data", &[&data]);
 }

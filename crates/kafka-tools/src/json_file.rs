@@ -58,8 +58,13 @@ impl JsonFile {
 /// Blanks out trailing commas, and collects the line number of each element of the `partitions` or `topics` array.
 fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
     let mut bytes = text.as_bytes().to_vec();
-    let (mut line, mut depth, mut quoted, mut escaped) = (1, 0_usize, false, false);
-    let (mut comma, mut previous, mut is_list) = (None, b' ', false);
+    let mut line = 1;
+    let mut depth = 0_usize;
+    let mut quoted = false;
+    let mut escaped = false;
+    let mut comma = None;
+    let mut previous = b' ';
+    let mut is_list = false;
     let mut lines = Vec::new();
     for (at, byte) in text.bytes().enumerate() {
         line += usize::from(byte == b'\n');

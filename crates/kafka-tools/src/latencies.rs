@@ -26,7 +26,8 @@ impl LatencyHistogram {
 
     /// The latency at this quantile, given in thousandths: 999 is the 99.9th percentile.
     pub(crate) fn quantile(&self, thousandths: u64) -> u64 {
-        let (rank, mut seen) = (self.count() * thousandths / 1000, 0);
+        let rank = self.count() * thousandths / 1000;
+        let mut seen = 0;
         let found = self.0.iter().find(|(_, occurrences)| {
             seen += **occurrences;
             rank < seen

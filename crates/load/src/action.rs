@@ -152,7 +152,7 @@ impl Worker {
                 while !take_surplus(runner) && !reader.is_done().await? {
                     let count = reader.poll().await?.len() as u64;
                     runner.surplus.fetch_add(count, Relaxed);
-                    if 0 < count && runner.is_ending() {
+                    if count > 0 && runner.is_ending() {
                         break;
                     }
                 }

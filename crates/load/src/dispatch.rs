@@ -168,7 +168,8 @@ impl ScenarioRunner {
         let count = self
             .shared_producer_count()
             .unwrap_or_else(|| self.scenario.executor.vu_limits(self.shared.segment).0 as usize);
-        let (mut indexes, mut preparing) = (0..count, JoinSet::new());
+        let mut indexes = 0..count;
+        let mut preparing = JoinSet::new();
         loop {
             for index in indexes.by_ref().take(MAX_CONCURRENT_PREPARES - preparing.len()) {
                 let mut worker = Worker::new(self, index);
@@ -198,7 +199,8 @@ impl ScenarioRunner {
 
     /// Runs the scenario to completion. Returns the time at which its last iteration ended.
     pub(crate) async fn run(self: Arc<Self>) -> Duration {
-        let (runner, (done, ended)) = (Arc::clone(&self), tokio::sync::oneshot::channel::<()>());
+        let runner = Arc::clone(&self);
+        let (done, ended) = tokio::sync::oneshot::channel::<()>();
         std::thread::spawn(move || {
             runner.run_timer();
             drop(done);
@@ -274,7 +276,8 @@ impl ScenarioRunner {
         self: &Arc<Self>,
         DispatchState { pacer, outcomes, inboxes, workers, .. }: &mut DispatchState,
     ) -> Option<Duration> {
-        let (producers, dropped) = (self.shared_producer_count(), pacer.counts.dropped);
+        let producers = self.shared_producer_count();
+        let dropped = pacer.counts.dropped;
         let next = pacer.advance(self.scenario_time(), &mut |command| match command {
             PacerCommand::Start(iteration) => {
                 let index =
@@ -343,7 +346,7 @@ impl ScenarioRunner {
         meter.add((Metric::IterationFailed, None), now, 0.0, complete - failed);
         meter.add((Metric::IterationFailed, None), now, 1.0, failed);
         drop(meter);
-        if 0 < complete && self.dispatch_due_iterations(&mut state).is_none() {
+        if complete > 0 && self.dispatch_due_iterations(&mut state).is_none() {
             self.timer_wakeup.notify_one();
         }
     }

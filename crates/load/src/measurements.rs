@@ -36,7 +36,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn add(&mut self, key: SeriesKey, time: Duration, value: f64, times: u64) {
-        if 0 < times {
+        if times > 0 {
             self.add_unsampled(key, value, times);
             self.buffer_sample(Sample { key, time, value, times });
         }
@@ -55,7 +55,7 @@ impl Meter {
     }
 
     pub(crate) fn increment_counter(&mut self, metric: Metric, now: Duration, count: u64) {
-        if 0 < count {
+        if count > 0 {
             self.add((metric, None), now, count as f64, 1);
         }
     }
@@ -121,7 +121,7 @@ impl Measurements {
     fn has_failures(&self) -> bool {
         [Metric::IterationFailed, Metric::ProduceFailed, Metric::Undelivered]
             .iter()
-            .any(|metric| 0.0 < self.total(*metric).sum)
+            .any(|metric| self.total(*metric).sum > 0.0)
     }
 
     /// Whether this last period of a run must be shown however short it is, because the records that never arrived

@@ -210,7 +210,7 @@ impl Pacer {
         if now < self.end && self.planned != Some(self.counts.complete) {
             return Some(next.min(self.end));
         }
-        if 0 < self.counts.running() && now < self.end + self.grace {
+        if self.counts.running() > 0 && now < self.end + self.grace {
             return Some(self.end + self.grace);
         }
         for iteration in self.vus.iter_mut().filter_map(|vu| vu.running.take()) {
@@ -330,7 +330,8 @@ fn target_vus_at(ramps: &[Ramp], mut time: Duration, segment: Segment) -> usize 
 
 /// When iteration `number` is due: the time at which the integral of the rate reaches `number`.
 fn arrival_time(ramps: &[Ramp], number: u64) -> Option<Duration> {
-    let (mut remaining, mut begin) = (number as f64, Duration::ZERO);
+    let mut remaining = number as f64;
+    let mut begin = Duration::ZERO;
     for Ramp { from, to, duration } in ramps {
         let area = (from + to) / 2.0 * duration.as_secs_f64();
         if remaining < area {

@@ -12,7 +12,8 @@ impl RangeSet {
         while let Some((&from, &to)) = self.0.range(..=end).next_back().filter(|it| start <= *it.1)
         {
             self.0.remove(&from);
-            (start, end) = (start.min(from), end.max(to));
+            start = start.min(from);
+            end = end.max(to);
         }
         self.0.insert(start, end);
     }

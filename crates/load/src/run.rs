@@ -266,7 +266,7 @@ impl Run<'_> {
         if self.period.ends_with_failures(&self.summary.totals) {
             self.period.advance_to(end.max(self.period.from + Duration::from_secs(1)));
         }
-        if self.summary.timeline.is_empty() || 0.5 <= self.period.seconds() {
+        if self.summary.timeline.is_empty() || self.period.seconds() >= 0.5 {
             self.summary.timeline.push(self.period.to_timeline_point());
         }
         self.report_progress(end);
@@ -386,11 +386,12 @@ impl Run<'_> {
     async fn check_share_groups(&mut self) {
         for runner in &self.scenarios {
             let ScenarioRunner { scenario, index, .. } = &**runner;
-            let has_received = 0 < runner.records.lock().received;
+            let has_received = runner.records.lock().received > 0;
             if !(scenario.is_checked && scenario.owns_share_group() && has_received) {
                 continue;
             }
-            let (plan, end) = (&self.summary.plan, self.summary.totals.to);
+            let plan = &self.summary.plan;
+            let end = self.summary.totals.to;
             let counted = share_group::count_skipped(runner, &self.admin, plan.teardown_timeout);
             let failure = match counted.await {
                 Ok(skipped) => {
@@ -408,7 +409,8 @@ impl Run<'_> {
 
     async fn run_checks(&mut self, shared: &RunContext) {
         self.check_share_groups().await;
-        let (plan, end) = (&self.summary.plan, self.summary.totals.to);
+        let plan = &self.summary.plan;
+        let end = self.summary.totals.to;
         let mut progress = |read, sent| (self.on_event)(Event::Checking(read, sent));
         if plan.scenarios.iter().any(|it| !it.checks().is_empty()) {
             progress(0, 0);
@@ -417,7 +419,7 @@ impl Run<'_> {
             read_back(&self.admin, shared, &plan.scenarios, plan.teardown_timeout, &mut progress)
                 .await;
         for ((scenario, check), (checked, failed)) in
-            counts.into_iter().filter(|(_, counts)| 0 < counts.0)
+            counts.into_iter().filter(|(_, counts)| counts.0 > 0)
         {
             let Some(mut meter) = self.scenarios.get(scenario).map(|it| it.meter.lock()) else {
                 continue;

@@ -28,7 +28,7 @@ impl FromStr for Segment {
         };
         let (from, to) = text.split_once(':').unwrap_or(("0", text));
         match fraction(from).zip(fraction(to)) {
-            Some((from, to)) if 0.0 <= from && from < to && to <= 1.0 => Ok(Self { from, to }),
+            Some((from, to)) if from >= 0.0 && from < to && to <= 1.0 => Ok(Self { from, to }),
             _ => Err("expected a range within 0:1, such as 0:1/3 or 25%:50%".to_owned()),
         }
     }

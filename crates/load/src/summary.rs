@@ -139,7 +139,7 @@ impl Summary {
         });
         values
             .into_iter()
-            .filter(|(_, it)| 0 < it.count)
+            .filter(|(_, it)| it.count > 0)
             .map(|(check, it)| (check, it.sum as u64, it.count - it.sum as u64))
     }
 
@@ -164,7 +164,7 @@ impl Summary {
                 );
             }
             let total = self.totals.total(metric);
-            if 0 < total.count || !submetrics.is_empty() {
+            if total.count > 0 || !submetrics.is_empty() {
                 submetrics.insert(metric.name().to_owned(), total);
             }
             rows.extend(submetrics.into_iter().map(|(name, values)| Row { metric, name, values }));
@@ -219,8 +219,9 @@ impl Summary {
         }
         text += "\n  █ TOTAL RESULTS\n";
         let checks = self.totals.total(Metric::Checks);
-        if 0 < checks.count {
-            let (all, passed) = (checks.count as f64, checks.sum);
+        if checks.count > 0 {
+            let all = checks.count as f64;
+            let passed = checks.sum;
             text += &format!("\n    checks_total.......: {all}\n");
             text += &format!(
                 "    checks_succeeded...: {:<7} {passed} out of {all}\n",
@@ -234,7 +235,7 @@ impl Summary {
         }
         for (check, passed, failed) in self.checks() {
             text += &format!("    {} {}\n", mark(failed == 0), check.name());
-            if 0 < failed {
+            if failed > 0 {
                 text += &format!(
                     "      ↳  {}% — ✓ {passed} / ✗ {failed}\n",
                     passed * 100 / (passed + failed)
@@ -266,7 +267,8 @@ impl Summary {
             .collect();
         let dots =
             rows.iter().map(|(_, label, _)| label.chars().count() + 3).max().unwrap_or_default();
-        let (mut text, mut last) = (String::new(), "");
+        let mut text = String::new();
+        let mut last = "";
         for (metric, label, cells) in &rows {
             let section = match metric.kind() {
                 MetricKind::Data => "NETWORK",
@@ -334,8 +336,8 @@ impl Summary {
             (name, Value::from(fields))
         };
         let check = |(check, passes, fails): (Check, u64, u64)| {
-            let (name, examples) =
-                (check.name(), self.examples.get(&check).cloned().unwrap_or_default());
+            let name = check.name();
+            let examples = self.examples.get(&check).cloned().unwrap_or_default();
             (
                 name,
                 json!({"name": name, "path": format!("::{name}"), "passes": passes, "fails": fails, "examples": examples}),

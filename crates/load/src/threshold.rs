@@ -132,7 +132,8 @@ impl Threshold {
         &self,
         measurements: &Measurements,
     ) -> impl Iterator<Item = (&Condition, Option<f64>)> {
-        let (values, seconds) = (self.matching_aggregate(measurements), measurements.seconds());
+        let values = self.matching_aggregate(measurements);
+        let seconds = measurements.seconds();
         self.conditions
             .iter()
             .map(move |condition| (condition, values.stat(condition.stat, seconds)))
@@ -164,7 +165,8 @@ impl Condition {
             .find_map(|(operator, holds_if)| Some((text.split_once(operator)?, *holds_if)));
         let ((stat, limit), holds_if) =
             found.ok_or_else(|| format!("`{text}` is not a comparison such as p(99)<200"))?;
-        let (stat, limit) = (stat.trim(), limit.trim());
+        let stat = stat.trim();
+        let limit = limit.trim();
         let known: Vec<String> = Stat::for_kind(kind).iter().map(Stat::to_string).collect();
         let unknown_stat = || {
             unknown_name_error(

@@ -30,7 +30,8 @@ impl CreatedTopics {
     ) -> Result<(), ClientError> {
         // Create one topic per request, because the controller limits the number of partitions per request.
         for topic in &plan.topics {
-            let (admin, new) = (Admin::new(admin.client().clone()), topic.clone());
+            let admin = Admin::new(admin.client().clone());
+            let new = topic.clone();
             self.request.spawn(async move {
                 admin.create_topics(std::slice::from_ref(&new), false).await?.pop().transpose()?;
                 Ok(new.name)
@@ -80,7 +81,7 @@ pub(crate) fn warn_about_used_topics(
     warnings: &mut Vec<String>,
 ) {
     for (topic, offsets) in ends {
-        let has_records = offsets.values().any(|end| 0 < end.0);
+        let has_records = offsets.values().any(|end| end.0 > 0);
         let is_in_setup = plan.topics.iter().any(|it| it.name == *topic);
 
         if has_records && !is_in_setup && plan.scenarios.iter().any(|it| it.writes_to(topic)) {

@@ -41,7 +41,7 @@ fn parse_with_units(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     let tokens: Vec<String> = tokens.map(String::from_iter).collect();
     let part = |pair: &[String]| {
         let [number, unit] = pair else { return None };
-        let number = number.trim().parse().ok().filter(|number: &f64| 0.0 <= *number)?;
+        let number = number.trim().parse().ok().filter(|number: &f64| *number >= 0.0)?;
         Some(number * units.iter().find(|(name, _)| name == unit)?.1)
     };
     tokens.chunks(2).map(part).sum::<Option<f64>>().filter(|_| !tokens.is_empty())

@@ -44,11 +44,11 @@ pub(crate) fn failures(
     let hint = "; to tolerate some, set a threshold on";
     let rules = [
         (
-            0 < failed && !allows_failures && !is_judged(Metric::Errors),
+            failed > 0 && !allows_failures && !is_judged(Metric::Errors),
             format!("{failed} of {scheduled} iterations failed{hint} iteration_failed"),
         ),
         (
-            0 < unfinished && !allows_failures,
+            unfinished > 0 && !allows_failures,
             format!(
                 "{unfinished} of {scheduled} iterations did not finish within `gracefulStop`{hint} iteration_failed"
             ),
@@ -62,14 +62,14 @@ pub(crate) fn failures(
             ),
         ),
         (
-            0 < undelivered && !is_judged(Metric::Undelivered),
+            undelivered > 0 && !is_judged(Metric::Undelivered),
             format!(
                 "the consumers did not receive {} within `gracefulStop`{hint} kafka_records_undelivered",
                 pluralize(undelivered, "acknowledged record")
             ),
         ),
         (
-            0 < lagging_consumers && !is_judged(Metric::Lag),
+            lagging_consumers > 0 && !is_judged(Metric::Lag),
             format!(
                 "{} did not reach the end of the log within `gracefulStop`",
                 pluralize(lagging_consumers, "consumer")
@@ -87,7 +87,7 @@ pub(crate) fn failures(
 /// Why the records that a share group has skipped fail the run, if they do.
 pub(crate) fn skipped_records(plan: &Plan, index: usize, skipped: u64) -> Option<String> {
     let is_judged = plan.thresholds.iter().any(|it| it.judges(Metric::Undelivered, index));
-    (0 < skipped && !is_judged).then(|| {
+    (skipped > 0 && !is_judged).then(|| {
         format!(
             "the share group moved past {} that no VU accepted; to tolerate some, set a threshold on kafka_records_undelivered",
             pluralize(skipped, "record")
@@ -103,12 +103,12 @@ fn total_failure(
 ) -> Option<&'static str> {
     if progress.complete + progress.interrupted == 0 {
         None
-    } else if 0 < records.failed && records.acknowledged == 0 {
+    } else if records.failed > 0 && records.acknowledged == 0 {
         Some("the cluster did not acknowledge any records")
     } else if matches!(scenario.action, Action::Share { .. }) && records.received == 0 {
         Some("the share group received no records")
     } else if scenario.source_topic().is_some()
-        && 0 < records.rebalance_aborts
+        && records.rebalance_aborts > 0
         && records.commits == 0
     {
         Some("the group rejected the offsets of its transactions, and none was committed")
@@ -134,14 +134,14 @@ pub(crate) fn warnings(
     let reads_only =
         matches!(scenario.action, Action::Consume) || scenario.source_topic().is_some();
     [
-        (0 < dropped)
+        (dropped > 0)
             .then(|| format!("{dropped} of {scheduled} iterations were dropped because {cause}")),
-        (0 < cancelled).then(|| {
+        (cancelled > 0).then(|| {
             format!(
                 "{cancelled} of {scheduled} iterations were cancelled when their VU was stopped"
             )
         }),
-        (reads_only && 0 < progress.succeeded() && records.received == 0)
+        (reads_only && progress.succeeded() > 0 && records.received == 0)
             .then(|| "there were no records to consume".to_owned()),
     ]
     .into_iter()

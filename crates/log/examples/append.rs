@@ -47,7 +47,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         now,
     )?;
 
-    let (mut prepare_time, mut append_time) = (Duration::ZERO, Duration::ZERO);
+    let mut prepare_time = Duration::ZERO;
+    let mut append_time = Duration::ZERO;
     for _ in 0..rounds {
         let start = Instant::now();
         let prepared = config.prepare(batch.clone(), AppendOrigin::Client, now)?;
@@ -61,7 +62,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let flush_time = start.elapsed();
 
     let start = Instant::now();
-    let (mut from, mut reads) = (Offset(0), 0);
+    let mut from = Offset(0);
+    let mut reads = 0;
     while from < log.end_offset() {
         from = log.read(from, 1 << 20, log.end_offset(), true)?.next_offset;
         reads += 1;

@@ -20,12 +20,14 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let partition = TopicPartition::parse("table-0").ok_or("invalid partition name")?;
     let config = LogConfig { compact: true, delete: false, ..LogConfig::default() };
     let storage = Arc::new(FsStorage::default());
-    let (start, config) = (Offset(0), Arc::new(config));
+    let start = Offset(0);
+    let config = Arc::new(config);
     let mut log = PartitionLog::create(storage, &parent, partition, None, start, config, NOW)?;
     for round in 0..100 {
         let mut batch = BatchBuilder::new(Compression::None);
         for key in 0..10 {
-            let (key, value) = (format!("key {key}"), format!("value {round}"));
+            let key = format!("key {key}");
+            let value = format!("value {round}");
             batch.push_pair(Timestamp(0), Some(key.as_bytes()), Some(value.as_bytes()));
         }
         let prepared = log.config().prepare(batch.build()?, AppendOrigin::Client, NOW)?;

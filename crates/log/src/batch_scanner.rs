@@ -189,8 +189,12 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
 
     /// Continues with the batches in `bytes`, the first of which has a base offset of at least `next_offset`.
     pub(crate) fn seek(&mut self, bytes: Range<u64>, next_offset: Offset) {
-        (self.position, self.end, self.next_offset) = (bytes.start, bytes.end, next_offset);
-        (self.filled, self.used, self.batch_len) = (0, 0, 0);
+        self.position = bytes.start;
+        self.end = bytes.end;
+        self.next_offset = next_offset;
+        self.filled = 0;
+        self.used = 0;
+        self.batch_len = 0;
     }
 
     /// Corrects the maximum timestamp in the last batch's header; see [`BatchHeader::with_corrected_max_timestamp`].
@@ -269,7 +273,8 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
             return Ok(());
         }
         self.buffer.copy_within(self.used..self.filled, 0);
-        (self.used, self.batch_len) = (0, 0);
+        self.used = 0;
+        self.batch_len = 0;
         let from = self.position + buffered_len as u64;
         let rest = usize::try_from(self.end.saturating_sub(from)).unwrap_or(usize::MAX);
         let to_read = len.saturating_sub(buffered_len).max(self.chunk).min(rest);

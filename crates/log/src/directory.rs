@@ -124,7 +124,9 @@ impl<S: Storage> LogDirectory<S> {
         // A killed process may have renamed a checkpoint or a partition directory without syncing. Sync now, so that a
         // power failure cannot undo state that this process relies on.
         sync_dir_entries(&*storage, path).map_err(|e| disk_error(path, e))?;
-        let (path, guard, reserve) = (path.to_path_buf(), Arc::default(), Arc::new(reserve));
+        let path = path.to_path_buf();
+        let guard = Arc::default();
+        let reserve = Arc::new(reserve);
         let mut directory =
             Self { storage, path, meta: None, guard, replayed: None, reserve, file_system };
         let text = directory.read_text(META_PROPERTIES_FILE)?;
@@ -198,7 +200,8 @@ impl<S: Storage> LogDirectory<S> {
     /// Creates this directory's journal, with a total size of `bytes`. Call it only once per directory. The journal
     /// creates no file until it is first used, and must be closed after the partitions.
     pub fn journal(&self, bytes: usize) -> Journal<S> {
-        let (storage, guard) = (Arc::clone(&self.storage), Arc::clone(&self.guard));
+        let storage = Arc::clone(&self.storage);
+        let guard = Arc::clone(&self.guard);
         let prefix_sync = self.file_system.prefix_sync_support();
         Journal::new(storage, &self.path, self.id().unwrap_or_default(), guard, bytes, prefix_sync)
     }
@@ -351,7 +354,8 @@ impl<S: Storage> LogDirectory<S> {
     pub fn scan(&self) -> Result<(Vec<PartitionDir>, Vec<TopicPartition>), DirectoryError> {
         let mut entries = self.storage.list(&self.path).map_err(|e| disk_error(&self.path, e))?;
         entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-        let (mut partitions, mut unreachable) = (Vec::new(), Vec::new());
+        let mut partitions = Vec::new();
+        let mut unreachable = Vec::new();
         for entry in entries {
             match classify_partition_dir(&entry.name) {
                 Some(kind) if entry.is_dir => {

@@ -288,7 +288,8 @@ impl<E: IndexEntry> SparseIndex<E> {
 
     /// A branchless binary search, because the CPU cannot predict the comparisons.
     fn search(&self, file: &IndexFile, count: u64, predicate: impl Fn(&E) -> bool) -> Option<E> {
-        let (mut low, mut remaining) = (0, count);
+        let mut low = 0;
+        let mut remaining = count;
         while remaining > 1 {
             let half = remaining / 2;
             let predicate =
@@ -384,7 +385,7 @@ impl<E: IndexEntry> SparseIndex<E> {
             return Ok(());
         };
         let (file, from) = match *persisted {
-            FileState::Prefix(persisted) if 0 < persisted => {
+            FileState::Prefix(persisted) if persisted > 0 => {
                 (storage.open(&path)?, persisted as usize)
             }
             FileState::Missing | FileState::Prefix(_) | FileState::Stale => {

@@ -147,7 +147,8 @@ impl LogConfig {
         target: &mut Option<CompressionSettings>,
         now: WallTime,
     ) -> Result<CheckedRecords, AppendError> {
-        let (rules, limits) = (self.check_rules(), &self.decompress_limits);
+        let rules = self.check_rules();
+        let limits = &self.decompress_limits;
         let check_all_records =
             self.validation == Validation::Records || self.compact || target.is_some();
         let check = if check_all_records { check_records } else { check_times };

@@ -102,7 +102,7 @@ impl ReadWindow {
 
     /// Whether a complete header at `position` is in memory.
     pub(crate) fn has_header(&self, segment: Offset, position: u64) -> bool {
-        segment == self.segment && HEADER_LEN <= self.buffered(position).len()
+        segment == self.segment && self.buffered(position).len() >= HEADER_LEN
     }
 
     /// The bytes from `position` on, with a complete header unless the file ends earlier.
@@ -128,7 +128,9 @@ impl ReadWindow {
             let into = into.get_mut(..len).unwrap_or_default();
             self.len = 0;
             let read = read_full(file, into, position)?;
-            (self.segment, self.at, self.len) = (segment, position, read);
+            self.segment = segment;
+            self.at = position;
+            self.len = read;
         }
         Ok(self.buffered(position))
     }

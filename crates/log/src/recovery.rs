@@ -212,7 +212,8 @@ impl<S: Storage> UnrecoveredLog<S> {
         run: impl FnMut(&mut [SegmentCheck<S>]),
     ) -> Result<(PartitionLog<S>, RecoveryReport), OpenError> {
         let discards = self.discards_torn_tail;
-        let (clean, recovery_point) = (self.info.clean, self.info.recovery_point);
+        let clean = self.info.clean;
+        let recovery_point = self.info.recovery_point;
         let mut plan = self.plan(run)?;
         plan.steps.retain(|step| !(discards && matches!(step, RecoveryStep::Quarantine { .. })));
         let (parts, report) = plan.apply()?;

@@ -404,7 +404,8 @@ impl<F: StorageFile> Segment<F> {
     pub(crate) fn reset(&mut self) {
         self.index.reset();
         self.time_index.reset();
-        (self.size, self.bytes_since_index_entry) = (0, 0);
+        self.size = 0;
+        self.bytes_since_index_entry = 0;
         self.max_timestamp = Some(None);
         self.first_timestamp = Some(None);
         self.times_verified = true;

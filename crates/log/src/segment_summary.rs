@@ -35,7 +35,7 @@ impl SegmentSummary {
         let mut summary = Self { offsets: Vec::new(), timestamps: Vec::new(), aborted };
         for entry in entries::<OffsetEntry>(base, &indexes.offsets) {
             let previous = summary.offsets.last().map_or(0, |last| last.position);
-            if ENTRY_INTERVAL_BYTES <= entry.position - previous {
+            if entry.position - previous >= ENTRY_INTERVAL_BYTES {
                 summary.offsets.push(entry);
             }
         }

@@ -341,7 +341,9 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         let mut indexes = IndexVerifier::read(self)?;
         let file = self.storage.open(&path)?;
         let mut walk = VerifyingScanner::new(&file, self.base, self.len);
-        let (mut max_timestamp, mut is_intact, mut end) = (Timestamp(-1), true, self.base);
+        let mut max_timestamp = Timestamp(-1);
+        let mut is_intact = true;
+        let mut end = self.base;
         loop {
             let position = walk.position();
             match walk.next()? {
@@ -486,7 +488,8 @@ impl IndexVerifier {
     }
 
     fn check_batch(&mut self, header: &BatchHeader, position: u64, max_timestamp: Timestamp) {
-        let (first, last) = (header.base_offset, header.last_offset());
+        let first = header.base_offset;
+        let last = header.last_offset();
         self.offsets.check_entries(|entry| {
             let at = u64::from(entry.position);
             let points_at_batch = at == position && (first..=last).contains(&entry.offset);
@@ -506,7 +509,8 @@ impl IndexVerifier {
         next_base: Option<Offset>,
         is_complete: bool,
     ) {
-        let (last, before) = (header.last_offset(), self.aborted.next);
+        let last = header.last_offset();
+        let before = self.aborted.next;
         // Another producer's transactional batch must not start below the last stable offset of the preceding abort.
         let previous = before.checked_sub(1).and_then(|at| *self.aborted.entries.get(at)?);
         let is_below = |txn: AbortedTransaction| {

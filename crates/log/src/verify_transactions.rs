@@ -41,7 +41,7 @@ impl TransactionTracker {
         let state = self.producers.entry(producer_id).or_default();
         if !header.attributes.is_control() {
             // Ignore empty batches, which compaction leaves as a producer's last batch.
-            if 0 < header.record_count {
+            if header.record_count > 0 {
                 self.open.insert(*state.first.get_or_insert(header.base_offset));
             }
             return None;

@@ -50,7 +50,8 @@ impl Message for HeartbeatWithLogReports {
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         let mut tags = reader.clone();
         let heartbeat = BrokerHeartbeatRequest::decode(reader, version)?;
-        let (mut logs, mut usage) = (Vec::new(), None);
+        let mut logs = Vec::new();
+        let mut usage = None;
         tags.skip("heartbeat", TAG_COUNT_POSITION)?;
         tags.tags("tags", |tag, field| {
             if tag == LOGS_TAG || tag == UNREADABLE_LOGS_TAG {

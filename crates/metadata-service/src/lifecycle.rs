@@ -172,7 +172,8 @@ impl LifecycleTask {
     async fn run(mut self) {
         let Some(mut epoch) = self.register_with_timeout().await else { return };
         let mut failures = DirectoryFailures::default();
-        let (mut unregistered, mut backoff) = (false, BACKOFF);
+        let mut unregistered = false;
+        let mut backoff = BACKOFF;
         loop {
             let stopping = *self.stopping.borrow();
             let sent = self.node.clock.now();
@@ -180,7 +181,8 @@ impl LifecycleTask {
             let offline = self.args.replicas.directories.offline_directory_count();
             match self.send_heartbeat(epoch, stopping).await {
                 Ok(response) => {
-                    (unregistered, backoff) = (false, BACKOFF);
+                    unregistered = false;
+                    backoff = BACKOFF;
                     // Record the send time, because the controller cannot have renewed the session earlier than that.
                     self.node.registration.record_heartbeat(sent);
                     if !response.is_fenced {
@@ -355,7 +357,8 @@ impl LifecycleTask {
 
     /// Retries until the controller accepts the registration.
     pub(crate) async fn register(&self) -> i64 {
-        let (mut backoff, mut last_logged) = (BACKOFF, None);
+        let mut backoff = BACKOFF;
+        let mut last_logged = None;
         let timeout = self.node.config.load().network.controller_timeout;
         loop {
             match self.try_to_register(timeout).await {
@@ -406,7 +409,8 @@ impl LifecycleTask {
     /// Omitting a failed directory then would hide the failure, because the controller moves leadership only when a
     /// heartbeat reports the directory as offline.
     fn directories_to_register(&self) -> Vec<DirectoryId> {
-        let (node, image) = (&self.node, self.node.image.load());
+        let node = &self.node;
+        let image = self.node.image.load();
         let registration = image
             .broker(node.id())
             .filter(|registration| registration.incarnation == node.identity.incarnation);
@@ -451,7 +455,8 @@ impl LifecycleTask {
         stopping: bool,
     ) -> Result<BrokerHeartbeatResponse, ForwardError> {
         let published = self.published.borrow_and_update().to_wire();
-        let (image, replicas) = (self.node.image.load_full(), &self.args.replicas);
+        let image = self.node.image.load_full();
+        let replicas = &self.args.replicas;
         let supports_cordoning =
             image.metadata_version().is_some_and(MetadataVersion::supports_cordoned_directories);
         let ids = |directories: Vec<DirectoryId>| directories.iter().map(|id| id.0).collect();

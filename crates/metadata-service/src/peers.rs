@@ -67,7 +67,8 @@ impl Peers {
         commands: Sender<Command>,
         runtime: tokio::runtime::Handle,
     ) -> Self {
-        let (node, controllers) = (node.clone(), controllers.clone());
+        let node = node.clone();
+        let controllers = controllers.clone();
         Self {
             context: PeerContext { node, controllers, metrics, commands },
             runtime,

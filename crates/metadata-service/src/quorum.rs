@@ -141,8 +141,8 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         status_lifetime: config.fetch_timeout,
         local_voter: Arc::new(Voter::new(config.own, config.endpoints.clone())),
     };
-    let (clock, client) =
-        (node.clock, PeerClient { node: node.clone(), controllers: controllers.clone() });
+    let clock = node.clock;
+    let client = PeerClient { node: node.clone(), controllers: controllers.clone() };
     let parts = ControllerParts {
         survey: Survey::new(client, config.clone(), commands.clone()),
         committed_by_raft: Offset::ZERO,
@@ -439,7 +439,8 @@ impl QuorumDriver {
         let Some(controller) = &mut self.controller else { return };
         let Some(bootstrap) = self.bootstrap.clone() else { return };
         let kraft_version = self.quorum.control().kraft_version.level();
-        let (node, incarnation) = (self.node.id(), self.node.identity.incarnation);
+        let node = self.node.id();
+        let incarnation = self.node.identity.incarnation;
         let registered = self.disk.image.broker(node);
         let dead = registered.filter(|it| it.incarnation != incarnation).map(|it| it.id);
         tracing::info!(%epoch, "becoming the active controller");
@@ -517,8 +518,10 @@ impl QuorumDriver {
     }
 
     fn fetch_snapshot(&mut self, from: ReplicaKey, id: SnapshotId) {
-        let (node, controllers) = (self.node.clone(), self.controllers.clone());
-        let (commands, epoch) = (self.command_sender.clone(), self.quorum.epoch());
+        let node = self.node.clone();
+        let controllers = self.controllers.clone();
+        let commands = self.command_sender.clone();
+        let epoch = self.quorum.epoch();
         let space = fetch_snapshot::prepare(&mut self.disk, self.clock.wall());
         self.peers.spawn(async move {
             let fetched =

@@ -135,7 +135,8 @@ fn reset_partition(
     let leader = std::mem::replace(&mut partition.leader, NO_LEADER);
     if election == RecoveryElection::LongestLog && partition.replicas.len() > 1 {
         partition.isr.clear();
-        (partition.eligible_leader_replicas, partition.last_known_elr) = (None, None);
+        partition.eligible_leader_replicas = None;
+        partition.last_known_elr = None;
     } else if elr_enabled && leader != NO_LEADER {
         // The state that fencing all ISR members at once would give.
         partition.eligible_leader_replicas.get_or_insert_default().append(&mut partition.isr);

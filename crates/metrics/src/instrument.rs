@@ -87,7 +87,7 @@ impl MovingRates {
             moving.last_count = count;
         }
         let steps = now.saturating_sub(moving.last_tick).as_secs() / TICK_INTERVAL.as_secs();
-        if 0 < steps {
+        if steps > 0 {
             let elapsed = TICK_INTERVAL.as_secs_f64() * steps as f64;
             let rate = count.saturating_sub(moving.last_count) as f64 / elapsed;
             let before = moving.per_second;
@@ -102,7 +102,7 @@ impl MovingRates {
             moving.last_tick += TICK_INTERVAL * u32::try_from(steps).unwrap_or(u32::MAX);
         }
         let age = now.saturating_sub(start).as_secs_f64();
-        let mean = if 0.0 < age { count as f64 / age } else { 0.0 };
+        let mean = if age > 0.0 { count as f64 / age } else { 0.0 };
         let [one_minute, five_minutes, fifteen_minutes] = moving.per_second.unwrap_or_default();
         Rates { mean, one_minute, five_minutes, fifteen_minutes }
     }
@@ -263,7 +263,7 @@ impl HistogramShard {
         window[bucket_index(value)].fetch_add(1, Relaxed);
         self.count.fetch_add(1, Relaxed);
         // Skip atomic writes that would change nothing; most values are neither a new minimum nor a new maximum.
-        if 0 < value {
+        if value > 0 {
             self.sum.fetch_add(value, Relaxed);
         }
         if self.max.load(Relaxed) < value {
@@ -309,13 +309,13 @@ impl WindowedStats {
         let count: u64 = samples.iter().map(|sample| sample.count).sum();
         let sum: f64 = samples.iter().map(|sample| sample.sum).sum();
         let max = samples.iter().map(|sample| sample.max).fold(0.0, f64::max);
-        (0 < count).then(|| (sum / count as f64, max))
+        (count > 0).then(|| (sum / count as f64, max))
     }
 }
 
 fn rotate(samples: &mut [Sample; 2], now: Duration) {
     let age = now.saturating_sub(samples[0].start);
-    if SAMPLE_WINDOW <= age {
+    if age >= SAMPLE_WINDOW {
         let last = if age < SAMPLE_WINDOW * 2 { samples[0] } else { Sample::default() };
         *samples = [Sample { start: now, ..Sample::default() }, last];
     }

@@ -131,7 +131,7 @@ impl Jolokia {
             return bad_request("Invalid JSON request");
         };
         let requests = body.as_array().map_or_else(|| std::slice::from_ref(&body), Vec::as_slice);
-        if MAX_BULK_REQUESTS < requests.len() {
+        if requests.len() > MAX_BULK_REQUESTS {
             return bad_request(&format!(
                 "A bulk request may contain at most {MAX_BULK_REQUESTS} requests"
             ));
@@ -148,7 +148,7 @@ impl Jolokia {
                 responses.push(',');
             }
             responses.push_str(&self.handle_request(request, &beans, since_epoch).to_string());
-            if MAX_RESPONSE_BYTES < responses.len() {
+            if responses.len() > MAX_RESPONSE_BYTES {
                 return bad_request(
                     "The response is too large; split the request into smaller ones",
                 );
@@ -314,7 +314,8 @@ fn list_mbeans(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     }
     let mut tree = Map::new();
     for bean in beans.all() {
-        let (domain, properties) = (bean.name.domain(), bean.name.properties(options.canonical));
+        let domain = bean.name.domain();
+        let properties = bean.name.properties(options.canonical);
         match path.first() {
             // Like Jolokia's agent, replace a subtree beyond the maximum depth with the number 1 when listing one
             // domain, but with the string "1" when listing all domains.

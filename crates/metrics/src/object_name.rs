@@ -90,7 +90,8 @@ impl ObjectName {
 
 /// Splits a string at commas outside quotes.
 fn split_properties(text: &str) -> impl Iterator<Item = &str> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     let parts = text.split(move |char| {
         let is_separator = char == ',' && !quoted;
         if char == '"' && !escaped {
@@ -129,8 +130,10 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
     if !pattern.contains(['*', '?']) {
         return pattern == text;
     }
-    let (pattern, text) = (tokenize(pattern), text.chars().collect::<Vec<_>>());
-    let (mut pattern_pos, mut text_pos) = (0, 0);
+    let pattern = tokenize(pattern);
+    let text = text.chars().collect::<Vec<_>>();
+    let mut pattern_pos = 0;
+    let mut text_pos = 0;
     // Backtracking point: where to resume if the last `*` has to match one more character.
     let mut backtrack = None;
     while text_pos < text.len() {
@@ -142,11 +145,13 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
             (Some(token), _)
                 if [GlobToken::AnyChar, GlobToken::Literal(text[text_pos])].contains(token) =>
             {
-                (pattern_pos, text_pos) = (pattern_pos + 1, text_pos + 1);
+                pattern_pos += 1;
+                text_pos += 1;
             }
             (_, Some((after, from))) => {
                 backtrack = Some((after, from + 1));
-                (pattern_pos, text_pos) = (after, from + 1);
+                pattern_pos = after;
+                text_pos = from + 1;
             }
             (_, None) => return false,
         }

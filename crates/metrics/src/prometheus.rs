@@ -103,7 +103,7 @@ impl SeriesWriter {
             Family::Series(all) => {
                 for series in all {
                     self.add(&series);
-                    if CHUNK_BYTES <= self.text.len() {
+                    if self.text.len() >= CHUNK_BYTES {
                         return Some(family);
                     }
                 }
@@ -112,7 +112,7 @@ impl SeriesWriter {
                 let (text, name) = self.begin_family(column.definition);
                 while let Some((labels, value)) = column.next_labels_and_value() {
                     text.write_series(name, labels, value);
-                    if CHUNK_BYTES <= text.len() {
+                    if text.len() >= CHUNK_BYTES {
                         return Some(family);
                     }
                 }

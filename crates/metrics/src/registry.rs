@@ -339,7 +339,8 @@ impl Registry {
         labels: &[(&'static str, &str)],
         instrument: Instrument,
     ) {
-        let (name, labels) = (definition.prometheus_name(), sorted_labels(definition, labels));
+        let name = definition.prometheus_name();
+        let labels = sorted_labels(definition, labels);
         let mut families = self.shared.families.write();
         self.insert_locked(&mut families, definition, name, labels, instrument);
     }

@@ -188,8 +188,9 @@ impl MetricsRules {
         for (series, text, extra, sample) in &extras {
             let Some(value) = sample.value.or(extra.number) else { continue };
             let bean = Bean::new(series, text, &extra_labels);
-            let (attribute, doc, value) =
-                (extra.name.as_str(), extra.description.as_str(), value * sample.factor);
+            let attribute = extra.name.as_str();
+            let doc = extra.description.as_str();
+            let value = value * sample.factor;
             let line = SampleLine { bean, attribute, doc, sample, value };
             families.entry(&sample.name).or_default().push(line);
         }
@@ -287,7 +288,8 @@ impl Bean<'_> {
     fn help(&self, attribute: &str, doc: &str) -> String {
         let definition = self.series.definition;
         let name = if definition.is_attribute { "null" } else { definition.name };
-        let (domain, kind) = (definition.domain, definition.kind);
+        let domain = definition.domain;
+        let kind = definition.kind;
         let text = format!("{doc} {domain}:name={name},type={kind},attribute={attribute}");
         text.trim_start().to_owned()
     }

@@ -18,11 +18,13 @@ pub enum Format {
 impl Format {
     /// Chooses the format from an Accept header. Defaults to Prometheus if the header names neither format.
     pub fn negotiate(accept: &str) -> Self {
-        let (mut best, mut best_quality) = (Self::default(), 0.0);
+        let mut best = Self::default();
+        let mut best_quality = 0.0;
         for range in accept.split(',') {
             let mut parts = range.split(';').map(str::trim);
             let media = parts.next().unwrap_or_default().to_ascii_lowercase();
-            let (mut quality, mut version) = (1.0, "1.0.0");
+            let mut quality = 1.0;
+            let mut version = "1.0.0";
             for (name, value) in parts.filter_map(|part| part.split_once('=')) {
                 match name.trim().to_ascii_lowercase().as_str() {
                     "q" => quality = value.trim().parse().unwrap_or(0.0),
@@ -36,7 +38,8 @@ impl Format {
                 _ => continue,
             };
             if best_quality < quality {
-                (best, best_quality) = (format, quality);
+                best = format;
+                best_quality = quality;
             }
         }
         best
@@ -107,7 +110,7 @@ impl TextWriter {
                 Ok(())
             }
             value if value.is_nan() => writeln!(self.out, " NaN"),
-            value if value.is_infinite() && 0.0 < value => writeln!(self.out, " +Inf"),
+            value if value.is_infinite() && value > 0.0 => writeln!(self.out, " +Inf"),
             value if value.is_infinite() => writeln!(self.out, " -Inf"),
             value if value.fract() == 0.0 => writeln!(self.out, " {value}"),
             // Round, because scale factors such as 0.001 introduce floating-point noise.

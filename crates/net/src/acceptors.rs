@@ -47,7 +47,8 @@ impl ListenersHandle {
 
     pub(crate) fn add_with_index(&self, listener: BoundListener, index: usize) {
         let mut state = self.state.lock();
-        let (name, address) = (Arc::clone(&listener.name), listener.address);
+        let name = Arc::clone(&listener.name);
+        let address = listener.address;
         let task = state.start.as_ref().map(|start| start(listener, index));
         state.running.extend(task.map(|task| RunningListener { name, address, index, task }));
     }

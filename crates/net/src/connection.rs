@@ -45,7 +45,9 @@ pub(crate) struct SharedServerState<S> {
 impl<S> SharedServerState<S> {
     pub(crate) fn with_budget(&self, budget: MemoryBudget) -> Self {
         let Self { service, pool, stats, limits, .. } = self;
-        let (service, pool, stats) = (service.clone(), pool.clone(), stats.clone());
+        let service = service.clone();
+        let pool = pool.clone();
+        let stats = stats.clone();
         Self { service, budget, pool, stats, limits: *limits }
     }
 }
@@ -185,7 +187,8 @@ impl<S: Service> Connection<S> {
     /// Serves the connection until it closes, and logs the reason.
     pub(crate) async fn run(mut self) {
         let close_reason = std::future::poll_fn(|cx| self.poll(cx)).await;
-        let (listener, peer) = (&self.context.listener, self.context.peer);
+        let listener = &self.context.listener;
+        let peer = self.context.peer;
         if matches!(close_reason, CloseReason::Idle) {
             NetStats::add(&self.shared.stats.expired, 1);
         }
@@ -369,7 +372,7 @@ impl<S: Service> Connection<S> {
     }
 
     fn is_throttled(&mut self, cx: &mut Context<'_>) -> bool {
-        if 0 < self.context.throttle_ms.load(Relaxed) {
+        if self.context.throttle_ms.load(Relaxed) > 0 {
             let time = Duration::from_millis(self.context.throttle_ms.swap(0, Relaxed).into());
             let last = self.throttle.as_ref().map(|throttle| throttle.deadline());
             let until = last.into_iter().fold(Instant::now() + time, Instant::max);
@@ -481,7 +484,8 @@ impl<S: Service> Connection<S> {
             return self.push_slot(handled, memory);
         };
 
-        let (mut frames, mut permits) = (vec![frame, second.0], vec![memory, second.1]);
+        let mut frames = vec![frame, second.0];
+        let mut permits = vec![memory, second.1];
         while let Some((frame, memory)) = next() {
             frames.push(frame);
             permits.push(memory);

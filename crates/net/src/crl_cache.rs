@@ -66,7 +66,9 @@ impl Entry {
 
     fn finish(&mut self, fetched: FetchResult, now: Instant) {
         self.last_duration = self.started.map_or(Duration::ZERO, |started| now - started);
-        (self.started, self.ended, self.error) = (None, Some(now), fetched.clone().err());
+        self.started = None;
+        self.ended = Some(now);
+        self.error = fetched.clone().err();
         self.crls = fetched.ok().or_else(|| self.crls.take());
     }
 
@@ -82,15 +84,16 @@ impl Entry {
 
 fn get_or_fetch(url: &str) -> FetchResult {
     let mut cache = CACHE.lock();
-    if URLS_MAX <= cache.len() && !cache.contains_key(url) {
+    if cache.len() >= URLS_MAX && !cache.contains_key(url) {
         let oldest = cache.iter().min_by_key(|(_, entry)| entry.started.or(entry.ended));
         let oldest = oldest.map(|(url, _)| url.clone()).unwrap_or_default();
         cache.remove(&oldest);
     }
     let entry = cache.entry(url.to_owned()).or_default();
     if entry.claim_fetch_if_due(Instant::now()) {
-        let (owned_url, cached, timeout) =
-            (url.to_owned(), entry.crls.clone(), entry.download_timeout());
+        let owned_url = url.to_owned();
+        let cached = entry.crls.clone();
+        let timeout = entry.download_timeout();
         let thread = std::thread::Builder::new().name("crl-fetch".to_owned());
         if let Err(error) =
             thread.spawn(move || refresh(owned_url, &cached.unwrap_or_default(), timeout))
@@ -152,7 +155,8 @@ fn fetch(url: &str, timeout: Duration) -> Result<Vec<Crl>, String> {
     // No https: checking that server's certificate would need a CRL too. CRLs are signed, so http is safe.
     let endpoint = Endpoint::parse(url).ok().filter(|it| !it.is_encrypted());
     let mut endpoint = endpoint.ok_or(unsupported)?;
-    (endpoint.answer_max, endpoint.answer_timeout) = (CRL_BYTES_MAX, timeout);
+    endpoint.answer_max = CRL_BYTES_MAX;
+    endpoint.answer_timeout = timeout;
     endpoint.connect_timeout = WAIT_MAX;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let bytes = runtime.map_err(|error| error.to_string())?.block_on(endpoint.get());

@@ -125,8 +125,8 @@ async fn exchange_handshake_messages(
     session: &mut rustls::Connection,
 ) -> Result<(), HandshakeError> {
     let is_server = matches!(session, rustls::Connection::Server(_));
-    let (mut received, limit) =
-        (0, if is_server { CLIENT_HANDSHAKE_BYTES_MAX } else { SERVER_HANDSHAKE_BYTES_MAX });
+    let mut received = 0;
+    let limit = if is_server { CLIENT_HANDSHAKE_BYTES_MAX } else { SERVER_HANDSHAKE_BYTES_MAX };
     loop {
         while session.wants_write() {
             stream.writable().await?;

@@ -48,7 +48,8 @@ impl HandshakePool {
     ) -> Result<(TcpStream, Box<rustls::Connection>), HandshakeError> {
         // The socket moves to the pool's runtime too, so that its events do not wake request threads.
         let stream = stream.into_std()?;
-        let (tls, timeout) = (Arc::clone(&self.tls), self.timeout);
+        let tls = Arc::clone(&self.tls);
+        let timeout = self.timeout;
         let handshake = async move {
             let stream = TcpStream::from_std(stream)?;
             let session = accept(&stream, &tls, timeout).await?;

@@ -211,7 +211,8 @@ impl Endpoint {
     /// See [`FetchError`].
     pub async fn get(&self) -> Result<Bytes, FetchError> {
         if let Location::File(path) = &self.location {
-            let (path, max) = (path.clone(), self.answer_max);
+            let path = path.clone();
+            let max = self.answer_max;
             let read = tokio::task::spawn_blocking(move || read_file(&path, max)).await;
             return read.unwrap_or_else(|error| Err(FetchError::File(error.into())));
         }

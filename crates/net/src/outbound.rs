@@ -449,7 +449,7 @@ fn log_failed_handshake(host: &str, reason: &str) {
     const INTERVAL: Duration = Duration::from_secs(10);
     static LOGGED: Mutex<Option<std::time::Instant>> = Mutex::new(None);
     let mut logged = LOGGED.lock();
-    if logged.is_none_or(|at| INTERVAL <= at.elapsed()) {
+    if logged.is_none_or(|at| at.elapsed() >= INTERVAL) {
         *logged = Some(std::time::Instant::now());
         tracing::warn!(host, reason, "TLS handshake failed on an outbound connection");
     }

@@ -105,7 +105,8 @@ impl OutputQueue {
     #[cfg(feature = "tls")]
     fn encrypt_next(&self, writer: &TlsWriter) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let (mut used, mut remaining) = (0, SCRATCH_LEN);
+        let mut used = 0;
+        let mut remaining = SCRATCH_LEN;
         let mut range = None;
         for (slot, item) in slices.iter_mut().zip(&self.queue) {
             let bytes: &[u8] = match item {

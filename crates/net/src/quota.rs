@@ -178,7 +178,7 @@ impl ConnectionQuotas {
         else {
             return Duration::ZERO;
         };
-        if TRACKED_IPS_MAX <= self.ip_rates.len() {
+        if self.ip_rates.len() >= TRACKED_IPS_MAX {
             self.ip_rates.retain(|_, limiter| now < limiter.drained_at);
         }
         let limiter = self.ip_rates.entry(ip).or_default();
@@ -242,7 +242,7 @@ impl ConnectionQuotas {
     pub(crate) fn release(&mut self, id: u64) {
         let Some(CountedConnection { listener, ip }) = self.connections.remove(&id) else { return };
         if let Some(count) = self.per_listener.get_mut(listener) {
-            assert!(0 < *count, "a listener's connection count underflowed");
+            assert!(*count > 0, "a listener's connection count underflowed");
             *count -= 1;
         }
         let Some(group) = self.listeners.get(listener).map(|listener| listener.group) else {
@@ -263,7 +263,7 @@ impl ConnectionQuotas {
         groups.dedup();
         let excess_of =
             |group| (group, self.connections_in_group(group).saturating_sub(self.limits.total_max));
-        groups.into_iter().map(excess_of).filter(|(_, excess)| 0 < *excess).collect()
+        groups.into_iter().map(excess_of).filter(|(_, excess)| *excess > 0).collect()
     }
 
     /// Whether a connection may be closed to make room in this group. Connections of a protected listener may not.
@@ -293,7 +293,7 @@ struct RateLimiter {
 
 impl RateLimiter {
     fn record(&mut self, rate_max: u32, window: Duration, now: Duration) -> Duration {
-        if UNLIMITED_RATE <= rate_max {
+        if rate_max >= UNLIMITED_RATE {
             self.drained_at = Duration::ZERO;
             return Duration::ZERO;
         }

@@ -432,7 +432,7 @@ impl<S: Service> Acceptor<S> {
             };
             match accepted {
                 Ok((stream, peer)) => {
-                    if last_logged.take_if(|at| ACCEPT_LOG_INTERVAL < at.elapsed()).is_some() {
+                    if last_logged.take_if(|at| at.elapsed() > ACCEPT_LOG_INTERVAL).is_some() {
                         tracing::info!(listener = %self.listener.name, "accepting connections again");
                     }
                     self.serve(stream, peer).await;
@@ -443,7 +443,7 @@ impl<S: Service> Acceptor<S> {
                 Err(error) => {
                     // The process is out of file descriptors or memory. Retrying immediately will not help; connections
                     // must close first.
-                    if last_logged.is_none_or(|at| ACCEPT_LOG_INTERVAL < at.elapsed()) {
+                    if last_logged.is_none_or(|at| at.elapsed() > ACCEPT_LOG_INTERVAL) {
                         last_logged = Some(Instant::now());
                         let listener = &self.listener.name;
                         tracing::error!(%listener, %error, "failed to accept a connection; new connections wait in the backlog; raise the open \
@@ -535,7 +535,8 @@ async fn accept_tls<S: Service>(
     pool: &HandshakePool,
     stopping: &mut DrainSignal,
 ) -> Option<Transport> {
-    let (listener, peer) = (&context.listener, context.peer);
+    let listener = &context.listener;
+    let peer = context.peer;
     let result = tokio::select! {
         result = pool.run_handshake(stream) => result,
         () = stopping => return None,

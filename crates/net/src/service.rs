@@ -204,7 +204,7 @@ impl ConnectionContext {
     pub fn pause(&self, duration: Duration) {
         let millis = u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
         let added = millis.saturating_sub(self.throttle_ms.fetch_max(millis, Relaxed));
-        if 0 < added {
+        if added > 0 {
             self.throttled_ms.fetch_add(added.into(), Relaxed);
         }
     }

@@ -147,7 +147,8 @@ impl ObjectStore for Bucket {
     type Upload = BucketUpload;
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
-        let (path, options) = (parse_key(key)?, GetOptions::new().with_range(range));
+        let path = parse_key(key)?;
+        let options = GetOptions::new().with_range(range);
         let to_error = |error| to_store_error(key, &error);
         let response = self.store.get_opts(&path, options).await;
         if response.is_err() {

@@ -66,8 +66,8 @@ impl Connector {
         timeout: Option<Duration>,
     ) -> Result<Self, StoreError> {
         let mut settings = TlsSettings::default();
-        (settings.trust_store, settings.trust_store_type) =
-            (config.ca_file.as_ref().map(Into::into), StoreType::Pem);
+        settings.trust_store = config.ca_file.as_ref().map(Into::into);
+        settings.trust_store_type = StoreType::Pem;
         match ClientTls::client(settings).map(Arc::new).map_err(|error| format_with_causes(&error))
         {
             Err(text) if config.ca_file.is_some() => Err(StoreError::Failed(text)),
@@ -130,7 +130,8 @@ impl Connector {
 
 /// The scheme and the host as `object_store` signs it: in lower case, and without a default port.
 pub(crate) fn origin(uri: &hyper::Uri) -> String {
-    let (scheme, host) = (uri.scheme_str().unwrap_or_default(), uri.host().unwrap_or_default());
+    let scheme = uri.scheme_str().unwrap_or_default();
+    let host = uri.host().unwrap_or_default();
     let port =
         uri.port_u16().filter(|port| ![("http", 80), ("https", 443)].contains(&(scheme, *port)));
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
@@ -161,7 +162,8 @@ impl HttpService for Connector {
             headers.map(|(name, value)| value.to_str().map(|it| (name.as_str(), it))).collect();
         let headers =
             headers.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
-        let (path, len) = (uri.path_and_query().map_or("/", |it| it.as_str()), body.len() as u64);
+        let path = uri.path_and_query().map_or("/", |it| it.as_str());
+        let len = body.len() as u64;
         let sent = connection.send(head.method.as_str(), path, &headers, body);
         let received = self.transfer(len, HttpErrorKind::Request, sent).await?;
         let mut response = hyper::Response::builder().status(received.status());

@@ -15,7 +15,8 @@ use ottla_tls::KeyWrapper;
 /// A key pair cannot be loaded.
 pub fn load_layout(config: &TieringConfig) -> Result<Layout, StoreError> {
     let mut layout = Layout::default();
-    (layout.key_prefix, layout.chunk_bytes) = (config.key_prefix.clone(), config.chunk_bytes);
+    layout.key_prefix = config.key_prefix.clone();
+    layout.chunk_bytes = config.chunk_bytes;
     layout.compression = match (config.compresses, config.skips_compressed) {
         (false, _) => Compression::Never,
         (true, true) => Compression::IfUncompressed,

@@ -15,8 +15,8 @@ const INSTANCE_CREDENTIALS: &str = r#"{"AccessKeyId": "instance", "SecretAccessK
 
 /// Returns the mock's URL, and the head of each request for an object. Such a request gets `status` and `body`.
 fn start_mock(status: u16, body: &'static str) -> (String, mpsc::Receiver<String>) {
-    let (listener, (sender, receiver)) =
-        (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (sender, receiver) = mpsc::channel();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten().take(20) {
@@ -51,8 +51,9 @@ fn open(
     change: impl FnOnce(&mut S3Config),
 ) -> Result<Bucket, StoreError> {
     let mut config = S3Config::default();
-    (config.bucket, config.endpoint, config.connection.is_loopback_only) =
-        ("b".to_owned(), Some(url.to_owned()), true);
+    config.bucket = "b".to_owned();
+    config.endpoint = Some(url.to_owned());
+    config.connection.is_loopback_only = true;
     change(&mut config);
     let environment = |name: &str| match name {
         "AWS_EC2_METADATA_SERVICE_ENDPOINT" => Some(url.to_owned()),
@@ -66,7 +67,8 @@ const KEYS: [(&str, &str); 2] =
 
 #[tokio::test]
 async fn first_source_of_credentials_is_used() {
-    let (dir, (url, requests)) = (TempDir::new("credentials").unwrap(), start_mock(200, "object"));
+    let dir = TempDir::new("credentials").unwrap();
+    let (url, requests) = start_mock(200, "object");
     let path = |name: &str| dir.path().join(name).display().to_string();
     let profiles = "\u{feff}[other]\r\naws_access_key_id=other\r\naws_secret_access_key=s\r\n\r\n[default]\r\naws_access_key_id = profile\r\naws_secret_access_key = s\r\n";
     std::fs::write(path("profiles"), profiles).unwrap();
@@ -145,7 +147,8 @@ fn host_is_sent_as_it_is_signed() {
 #[tokio::test]
 async fn replaced_directory_is_neither_written_nor_taken_for_empty() {
     let dir = TempDir::new("bucket").unwrap();
-    let (root, unmounted) = (dir.path().join("root"), dir.path().join("unmounted"));
+    let root = dir.path().join("root");
+    let unmounted = dir.path().join("unmounted");
     std::fs::create_dir(&root).unwrap();
     let bucket =
         Bucket::open(&BucketConfig::Directory(root.display().to_string()), &|_| None).unwrap();
@@ -161,20 +164,23 @@ async fn replaced_directory_is_neither_written_nor_taken_for_empty() {
 
 #[tokio::test]
 async fn gcs_and_azure_send_their_credentials_and_never_show_them() {
-    let (dir, (url, requests)) = (TempDir::new("credentials").unwrap(), start_mock(200, "object"));
+    let dir = TempDir::new("credentials").unwrap();
+    let (url, requests) = start_mock(200, "object");
     let gcs = |credentials| {
         let mut config = GcsConfig::default();
-        (config.bucket, config.endpoint, config.credentials) =
-            ("b".to_owned(), Some(url.clone()), credentials);
+        config.bucket = "b".to_owned();
+        config.endpoint = Some(url.clone());
+        config.credentials = credentials;
         config.connection.is_loopback_only = true;
         Bucket::open(&BucketConfig::Gcs(Box::new(config)), &|_| None)
     };
     let azure = |key: Option<&str>, token: Option<&str>| {
         let mut config = AzureConfig::default();
-        (config.container, config.account, config.endpoint) =
-            ("b".to_owned(), Some("a".to_owned()), Some(url.clone()));
-        (config.key, config.sas_token) =
-            (key.map(|it| it.to_owned().into()), token.map(|it| it.to_owned().into()));
+        config.container = "b".to_owned();
+        config.account = Some("a".to_owned());
+        config.endpoint = Some(url.clone());
+        config.key = key.map(|it| it.to_owned().into());
+        config.sas_token = token.map(|it| it.to_owned().into());
         config.connection.is_loopback_only = true;
         let identity =
             |name: &str| (name == "IDENTITY_ENDPOINT").then(|| format!("{url}/identity"));

@@ -51,10 +51,8 @@ impl BucketUpload {
             Some(multipart) => multipart,
             none => {
                 self.bucket.check_directory().await?;
-                let (path, options) = (
-                    parse_key(&self.key)?,
-                    PutMultipartOptions::from(self.bucket.attributes.clone()),
-                );
+                let path = parse_key(&self.key)?;
+                let options = PutMultipartOptions::from(self.bucket.attributes.clone());
                 let started = self.bucket.store.put_multipart_opts(&path, options).await;
                 none.insert(started.map_err(|error| to_failure(&error))?)
             }
@@ -92,8 +90,8 @@ impl Upload for BucketUpload {
         let path = parse_key(&self.key)?;
         self.bucket.check_directory().await?;
         if self.multipart.is_none() {
-            let (bytes, options) =
-                (self.take_part(), PutOptions::from(self.bucket.attributes.clone()));
+            let bytes = self.take_part();
+            let options = PutOptions::from(self.bucket.attributes.clone());
             let put = self.bucket.store.put_opts(&path, bytes, options).await;
             put.map_err(|error| to_failure(&error))?;
             // The directory may have been unmounted since the last check.

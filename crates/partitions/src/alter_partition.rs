@@ -199,7 +199,8 @@ async fn send(
 }
 
 fn build_request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> AlterPartitionRequest {
-    let (node_id, node_epoch) = (node.id(), node.registration.raw_epoch());
+    let node_id = node.id();
+    let node_epoch = node.registration.raw_epoch();
     let mut topics: Vec<TopicData> = Vec::new();
     for ((topic, partition), _, proposal) in batch {
         let member = |(node, epoch): &(NodeId, Option<BrokerEpoch>)| BrokerState {

@@ -138,7 +138,8 @@ impl<S: Storage> Cleaner<S> {
         self.low_space_retries.lock().retain(|id, _| low_on_space.contains(id));
 
         let mut due = Vec::new();
-        let (mut max_dirty_ratio, mut delay) = (0.0_f64, Duration::ZERO);
+        let mut max_dirty_ratio = 0.0_f64;
+        let mut delay = Duration::ZERO;
         for partition in partitions {
             if !partition.may_be_compacted() || partition.is_hung() || partition.is_stuck() {
                 continue;
@@ -389,8 +390,10 @@ fn log_pass_summary<S: Storage>(
 ) {
     let name = partition.topic_partition();
     let to = partition.cleaned_offset().unwrap_or_default();
-    let (from_bytes, to_bytes) = (stats.read_bytes, stats.written_bytes);
-    let (from_records, to_records) = (stats.read_records, stats.written_records);
+    let from_bytes = stats.read_bytes;
+    let to_bytes = stats.written_bytes;
+    let from_records = stats.read_records;
+    let to_records = stats.written_records;
     tracing::info!(partition = %name, %to, from_bytes, to_bytes, from_records, to_records, ?took,
         "compacted");
     if stats.invalid_records > 0 {

@@ -56,17 +56,21 @@ pub(crate) fn lacks_tiered_storage(node: &NodeContext, image: &ClusterImage, top
 }
 
 fn tiering_settings(tiering: &TopicTieringConfig, topic: &TopicConfig) -> TieringSettings {
-    let (mut local, mut policy) = (LocalRetention::default(), Policy::default());
-    (local.age, local.bytes) = (tiering.local_retention, tiering.local_retention_bytes);
+    let mut local = LocalRetention::default();
+    let mut policy = Policy::default();
+    local.age = tiering.local_retention;
+    local.bytes = tiering.local_retention_bytes;
     local.is_copy_disabled = tiering.is_copy_disabled;
     policy.mode = match (tiering.is_read_only, tiering.is_copy_disabled) {
         (true, _) => Mode::ReadOnly,
         (false, true) => Mode::CopyDisabled,
         (false, false) => Mode::Enabled,
     };
-    (policy.copy_lag, policy.copy_lag_bytes) = (tiering.copy_lag, tiering.copy_lag_bytes);
+    policy.copy_lag = tiering.copy_lag;
+    policy.copy_lag_bytes = tiering.copy_lag_bytes;
     if topic.cleanup.delete {
-        (policy.retention, policy.retention_bytes) = (topic.retention_age, topic.retention_bytes);
+        policy.retention = topic.retention_age;
+        policy.retention_bytes = topic.retention_bytes;
     }
     TieringSettings { local, policy }
 }
@@ -123,7 +127,8 @@ fn partition_config(
     topic: &TopicName,
 ) -> PartitionConfig {
     let overrides = image.config(&ConfigResource::topic(topic.as_str())).cloned();
-    let (overrides, layers) = (overrides.unwrap_or_default(), node.layers.load());
+    let overrides = overrides.unwrap_or_default();
+    let layers = node.layers.load();
     let (mut config, ignored) = layers.topic_config(&overrides);
     let tiering = TopicTieringConfig::resolve(layers.texts(), &overrides)
         .filter(|_| may_be_tiered(topic) && TieringConfig::is_enabled(layers.texts()));

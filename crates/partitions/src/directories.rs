@@ -109,8 +109,8 @@ impl DirectoryView {
     /// Describes an online directory, including the size of its file system.
     pub fn online(path: &Path, shortage: Option<Shortage>, reserved_bytes: u64) -> Self {
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let (space, is_full) =
-            (ottla_sys::disk_space(path).ok(), shortage == Some(Shortage::Space));
+        let space = ottla_sys::disk_space(path).ok();
+        let is_full = shortage == Some(Shortage::Space);
         Self {
             path: path.display().to_string(),
             total_bytes: space.map_or(-1, |space| bytes(space.total)),
@@ -182,7 +182,8 @@ impl<S: Storage> LogDirectories<S> {
         host: &HostInfo,
     ) -> Result<Self, DirectoryError> {
         let flush_times = node.metrics.histogram(&table::LOG_FLUSH_TIME, &[]);
-        let (alarm, config) = (Arc::new(Notify::new()), node.config.load_full());
+        let alarm = Arc::new(Notify::new());
+        let config = node.config.load_full();
         let setup = DataDirSetup {
             alarm: &alarm,
             max_open_partitions: host.open_partitions_max / dirs.len().max(1),

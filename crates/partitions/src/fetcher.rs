@@ -127,8 +127,9 @@ impl<S: Storage> FetcherTask<S> {
             let now = self.node.clock.now();
             self.pause_throttled_partitions(now);
             self.pause_hung_partitions(now);
-            let (leader, partitions, read_ahead) =
-                (self.leader, &self.partitions, &self.read_ahead);
+            let leader = self.leader;
+            let partitions = &self.partitions;
+            let read_ahead = &self.read_ahead;
             let mut unsynced = Vec::new();
             let position = |key| {
                 let log_end = || {

@@ -184,7 +184,8 @@ struct Schedule {
 
 impl Schedule {
     fn new(node: &NodeContext) -> Self {
-        let (config, now) = (node.config.load(), node.clock.now());
+        let config = node.config.load();
+        let now = node.clock.now();
         let first = now.after(config.logs.initial_task_delay);
         Self {
             retention: first,

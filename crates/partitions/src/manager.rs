@@ -178,7 +178,8 @@ impl<S: Storage> ReplicaManager<S> {
         }
         self.delete_topics(&delta.topics_deleted);
         let local_node = self.node.id();
-        let (mut missing, mut leaderless) = (Vec::new(), false);
+        let mut missing = Vec::new();
+        let mut leaderless = false;
         for changed in &delta.partitions {
             let id = (changed.topic.id, changed.partition);
             let Some(state) =
@@ -189,7 +190,7 @@ impl<S: Storage> ReplicaManager<S> {
             };
             self.directories.update_leaderless(id, Some(state));
             leaderless |= state.leader.is_none()
-                && (1 < state.replicas.len() || !state.has_eligible_replica());
+                && (state.replicas.len() > 1 || !state.has_eligible_replica());
             match self.partitions.by_id(id) {
                 Some(partition) => {
                     self.update_partition(&partition, changed.state.old.as_deref(), state, image)

@@ -76,7 +76,8 @@ impl<S: Storage> MoverThread<S> {
         directories: Arc<LogDirectories<S>>,
     ) -> std::io::Result<Self> {
         let stopped = Arc::new(AtomicBool::new(false));
-        let (thread_dirs, stop) = (directories.clone(), stopped.clone());
+        let thread_dirs = directories.clone();
+        let stop = stopped.clone();
         let thread = Thread::spawn("mover".to_owned(), move || {
             essential::run("mover", || run(&node, &thread_dirs, &stop))
         })?;

@@ -23,7 +23,7 @@ pub(crate) struct Progress {
 impl Progress {
     /// `work` completes "started" and "finished", as in "closing logs".
     pub(crate) fn start(work: &'static str, logs: usize) -> Self {
-        if LOGS_MIN <= logs {
+        if logs >= LOGS_MIN {
             tracing::info!(logs, "started {work}");
         }
         let start = threads::now();
@@ -41,7 +41,7 @@ impl Progress {
         let (now, mut state) = (threads::now(), self.state.lock());
         let (done, reported) = &mut *state;
         *done += 1;
-        if LOGS_MIN <= self.logs && REPORT_INTERVAL <= now - *reported {
+        if self.logs >= LOGS_MIN && now - *reported >= REPORT_INTERVAL {
             *reported = now;
             tracing::info!(done = *done, logs = self.logs, "still {}", self.work);
         }
@@ -50,9 +50,10 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if LOGS_MIN <= self.logs {
+        if self.logs >= LOGS_MIN {
             let elapsed_ms = (threads::now() - self.start).as_millis();
-            let (work, logs) = (self.work, self.logs);
+            let work = self.work;
+            let logs = self.logs;
             match *self.failed.get_mut() {
                 0 => tracing::info!(logs, elapsed_ms, "finished {work}"),
                 failed => tracing::warn!(logs, failed, elapsed_ms, "finished {work}, with errors"),

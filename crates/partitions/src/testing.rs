@@ -67,14 +67,17 @@ pub fn standalone_partition(
     name: TopicPartition,
     durability: Durability,
 ) -> StandalonePartition {
-    let (storage, now) = (Arc::new(FsStorage::default()), WallTime::from_millis(1));
-    let (config, id) = (partition_config(durability), Some(TopicId(Uuid([7; 16]))));
+    let storage = Arc::new(FsStorage::default());
+    let now = WallTime::from_millis(1);
+    let config = partition_config(durability);
+    let id = Some(TopicId(Uuid([7; 16])));
     let log = config.log.clone();
     let log = PartitionLog::create(storage, dir, name, id, Offset::ZERO, log, now);
     let path = dir.display().to_string();
     let directory = DirectoryHandle::start(0, path, Arc::default(), 1)
         .expect("failed to spawn the flusher thread");
-    let (directory, replication) = (Arc::new(directory), single_replica(true));
+    let directory = Arc::new(directory);
+    let replication = single_replica(true);
     let log = log.expect("failed to create the log");
     let start = MonoTime::ZERO;
     let partition =

@@ -163,7 +163,8 @@ impl Layout {
         bytes: u64,
         slots: impl IntoIterator<Item = (Option<Location>, Option<Location>)>,
     ) {
-        let (item, start) = (self.items.len(), self.slots.len());
+        let item = self.items.len();
+        let start = self.slots.len();
         if self.groups.len() <= group {
             self.groups.resize_with(group + 1, Group::default);
         }
@@ -271,7 +272,8 @@ impl Layout {
 
     /// Whether the item is spread over the racks at least as well after one replica moves between these bins.
     fn keeps_racks(&self, item: usize, from: usize, to: usize) -> bool {
-        let (from, to) = (self.bins[from].rack, self.bins[to].rack);
+        let from = self.bins[from].rack;
+        let to = self.bins[to].rack;
         from == to || self.replicas_in_rack(item, to) < self.replicas_in_rack(item, from)
     }
 
@@ -302,7 +304,8 @@ impl Layout {
 
     /// The best disk of `bin` that has space for the item.
     fn find_space(&self, item: usize, bin: usize, fill: Fill) -> Option<Location> {
-        let (bytes, disks) = (self.items[item].bytes, &self.bins[bin].disks);
+        let bytes = self.items[item].bytes;
+        let disks = &self.bins[bin].disks;
         if let Some(origin) = self.origins(item).find(|it| it.bin() == bin) {
             return origin.disk().is_none_or(|disk| disks[disk].can_keep(bytes)).then_some(origin);
         }
@@ -331,7 +334,8 @@ impl Layout {
             return;
         };
         let Item { group, bytes, is_movable, .. } = self.items[item];
-        let (is_copied, bins) = (self.is_copied(slot), self.bins.len());
+        let is_copied = self.is_copied(slot);
+        let bins = self.bins.len();
         let bin = &mut self.bins[location.bin()];
         let is_indexed = self.by_load.remove(&(bin.replicas, bin.bytes, location.bin()));
         let in_group = self.groups[group].count_mut(location.bin, bins);

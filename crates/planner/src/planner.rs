@@ -22,7 +22,8 @@ pub fn plan(cluster: &Cluster, goal: &Goal) -> Plan {
         });
         return Plan { moves: moves.collect(), ..Plan::default() };
     }
-    let (mut planner, mut plan) = (Planner::new(cluster, goal), Plan::default());
+    let mut planner = Planner::new(cluster, goal);
+    let mut plan = Plan::default();
     planner.make_required_moves(&mut plan);
     let skipped = planner.select_movable();
     let lagging = planner.find_lagging(&skipped);
@@ -83,7 +84,8 @@ impl<'a> Planner<'a> {
             Goal::Balance => brokers.iter().filter(|it| it.1.is_draining).map(|it| *it.0).collect(),
             _ => BTreeSet::new(),
         };
-        let (brokers, partitions) = (Vec::from_iter(brokers), Vec::from_iter(&cluster.partitions));
+        let brokers = Vec::from_iter(brokers);
+        let partitions = Vec::from_iter(&cluster.partitions);
         let is_rejected = Vec::from_iter(brokers.iter().map(|(id, broker)| {
             !cluster.brokers.contains_key(id)
                 || (broker.is_cordoned && !cluster.keeps_cordoned_replicas)
@@ -97,7 +99,8 @@ impl<'a> Planner<'a> {
     }
 
     fn add_bins(&mut self, cluster: &Cluster) {
-        let (mut racks, is_scarce) = (BTreeMap::new(), Space::is_scarce(cluster));
+        let mut racks = BTreeMap::new();
+        let is_scarce = Space::is_scarce(cluster);
         for (id, broker) in &self.brokers {
             let next_rack = racks.len();
             let rack = *racks.entry(&broker.rack).or_insert(next_rack);
@@ -116,13 +119,15 @@ impl<'a> Planner<'a> {
     }
 
     fn add_items(&mut self) {
-        let (mut topic, mut slots) = (0, Vec::new());
+        let mut topic = 0;
+        let mut slots = Vec::new();
         for item in 0..self.partitions.len() {
             let (name, partition) = self.partitions[item];
-            topic += usize::from(0 < item && self.partitions[item - 1].0.topic != name.topic);
+            topic += usize::from(item > 0 && self.partitions[item - 1].0.topic != name.topic);
             for id in partition.target() {
                 let bin = self.bin_of(id).expect("every replica has a bin");
-                let (log, disks) = (partition.final_log(id), &mut self.layout.bins[bin].disks);
+                let log = partition.final_log(id);
+                let disks = &mut self.layout.bins[bin].disks;
                 let disk = log.map(|log| log.disk).filter(|disk| *disk < disks.len());
                 // A replica that is catching up will grow. If its disk is unknown, it may be any of them.
                 let missing_bytes =
@@ -174,7 +179,8 @@ impl<'a> Planner<'a> {
         // Place the largest first, while there is most choice.
         items.sort_by_key(|item| Reverse(self.layout.items[*item].bytes));
         for item in items {
-            let ((name, partition), factor) = (self.partitions[item], self.factor(item));
+            let (name, partition) = self.partitions[item];
+            let factor = self.factor(item);
             let must_leave =
                 |bin: usize| self.leaving.contains(&self.brokers[bin].0) || self.is_rejected[bin];
             let is_undesirable = |bin: usize| {
@@ -246,7 +252,8 @@ impl<'a> Planner<'a> {
     }
 
     fn to_move(&self, item: usize, leader: usize) -> Option<Move> {
-        let ((name, partition), layout) = (self.partitions[item], &self.layout);
+        let (name, partition) = self.partitions[item];
+        let layout = &self.layout;
         let followers = layout.ordered_bins(item).filter(|bin| *bin != leader);
         let to =
             Vec::from_iter([leader].into_iter().chain(followers).map(|bin| self.brokers[bin].0));
@@ -287,7 +294,7 @@ impl<'a> Planner<'a> {
 
     fn to_placement(&self, item: usize, location: Location) -> Option<Placement> {
         let (id, broker) = self.brokers[location.bin()];
-        let disk = broker.disks.get(location.disk()?).filter(|_| 1 < broker.disks.len())?;
+        let disk = broker.disks.get(location.disk()?).filter(|_| broker.disks.len() > 1)?;
         let is_running = *self.goal == Goal::Balance
             && self.partitions[item].1.final_log(id).is_some_and(|log| log.is_future);
         let is_new = self.layout.origins(item).all(|origin| origin != location);

@@ -118,7 +118,8 @@ impl Scheduler {
 
     /// Advances all moves. The snapshot needs the disks and logs of [`Self::watched_brokers`] only.
     pub fn step(&mut self, now: MonoTime, cluster: &Cluster) -> Actions {
-        let (mut actions, mut ready) = (Actions::default(), Vec::new());
+        let mut actions = Actions::default();
+        let mut ready = Vec::new();
         let mut cancelled_topics = BTreeSet::new();
         for (index, task) in self.tasks.iter_mut().enumerate().filter(|(_, task)| task.is_active())
         {
@@ -152,13 +153,14 @@ impl Scheduler {
         ready.retain(|(index, _)| self.tasks[*index].is_active());
         // Partitions that have lost redundancy go first.
         ready.sort_by_key(|(_, partition)| partition.replicas.len() <= partition.isr.len());
-        let (mut busy, mut running) = (self.busy_brokers(cluster), self.progress().running);
+        let mut busy = self.busy_brokers(cluster);
+        let mut running = self.progress().running;
         for (index, partition) in ready {
             let task = &mut self.tasks[index];
             let brokers = task.involved_brokers(partition);
             let is_full = |limit: usize| {
                 // Replacing a reassignment must not wait for that same reassignment to end.
-                RUNNING_MAX <= running
+                running >= RUNNING_MAX
                     || (!partition.is_reassigning()
                         && brokers.iter().any(|id| busy.get(id).is_some_and(|it| limit <= *it)))
             };
@@ -326,7 +328,8 @@ impl Task {
             return self.expire(now, MoveState::Cancelled, METADATA_LAG_MAX);
         }
         let name = &self.planned.partition;
-        let (mut is_copying, mut is_misplaced) = (partition.is_reassigning(), false);
+        let mut is_copying = partition.is_reassigning();
+        let mut is_misplaced = false;
         for (placement, stage) in self.planned.placements.iter().zip(&mut self.stages) {
             let path =
                 |disk: usize| Some(&cluster.brokers.get(&placement.broker)?.disks.get(disk)?.path);

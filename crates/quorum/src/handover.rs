@@ -157,7 +157,8 @@ impl StateFile {
         let ids = IdTable::initial(voters.keys());
         let supported = election.voted.map(|key| key.node).or(election.leader);
         let index = LogId::starting_at(end).0 << ENTRY_BITS;
-        let (term, epoch) = (end.epoch.0.into(), Some(end.epoch));
+        let term = end.epoch.0.into();
+        let epoch = Some(end.epoch);
         Self {
             generation: 1,
             term: election.epoch.max(end.epoch).0.into(),

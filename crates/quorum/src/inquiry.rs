@@ -106,7 +106,8 @@ impl Wire {
         match state {
             PeerState::Standby(end) => wire.standby_end = Some(Position::new(end)),
             PeerState::Raft(log, active) => {
-                (wire.log_id, wire.active_epoch) = (log.0, active.map(|epoch| epoch.0));
+                wire.log_id = log.0;
+                wire.active_epoch = active.map(|epoch| epoch.0);
             }
             PeerState::Kafka | PeerState::Unreachable => unreachable!("no node reports this state"),
         }

@@ -460,7 +460,8 @@ impl Quorum {
         };
         *ticks_left -= 1;
         if *ticks_left == 0 {
-            let (node, id) = (voter.key.node, id.to_wire());
+            let node = voter.key.node;
+            let id = id.to_wire();
             leading.change = None;
             self.finish_voter_change(Err(VoterChangeError::Timeout(node)));
             self.apply_conf_change(ConfChangeType::RemoveNode, id);
@@ -479,7 +480,7 @@ impl Quorum {
         let now = self.now.mono;
         let is_inactive = |id: &RaftId| {
             let peer = leading.peers.get(id);
-            peer.is_some_and(|peer| OBSERVER_SESSION_TIMEOUT <= now.since(peer.last_response))
+            peer.is_some_and(|peer| now.since(peer.last_response) >= OBSERVER_SESSION_TIMEOUT)
         };
         let inactive: Vec<RaftId> =
             learners.filter(|id| Some(*id) != joiner && is_inactive(id)).collect();

@@ -430,7 +430,8 @@ fn resume_from_state_file(
         })
     };
     let Some(applied) = applied else {
-        let (end, epoch) = (log.end, log.last_epoch);
+        let end = log.end;
+        let epoch = log.last_epoch;
         return Ok(Err(format!(
             "the log ends at offset {end} in epoch {epoch:?}, which matches no write-ahead log entry"
         )));
@@ -447,7 +448,8 @@ fn snapshot_to_reinstall<'a>(
     entries: &[LogEntry],
 ) -> Option<(SnapshotId, &'a ControlState, LogPoint)> {
     let locate = |(id, control): (SnapshotId, &'a ControlState)| {
-        let (end, epoch) = (id.end, Some(id.epoch));
+        let end = id.end;
+        let epoch = Some(id.epoch);
         if end == trimmed.end && epoch == trimmed.epoch {
             return Some((id, control, trimmed));
         }

@@ -376,7 +376,7 @@ impl Quorum {
             // The leader's process has exited and the random delay has passed, so start an election now. This arm does
             // not match once the term has advanced, because another node is then already a candidate.
             StateRole::Follower if self.timing.leader_lost_in_term == Some(raft.term) => Some(1),
-            StateRole::Candidate | StateRole::PreCandidate if 0 < self.timing.fast_retries => {
+            StateRole::Candidate | StateRole::PreCandidate if self.timing.fast_retries > 0 => {
                 self.timing.fast_retries -= 1;
                 Some(1)
             }
@@ -389,7 +389,7 @@ impl Quorum {
             raft.election_elapsed = self.timing.election_trigger_ticks - 1;
             self.timing.leader_lost_in_term = None;
             self.timing.resample_jitter();
-            if 0 < self.timing.fast_retries {
+            if self.timing.fast_retries > 0 {
                 let backoff = self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR;
                 let wait = backoff + self.timing.random_fraction(backoff);
                 self.timing.deadline = Some(self.now.mono.after(wait));
@@ -402,11 +402,13 @@ impl Quorum {
     // Handles any change of raft's role or leader, and starts or stops the timer. Call it whenever they may change.
     pub(crate) fn update_role(&mut self) {
         let raft = &self.raw.raft;
-        let (term, leader, is_leader) =
-            (raft.term, raft.leader_id, raft.state == StateRole::Leader);
+        let term = raft.term;
+        let leader = raft.leader_id;
+        let is_leader = raft.state == StateRole::Leader;
         if leader != 0 {
-            (self.timing.last_term_with_leader, self.timing.leader_lost_in_term) = (term, None);
-            if 0 < std::mem::take(&mut self.timing.fast_retries) {
+            self.timing.last_term_with_leader = term;
+            self.timing.leader_lost_in_term = None;
+            if std::mem::take(&mut self.timing.fast_retries) > 0 {
                 // Return to regular ticks.
                 self.timing.deadline = None;
             }

@@ -93,7 +93,8 @@ impl Quorum {
             // Writes are numbered from 1 in each file, so that a reader can infer the number of a corrupt write.
             self.last_write = u64::from(!all.is_empty());
             let body = encode_wal_write(self.last_write, &all);
-            (self.wal_bytes, self.retained_wal_bytes) = (body.len(), body.len());
+            self.wal_bytes = body.len();
+            self.retained_wal_bytes = body.len();
             let header = encode_wal_header(self.state.generation);
             writes.push(FileWrite::NewWal([header, body].concat().into()));
         } else if !entries.is_empty() {
@@ -275,7 +276,8 @@ impl Quorum {
         let metadata = ready.snapshot().get_metadata();
         let voters = metadata.get_conf_state().get_voters().iter();
         let voters = voters.filter_map(|id| RaftId::from_wire(*id)).collect();
-        let (index, term) = (metadata.index, metadata.term);
+        let index = metadata.index;
+        let term = metadata.term;
         let point = LogPoint { index, term, end: id.end, epoch: Some(id.epoch) };
         self.raw.mut_store().install(StoredSnapshot { point, id, voters });
         assert!(self.log_end <= id.end, "a snapshot must cover all committed records");
@@ -323,7 +325,8 @@ impl Quorum {
     fn extend_past_empty_entry(&self, message: &mut Message) {
         let is_empty = |entry: &&Entry| entry.data.is_empty() && entry.context.is_empty();
         let Some(last) = message.entries.last().filter(is_empty) else { return };
-        let (log, next) = (&self.raw.raft.raft_log, last.index + 1);
+        let log = &self.raw.raft.raft_log;
+        let next = last.index + 1;
         if log.match_term(next, last.term) {
             let context = raft::GetEntriesContext::empty(false);
             message.entries.extend(log.slice(next, next + 1, None, context).unwrap_or_default());

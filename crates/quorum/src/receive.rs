@@ -76,7 +76,8 @@ impl Quorum {
     // No message may cross a forced recovery. Even a rejected vote carries the new term, with which the old voters
     // could elect a leader that observers prefer. Only a node without metadata may skip ahead.
     fn check_same_quorum(&self, message: &PeerMessage) -> Result<(), PeerError> {
-        let (local, remote) = (self.epoch(), term_to_epoch(message.term));
+        let local = self.epoch();
+        let remote = term_to_epoch(message.term);
         if is_recovery_between(remote, local) {
             return Err(PeerError::Superseded(message.sender()?.node));
         }
@@ -212,7 +213,8 @@ impl Quorum {
                 let next = format!("entry {} of term {}", entry.index, entry.term);
                 return contradiction(format!("{next} cannot follow entry {index} of term {term}"));
             }
-            (index, term) = (entry.index, entry.term);
+            index = entry.index;
+            term = entry.term;
             let kind = entry.entry_kind()?;
             let Some(base) = end else { continue };
             let parsed = LogEntry::from_batch((index, term), base, kind, entry.batch.clone());

@@ -49,7 +49,7 @@ impl SnapshotId {
     /// Whether two log positions come from different recoveries of the same quorum.
     pub fn is_on_other_branch(self, other: Self) -> bool {
         let generation = self.epoch.0 / EPOCH_GAP;
-        0 < generation
+        generation > 0
             && generation == other.epoch.0 / EPOCH_GAP
             && self.end.0 / OFFSET_GAP != other.end.0 / OFFSET_GAP
     }

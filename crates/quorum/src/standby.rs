@@ -70,7 +70,8 @@ impl Standby {
     pub fn fetch_position(&mut self, end: OffsetAndEpoch) -> MetadataFetchPosition {
         // A log that was copied from another standby may have a later epoch.
         self.observe(end.epoch, None);
-        let (epoch, high_watermark) = (self.election.epoch, self.high_watermark);
+        let epoch = self.election.epoch;
+        let high_watermark = self.high_watermark;
         MetadataFetchPosition { epoch, at: end, high_watermark }
     }
 
@@ -81,7 +82,9 @@ impl Standby {
             return false;
         }
         if self.election.epoch < epoch {
-            (self.election.epoch, self.election.leader, self.election.voted) = (epoch, None, None);
+            self.election.epoch = epoch;
+            self.election.leader = None;
+            self.election.voted = None;
             self.contact = LeaderContact::Lost;
         }
         let is_other = self.election.leader.zip(leader).is_some_and(|(known, it)| known != it);
@@ -159,7 +162,8 @@ impl Standby {
             return Err(ObserverError::Lost { committed: self.committed, leader });
         }
         // With this high watermark, an observer holds no batch back.
-        let (leader, high_watermark) = (Some(source), Some(Offset(u64::MAX)));
+        let leader = Some(source);
+        let high_watermark = Some(Offset(u64::MAX));
         let response = MetadataFetchResponse { epoch: end.epoch, leader, high_watermark, news };
         Observer::new(end, end.epoch).handle_response(response)
     }

@@ -95,7 +95,8 @@ impl StateFile {
     /// The file is corrupt, or has a newer format.
     pub fn decode(bytes: &Bytes) -> Result<Self, StateFileError> {
         let split = bytes.len().checked_sub(CRC_LEN).ok_or(StateFileError::Damaged)?;
-        let (body, crc) = (bytes.slice(..split), bytes.slice(split..));
+        let body = bytes.slice(..split);
+        let crc = bytes.slice(split..);
         if crc != crc_fast::crc32_iscsi(&body).to_be_bytes()[..] {
             return Err(StateFileError::Damaged);
         }
@@ -103,7 +104,7 @@ impl StateFile {
         let magic = reader.bytes_exact("magic", MAGIC.len())?;
         match (&magic[..] == MAGIC, reader.u32("format")?) {
             (true, FORMAT) => {}
-            (true, newer) if FORMAT < newer => return Err(StateFileError::Newer(newer)),
+            (true, newer) if newer > FORMAT => return Err(StateFileError::Newer(newer)),
             _ => return Err(StateFileError::Format),
         }
         let mut state = Self {

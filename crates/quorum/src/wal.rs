@@ -175,7 +175,7 @@ fn read_header(bytes: &Bytes) -> Result<u64, WalError> {
         && reader.bytes_exact("magic", MAGIC.len()).is_ok_and(|magic| &magic[..] == MAGIC);
     match (reader.u32("format"), reader.i64("generation")) {
         (Ok(FORMAT), Ok(generation)) if header_valid => Ok(generation.cast_unsigned()),
-        (Ok(newer), _) if header_valid && FORMAT < newer => Err(WalError::Newer(newer)),
+        (Ok(newer), _) if header_valid && newer > FORMAT => Err(WalError::Newer(newer)),
         _ => Err(WalError::Header),
     }
 }

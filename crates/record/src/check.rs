@@ -52,11 +52,13 @@ impl CheckRules {
     /// limits, which a wrong header could evade.
     fn trusts_header_timestamp(&self, header: &BatchHeader, now: WallTime) -> bool {
         let defaults = Self::default();
-        let (before, after) = (self.timestamp_before_max, self.timestamp_after_max);
+        let before = self.timestamp_before_max;
+        let after = self.timestamp_after_max;
         let has_custom_limits = before < defaults.timestamp_before_max
             || (after != defaults.timestamp_after_max && after < Duration::MAX);
         let time = header.max_timestamp;
-        let (from, to) = (now.minus(TRUSTED_TIMESTAMP_WINDOW), now.plus(TRUSTED_TIMESTAMP_WINDOW));
+        let from = now.minus(TRUSTED_TIMESTAMP_WINDOW);
+        let to = now.plus(TRUSTED_TIMESTAMP_WINDOW);
         let is_near_now = (from.as_millis()..=to.as_millis()).contains(&time.0);
         // With `LogAppendTime` the header's value is irrelevant, because the broker overwrites it.
         self.timestamp_type == TimestampType::LogAppendTime

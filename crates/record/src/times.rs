@@ -36,7 +36,8 @@ impl RecordTimes {
     /// The record sizes do not match the body.
     pub fn of_body(header: &BatchHeader, body: &[u8]) -> Result<Self, BatchError> {
         let mut rest = body;
-        let (mut oldest, mut newest) = (None, Timestamp::NONE);
+        let mut oldest = None;
+        let mut newest = Timestamp::NONE;
         for index in 0..header.record_count {
             let delta = next_timestamp_delta(&mut rest);
             let delta = delta.map_err(|source| BatchError::Record { index, source })?;
@@ -88,7 +89,7 @@ impl BatchHeader {
         let span = self.max_timestamp.0.saturating_sub(self.base_timestamp.0);
         let fits = u64::try_from(span)
             .is_ok_and(|span| u128::from(span) <= MAX_PLAUSIBLE_SPAN.as_millis());
-        set_by_broker || (fits && 0 < self.max_timestamp.0)
+        set_by_broker || (fits && self.max_timestamp.0 > 0)
     }
 
     /// The header of the batch in `bytes`, with an implausible maximum timestamp replaced by the largest record

@@ -217,10 +217,12 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
         if self.sent.is_empty() {
             // The leader evicts an unused session on its own.
-            (self.session_id, self.session_epoch) = (0, 0);
+            self.session_id = 0;
+            self.session_epoch = 0;
             return None;
         }
-        let (session_id, session_epoch) = (self.session_id, self.session_epoch);
+        let session_id = self.session_id;
+        let session_epoch = self.session_epoch;
         Some(FetchPlan { session_id, session_epoch, fetch, forget })
     }
 

@@ -355,7 +355,7 @@ impl Leader {
             // The follower has reached the offset that was the log end at the time of its previous fetch.
             follower.last_caught_up = follower.last_caught_up.max(Some(last_time));
             // Under continuous load, no fetch ever arrives at the log end offset.
-            follower.kept_up_slowly = KEEPING_UP_INTERVAL < now.since(last_time);
+            follower.kept_up_slowly = now.since(last_time) > KEEPING_UP_INTERVAL;
             follower.recently_caught_up |= kept_up_slowly || !follower.kept_up_slowly;
         }
         follower.last_fetch = (now, log_end);

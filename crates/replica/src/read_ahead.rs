@@ -100,7 +100,7 @@ impl UnsyncedTail {
             return Some(end.offset);
         }
         let second = self.starts.get(1).map(|start| start.offset);
-        second.filter(|_| MAX_UNSYNCED_RESPONSES <= self.starts.len())
+        second.filter(|_| self.starts.len() >= MAX_UNSYNCED_RESPONSES)
     }
 }
 

@@ -165,7 +165,8 @@ impl<S: Storage> Replica<S> {
 
     /// The offset up to which records are durable on this replica.
     pub fn durable_to(&self) -> Offset {
-        let (flushed, end) = (self.log.flushed_to(), self.log.end_offset());
+        let flushed = self.log.flushed_to();
+        let end = self.log.end_offset();
         if self.has_too_many_unsynced() {
             flushed
         } else {
@@ -369,7 +370,8 @@ impl<S: Storage> Replica<S> {
     /// [`PartitionLog::prepare_recovery`]. The new log is shorter if a truncation was interrupted.
     pub fn replace_log(&mut self, recovered: PartitionLog<S>) -> Changes {
         self.log.replace_with(recovered);
-        let (start, end) = (known_committed_to(&self.log), self.log.end_offset());
+        let start = known_committed_to(&self.log);
+        let end = self.log.end_offset();
         self.high_watermark = self.high_watermark.clamp(start, end);
         if let Role::Leader(leader) = &mut self.role {
             leader.limit_epoch_start(end);
@@ -418,12 +420,14 @@ impl<S: Storage> Replica<S> {
 
     fn log_bounds(&self) -> LogBounds {
         let log = &self.log;
-        let (start, end) = (log.log_start_offset(), log.end_offset());
+        let start = log.log_start_offset();
+        let end = log.end_offset();
         LogBounds { start, end, last_epoch: log.latest_epoch() }
     }
 
     fn assert_invariants(&self) {
-        let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
+        let start = self.log.log_start_offset();
+        let end = self.log.end_offset();
         let high_watermark = self.high_watermark;
         assert!(
             start <= high_watermark && high_watermark <= end,

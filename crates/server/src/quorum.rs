@@ -63,7 +63,8 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
         }
         terminal.confirm(*yes, &format!("Make node {} the only voter?", report.node))?;
         let backup = node.recover(&plan, election, wall_time()).map_err(to_failure)?;
-        (report.outcome, report.backup) = (Outcome::Changed, Some(backup.display().to_string()));
+        report.outcome = Outcome::Changed;
+        report.backup = Some(backup.display().to_string());
         report.is_plan_shown = !yes;
     }
     terminal.print(&report)?;
@@ -94,7 +95,8 @@ pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Resul
     } else if !args.dry_run {
         terminal.confirm(args.yes, "Move this node's metadata to a backup directory, so that it can join the recovered quorum?")?;
         let backup = node.rejoin().map_err(to_failure)?;
-        (report.outcome, report.backup) = (Outcome::Changed, Some(backup.display().to_string()));
+        report.outcome = Outcome::Changed;
+        report.backup = Some(backup.display().to_string());
     }
     terminal.print(&report)?;
     Ok(Exit::Ok)
@@ -269,7 +271,9 @@ impl RecoveryReport {
 }
 
 fn consequences(source: &RecoverySource, keep_isr: bool) -> Vec<String> {
-    let (node, end, committed) = (source.node, source.end().end, source.copy.contents.log.end);
+    let node = source.node;
+    let end = source.end().end;
+    let committed = source.copy.contents.log.end;
     let mut all = vec![
         format!("The metadata of node {node} is kept. Any change that the quorum committed at offset {end} or later is lost."),
         "Topics, partitions and replicas that those changes added are not served; their records stay in *-stray \

@@ -66,7 +66,7 @@ impl ShutdownSignals {
         let first_at = tokio::time::Instant::now();
         loop {
             self.wait_for_first_signal().await;
-            if DEBOUNCE_INTERVAL < first_at.elapsed() {
+            if first_at.elapsed() > DEBOUNCE_INTERVAL {
                 return;
             }
         }

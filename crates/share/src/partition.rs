@@ -181,7 +181,8 @@ impl SharePartition {
         let capacity = u64::from(rules.in_flight_max).saturating_sub(self.spans.len());
         let redeliverable =
             self.deliverable_spans().map(|(first, span)| (first, span.end.since(first)));
-        let (mut remaining, mut wanted) = (u64::from(records), None::<Range<Offset>>);
+        let mut remaining = u64::from(records);
+        let mut wanted = None::<Range<Offset>>;
         for (first, count) in redeliverable.chain([(self.spans.end, capacity)]) {
             let count = count.min(remaining);
             if count == 0 {
@@ -223,11 +224,13 @@ impl SharePartition {
             AcquireMode::BatchOptimized => read_to.min(wanted.end.plus(BATCH_EXCESS_MAX)),
         };
         self.spans.grow(end);
-        let (selected, until) = (self.select_records(rules, end), now.after(rules.lock));
+        let selected = self.select_records(rules, end);
+        let until = now.after(rules.lock);
         for AcquiredRange { offsets, deliveries } in &selected {
             for span in self.spans.split_range(offsets.clone()) {
                 assert!(span.lock.is_none(), "a record can be acquired by only one member");
-                (span.lock, span.deliveries) = (Some((member.clone(), until)), *deliveries);
+                span.lock = Some((member.clone(), until));
+                span.deliveries = *deliveries;
             }
             self.next_expiry = Some(self.next_expiry.map_or(until, |earlier| earlier.min(until)));
         }
@@ -235,10 +238,11 @@ impl SharePartition {
     }
 
     fn select_records(&self, rules: &SharePartitionConfig, end: Offset) -> Vec<AcquiredRange> {
-        let (mut selected, mut remaining) = (Vec::<AcquiredRange>::new(), None);
+        let mut selected = Vec::<AcquiredRange>::new();
+        let mut remaining = None;
         for (first, span) in self.deliverable_spans().take_while(|(first, _)| *first < end) {
-            let (limit, deliveries) =
-                (rules.delivery_batch_limit(span), span.deliveries.saturating_add(1));
+            let limit = rules.delivery_batch_limit(span);
+            let deliveries = span.deliveries.saturating_add(1);
             match selected.first() {
                 None => remaining = limit,
                 Some(first_range)
@@ -266,7 +270,8 @@ impl SharePartition {
         self.spans.grow(offsets.end);
         let changed = self.bump_revision();
         for span in self.spans.split_range(offsets).filter(|it| it.is_acquirable()) {
-            (span.state, span.revision) = (DeliveryState::Archived, changed);
+            span.state = DeliveryState::Archived;
+            span.revision = changed;
         }
         self.spans.advance_start(self.spans.start);
     }
@@ -304,7 +309,7 @@ impl SharePartition {
         acks: &[(Range<Offset>, Ack)],
     ) -> Result<Revision, ShareError> {
         for (offsets, ack) in acks {
-            if self.spans.end < offsets.end && 0 < self.spans.len() {
+            if self.spans.end < offsets.end && self.spans.len() > 0 {
                 return Err(ShareError::NeverDelivered);
             }
             let mut spans = self.spans.overlapping(offsets.clone());
@@ -315,7 +320,8 @@ impl SharePartition {
                 return Err(ShareError::NoRenewals);
             }
         }
-        let (changed, until) = (Revision(self.revision.0 + 1), now.after(rules.lock));
+        let changed = Revision(self.revision.0 + 1);
+        let until = now.after(rules.lock);
         for (offsets, ack) in acks {
             for span in self.spans.split_range(offsets.clone()).filter(|it| it.is_held_by(member)) {
                 let state = match ack {
@@ -330,8 +336,10 @@ impl SharePartition {
                     Ack::Reject => rules.undeliverable_state(),
                 };
                 span.is_rejected = *ack == Ack::Reject;
-                (span.state, span.lock, span.revision, self.revision) =
-                    (state, None, changed, changed);
+                span.state = state;
+                span.lock = None;
+                span.revision = changed;
+                self.revision = changed;
             }
         }
         self.spans.advance_start(self.spans.start);
@@ -365,11 +373,13 @@ impl SharePartition {
         rules: &SharePartitionConfig,
         should_release: impl Fn(&Member, MonoTime) -> bool,
     ) -> u64 {
-        let (changed, mut count) = (Revision(self.revision.0 + 1), 0);
+        let changed = Revision(self.revision.0 + 1);
+        let mut count = 0;
         for (first, span) in &mut self.spans.by_start {
             if span.lock.take_if(|(owner, until)| should_release(owner, *until)).is_some() {
-                (span.state, span.revision, self.revision) =
-                    (state_after_release(rules, span), changed, changed);
+                span.state = state_after_release(rules, span);
+                span.revision = changed;
+                self.revision = changed;
                 count += span.end.since(*first);
             }
         }
@@ -380,7 +390,7 @@ impl SharePartition {
     /// The ranges that were delivered but are not yet acknowledged or archived, each with its lock holder, if any.
     pub fn unacknowledged_ranges(&self) -> impl Iterator<Item = (AcquiredRange, Option<&Member>)> {
         let incomplete =
-            self.spans.by_start.iter().filter(|(_, it)| !it.is_complete() && 0 < it.deliveries);
+            self.spans.by_start.iter().filter(|(_, it)| !it.is_complete() && it.deliveries > 0);
         incomplete.map(|(first, it)| {
             let records = AcquiredRange { offsets: *first..it.end, deliveries: it.deliveries };
             (records, it.lock.as_ref().map(|lock| &lock.0))
@@ -422,8 +432,10 @@ impl SharePartition {
         let changed = self.bump_revision();
         let state = if rejects { rules.undeliverable_state() } else { DeliveryState::Available };
         for span in self.spans.split_range(offsets) {
-            (span.state, span.lock, span.is_rejected, span.revision) =
-                (state, None, rejects, changed);
+            span.state = state;
+            span.lock = None;
+            span.is_rejected = rejects;
+            span.revision = changed;
         }
         self.spans.advance_start(self.spans.start);
         Ok(changed)
@@ -457,7 +469,8 @@ impl SharePartition {
         for span in
             self.spans.split_range(offsets).filter(|it| it.state == DeliveryState::Archiving)
         {
-            (span.state, span.revision) = (DeliveryState::Archived, changed);
+            span.state = DeliveryState::Archived;
+            span.revision = changed;
         }
         self.spans.advance_start(self.spans.start);
     }
@@ -477,11 +490,13 @@ impl SharePartition {
         if !self.has_unsaved() {
             return None;
         }
-        let (mut batches, mut complete) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut complete = 0;
         for (first, span) in &self.spans.by_start {
             complete += if span.is_complete() { span.end.since(*first) } else { 0 };
             if self.saved < span.revision {
-                let (state, deliveries) = (span.state, span.deliveries);
+                let state = span.state;
+                let deliveries = span.deliveries;
                 push_merged(
                     &mut batches,
                     StateBatch { offsets: *first..span.end, state, deliveries },

@@ -98,7 +98,8 @@ pub(crate) fn encode_record(key: &ShareKey, change: &Change) -> Record {
         }
     };
     // Snapshot keys and update keys have the same fields.
-    let (group_id, partition) = (Str::from(&*key.group), key.partition.to_wire());
+    let group_id = Str::from(&*key.group);
+    let partition = key.partition.to_wire();
     Record {
         key: encode_prefixed(id, &ShareSnapshotKey { group_id, topic_id: key.topic.0, partition }),
         value,
@@ -149,7 +150,8 @@ pub(crate) fn decode_record(
         _ => return Err(SkipReason::UnknownType(id)),
     };
     let key = ShareSnapshotKey::decode(&mut reader, 0).map_err(SkipReason::undecodable)?;
-    let (group, topic) = (key.group_id.as_str().into(), TopicId(key.topic_id));
+    let group = key.group_id.as_str().into();
+    let topic = TopicId(key.topic_id);
     let partition = PartitionIndex::from_wire(key.partition);
     let partition = partition.ok_or(SkipReason::Inapplicable("negative partition index"))?;
     Ok((ShareKey { group, topic, partition }, change))

@@ -171,8 +171,8 @@ impl ShareShard {
                 let stored = &entry.snapshot.stored;
                 // A delayed update may arrive after a newer one, and must not move the start offset backwards.
                 if update.start.is_some_and(|start| Some(start) < stored.records.start) {
-                    (update.start, update.complete) =
-                        (stored.records.start, stored.records.complete);
+                    update.start = stored.records.start;
+                    update.complete = stored.records.complete;
                 }
                 (
                     PersistedState::default(),
@@ -231,8 +231,8 @@ impl ShareShard {
     }
 
     fn append_record(&mut self, key: ShareKey, change: Change) {
-        let (record, before) =
-            (records::encode_record(&key, &change), self.entries.get(&key).cloned());
+        let record = records::encode_record(&key, &change);
+        let before = self.entries.get(&key).cloned();
         let replaces = self.apply(&key, change).map(|exists| (self.end, exists));
         let pending = PendingChange { key, before, replaces };
         self.journal.push(Writer::Coordinator, vec![record], [pending], [], self.append_bytes);
@@ -287,7 +287,7 @@ impl ShareShard {
         self.steps.push_back(Step::Effect(PruneOffset(oldest)));
         // Rewrite nothing if the log is idle: every snapshot has been rewritten before and has had no update since.
         let has_changed =
-            |it: &StateEntry| 0 < it.updates || it.snapshot.created == it.snapshot.written;
+            |it: &StateEntry| it.updates > 0 || it.snapshot.created == it.snapshot.written;
         if !self.entries.values().any(has_changed) {
             return;
         }
@@ -352,7 +352,9 @@ impl Machine for ShareShard {
 
     fn begin(&mut self, before: Self, now: Now, end: Offset) {
         assert!(self.phase == Phase::Loading, "a shard can only be loaded once");
-        (self.phase, self.end, self.high_watermark) = (Phase::Active, end, end);
+        self.phase = Phase::Active;
+        self.end = end;
+        self.high_watermark = end;
         self.topics_deleted(&before.deleted_topics);
         self.complete_committed(now);
     }
@@ -409,7 +411,7 @@ impl Machine for ShareShard {
         }
         let mut error = ShareError::from(failure);
         // The topic's limit is lower than assumed. Return a retriable error, since the retry uses smaller appends.
-        if failure == AppendFailure::TooLarge && APPEND_BYTES_MIN < self.append_bytes {
+        if failure == AppendFailure::TooLarge && self.append_bytes > APPEND_BYTES_MIN {
             self.append_bytes /= 2;
             error = ShareError::Unavailable;
         }
@@ -424,7 +426,8 @@ impl Machine for ShareShard {
     }
 
     fn close(&mut self, _: Now) {
-        (self.phase, self.prune_at) = (Phase::Closed, None);
+        self.phase = Phase::Closed;
+        self.prune_at = None;
         for (token, _) in self.journal.close() {
             self.reply(token, Err(ShareError::NotCoordinator));
         }

@@ -64,7 +64,8 @@ impl Spans {
     /// Extends the range to `end` with records that were never delivered.
     pub(crate) fn grow(&mut self, end: Offset) {
         if self.end < end {
-            let (state, first_delivery_size) = (DeliveryState::Available, end.since(self.end));
+            let state = DeliveryState::Available;
+            let first_delivery_size = end.since(self.end);
             let span = Span {
                 end,
                 state,

@@ -91,7 +91,8 @@ impl Update {
 
     /// Merges a later update into this one.
     pub(crate) fn merge(&mut self, later: &Self) {
-        (self.start, self.complete) = (later.start.or(self.start), later.complete);
+        self.start = later.start.or(self.start);
+        self.complete = later.complete;
         let all = self.batches.iter().chain(&later.batches);
         self.batches = combine(all, self.start.unwrap_or_default());
     }
@@ -120,7 +121,9 @@ pub(crate) fn combine<'a>(
         edges.extend([(batch.offsets.start.max(start), 1, rank), (batch.offsets.end, -1, rank)]);
     }
     edges.sort_unstable();
-    let (mut open, mut from, mut all) = (BTreeMap::new(), start, Vec::new());
+    let mut open = BTreeMap::new();
+    let mut from = start;
+    let mut all = Vec::new();
     for (at, delta, rank) in edges {
         if let Some(&(deliveries, state)) = open.keys().next_back().filter(|_| from < at) {
             push_merged(&mut all, StateBatch { offsets: from..at, state, deliveries });

@@ -102,7 +102,8 @@ impl World {
         for node in (0..self.len()).filter(|node| voters.is_voter(self.replica_key(*node))) {
             // Allow some lag: records that the leader has just committed may still be in flight.
             if self.log_end(node) + 200 < leader_end {
-                let (name, log_end) = (node + 1, self.log_end(node));
+                let name = node + 1;
+                let log_end = self.log_end(node);
                 return Err(self.violation(format!(
                     "node {name} has not caught up: its log ends at offset {log_end}, the leader's at {leader_end}"
                 )));

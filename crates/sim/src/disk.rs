@@ -52,7 +52,8 @@ impl SimDisk {
             snapshots: BTreeMap::new(),
         };
         if let Some(voters) = voters {
-            let (kraft_version, voters) = (KRaftVersion::Dynamic, Some(voters.clone()));
+            let kraft_version = KRaftVersion::Dynamic;
+            let voters = Some(voters.clone());
             let control = ControlState { kraft_version, voters, in_log: false };
             let id = SnapshotId::BOOTSTRAP;
             let builder = SnapshotBuilder::new(id, WallTime::default(), Timestamp(0), &control);

@@ -35,7 +35,8 @@ impl World {
         }
         self.stop_cleanly(node_index)?;
         self.log(node_index, "hands its directory over to Kafka");
-        let (now, seed) = (self.now(), self.random.next_u64());
+        let now = self.now();
+        let seed = self.random.next_u64();
         let mut machine = self.create_machine(node_index, seed);
         let node = &mut self.nodes[node_index];
         let events = run_kafka(node.node, &mut node.disk, &mut *machine, now, &mut self.random);
@@ -70,7 +71,8 @@ fn run_kafka(
     let loaded = disk.load(machine);
     assert!(loaded, "a clean shutdown leaves a complete log");
     let snapshot = contents.snapshot.map(|id| id.end.0);
-    let (start, log) = (disk.log_start.0, disk.batches());
+    let start = disk.log_start.0;
+    let log = disk.batches();
     let mut events = vec![Event::Started { disk: disk.id, start, log, snapshot }];
     let elected = QuorumState { epoch, leader: Some(node), voted: None, voters: vec![node] };
     disk.quorum_state = Some(elected.render(control.kraft_version).into());
@@ -132,7 +134,8 @@ impl KafkaRun<'_> {
         let committed = to_committed_batch(&bytes.freeze());
         self.disk.append(&committed);
         self.machine.apply(&committed);
-        let (disk, batch) = (self.disk.id, BatchId::of(&committed.batch));
+        let disk = self.disk.id;
+        let batch = BatchId::of(&committed.batch);
         let state = self.machine.digest();
         let voters = Some([vec![disk], vec![disk]]);
         self.events.push(Event::Stored { disk, batches: vec![batch], replaces_all: false });

@@ -98,7 +98,8 @@ impl SimNode {
         let mut machine = factory(self.node, seed);
         let loaded = self.disk.load(&mut *machine);
         let voters = [quorum.voters().clone(), quorum.voters().clone()];
-        let (blocked, proposed) = (VecDeque::new(), VecDeque::new());
+        let blocked = VecDeque::new();
+        let proposed = VecDeque::new();
         self.running = Some(NodeProcess {
             quorum,
             machine,
@@ -109,10 +110,12 @@ impl SimNode {
             voters,
         });
         let mut effects = Effects::default();
-        let (start, log) = (self.disk.log_start.0, self.disk.batches());
+        let start = self.disk.log_start.0;
+        let log = self.disk.batches();
         effects.events.push(Event::Started { disk: self.disk.id, start, log, snapshot });
         if let Some(running) = self.running.as_ref().filter(|_| loaded) {
-            let (disk, end) = (self.disk.id, self.disk.log_end().0);
+            let disk = self.disk.id;
+            let end = self.disk.log_end().0;
             effects.events.push(Event::Replayed { disk, end, state: running.machine.digest() });
         }
         // A write that the crash interrupted may still have reached the disk.
@@ -274,7 +277,8 @@ impl SimNode {
         running.voters = [voters.clone(), voters];
         self.disk.install_snapshot(id);
         effects.lines.push(format!("installs snapshot {id}"));
-        let (disk, state) = (self.disk.id, running.machine.digest());
+        let disk = self.disk.id;
+        let state = running.machine.digest();
         effects.events.push(Event::Installed { disk, end: id.end.0, state });
     }
 

@@ -44,7 +44,9 @@ impl Trace {
             && let Ok(parsed) = PeerMessage::parse(message.clone())
         {
             let PeerMessage { kind, term, index, log_term, commit, reject, .. } = parsed;
-            let (from, to, entries) = (from + 1, to + 1, parsed.entries.len());
+            let from = from + 1;
+            let to = to + 1;
+            let entries = parsed.entries.len();
             let mut line = format!("{step:6}   {from} -> {to} type {kind} term {term}");
             let _ = write!(line, " at {index}@{log_term} +{entries} commit {commit}");
             line.push_str(if reject { " rejected" } else { "" });

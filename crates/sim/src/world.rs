@@ -420,7 +420,9 @@ impl World {
         if self.nodes[node_index].running.is_some() {
             return Ok(());
         }
-        let (now, seed, factory) = (self.now(), self.random.next_u64(), self.plan.machine);
+        let now = self.now();
+        let seed = self.random.next_u64();
+        let factory = self.plan.machine;
         let name = self.nodes[node_index].node;
         self.trace.record_line(self.step, self.now_ns / 1_000, &format!("node {name} starts"));
         let started = self.nodes[node_index].start(now, seed, factory);
@@ -444,7 +446,8 @@ impl World {
     /// # Errors
     /// Fails if an invariant is violated.
     pub fn notify_peers_of_exit(&mut self, node_index: usize) -> Result<(), Violation> {
-        let (now, exited) = (self.now(), self.nodes[node_index].node);
+        let now = self.now();
+        let exited = self.nodes[node_index].node;
         for other in (0..self.nodes.len()).filter(|other| *other != node_index) {
             if let Some(running) = &mut self.nodes[other].running {
                 running.quorum.on_peer_exited(now, exited);
@@ -502,7 +505,8 @@ impl World {
     /// Fails if an invariant is violated.
     pub fn send_handshake(&mut self, node_index: usize) -> Result<(), Violation> {
         let Some(leader) = self.leader() else { return Ok(()) };
-        let (now, voter) = (self.now(), Voter::new(self.replica_key(node_index), Vec::new()));
+        let now = self.now();
+        let voter = Voter::new(self.replica_key(node_index), Vec::new());
         let handshake = PeerHello::new("sim", &voter).encode();
         let result =
             self.running_process(leader).map(|running| running.quorum.handle_hello(now, handshake));

@@ -60,7 +60,8 @@ pub fn disk_write<T>(write: impl FnOnce() -> T) -> T {
 #[inline]
 pub(crate) fn run<T>(kind: BlockingCall, call: impl FnOnce() -> T) -> T {
     let Some(hook) = HOOK.get().filter(|_| !MAY_BLOCK.get()) else { return call() };
-    let (mut call, mut result) = (Some(call), None);
+    let mut call = Some(call);
+    let mut result = None;
     hook(kind, &mut || result = call.take().map(|call| call()));
     result.expect("the hook runs the call exactly once")
 }

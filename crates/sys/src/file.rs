@@ -131,7 +131,8 @@ pub fn is_resident(file: &File, position: u64, len: usize) -> bool {
 pub fn make_resident(file: &File, position: u64, len: usize) -> io::Result<()> {
     // Load the range by sending it to /dev/null. Unlike `fadvise`, `sendfile` blocks until the data is loaded, and lets
     // the kernel read ahead in large pages.
-    let (dev_null, mut done) = (OpenOptions::new().write(true).open("/dev/null")?, 0);
+    let dev_null = OpenOptions::new().write(true).open("/dev/null")?;
+    let mut done = 0;
     while done < len {
         match sendfile(&dev_null, file, position + done as u64, len - done)? {
             0 => break,

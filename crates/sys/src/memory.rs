@@ -53,7 +53,8 @@ fn lowest_limit(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
         // Each line has a hierarchy id, the controllers and the cgroup path.
         let mut fields = line.splitn(3, ':').skip(1);
-        let (controllers, group) = (fields.next().unwrap_or("-"), fields.next().unwrap_or("/"));
+        let controllers = fields.next().unwrap_or("-");
+        let group = fields.next().unwrap_or("/");
         let (root, file) = match controllers {
             "" => ("/sys/fs/cgroup", "memory.max"),
             _ if controllers.split(',').any(|one| one == "memory") => {

@@ -56,7 +56,8 @@ pub fn find_connection_owner(
     let format_address = |address: SocketAddrV4| {
         format!("{:08X}:{:04X}", u32::from(*address.ip()).to_be(), address.port())
     };
-    let (near, far) = (format_address(near), format_address(far));
+    let near = format_address(near);
+    let far = format_address(far);
     let inode = connections.lines().find_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(1);
         let is_match = fields.next()? == near && fields.next()? == far;

@@ -118,7 +118,8 @@ impl ClientMetrics {
             counts.throttled += 1;
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
-        (client.last_get, client.may_resubscribe) = (Some(now), false);
+        client.last_get = Some(now);
+        client.may_resubscribe = false;
         client.last_subscription = Some(effective.clone());
         Ok(effective)
     }
@@ -231,11 +232,11 @@ impl State {
     /// active ones. Called on each request, so no timer is needed.
     fn evict(&mut self, now: MonoTime) {
         // A scan on every request would take time quadratic in the number of clients.
-        if self.expired_at.is_none_or(|at| EXPIRY_INTERVAL <= now.since(at)) {
+        if self.expired_at.is_none_or(|at| now.since(at) >= EXPIRY_INTERVAL) {
             self.expired_at = Some(now);
             self.evict_inactive(now);
         }
-        while MAX_CLIENTS <= self.clients.len() || MAX_TOTAL_BYTES < self.bytes {
+        while self.clients.len() >= MAX_CLIENTS || self.bytes > MAX_TOTAL_BYTES {
             let oldest = self.clients.iter().min_by_key(|(_, client)| client.last_seen);
             let Some(evicted) = oldest.map(|(id, _)| *id).and_then(|id| self.clients.remove(&id))
             else {
@@ -263,8 +264,12 @@ impl State {
 
 impl ClientInstance {
     fn new(attributes: ClientAttributes, now: MonoTime) -> Self {
-        let (last_get, last_push, last_subscription) = (None, None, None);
-        let (may_resubscribe, terminated, points) = (false, false, Vec::new());
+        let last_get = None;
+        let last_push = None;
+        let last_subscription = None;
+        let may_resubscribe = false;
+        let terminated = false;
+        let points = Vec::new();
         Self {
             attributes,
             last_seen: now,

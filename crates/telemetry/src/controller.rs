@@ -65,7 +65,7 @@ fn stats(telemetry: &Telemetry) -> Stats {
 
 /// 1 if `controller.quorum.voters` is set but ignored because the quorum is dynamic (KIP-853); otherwise 0.
 pub(super) fn static_voters_ignored_gauge(telemetry: &Telemetry) -> f64 {
-    let is_dynamic = 0 < telemetry.quorum.kraft_version();
+    let is_dynamic = telemetry.quorum.kraft_version() > 0;
     bool_to_f64(is_dynamic && !telemetry.node.config.load().quorum.voters.is_empty())
 }
 
@@ -110,7 +110,8 @@ fn time_since_heartbeat(telemetry: &Telemetry) -> Columns {
         return Columns::default();
     }
     let session_timeout = telemetry.node.config.load().lifecycle.session_timeout;
-    let (now, image) = (telemetry.node.clock.now(), telemetry.node.image.load());
+    let now = telemetry.node.clock.now();
+    let image = telemetry.node.image.load();
     let heartbeats = telemetry.heartbeats.lock();
     let since = |broker: &Arc<BrokerRegistration>| {
         let since = heartbeats

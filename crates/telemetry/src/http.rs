@@ -112,7 +112,8 @@ impl BoundHttpPort {
         let (rules, credentials) = read_files(config)?;
         let mut options = ListenerOptions::new("HTTP", endpoint.host.clone(), endpoint.port);
         options.backlog = BACKLOG;
-        (options.receive_buffer, options.send_buffer) = (None, None);
+        options.receive_buffer = None;
+        options.send_buffer = None;
         let source = match BoundListener::bind(options) {
             Ok(listener) => return Ok(Some(Self { listener, tls, credentials, rules })),
             Err(BindError::Unresolved { source, .. } | BindError::Refused { source, .. }) => source,
@@ -257,7 +258,8 @@ fn metrics_route(rules: Option<MetricsRules>) -> MethodRouter<Arc<Telemetry>> {
         // Use a blocking thread, because a snapshot of many partitions is slow.
         let snapshot = tokio::task::spawn_blocking(move || {
             let scrape = Scrape::start(&telemetry);
-            let (registry, now) = (&scrape.registry, scrape.now);
+            let registry = &scrape.registry;
+            let now = scrape.now;
             let clients = telemetry.client_metrics.render(format, telemetry.node.clock.now());
             let broker_text: TextChunks = match &*rules {
                 Some(rules) => Box::new(iter::once(rules.render(registry, now, format))),
@@ -443,7 +445,8 @@ async fn in_sync_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, 
     if ready.0 != StatusCode::OK {
         return ready;
     }
-    let (id, image) = (telemetry.node.id(), telemetry.node.image.load());
+    let id = telemetry.node.id();
+    let image = telemetry.node.image.load();
     // A controller-only node is caught up once it has replayed the registration record of its current incarnation.
     let supports_registration =
         image.metadata_version().is_none_or(|version| version.supports_controller_registration());

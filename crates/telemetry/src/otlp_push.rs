@@ -87,7 +87,8 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
 /// Encodes all metrics and the collected traces.
 fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> Vec<ExportRequest> {
     let scrape = Scrape::start(telemetry);
-    let (now, time) = (scrape.now, scrape.unix_time);
+    let now = scrape.now;
+    let time = scrape.unix_time;
     let started = ottla_sys::process_usage().map_or(time, |usage| usage.started);
     let instance = telemetry.node.identity.instance_id();
     let resource = [

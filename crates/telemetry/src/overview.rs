@@ -49,7 +49,8 @@ impl PartitionOverview {
     }
 
     fn take(telemetry: &Telemetry) -> Self {
-        let (image, now) = (telemetry.node.image.load(), telemetry.node.clock.now());
+        let image = telemetry.node.image.load();
+        let now = telemetry.node.clock.now();
         // Partitions are sorted by topic, so the previous topic lookup can usually be reused.
         let mut last: Option<&Arc<TopicImage>> = None;
         let mut snapshot = |partition: Arc<Partition>| {

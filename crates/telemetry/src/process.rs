@@ -119,7 +119,7 @@ impl Sample {
     /// sample it returns the old ratio, because so short an interval would mostly measure the scrape itself.
     fn update_idle_ratio(&mut self, at: MonoTime, busy: Duration, workers: u32) -> f64 {
         let elapsed = at.since(self.at);
-        if IDLE_WINDOW <= elapsed {
+        if elapsed >= IDLE_WINDOW {
             let worked = busy.saturating_sub(self.busy).as_secs_f64();
             let busy_ratio = worked / (elapsed.as_secs_f64() * f64::from(workers.max(1)));
             *self = Self { at, busy, idle: (1.0 - busy_ratio).clamp(0.0, 1.0) };
@@ -133,7 +133,8 @@ fn register_idle_ratios(telemetry: &Arc<Telemetry>) {
     let Ok(runtime) = Handle::try_current() else { return };
     let idleness = Arc::new(IdleRatio::default());
     for definition in [&names::NETWORK_IDLE, &names::HANDLER_IDLE] {
-        let (runtime, idleness) = (runtime.clone(), idleness.clone());
+        let runtime = runtime.clone();
+        let idleness = idleness.clone();
         register_gauge(telemetry, definition, &[], move |s| {
             let metrics = runtime.metrics();
             let workers = metrics.num_workers();
@@ -143,7 +144,9 @@ fn register_idle_ratios(telemetry: &Arc<Telemetry>) {
         });
     }
     for worker in 0..runtime.metrics().num_workers() {
-        let (runtime, idleness, name) = (runtime.clone(), IdleRatio::default(), worker.to_string());
+        let runtime = runtime.clone();
+        let idleness = IdleRatio::default();
+        let name = worker.to_string();
         let labels = label::Processor { processor: name.as_str() }.pairs();
         register_gauge(telemetry, &names::WORKER_IDLE, &labels, move |s| {
             idleness.read(

@@ -39,7 +39,9 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     }
     register_gauge_table(telemetry, &[&names::QUOTA_LIMIT, &names::QUOTA_USED], |s| {
         let row = |usage: &QuotaUsage| -> Row {
-            let (resource, user, client) = (usage.kind.name(), &*usage.user, &*usage.client_id);
+            let resource = usage.kind.name();
+            let user = &*usage.user;
+            let client = &*usage.client_id;
             let labels = label::QuotaLimit { resource, user, client };
             (non_empty_labels(&labels.pairs()), vec![usage.limit, usage.utilization()])
         };

@@ -92,7 +92,8 @@ fn register_store(telemetry: &Arc<Telemetry>) {
     register_gauge_table(telemetry, &[&names::SHARE_STATE_PRUNED], |s| {
         let rows =
             s.coordinators.shares.store.pruned_offsets().into_iter().map(|(index, offset)| {
-                let (topic, partition) = (Arc::from(SHARE_TOPIC), Arc::from(index.to_string()));
+                let topic = Arc::from(SHARE_TOPIC);
+                let partition = Arc::from(index.to_string());
                 (label::Partition { topic, partition }.pairs().into(), vec![u64_to_f64(offset.0)])
             });
         rows.collect()

@@ -113,7 +113,8 @@ pub(crate) fn metadata_directory_view(telemetry: &Telemetry) -> Option<Directory
 /// One line for each shortage of disk space or file descriptors. The lines contain no paths, because the health probes
 /// that return them are unauthenticated.
 pub(crate) fn describe_resource_shortages(telemetry: &Telemetry) -> Vec<String> {
-    let (directories, space) = (&telemetry.replicas.directories, telemetry.quorum.disk_space());
+    let directories = &telemetry.replicas.directories;
+    let space = telemetry.quorum.disk_space();
     let has = |shortage| directories.shortages().iter().any(|(_, found)| *found == shortage);
     let reasons = [
         (has(Shortage::Space), "a log directory is full: records are rejected"),
@@ -140,7 +141,7 @@ pub(crate) fn describe_storage_problems(telemetry: &Telemetry) -> Vec<String> {
         ("hung log directories", directories.hung_paths().count()),
         ("offline replicas", offline_replica_count(telemetry)),
     ];
-    let offline = offline.into_iter().filter(|(_, count)| 0 < *count);
+    let offline = offline.into_iter().filter(|(_, count)| *count > 0);
     let offline = offline.map(|(label, count)| format!("{label}: {count}"));
     describe_resource_shortages(telemetry)
         .into_iter()

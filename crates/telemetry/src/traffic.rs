@@ -64,16 +64,20 @@ impl TrafficHistory {
 pub fn sample_traffic(telemetry: &Arc<Telemetry>) -> JoinHandle<()> {
     let telemetry = telemetry.clone();
     tokio::spawn(async move {
-        let (clock, registry) = (telemetry.node.clock, &telemetry.node.metrics);
+        let clock = telemetry.node.clock;
+        let registry = &telemetry.node.metrics;
         let meters = [&table::BYTES_IN, &table::BYTES_OUT, &table::MESSAGES_IN]
             .map(|definition| registry.meter(definition, &[]));
-        let (mut produce, mut fetch) = (IntervalReader::default(), IntervalReader::default());
-        let (mut counts, mut counted_at) = ([0_u64; 3], clock.now());
+        let mut produce = IntervalReader::default();
+        let mut fetch = IntervalReader::default();
+        let mut counts = [0_u64; 3];
+        let mut counted_at = clock.now();
         loop {
             let wait_ms = INTERVAL_MS - clock.wall().as_millis().rem_euclid(INTERVAL_MS);
             // One more millisecond, so that rounding cannot end the wait before the interval.
             tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs() + 1)).await;
-            let (now, wall_ms) = (clock.now(), clock.wall().as_millis());
+            let now = clock.now();
+            let wall_ms = clock.wall().as_millis();
             let seconds = now.since(std::mem::replace(&mut counted_at, now)).as_secs_f64();
             let mut rates = [0.0; 3];
             for ((rate, count), meter) in rates.iter_mut().zip(&mut counts).zip(&meters) {

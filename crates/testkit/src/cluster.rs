@@ -90,7 +90,8 @@ impl Cluster {
 
     fn start_in(dir: TempDir, size: (u32, u32), overrides: &[&str]) -> Result<Self> {
         let data = dir.path().join("data");
-        let (brokers, controllers) = (size.0.to_string(), size.1.to_string());
+        let brokers = size.0.to_string();
+        let controllers = size.1.to_string();
         let path = data.display().to_string();
         let mut arguments =
             vec!["--nodes", &brokers, "--controllers", &controllers, "--data", &path];

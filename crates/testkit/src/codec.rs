@@ -152,7 +152,8 @@ impl CodecTable {
     /// # Panics
     /// On the first mismatch, printing the command that reproduces it.
     pub fn check_round_trips(&self, package: &str, values: u64) {
-        let (seed, values) = (seed(1), case_count(values));
+        let seed = seed(1);
+        let values = case_count(values);
         let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES={values} cargo test -p {package} round_trip"
         ));
@@ -161,7 +162,8 @@ impl CodecTable {
             for at in 0..values {
                 let value =
                     if at == 0 { shape.default_value() } else { shape.random_value(&mut random) };
-                let (name, version) = (codec.name, shape.version);
+                let name = codec.name;
+                let version = shape.version;
                 let bytes = shape.encode(&value);
                 let recoded = (codec.recode)(bytes.clone(), version)
                     .unwrap_or_else(|error| panic!("{name} v{version}: {error}\n{value:?}"));
@@ -211,7 +213,8 @@ impl CodecTable {
     /// # Panics
     /// If a decoder panics or uses too much memory, printing the command that reproduces it.
     pub fn check_corrupt_input(&self, package: &str, count: u64, limit: usize) {
-        let (seed, count) = (seed(2), case_count(count));
+        let seed = seed(2);
+        let count = case_count(count);
         let _replay = ReplayHint::new(format!(
             "OTTLA_SEED={seed} OTTLA_CASES={count} cargo test -p {package} corrupt"
         ));

@@ -84,7 +84,8 @@ fn decode_uvarint(bytes: &[u8]) -> (usize, u64) {
 pub fn check_example(page: &str, name: &str, dump: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/formats").join(page);
     let old = std::fs::read_to_string(&path).expect("the page exists");
-    let (begin, end) = (format!("<!-- {name}: begin"), format!("<!-- {name}: end -->"));
+    let begin = format!("<!-- {name}: begin");
+    let end = format!("<!-- {name}: end -->");
     let (before, rest) = old.split_once(&begin).expect("the page has the begin comment");
     let (first, rest) = rest.split_once('\n').expect("a newline follows the begin comment");
     let (_, after) = rest.split_once(&end).expect("the page has the end comment");

@@ -32,8 +32,10 @@ impl HungDisk {
     /// Blocks every call of these kinds that process `pid` makes on a path under `dir`. The process must keep making
     /// other system calls, or the hang cannot end.
     pub fn start(pid: u32, dir: &Path, calls: &'static [DiskCall]) -> Result<Self> {
-        let (state, dir) = (Arc::<State>::default(), PathBuf::from(dir));
-        let (shared, (attached, is_attached)) = (state.clone(), mpsc::channel());
+        let state = Arc::<State>::default();
+        let dir = PathBuf::from(dir);
+        let shared = state.clone();
+        let (attached, is_attached) = mpsc::channel();
         // The blocked threads continue when the thread that traces them exits.
         let tracer = std::thread::spawn(move || trace(pid, (&dir, calls), &shared, &attached));
         let mut hang = Self { state, tracer: Some(tracer) };

@@ -123,7 +123,8 @@ fn lock_state(state: &Mutex<ProviderState>) -> MutexGuard<'_, ProviderState> {
 }
 
 fn new_key() -> Result<EcdsaKeyPair> {
-    let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
+    let random = SystemRandom::new();
+    let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
     let pair = EcdsaKeyPair::generate_pkcs8(algorithm, &random);
     let pair = pair.map_err(|_| anyhow!("failed to generate a key"))?;
     EcdsaKeyPair::from_pkcs8(algorithm, pair.as_ref(), &random).map_err(|error| anyhow!("{error}"))
@@ -131,7 +132,8 @@ fn new_key() -> Result<EcdsaKeyPair> {
 
 fn serve(mut stream: TcpStream, state: &Mutex<ProviderState>) -> Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    let (mut request, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut request = Vec::new();
+    let mut buffer = [0; 4096];
     let (head, form) = loop {
         let read = stream.read(&mut buffer)?;
         request.extend_from_slice(

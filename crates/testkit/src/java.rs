@@ -196,7 +196,8 @@ pub fn run_with_timeout(
 ) -> Result<ProgramOutput> {
     // Files instead of pipes, because a full pipe would block the child.
     let dir = TempDir::new("run")?;
-    let (out, err) = (dir.path().join("out"), dir.path().join("err"));
+    let out = dir.path().join("out");
+    let err = dir.path().join("err");
     let input = dir.path().join("in");
     File::create(&input)?.write_all(stdin.as_bytes())?;
     let mut child = command
@@ -209,7 +210,8 @@ pub fn run_with_timeout(
     let read = |path: &Path| {
         String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
     };
-    let (stdout, stderr) = (read(&out), read(&err));
+    let stdout = read(&out);
+    let stderr = read(&err);
     match exited {
         Ok(status) => {
             Ok(ProgramOutput { code: status?.code(), stdout: read(&out), stderr: read(&err) })

@@ -44,7 +44,8 @@ impl CountingAllocator {
         LARGEST.set(0);
         COUNT.set(0);
         let value = code();
-        let (peak, largest) = (PEAK.get().saturating_sub(before), LARGEST.get());
+        let peak = PEAK.get().saturating_sub(before);
+        let largest = LARGEST.get();
         (value, AllocationStats { peak, largest, count: COUNT.get() })
     }
 

@@ -304,7 +304,8 @@ impl Node {
     }
 
     fn spawn(&self, kind: NodeKind) -> Result<Process> {
-        let (mut command, log) = (self.command(kind)?, self.dir.path().join("log"));
+        let mut command = self.command(kind)?;
+        let log = self.dir.path().join("log");
         let Some(delay) = self.sync_delay.filter(|_| kind == NodeKind::Ottla) else {
             return Process::start(&mut command, &log);
         };

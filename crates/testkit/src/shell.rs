@@ -77,7 +77,7 @@ fn spawn_line_reader(stdout: ChildStdout) -> Receiver<String> {
     std::thread::spawn(move || {
         let mut stdout = BufReader::new(stdout);
         let mut line = Vec::new();
-        while stdout.read_until(b'\n', &mut line).is_ok_and(|len| 0 < len) {
+        while stdout.read_until(b'\n', &mut line).is_ok_and(|len| len > 0) {
             if sender.send(String::from_utf8_lossy(&line).into_owned()).is_err() {
                 return;
             }

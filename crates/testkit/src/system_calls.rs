@@ -23,7 +23,8 @@ pub type SystemCalls = BTreeMap<String, u64>;
 /// # Errors
 /// The process cannot be traced, or has exited.
 pub fn count_system_calls(pid: u32, times: u64, mut request: impl FnMut()) -> Result<SystemCalls> {
-    let (counting, done) = (AtomicBool::new(false), AtomicBool::new(false));
+    let counting = AtomicBool::new(false);
+    let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         // Use a dedicated thread, because tracing stops when that thread exits.
         let tracer = scope.spawn(|| trace(pid, &counting, &done));
@@ -91,7 +92,7 @@ pub(crate) fn attach(pid: u32, threads: &mut BTreeMap<Pid, bool>) -> Result<bool
             // Stop the thread, because PTRACE_SYSCALL can be applied only to a stopped thread.
             Ok(()) => ptrace::interrupt(thread).context("PTRACE_INTERRUPT")?,
             // The thread has exited, or is already traced because its parent thread is.
-            Err(Errno::ESRCH | Errno::EPERM) if 0 < raw && attached_any => {}
+            Err(Errno::ESRCH | Errno::EPERM) if raw > 0 && attached_any => {}
             Err(error) => return Err(error).context("PTRACE_SEIZE"),
         }
         slot.insert(false);

@@ -167,7 +167,8 @@ impl Cache {
                 self.failed.insert(key, (error, now.after(RETRY_BACKOFF)));
             }
             Ok(value) => {
-                let (bytes, stamp) = (value.memory_bytes(), self.next_stamp(now));
+                let bytes = value.memory_bytes();
+                let stamp = self.next_stamp(now);
                 self.entry_bytes += bytes;
                 self.active_bytes += bytes;
                 self.entries.insert(key, Entry { value, bytes, stamp });
@@ -235,12 +236,12 @@ impl Cache {
 
     pub(crate) fn expire(&mut self, now: MonoTime) {
         while let Some((stamp, key)) = self.active.first_key_value()
-            && ACTIVE_TIMEOUT <= now.since(stamp.0)
+            && now.since(stamp.0) >= ACTIVE_TIMEOUT
         {
             self.mark_passed(*key);
         }
         while let Some((stamp, key)) = self.passed.first_key_value()
-            && RETENTION <= now.since(stamp.0)
+            && now.since(stamp.0) >= RETENTION
         {
             self.remove(*key);
         }

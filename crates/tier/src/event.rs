@@ -82,8 +82,10 @@ impl Event {
     /// Encodes the value of a record that `broker` writes at time `now`.
     pub fn encode(&self, partition: &TopicIdPartition, broker: NodeId, now: WallTime) -> Bytes {
         let name = Str::from(partition.name.topic.as_str());
-        let (topic, partition) = (partition.topic_id.0, partition.name.partition.to_wire());
-        let (broker_id, event_timestamp_ms) = (broker.to_wire(), now.as_millis());
+        let topic = partition.topic_id.0;
+        let partition = partition.name.partition.to_wire();
+        let broker_id = broker.to_wire();
+        let event_timestamp_ms = now.as_millis();
         match self {
             Self::CopyStarted(segment) => {
                 use segment_record::{

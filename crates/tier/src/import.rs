@@ -85,7 +85,8 @@ impl<'a> ManifestKey<'a> {
     pub fn parse(key: &'a str) -> Option<Self> {
         let stem = key.strip_suffix(MANIFEST_SUFFIX)?.strip_suffix('.')?;
         let (rest, name) = stem.rsplit_once('/')?;
-        let ((directory, partition), (start, id)) = (rest.rsplit_once('/')?, name.split_once('-')?);
+        let (directory, partition) = rest.rsplit_once('/')?;
+        let (start, id) = name.split_once('-')?;
         split_directory(directory)?;
         let partition = PartitionIndex::from_wire(partition.parse().ok()?)?;
         Some(Self {
@@ -147,7 +148,9 @@ impl SourcePartition {
     ) -> Result<Option<Import>, ReadError> {
         let listed = current_manifests(keys);
         self.download_manifests(&listed, store).await?;
-        let (mut selected, mut end, mut limit) = (Vec::new(), None, Offset(u64::MAX));
+        let mut selected = Vec::new();
+        let mut end = None;
+        let mut limit = Offset(u64::MAX);
         let mut floor = Offset::ZERO;
         let mut known_states = std::mem::take(&mut self.states);
         // One topic has several directories if the key prefix was changed.
@@ -179,7 +182,7 @@ impl SourcePartition {
                 }));
             }
             // This generation has itself imported the offsets before its first own epoch.
-            let own = state.leader_epochs().iter().find(|(epoch, _)| FIRST_OWN_EPOCH <= *epoch);
+            let own = state.leader_epochs().iter().find(|(epoch, _)| *epoch >= FIRST_OWN_EPOCH);
             limit = match state.leader_epochs().first() {
                 Some((IMPORTED_EPOCH, _)) => own.map_or(limit, |(_, start)| limit.min(*start)),
                 _ => Offset::ZERO,
@@ -326,8 +329,9 @@ fn to_imported(
     let id = parts.into_iter().fold(0, |id, part| id ^ u128::from_be_bytes(part.bytes()));
     let epochs = [(IMPORTED_EPOCH, source.offsets.start), (DISCARDED_EPOCH, valid_to)];
     let mut segment = RemoteSegment::new(Uuid(id.to_be_bytes()), source.offsets.clone(), &epochs);
-    (segment.max_timestamp, segment.bytes, segment.has_no_aborts) =
-        (source.max_timestamp, source.bytes, source.has_no_aborts);
+    segment.max_timestamp = source.max_timestamp;
+    segment.bytes = source.bytes;
+    segment.has_no_aborts = source.has_no_aborts;
     segment.custom_metadata = imported_metadata(stem, generation);
     segment
 }
@@ -337,7 +341,8 @@ impl Import {
     fn new(mut selected: Vec<(RemoteSegment, Range<Offset>)>, end: RestartState) -> Option<Self> {
         selected.sort_by_key(|(segment, offsets)| (offsets.start, segment.offsets.start));
         let start = selected.first()?.1.start;
-        let (mut covered_to, mut gaps) = (start, Vec::new());
+        let mut covered_to = start;
+        let mut gaps = Vec::new();
         for (_, offsets) in &selected {
             gaps.extend(Some(covered_to..offsets.start).filter(|gap| !gap.is_empty()));
             covered_to = covered_to.max(offsets.end);

@@ -100,7 +100,8 @@ async fn upload<S: Storage>(
     keys: &ObjectKeys,
     store: &impl ObjectStore,
 ) -> Result<u64, JobError> {
-    let (mut log, mut stored_bytes) = (store.start_upload(&keys.log()), 0);
+    let mut log = store.start_upload(&keys.log());
+    let mut stored_bytes = 0;
     while let Some(block) = local.read_next(encoder.block_bytes())? {
         let block = encoder.encode_block(block);
         stored_bytes += block.len();

@@ -158,7 +158,8 @@ impl Layout {
     /// The keys of a segment's objects.
     pub fn keys(&self, partition: &TopicIdPartition, segment: &RemoteSegment) -> ObjectKeys {
         let TopicIdPartition { topic_id, name } = partition;
-        let (start, id) = (segment.offsets.start.0, segment.id);
+        let start = segment.offsets.start.0;
+        let id = segment.id;
         let name = format!("{}-{topic_id}/{}/{start:020}-{id}", name.topic, name.partition);
         let standard = ObjectKeys { prefix: self.key_prefix.clone(), name };
         // Custom metadata in another format says nothing about the keys.
@@ -214,7 +215,7 @@ fn text(tag: u32, text: &str) -> (u32, Bytes) {
 
 fn encode_fields(fields: Vec<(u32, Bytes)>) -> Option<Box<[u8]>> {
     let mut custom = Writer::with_capacity(128);
-    custom.put_uvarint(u32::try_from(fields.len()).ok().filter(|count| 0 < *count)?);
+    custom.put_uvarint(u32::try_from(fields.len()).ok().filter(|count| *count > 0)?);
     for (tag, value) in fields {
         custom.put_uvarint(tag);
         custom.put_uvarint(u32::try_from(value.len()).ok()?);
@@ -224,9 +225,11 @@ fn encode_fields(fields: Vec<(u32, Bytes)>) -> Option<Box<[u8]>> {
 }
 
 fn decode_fields(custom: &[u8]) -> Result<Vec<(u32, Reader)>, DecodeError> {
-    let (mut reader, mut fields) = (Reader::new(Bytes::copy_from_slice(custom)), Vec::new());
+    let mut reader = Reader::new(Bytes::copy_from_slice(custom));
+    let mut fields = Vec::new();
     for _ in 0..reader.uvarint("field count")? {
-        let (tag, len) = (reader.uvarint("tag")?, reader.uvarint("length")?);
+        let tag = reader.uvarint("tag")?;
+        let len = reader.uvarint("length")?;
         fields.push((tag, Reader::new(reader.bytes_exact("field", len as usize)?)));
     }
     Ok(fields)

@@ -48,7 +48,8 @@ impl Lineage {
     /// The offsets for which the segment is known to hold this log's records; may be empty.
     pub fn common_offsets(&self, segment: &RemoteSegment) -> Range<Offset> {
         let first = segment.epochs().first().map_or(segment.offsets.end, |(_, first)| *first);
-        let (start, limit) = (first.max(self.start()), segment.offsets.end.min(self.end));
+        let start = first.max(self.start());
+        let limit = segment.offsets.end.min(self.end);
 
         let last_common_end = segment.epochs().iter().rev().find_map(|(epoch, _)| {
             let own = end_of(&self.epochs, *epoch, limit)?;

@@ -143,7 +143,8 @@ impl Plan {
             log.prepend_leader_epochs(&self.lost_epochs.0);
         }
         log.set_copied(self.copied.0.clone(), self.copied.1);
-        let (before, epoch) = (log.log_start_offset(), replica.leader().map(|it| it.epoch()));
+        let before = log.log_start_offset();
+        let epoch = replica.leader().map(|it| it.epoch());
         match self.log_start.filter(|_| epoch == self.leader_epoch) {
             Some(start) => {
                 Ok(before < replica.delete_records(start.min(replica.high_watermark()))?)
@@ -160,8 +161,8 @@ impl Plan {
         &self,
         replica: &mut Replica<S>,
     ) -> Result<Option<ExportJob<S>>, LogError> {
-        let (stable_to, epoch) =
-            (replica.last_stable_offset(), replica.leader().map(|it| it.epoch()));
+        let stable_to = replica.last_stable_offset();
+        let epoch = replica.leader().map(|it| it.epoch());
         let log = replica.log_mut();
         let planned = log.closed_segments().find(|it| Some(it.offsets.start) == self.copy);
         match planned.filter(|it| {
@@ -196,7 +197,8 @@ impl Planner {
         policy: &Policy,
         now: Now,
     ) -> Plan {
-        let (log, leader_epoch) = (&view.log, view.leader_epoch());
+        let log = &view.log;
+        let leader_epoch = view.leader_epoch();
         if std::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
             self.unneeded_since.clear();
         }
@@ -297,7 +299,8 @@ impl Planner {
         policy: &Policy,
         now: MonoTime,
     ) -> Plan {
-        let (mut plan, known) = (Plan::default(), std::mem::take(&mut self.unneeded_since));
+        let mut plan = Plan::default();
+        let known = std::mem::take(&mut self.unneeded_since);
         for segment in segments.iter() {
             plan.stats.segments += 1;
             plan.stats.bytes += if segment.is_finished() { segment.bytes.into() } else { 0 };

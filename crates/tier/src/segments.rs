@@ -226,7 +226,8 @@ impl PartitionSegments {
         lineage: &Lineage,
         from: Offset,
     ) -> Vec<(LeaderEpoch, Offset)> {
-        let (mut epochs, mut start) = (Vec::new(), lineage.start());
+        let mut epochs = Vec::new();
+        let mut start = lineage.start();
         let mut next_epoch = lineage.first().map(|(epoch, _)| epoch);
         while from < start {
             let last = Offset(start.0 - 1);
@@ -246,7 +247,8 @@ impl PartitionSegments {
             {
                 epochs.pop_if(|later: &mut (LeaderEpoch, Offset)| later.0 == epoch);
                 epochs.push((epoch, first));
-                (next_epoch, start) = (Some(epoch), first);
+                next_epoch = Some(epoch);
+                start = first;
             }
         }
         epochs.reverse();

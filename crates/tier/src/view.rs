@@ -70,7 +70,8 @@ pub(crate) struct LeaderView {
 impl LeaderView {
     fn of<S: Storage>(replica: &mut Replica<S>) -> Option<Self> {
         let stable_to = replica.last_stable_offset().min(replica.log().active_segment_base());
-        let (leader, log_start) = (replica.leader()?, replica.log().log_start_offset());
+        let leader = replica.leader()?;
+        let log_start = replica.log().log_start_offset();
         Some(Self {
             epoch: leader.epoch(),
             stable_to,
@@ -83,7 +84,8 @@ impl LeaderView {
 impl ReplicaView {
     /// Takes a snapshot of a replica. The cost grows with the number of local segments.
     pub fn of<S: Storage>(replica: &mut Replica<S>) -> Self {
-        let (leader, log) = (LeaderView::of(replica), replica.log());
+        let leader = LeaderView::of(replica);
+        let log = replica.log();
         let closed = log.closed_segments().collect();
         Self { log: LogView::of(log), closed, local_bytes: log.size_bytes() as u64, leader }
     }

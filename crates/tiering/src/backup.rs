@@ -24,7 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) async fn run(context: Arc<Context>) {
-    let (interval, mut writer) = (context.config().backup_interval, Writer::default());
+    let interval = context.config().backup_interval;
+    let mut writer = Writer::default();
     while !interval.is_zero() {
         tokio::time::sleep(interval.min(CHECK_INTERVAL)).await;
         let image = context.node.image.load_full();
@@ -86,7 +87,8 @@ impl Writer {
             backup = save(context, &key, updated, &backup).await?;
             self.offsets_due = context.node.clock.now().after(context.config().backup_interval);
         }
-        (self.stored, self.image) = (Some(backup), Some(image));
+        self.stored = Some(backup);
+        self.image = Some(image);
         collected
     }
 }
@@ -153,10 +155,13 @@ fn describe(context: &Context, image: &ClusterImage, stored: &Backup) -> Backup 
     });
     let acls = image.acls().values().map(|acl| {
         let mut saved = AclBackup::default();
-        (saved.resource_type, saved.pattern_type) = (acl.resource_type, acl.pattern_type);
-        (saved.operation, saved.permission_type) = (acl.operation, acl.permission_type);
-        (saved.resource_name, saved.principal, saved.host) =
-            (acl.resource_name.clone(), acl.principal.clone(), acl.host.clone());
+        saved.resource_type = acl.resource_type;
+        saved.pattern_type = acl.pattern_type;
+        saved.operation = acl.operation;
+        saved.permission_type = acl.permission_type;
+        saved.resource_name = acl.resource_name.clone();
+        saved.principal = acl.principal.clone();
+        saved.host = acl.host.clone();
         saved
     });
     backup.acls = acls.collect();

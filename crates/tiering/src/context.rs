@@ -62,10 +62,11 @@ impl Context {
         controller: Forwarder,
         [runtime, transfers]: [Handle; 2],
     ) -> Arc<Self> {
-        let (node, mut limits) = (replicas.node.clone(), CacheLimits::default());
+        let node = replicas.node.clone();
+        let mut limits = CacheLimits::default();
         let to_usize = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
-        (limits.bytes, limits.read_ahead_bytes) =
-            (to_usize(config.cache_bytes), to_usize(config.read_ahead_bytes));
+        limits.bytes = to_usize(config.cache_bytes);
+        limits.read_ahead_bytes = to_usize(config.read_ahead_bytes);
         Arc::new(Self {
             partitions: Arc::downgrade(&replicas.partitions),
             store: MeteredStore::new(bucket, node.clone()),
@@ -137,9 +138,10 @@ impl Context {
             return;
         }
         *next = now.after(WARNING_INTERVAL);
-        let suppressed = Some(std::mem::take(count)).filter(|count| 0 < *count);
+        let suppressed = Some(std::mem::take(count)).filter(|count| *count > 0);
         drop(warnings);
-        let (mut error, prefix) = (format_with_causes(error), &self.layout.key_prefix);
+        let mut error = format_with_causes(error);
+        let prefix = &self.layout.key_prefix;
         if self.config().masks_key_prefix && !prefix.is_empty() {
             // A URL for GCS escapes everything but letters and digits.
             let escape = |byte: u8| {

@@ -176,8 +176,9 @@ impl Tracked {
 
     /// Makes a new plan if anything has changed, and returns whether the log start offset has advanced.
     fn replan(&mut self, context: &Context) -> bool {
-        let (id, now, config) =
-            (self.name.id(), context.node.clock.mono_and_wall(), context.config());
+        let id = self.name.id();
+        let now = context.node.clock.mono_and_wall();
+        let config = context.config();
         let fingerprint =
             self.replica.as_ref().map_or(Some(0), |replica| replica.tier_fingerprint());
         let Some(fingerprint) =
@@ -193,7 +194,8 @@ impl Tracked {
             let delay = context.node.config.load().topic_defaults.file_delete_delay;
             policy.delete_delay = delay.saturating_mul(factor);
         }
-        (policy.upload_timeout, policy.discard_delay) = (config.upload_timeout, DISCARD_DELAY);
+        policy.upload_timeout = config.upload_timeout;
+        policy.discard_delay = DISCARD_DELAY;
         let segments = context.metadata.segments(id);
         if policy.mode == Mode::Disabled {
             self.copy_check = CopyCheck::default();
@@ -313,7 +315,8 @@ impl Driver {
     }
 
     pub(crate) fn run(mut self, messages: &Receiver<Message>) {
-        let (clock, mut next_tick) = (self.context.node.clock, MonoTime::ZERO);
+        let clock = self.context.node.clock;
+        let mut next_tick = MonoTime::ZERO;
         loop {
             if next_tick <= clock.now() {
                 self.tick();
@@ -362,8 +365,11 @@ impl Driver {
             let tracked = self.tracked.entry(name.id()).or_insert_with(|| Tracked::new(name));
             if tracked.replica.as_ref().map(Arc::as_ptr) != replica.as_ref().map(Arc::as_ptr) {
                 tracked.cancel_jobs();
-                (tracked.replica, tracked.is_attached, tracked.inputs) = (replica, false, None);
-                (tracked.planner, tracked.importer) = (Planner::default(), None);
+                tracked.replica = replica;
+                tracked.is_attached = false;
+                tracked.inputs = None;
+                tracked.planner = Planner::default();
+                tracked.importer = None;
             }
             if let Some(replica) = tracked.replica.as_ref().filter(|_| !tracked.is_attached) {
                 tracked.is_attached = replica.attach_remote_storage(self.reads.clone());

@@ -116,7 +116,8 @@ pub(crate) struct Gauges {
 impl Gauges {
     pub(crate) fn register(context: &Arc<Context>) -> Self {
         register_counters(context);
-        let (metrics, percentages) = (&context.node.metrics, Arc::<Mutex<Percentages>>::default());
+        let metrics = &context.node.metrics;
+        let percentages = Arc::<Mutex<Percentages>>::default();
         let rows = percentages.clone();
         metrics.register_gauge_table(
             &[&table::RETENTION_PERCENT, &table::LOCAL_RETENTION_PERCENT],
@@ -160,8 +161,12 @@ impl Gauges {
     ) {
         let mut by_topic: BTreeMap<_, _> =
             self.topics.iter().map(|topic| (topic.clone(), [0; 7])).collect();
-        let (mut total, mut missing, mut stale, now) = ([0; 7], 0, 0, context.node.clock.wall());
-        let (mut oldest, mut percents) = (now, Vec::new());
+        let mut total = [0; 7];
+        let mut missing = 0;
+        let mut stale = 0;
+        let now = context.node.clock.wall();
+        let mut oldest = now;
+        let mut percents = Vec::new();
         self.topics.clear();
         for PartitionReport {
             partition,
@@ -187,7 +192,8 @@ impl Gauges {
                 stats.oldest_uncopied.filter(|_| is_copy_due).map_or(oldest, |it| it.min(oldest));
         }
         *self.percentages.lock() = percents;
-        let (metrics, image) = (&context.node.metrics, context.node.image.load());
+        let metrics = &context.node.metrics;
+        let image = context.node.image.load();
         let set =
             |gauge, labels: &[_], value: u64| metrics.gauge(gauge, labels).set(value.cast_signed());
         PER_TOPIC.into_iter().zip(total).for_each(|(gauge, value)| set(gauge, &[], value));

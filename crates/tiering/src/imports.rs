@@ -37,7 +37,8 @@ impl Importer {
             .config(&resource)
             .map(|it| TopicTieringConfig::sources(it))
             .unwrap_or_default();
-        let (known, mut keys) = (context.metadata.segments(partition.id()), Vec::new());
+        let known = context.metadata.segments(partition.id());
+        let mut keys = Vec::new();
         for directory in &directories {
             keys.extend(
                 context.store.list(&format!("{directory}/{}/", partition.name.partition)).await?,
@@ -61,7 +62,8 @@ impl Importer {
         }
         // Without segments, the source has deleted all the records that were imported.
         let (start, end) = import.map_or((Offset(u64::MAX), None), |it| (it.start, Some(it.end)));
-        let (context, replica) = (context.clone(), self.replica.clone());
+        let context = context.clone();
+        let replica = self.replica.clone();
         let extended = tokio::task::spawn_blocking(move || {
             let is_stopped = context.is_stopped.read();
             if *is_stopped {

@@ -76,7 +76,7 @@ impl JobSlot {
 
     /// The end of the backoff, if the last job has failed.
     pub(crate) fn retry_time(&self) -> Option<MonoTime> {
-        (0 < self.failures).then_some(self.retry_at)
+        (self.failures > 0).then_some(self.retry_at)
     }
 
     pub(crate) fn cancel(&mut self) {
@@ -105,7 +105,8 @@ impl JobSlot {
         job: F,
     ) -> impl Future<Output = ()> + use<F> {
         let (cancel, cancelled) = oneshot::channel();
-        (self.cancel, self.is_running) = (Some(cancel), true);
+        self.cancel = Some(cancel);
+        self.is_running = true;
         async move {
             tokio::select! {
                 biased;
@@ -155,7 +156,8 @@ impl JobRunner {
         replica: Arc<Partition>,
         plan: Plan,
     ) {
-        let (context, report) = (self.context.clone(), self.report(&partition, JobKind::Copy));
+        let context = self.context.clone();
+        let report = self.report(&partition, JobKind::Copy);
         let copy = slot.start(report, async move {
             let next = plan.after_copy.clone();
             let Some(job) = prepare_copy(&context, &partition, replica, plan).await else {
@@ -207,7 +209,8 @@ impl JobRunner {
         partition: TopicIdPartition,
         importer: Importer,
     ) {
-        let (context, report) = (self.context.clone(), self.report(&partition, JobKind::Import));
+        let context = self.context.clone();
+        let report = self.report(&partition, JobKind::Import);
         self.context.runtime.spawn(slot.start(report, async move {
             let Err(error) = importer.run(&context, &partition).await else {
                 return Outcome::Succeeded;
@@ -230,7 +233,8 @@ impl JobRunner {
         segments: Vec<RemoteSegment>,
         is_topic_deleted: bool,
     ) {
-        let (context, report) = (self.context.clone(), self.report(&partition, JobKind::Deletion));
+        let context = self.context.clone();
+        let report = self.report(&partition, JobKind::Deletion);
         self.context.runtime.spawn(slot.start(report, async move {
             if is_topic_deleted
                 && !crate::deleted_topics::confirm_deletion(&context, &partition).await

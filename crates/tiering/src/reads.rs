@@ -57,7 +57,8 @@ impl RemoteReads {
         for download in self.context.reader.take_downloads() {
             let context = self.context.clone();
             self.context.runtime.spawn(async move {
-                let (started, store) = (context.node.clock.now(), context.store.clone());
+                let started = context.node.clock.now();
+                let store = context.store.clone();
                 let aborted = download.aborted();
                 let transfer = context.transfers.spawn(async move { download.run(&store).await });
                 let downloaded = match transfer.await {
@@ -133,7 +134,8 @@ impl RemoteReads {
 
 impl RemoteStorage for RemoteReads {
     fn read(&self, log: &LogView, request: &ReadRequest) -> Poll<Result<RemoteRecords, ErrorCode>> {
-        let (context, partition) = (&*self.context, &log.partition);
+        let context = &*self.context;
+        let partition = &log.partition;
         // As in Kafka, a throttled fetch gets no records and no error. It reads again when its wait is over.
         if context.fetch_throttle.delay().is_some() {
             return Poll::Pending;
@@ -169,8 +171,8 @@ impl RemoteStorage for RemoteReads {
         log: &LogView,
         target: Timestamp,
     ) -> Poll<Result<Option<TimestampedOffset>, ErrorCode>> {
-        let (context, segments) =
-            (&*self.context, self.context.metadata.segments(log.partition.id()));
+        let context = &*self.context;
+        let segments = self.context.metadata.segments(log.partition.id());
         let found = context.reader.find_timestamp(
             RemoteLog::new(log, &segments),
             target,

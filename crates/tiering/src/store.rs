@@ -48,7 +48,8 @@ impl Throttle {
     /// How long the quota stays exceeded, if it is.
     pub(crate) fn delay(&self) -> Option<Duration> {
         let (rules, usage) = &mut *self.state.lock();
-        let (rules, now) = (rules.as_ref()?, self.clock.now());
+        let rules = rules.as_ref()?;
+        let now = self.clock.now();
         let delay = usage.exceeded_until(rules, now)?.since(now);
         self.delays.record(now.since(MonoTime::ZERO), delay.as_secs_f64() * 1000.0);
         Some(delay)

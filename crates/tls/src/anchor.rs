@@ -26,7 +26,8 @@ pub(crate) fn build_anchor(certificate: &X509Ref) -> Option<X509> {
 
 fn copy_as_anchor(certificate: &X509Ref, extensions: &Extensions) -> Result<X509, ErrorStack> {
     let extension = |name: &str, value: &[u8]| {
-        let (oid, value) = (Asn1Object::from_str(name)?, Asn1OctetString::new_from_bytes(value)?);
+        let oid = Asn1Object::from_str(name)?;
+        let value = Asn1OctetString::new_from_bytes(value)?;
         X509Extension::new_from_der(&oid, false, &value)
     };
     let mut anchor_copy = X509::builder()?;

@@ -92,7 +92,8 @@ impl Authority {
             .map_err(|error| error.with_location(place))?;
         let key = key.ok_or_else(|| TlsError::NoPrivateKey { place: place.to_owned() })?;
         if !certificate.public_key().is_ok_and(|public| public.public_eq(&key)) {
-            let (place, name) = (place.to_owned(), subject(&certificate));
+            let place = place.to_owned();
+            let name = subject(&certificate);
             return Err(TlsError::KeyDoesNotFit { place, name });
         }
         Ok(Self { certificate, key, issued, expires })

@@ -57,15 +57,16 @@ impl KeyWrapper {
 
     /// Encrypts a key; `None` if it is too long.
     pub fn wrap(&self, key: &[u8]) -> Option<Vec<u8>> {
-        let (mut context, mut wrapped) = (PkeyCtx::new(&self.public).ok()?, Vec::new());
+        let mut context = PkeyCtx::new(&self.public).ok()?;
+        let mut wrapped = Vec::new();
         context.encrypt_init().and_then(|()| set_padding(&mut context)).ok()?;
         context.encrypt_to_vec(key, &mut wrapped).ok().map(|_| wrapped)
     }
 
     /// Decrypts a 256-bit key; `None` if it is corrupt or was encrypted with another pair.
     pub fn unwrap_key(&self, wrapped: &[u8]) -> Option<[u8; 32]> {
-        let (mut context, mut key) =
-            (PkeyCtx::new(&self.private).ok()?, Zeroizing::new(Vec::new()));
+        let mut context = PkeyCtx::new(&self.private).ok()?;
+        let mut key = Zeroizing::new(Vec::new());
         context.decrypt_init().and_then(|()| set_padding(&mut context)).ok()?;
         context.decrypt_to_vec(wrapped, &mut key).ok()?;
         key.as_slice().try_into().ok()

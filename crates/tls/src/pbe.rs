@@ -86,7 +86,8 @@ impl Algorithm {
         }
         let (salt, count, function) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|fields| {
-                let (salt, count) = (fields.next().read_bytes()?, fields.next().read_u32()?);
+                let salt = fields.next().read_bytes()?;
+                let count = fields.next().read_u32()?;
                 let _key_len = fields.read_optional(|it| it.read_u32())?;
                 Ok((salt, count, fields.read_optional(Self::read)?))
             })
@@ -99,10 +100,8 @@ impl Algorithm {
             Some([1, 2, 840, 113_549, 2, 11]) => MessageDigest::sha512(),
             Some(_) => return Err(unsupported_error("the digest of its key derivation function")),
         };
-        let (count, mut key) = (
-            validate_iteration_count(count)?.unsigned_abs() as usize,
-            Zeroizing::new(vec![0; len]),
-        );
+        let count = validate_iteration_count(count)?.unsigned_abs() as usize;
+        let mut key = Zeroizing::new(vec![0; len]);
         openssl::pkcs5::pbkdf2_hmac(password.as_bytes(), &salt, count, digest, &mut key)
             .map_err(|error| StoreError::Malformed(format!("key derivation failed: {error}")))?;
         Ok(key)

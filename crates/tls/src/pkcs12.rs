@@ -324,7 +324,8 @@ fn name_to_der(name: &X509NameRef) -> Option<Vec<u8>> {
 
 /// Builds the chain from `first` towards its root by issuer name, stopping at a self-issued or missing issuer.
 fn build_chain(first: &X509, by_subject: &BTreeMap<Option<Vec<u8>>, &X509>) -> Vec<X509> {
-    let (mut chain, mut last) = (vec![first.clone()], first);
+    let mut chain = vec![first.clone()];
+    let mut last = first;
     while chain.len() < CHAIN_MAX
         && name_to_der(last.issuer_name()) != name_to_der(last.subject_name())
     {

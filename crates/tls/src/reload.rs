@@ -319,7 +319,8 @@ fn check_same_identity(
         return Ok(());
     }
     let reject = |reason| Err(TlsError::NotAllowed { place: new.place.clone(), reason });
-    let (old_count, new_count) = (old.entries.len(), new.entries.len());
+    let old_count = old.entries.len();
+    let new_count = new.entries.len();
     if old_count != new_count {
         return reject(format!("it has {new_count} entries, but the store in use has {old_count}"));
     }
@@ -327,7 +328,8 @@ fn check_same_identity(
         identity.entries.iter().filter_map(|(_, chain)| chain.first().cloned()).collect()
     };
     for (before, after) in leaves(old).iter().zip(&leaves(new)) {
-        let (old_name, new_name) = (subject(before), subject(after));
+        let old_name = subject(before);
+        let new_name = subject(after);
         if !settings.allow_dn_changes && !old_name.eq_ignore_ascii_case(&new_name) {
             return reject(format!(
                 "its distinguished name is {new_name} instead of {old_name}, and ssl.allow.dn.changes is false"

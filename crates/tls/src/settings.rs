@@ -142,8 +142,8 @@ impl TlsSettings {
     /// Rejects the same combinations as Kafka: settings that lack a required companion, or are mutually exclusive.
     pub(crate) fn check_stores(&self) -> Result<(), TlsError> {
         let is_pem = |kind| kind == StoreType::Pem;
-        let (has_file, has_password) =
-            (self.key_store.is_some(), self.key_store_password.is_some());
+        let has_file = self.key_store.is_some();
+        let has_password = self.key_store_password.is_some();
         let problem = match (&self.key, &self.certificate_chain) {
             (Some(_), None) => "ssl.keystore.key needs ssl.keystore.certificate.chain",
             (None, Some(_)) => "ssl.keystore.certificate.chain needs ssl.keystore.key",

@@ -67,7 +67,8 @@ pub(crate) struct Identity {
 impl Stores {
     pub(crate) fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
         settings.check_stores()?;
-        let (identity, trusted) = (load_identity(settings)?, load_trusted_certificates(settings)?);
+        let identity = load_identity(settings)?;
+        let trusted = load_trusted_certificates(settings)?;
         let default_trusted =
             trusted.is_none().then(default_trust::read_store).flatten().and_then(Result::ok);
         Ok(Self { identity, trusted, default_trusted, crls: load_crls(settings)? })
@@ -271,7 +272,9 @@ impl Identity {
     pub(crate) fn check_expiry(&self, now: WallTime) -> Result<(), TlsError> {
         let mut all = self.keys.iter().filter_map(|key| parse_certificate_info(key.cert.first()?));
         let Some(leaf) = all.find(|leaf| leaf.expires < now) else { return Ok(()) };
-        let (place, name, expired) = (self.place.clone(), leaf.name, leaf.expires);
+        let place = self.place.clone();
+        let name = leaf.name;
+        let expired = leaf.expires;
         Err(TlsError::Expired { place, name, expired, now })
     }
 }

@@ -131,7 +131,8 @@ impl TrustManager {
             let mut sent = [leaf].into_iter().chain(intermediates);
             sent.any(|it| is_same_name(it.issuer_name(), trusted.subject_name()))
         };
-        let (mut paths, mut error) = (Vec::new(), CertificateError::UnknownIssuer);
+        let mut paths = Vec::new();
+        let mut error = CertificateError::UnknownIssuer;
         for (trusted, lazy_anchor) in
             self.trusted.iter().filter(|(trusted, _)| is_candidate(trusted))
         {

@@ -93,5 +93,5 @@ impl Producer {
 }
 
 fn is_exhausted(epoch: ProducerEpoch) -> bool {
-    EXHAUSTED_EPOCH <= epoch
+    epoch >= EXHAUSTED_EPOCH
 }

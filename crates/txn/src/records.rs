@@ -26,7 +26,7 @@ pub(crate) fn encode(
     level: TransactionVersion,
 ) -> Record {
     let key = TransactionLogKey { transactional_id: Str::from(id.as_str()) };
-    let version = i16::from(TransactionVersion::V1 <= level);
+    let version = i16::from(level >= TransactionVersion::V1);
     let value = stage.map(|stage| log_value(stage, version));
     let reason = "the transactional id and its partitions came from requests, which have the same length limits";
     Record {
@@ -55,7 +55,7 @@ fn log_value(stage: &TransactionMetadata, version: i16) -> TransactionLogValue {
         transaction_start_timestamp_ms: stage.started().map_or(-1, WallTime::as_millis),
         ..TransactionLogValue::default()
     };
-    if 1 <= version {
+    if version >= 1 {
         log_value.previous_producer_id = ProducerId::option_to_wire(producer.previous_id);
         log_value.next_producer_id = ProducerId::option_to_wire(producer.next_id);
         log_value.client_transaction_version = stage.version().level();

@@ -81,7 +81,8 @@ impl<S> Transaction<S> {
 impl Transaction<Idle> {
     /// A new transactional id.
     pub fn first(id: ProducerId, timeout: Duration, now: WallTime) -> Self {
-        let (producer, version) = (Producer::first(id), TransactionVersion::V0);
+        let producer = Producer::first(id);
+        let version = TransactionVersion::V0;
         Self { producer, timeout, version, updated: now, state: Idle { last: None } }
     }
 

@@ -84,7 +84,8 @@ impl Node {
 
     /// The descendant with this name, which is created if needed.
     fn descend_or_create(&mut self, name: &[u8]) -> &mut Self {
-        let (mut node, mut rest) = (self, name);
+        let mut node = self;
+        let mut rest = name;
         while let Some(&first) = rest.first() {
             let at = node.search(first).unwrap_or_else(|at| {
                 let mut leaf = Self::default();
@@ -105,7 +106,8 @@ impl Node {
         let Some(&first) = self.label.get(len) else { return };
         let mut child = std::mem::take(self);
         let (head, tail) = child.label.split_at(len);
-        (self.label, child.label) = (head.into(), tail.into());
+        self.label = head.into();
+        child.label = tail.into();
         self.children.push((first, Arc::new(child)));
     }
 
@@ -175,7 +177,8 @@ impl Table {
 
     /// All rules, sorted by name.
     fn rules(&self) -> impl Iterator<Item = &Rule> {
-        let (mut root, mut stack) = (Some(&self.root), Vec::new());
+        let mut root = Some(&self.root);
+        let mut stack = Vec::new();
         let nodes = std::iter::from_fn(move || {
             let node = root.take().or_else(|| stack.pop())?;
             stack.extend(node.children.iter().rev().map(|(_, child)| &**child));
@@ -215,7 +218,8 @@ impl Table {
         host: &str,
         allowed: &mut Option<&'a Acl>,
     ) -> Option<&'a Acl> {
-        let (mut denying, mut allowing) = (None, None);
+        let mut denying = None;
+        let mut allowing = None;
         self.visit_applicable_rules(name, |rule| match rule.permission {
             _ if !rule.applies_to(operation, host) => {}
             Permission::Deny => denying = Some(&rule.stored.acl),

@@ -89,7 +89,8 @@ impl Pattern {
         limit: usize,
     ) -> Result<String, BacktrackLimitExceeded> {
         let mut result = String::new();
-        let (mut copied, mut from) = (0, 0);
+        let mut copied = 0;
+        let mut from = 0;
         for _ in 0..limit {
             let captures = self
                 .unanchored
@@ -115,7 +116,8 @@ impl Pattern {
 
 /// Rewrites Java's `\Q...\E` literal sections as escaped text.
 fn escape_quoted_sections(text: &str) -> String {
-    let (mut escaped, mut rest) = (String::new(), text);
+    let mut escaped = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         escaped.push_str(before);
         rest = if let Some(quoted) = after.strip_prefix('Q') {

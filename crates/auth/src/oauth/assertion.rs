@@ -58,7 +58,8 @@ impl AssertionClaims {
             Some(Value::Object(part)) => Ok(part),
             Some(_) => Err(InvalidTemplate),
         };
-        let (mut header, mut claims) = (part("header")?, part("payload")?);
+        let mut header = part("header")?;
+        let mut claims = part("payload")?;
         header.insert("alg".into(), algorithm.into());
         header.insert("typ".into(), "JWT".into());
         for (name, text) in [("iss", &self.issuer), ("sub", &self.subject), ("aud", &self.audience)]

@@ -40,7 +40,8 @@ pub struct KeyRefresh {
 impl KeyRefresh {
     /// Creates a schedule whose first fetch is due immediately.
     pub const fn new(times: RefreshTimes, now: MonoTime) -> Self {
-        let (failures, is_expedited) = (0, false);
+        let failures = 0;
+        let is_expedited = false;
         Self {
             times,
             due: now,
@@ -80,7 +81,8 @@ impl KeyRefresh {
             (false, true) => (self.cooldown * 2).min(MAX_COOLDOWN),
             (false, false) => self.cooldown,
         };
-        (self.failures, self.is_expedited) = (0, false);
+        self.failures = 0;
+        self.is_expedited = false;
         self.cooldown_end = now.after(self.cooldown);
         self.due = now.after(self.times.interval);
     }

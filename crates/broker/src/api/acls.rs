@@ -84,7 +84,8 @@ fn matching_acls(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsRe
             operation: acl.operation,
             permission_type: acl.permission_type,
         });
-        let (resource_name, acls) = (Str::from(name), acls.collect());
+        let resource_name = Str::from(name);
+        let acls = acls.collect();
         DescribeAclsResource { resource_type, resource_name, pattern_type, acls }
     };
     by_pattern.into_iter().map(resource).collect()

@@ -92,7 +92,7 @@ fn authorize(
     ctx: &RequestContext,
     transactions: &[AddPartitionsToTxnTransaction],
 ) -> Result<(), ErrorCode> {
-    if FIRST_BROKER_VERSION <= ctx.version {
+    if ctx.version >= FIRST_BROKER_VERSION {
         return ctx.check_cluster();
     }
     let mut ids = transactions.iter().map(|transaction| &transaction.transactional_id);
@@ -104,7 +104,7 @@ fn error_response(
     transactions: &[AddPartitionsToTxnTransaction],
     code: ErrorCode,
 ) -> AddPartitionsToTxnResponse {
-    if FIRST_BROKER_VERSION <= version {
+    if version >= FIRST_BROKER_VERSION {
         return AddPartitionsToTxnResponse { error_code: code.code(), ..Default::default() };
     }
     client_response(
@@ -128,7 +128,9 @@ fn resolve_partitions(
     ctx: &RequestContext,
     topics: &[AddPartitionsToTxnTopic],
 ) -> Result<BTreeSet<TopicPartition>, BTreeMap<TopicPartition, ErrorCode>> {
-    let (mut found, mut failed, mut has_invalid_name) = (BTreeSet::new(), BTreeMap::new(), false);
+    let mut found = BTreeSet::new();
+    let mut failed = BTreeMap::new();
+    let mut has_invalid_name = false;
     for topic in topics {
         let authorized =
             if ctx.version < FIRST_BROKER_VERSION { check_topic(ctx, &topic.name) } else { Ok(()) };

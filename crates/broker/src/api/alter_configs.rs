@@ -273,7 +273,8 @@ fn preprocess(
                     let authorized = ctx.check_cluster();
                     authorized
                         .map_err(|code| Rejection::with_static_message(code, code.message()))?;
-                    let (name, changes) = (resource.name, &resource.changes);
+                    let name = resource.name;
+                    let changes = &resource.changes;
                     broker_loggers::alter(parts, ctx, name, changes, validate_only).map(|()| true)
                 }
                 Some(ConfigKind::Broker) => {

@@ -117,7 +117,7 @@ fn versions_response(
     }
     let image = node.image.load();
     let levels = image.features().iter().map(|(name, level)| (name.clone(), *level));
-    let kraft = Some(quorum.kraft_version()).filter(|level| 1 <= *level);
+    let kraft = Some(quorum.kraft_version()).filter(|level| *level >= 1);
     let levels = levels.chain(kraft.map(|level| ("kraft.version".to_owned(), level)));
     ApiVersionsResponse {
         api_keys,

@@ -91,7 +91,8 @@ fn push(
         return Err(ErrorCode::InvalidRequest);
     }
     let client = (id, client_properties(ctx, id, software));
-    let (image, clients) = (node.image.load(), &telemetry.client_metrics);
+    let image = node.image.load();
+    let clients = &telemetry.client_metrics;
     clients.validate_push(
         &image,
         client,

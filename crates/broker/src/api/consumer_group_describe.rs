@@ -35,7 +35,8 @@ pub(crate) fn handle(
         return Reply::Now(ConsumerGroupDescribeResponse { groups, ..Default::default() });
     }
     let include_operations = request.include_authorized_operations;
-    let (mut groups, mut pending) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut pending = Vec::new();
     for id in &request.group_ids {
         if let Err(code) = ctx.check_group(id) {
             groups.push(group_error(id, code.code(), None));

@@ -62,7 +62,7 @@ pub(crate) fn handle(
 
 /// Whether the `group.version` feature enables the consumer group protocol.
 pub(crate) fn is_enabled(node: &NodeContext) -> bool {
-    1 <= node.image.load().feature("group.version")
+    node.image.load().feature("group.version") >= 1
 }
 
 /// Runs the validations that need no group state, in the same order as Kafka.
@@ -75,7 +75,7 @@ fn validate_request(
     let epoch = request.member_epoch;
     let is_blank = |text: &str| text.trim().is_empty();
     let blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| is_blank(text));
-    let needs_id = CLIENT_MEMBER_ID_VERSION <= version || 0 < epoch || epoch == -1;
+    let needs_id = version >= CLIENT_MEMBER_ID_VERSION || epoch > 0 || epoch == -1;
     if needs_id && is_blank(&request.member_id) {
         return invalid("MemberId can't be empty.");
     }
@@ -112,7 +112,8 @@ fn validate_request(
             // The error message lists the assignors in the iteration order of Kafka's hash set.
             let all: Vec<&str> =
                 ["uniform", "range"].into_iter().filter(|n| is_supported(n)).collect();
-            let (name, all) = (&**name, all.join(", "));
+            let name = &**name;
+            let all = all.join(", ");
             let text =
                 format!("ServerAssignor {name} is not supported. Supported assignors: {all}.");
             Err(Rejection::with_message(ErrorCode::UnsupportedAssignor, text))

@@ -144,8 +144,8 @@ pub(crate) fn renew(
         return forward(&parts.forwarder, ctx, request);
     }
     let change = token_change(ctx, request.hmac, request.renew_period_ms);
-    let (authorized, controller_request) =
-        (checked.map_err(ApiError::from), Request::RenewToken(change));
+    let authorized = checked.map_err(ApiError::from);
+    let controller_request = Request::RenewToken(change);
     send_to_controller(authorized, parts.controller.as_ref(), controller_request, |response| {
         let (error_code, expiry_timestamp_ms) = expiry_fields(response);
         RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() }
@@ -162,8 +162,8 @@ pub(crate) fn expire(
         return forward(&parts.forwarder, ctx, request);
     }
     let change = token_change(ctx, request.hmac, request.expiry_time_period_ms);
-    let (authorized, controller_request) =
-        (checked.map_err(ApiError::from), Request::ExpireToken(change));
+    let authorized = checked.map_err(ApiError::from);
+    let controller_request = Request::ExpireToken(change);
     send_to_controller(authorized, parts.controller.as_ref(), controller_request, |response| {
         let (error_code, expiry_timestamp_ms) = expiry_fields(response);
         ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() }

@@ -21,7 +21,8 @@ pub(crate) fn handle(
     request: DeleteGroupsRequest,
 ) -> Reply<DeleteGroupsResponse> {
     let coordinators = &parts.coordinators;
-    let (mut groups, mut share_groups) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut share_groups = Vec::new();
     let mut seen = HashSet::new();
     let mut rejected = Vec::new();
     for name in &request.groups_names {

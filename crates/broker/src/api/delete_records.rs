@@ -35,7 +35,9 @@ pub(crate) fn handle(
     }
     let ends: Vec<_> = targets.iter().map(|it| it.as_ref().map(|(_, end)| *end)).collect();
     let pending = PendingCommits::for_offsets(targets.into_iter().flatten());
-    let (node, replicas, ctx) = (node.clone(), replicas.clone(), ctx.clone());
+    let node = node.clone();
+    let replicas = replicas.clone();
+    let ctx = ctx.clone();
     let Some(pending) = pending else {
         let deletion = Deletion::start(&node, &replicas, &ctx, (&request, &ends), false);
         return match deletion.replicating.is_empty() {
@@ -70,7 +72,8 @@ impl Deletion {
         (request, ends): (&DeleteRecordsRequest, &[Option<Offset>]),
         timed_out: bool,
     ) -> Self {
-        let (mut replicating, mut ends) = (Vec::new(), ends.iter().copied());
+        let mut replicating = Vec::new();
+        let mut ends = ends.iter().copied();
         let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
         for topic in &request.topics {
             let authorized = ctx.check_topic(&topic.name);
@@ -106,7 +109,8 @@ impl Deletion {
             let result = wait_for_low_watermark(&node, &partition, start, deadline).await;
             let entry = response.topics.get_mut(topic).and_then(|t| t.partitions.get_mut(index));
             if let (Some(entry), Err(code)) = (entry, result) {
-                (entry.low_watermark, entry.error_code) = (-1, code.code());
+                entry.low_watermark = -1;
+                entry.error_code = code.code();
             }
         }
         response

@@ -45,7 +45,9 @@ pub(crate) fn handle(
     }
     let leaderless = quorum.leader().is_none();
     if ctx.kind == ListenerKind::Controller && leaderless {
-        let (node, quorum, ctx) = (node.clone(), quorum.clone(), ctx.clone());
+        let node = node.clone();
+        let quorum = quorum.clone();
+        let ctx = ctx.clone();
         let controllers = controllers.clone();
         return Reply::later(async move {
             // If there is still no leader after the timeout, the response reports none.

@@ -25,10 +25,12 @@ pub(crate) fn handle(
 ) -> Reply<DescribeGroupsResponse> {
     let version = ctx.version;
     let include_operations = version >= OPERATIONS_VERSION && request.include_authorized_operations;
-    let (mut groups, mut pending) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut pending = Vec::new();
     for id in &request.groups {
         if let Err(code) = ctx.check_group(id) {
-            let (error_code, group_id) = (code.code(), id.detached());
+            let error_code = code.code();
+            let group_id = id.detached();
             groups.push(DescribedGroup { error_code, group_id, ..Default::default() });
             continue;
         }

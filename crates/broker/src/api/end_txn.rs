@@ -22,7 +22,8 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: EndTxnRequest,
 ) -> Reply<EndTxnResponse> {
-    let (version, received) = (ctx.version, ctx.received);
+    let version = ctx.version;
+    let received = ctx.received;
     if let Err(code) = ctx.check_transactional_id(&request.transactional_id) {
         return Reply::Now(error_response(code));
     }
@@ -82,7 +83,7 @@ fn to_wire(response: Response, version: i16) -> EndTxnResponse {
     let Response::EndTxn(result) = response else { unreachable!("expected an EndTxn response") };
     match result {
         Ok((id, epoch)) => {
-            let bumps_epoch = EPOCH_BUMP_VERSION <= version;
+            let bumps_epoch = version >= EPOCH_BUMP_VERSION;
             EndTxnResponse {
                 producer_id: if bumps_epoch { id.to_wire() } else { -1 },
                 producer_epoch: if bumps_epoch { epoch.to_wire() } else { -1 },

@@ -155,7 +155,8 @@ fn decode_identity(
         let version = reader.i16("version").ok()?;
         let data = DefaultPrincipalData::decode(&mut reader, version).ok()?;
         let principal = format!("{}:{}", data.type_, data.name).parse().ok()?;
-        let (by_token, host) = (data.token_authenticated, ottla_auth::host_name(address));
+        let by_token = data.token_authenticated;
+        let host = ottla_auth::host_name(address);
         Some(ClientIdentity { principal, by_token, host })
     };
     principal.and_then(read).ok_or(ErrorCode::PrincipalDeserializationFailure)

@@ -359,7 +359,7 @@ impl PendingFetch {
         }
         let reader = match self.replica {
             None => ReaderKind::Consumer {
-                may_read_follower: FETCH_FROM_FOLLOWER_VERSION <= self.ctx.version,
+                may_read_follower: self.ctx.version >= FETCH_FROM_FOLLOWER_VERSION,
             },
             Some(replica) if replica.is_stale => return Err(ErrorCode::NotLeaderOrFollower),
             Some(replica) => {
@@ -434,7 +434,8 @@ impl PendingFetch {
 
     /// Whether a throttled replica must wait because the replication quota is exceeded.
     fn is_quota_exceeded(&self, partition: &Partition) -> bool {
-        let (parts, now) = (&self.parts, self.parts.node.clock.now());
+        let parts = &self.parts;
+        let now = self.parts.node.clock.now();
         let config = &parts.node.config.load().replication;
         self.replica.is_some_and(|replica| partition.may_throttle(replica.node))
             && parts.replicas.throttles.exceeded_until(QuotaSide::Leader, config, now).is_some()
@@ -503,7 +504,7 @@ impl PendingFetch {
         read.urgent
             || self.context.is_empty()
             || read.bytes >= self.min_bytes
-            || (read.full && 0 < read.bytes)
+            || (read.full && read.bytes > 0)
             || self.parts.stopping.load(Ordering::SeqCst)
     }
 

@@ -23,7 +23,8 @@ pub(crate) fn forward<Q: ForwardedRequest>(
     ctx: &RequestContext,
     request: Q,
 ) -> Reply<Q::Response> {
-    let (forwarder, ctx) = (forwarder.clone(), ctx.clone());
+    let forwarder = forwarder.clone();
+    let ctx = ctx.clone();
     let envelope = match build_envelope(&ctx, &request) {
         Ok(envelope) => envelope,
         Err(error) => return Reply::Close(error.to_string().into()),

@@ -137,7 +137,7 @@ impl ForwardedRequest for ElectLeadersRequest {
         if version == 0 {
             response.error_code = 0;
         }
-        0 < version || !response.replica_election_results.is_empty()
+        version > 0 || !response.replica_election_results.is_empty()
     }
 
     fn into_error_response(self, error_code: i16, message: Option<Str>) -> Self::Response {

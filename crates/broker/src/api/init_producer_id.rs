@@ -67,7 +67,8 @@ fn authorize(ctx: &RequestContext, request: &InitProducerIdRequest) -> Result<()
         return ctx.check_cluster().or_else(|code| if is_allowed() { Ok(()) } else { Err(code) });
     };
     ctx.check_transactional_id(id)?;
-    let (two_phase_commit, kind) = (Operation::TwoPhaseCommit, ResourceType::TransactionalId);
+    let two_phase_commit = Operation::TwoPhaseCommit;
+    let kind = ResourceType::TransactionalId;
     match !request.enable2_pc || ctx.permissions.allows(two_phase_commit, kind, id) {
         true => Ok(()),
         false => Err(ErrorCode::TransactionalIdAuthorizationFailed),

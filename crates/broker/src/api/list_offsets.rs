@@ -38,7 +38,8 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     mut request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
-    let (replicas, mut denied) = (&parts.replicas, Vec::new());
+    let replicas = &parts.replicas;
+    let mut denied = Vec::new();
     request.topics.retain_mut(|topic| {
         let authorized = ctx.check_topic(&topic.name);
         if let Err(code) = authorized {
@@ -63,7 +64,8 @@ pub(crate) fn handle(
             found => Reply::later(wait_for_remote(parts.clone(), ctx.clone(), request, found)),
         };
     };
-    let (parts, ctx) = (parts.clone(), ctx.clone());
+    let parts = parts.clone();
+    let ctx = ctx.clone();
     Reply::later(async move {
         pending.wait().await;
         let found = look_up_offsets(&parts.replicas, &ctx, &request, denied);
@@ -79,7 +81,7 @@ async fn wait_for_remote(
     (mut response, mut pending): (ListOffsetsResponse, Vec<PendingLookup>),
 ) -> ListOffsetsResponse {
     let requested =
-        u64::try_from(request.timeout_ms).ok().filter(|ms| 0 < *ms).map(Duration::from_millis);
+        u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
     let timeout = requested.or_else(|| Some(parts.tiering.as_ref()?.config().list_offsets_timeout));
     let repeat = async {
         let (mut interval, longest) = REMOTE_POLL_INTERVAL;
@@ -148,7 +150,8 @@ fn look_up_offsets(
     }
     // A partition that is listed twice gets a single result, which is an error.
     let mut reported = HashSet::new();
-    let (mut topics, mut pending) = (Vec::with_capacity(request.topics.len()), Vec::new());
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut pending = Vec::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {

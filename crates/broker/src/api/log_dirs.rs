@@ -58,7 +58,8 @@ pub(crate) fn describe(
     };
     let size = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     for partition in replicas.partitions.all() {
-        let (name, stats) = (partition.topic_partition(), partition.stats());
+        let name = partition.topic_partition();
+        let stats = partition.stats();
         let described = DescribeLogDirsPartition {
             partition_index: name.partition.to_wire(),
             partition_size: size(stats.bytes),
@@ -67,7 +68,8 @@ pub(crate) fn describe(
         add(partition.dir_index(), &name.topic, described);
     }
     for MoveView { partition, target, end, bytes } in replicas.directories.move_views() {
-        let (name, stats) = (partition.topic_partition(), partition.stats());
+        let name = partition.topic_partition();
+        let stats = partition.stats();
         let described = DescribeLogDirsPartition {
             partition_index: name.partition.to_wire(),
             partition_size: size(bytes),

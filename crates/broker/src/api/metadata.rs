@@ -139,8 +139,9 @@ fn topic_results(
     ctx: &RequestContext,
     auto_create: bool,
 ) -> (Vec<MetadataResponseTopic>, Vec<TopicName>) {
-    let (mut topic_results, mut create_denied, mut describe_denied) =
-        (Vec::new(), Vec::new(), Vec::new());
+    let mut topic_results = Vec::new();
+    let mut create_denied = Vec::new();
+    let mut describe_denied = Vec::new();
     let mut missing = Vec::new();
     for topic in requested {
         let Some(name) = &topic.name else {

@@ -203,7 +203,8 @@ pub(crate) fn advertised_versions(kind: ListenerKind) -> Vec<(ApiKey, i16, i16)>
     let mut apis: Vec<_> = list
         .iter()
         .map(|&api| {
-            let (low, high) = (*api.versions().start(), api.latest_stable_version());
+            let low = *api.versions().start();
+            let high = api.latest_stable_version();
             // KAFKA-18659: librdkafka needs Produce 0 to be advertised, although versions 0 to 2 are rejected.
             (api, if api == ApiKey::Produce { 0 } else { low }, high)
         })

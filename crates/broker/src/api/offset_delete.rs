@@ -29,7 +29,8 @@ pub(crate) fn handle(
     }
     let group = GroupId::from(&*request.group_id);
     let image = node.image.load_full();
-    let (mut topics, mut rejected) = (Vec::new(), TopicResults::new());
+    let mut topics = Vec::new();
+    let mut rejected = TopicResults::new();
     for topic in request.topics {
         let resolved = ctx
             .check_topic(&topic.name)

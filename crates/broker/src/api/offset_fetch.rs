@@ -62,7 +62,8 @@ pub(crate) fn handle(
         let pending = plans.iter().map(|plan| {
             let group = plan.group.clone();
             let topics = plan.to_fetch.clone();
-            let (member, member_epoch) = (plan.member.clone(), plan.member_epoch);
+            let member = plan.member.clone();
+            let member_epoch = plan.member_epoch;
             let request =
                 OffsetFetch { group: group.clone(), member, member_epoch, topics, require_stable };
             let request = Request::OffsetFetch(request);

@@ -24,7 +24,7 @@ pub(super) fn release_if_scarce(
     read: &mut ReadOutcome,
     bytes_read: usize,
 ) -> Result<(), ErrorCode> {
-    if 0 < bytes_read && read.uncached_range.take_if(|range| is_scarce(range)).is_some() {
+    if bytes_read > 0 && read.uncached_range.take_if(|range| is_scarce(range)).is_some() {
         read.full = true;
     }
     copy_if_scarce(&mut read.records)
@@ -34,7 +34,7 @@ pub(super) fn release_if_scarce(
 /// still hold a scarce descriptor, in which case the response must take no further partition.
 pub(super) fn release_acquired_if_scarce(records: &mut RecordData, bytes_read: usize) -> bool {
     scarce_range(records).is_some()
-        && (COPIED_BYTES_MAX < bytes_read + records.len() || copy_if_scarce(records).is_err())
+        && (bytes_read + records.len() > COPIED_BYTES_MAX || copy_if_scarce(records).is_err())
 }
 
 fn copy_if_scarce(records: &mut RecordData) -> Result<(), ErrorCode> {

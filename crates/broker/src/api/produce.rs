@@ -176,7 +176,8 @@ impl ProduceState {
         topic: TopicProduceData,
         appends: &mut InlineVec<PendingAppend>,
     ) {
-        let (acks, replicas) = (self.acks, &parts.replicas);
+        let acks = self.acks;
+        let replicas = &parts.replicas;
         let topic_index = self.response.responses.len();
         let id = (ctx.version >= 13).then_some(TopicId(topic.topic_id));
         let found = replicas.partitions.find(id, &topic.name);

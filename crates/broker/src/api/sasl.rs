@@ -70,7 +70,7 @@ pub(crate) fn handshake(
     };
     session.last_reauth = previous.is_some().then_some(now);
     let exchange = SaslExchange::First(mechanism);
-    *auth_state = AuthState::Exchanging { exchange, mechanism, framed: 1 <= ctx.version, previous };
+    *auth_state = AuthState::Exchanging { exchange, mechanism, framed: ctx.version >= 1, previous };
     Handled::Now(reply)
 }
 
@@ -91,7 +91,8 @@ pub(crate) fn authenticate(
         return auth_response(parts, session, &ctx, &request, timer);
     };
     timer.end_local_time();
-    let (parts, session) = (parts.clone(), session.clone());
+    let parts = parts.clone();
+    let session = session.clone();
     Handled::later(async move {
         key_refresh.await;
         auth_response(&parts, &session, &ctx, &request, timer).answer().await
@@ -141,7 +142,9 @@ pub(crate) fn handle_raw_frame(
     let Some(key_refresh) = wait_for_key_refresh(parts, session, connection, frame) else {
         return Some(handle_raw_message(parts, session, connection, frame));
     };
-    let (parts, session, connection) = (parts.clone(), session.clone(), connection.clone());
+    let parts = parts.clone();
+    let session = session.clone();
+    let connection = connection.clone();
     let frame = frame.clone();
     Some(Handled::later(async move {
         key_refresh.await;
@@ -255,7 +258,8 @@ fn advance_exchange(
     if let Some((_, previous_mechanism)) =
         previous.as_ref().filter(|(_, previous_mechanism)| *previous_mechanism != mechanism)
     {
-        let (name, previous_mechanism) = (mechanism.name(), previous_mechanism.name());
+        let name = mechanism.name();
+        let previous_mechanism = previous_mechanism.name();
         let text = format!(
             "SASL mechanism '{name}' requested by client is not supported for re-authentication of mechanism '{previous_mechanism}'"
         );
@@ -269,7 +273,8 @@ fn advance_exchange(
         let text = format!("SASL mechanism {} is no longer enabled", mechanism.name());
         return Err(AuthFailure::new(text.clone(), &text));
     };
-    let (image, nonce) = (parts.node.image.load(), ottla_sys::random_bytes());
+    let image = parts.node.image.load();
+    let nonce = ottla_sys::random_bytes();
     let now = parts.node.clock.mono_and_wall();
     let context =
         authentication.exchange_context((&listener_auth, mechanism), &image, nonce, now.wall);

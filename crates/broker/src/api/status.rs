@@ -24,7 +24,8 @@ pub(super) fn describe(
 ) -> Option<Vec<DescribeConfigsResourceResult>> {
     let [key] = resource.configuration_keys.as_deref()? else { return None };
     let page = key.strip_prefix("ottla.status.")?;
-    let (kind, name) = (ConfigKind::from_code(resource.resource_type)?, &*resource.resource_name);
+    let kind = ConfigKind::from_code(resource.resource_type)?;
+    let name = &*resource.resource_name;
     let may_describe = |group: &str| {
         ctx.permissions.allows_silently(Operation::Describe, ResourceType::Group, group)
     };
@@ -48,7 +49,8 @@ pub(super) fn describe(
         (_, "traffic") => telemetry.traffic_status(),
         _ => return None,
     };
-    let (text, mut parts) = (json.to_string(), Vec::new());
+    let text = json.to_string();
+    let mut parts = Vec::new();
     let mut rest = text.as_str();
     while !rest.is_empty() {
         let (part, after) = rest.split_at(rest.floor_char_boundary(PART_MAX));

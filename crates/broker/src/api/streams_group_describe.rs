@@ -29,10 +29,12 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: StreamsGroupDescribeRequest,
 ) -> Reply<StreamsGroupDescribeResponse> {
-    let (parts, ctx) = (parts.clone(), ctx.clone());
+    let parts = parts.clone();
+    let ctx = ctx.clone();
     Reply::later(async move {
         // A description can take megabytes, so a short request must not be able to repeat it.
-        let (mut groups, mut seen) = (Vec::new(), HashSet::new());
+        let mut groups = Vec::new();
+        let mut seen = HashSet::new();
         for group_id in request.group_ids.into_iter().filter(|id| seen.insert(id.clone())) {
             let found =
                 describe(&parts, &ctx, &group_id, request.include_topology_description).await;

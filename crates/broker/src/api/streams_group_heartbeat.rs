@@ -50,7 +50,8 @@ pub(crate) fn handle(
         StreamsRequest::IdentifiedHeartbeat(Box::new(heartbeat), to_identity(ctx, &request));
     let pending =
         parts.coordinators.groups.submit_streams(&request.group_id.as_str().into(), heartbeat);
-    let (parts, ctx) = (parts.clone(), ctx.clone());
+    let parts = parts.clone();
+    let ctx = ctx.clone();
     Reply::later(async move {
         match pending.await {
             Ok(StreamsResponse::Heartbeat(mut assignment)) => {
@@ -180,7 +181,7 @@ fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) ->
             subtopologies: topology.subtopologies.iter().map(copy_subtopology).collect(),
         }),
         owned: request.active_tasks.is_some().then(|| owned.collect()),
-        offsets: (TASK_OFFSETS_VERSION <= ctx.version).then_some(TaskOffsets { reached, ends }),
+        offsets: (ctx.version >= TASK_OFFSETS_VERSION).then_some(TaskOffsets { reached, ends }),
         process: request.process_id.as_ref().map(copy_str),
         endpoint: request
             .user_endpoint

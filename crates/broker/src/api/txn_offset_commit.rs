@@ -47,7 +47,7 @@ pub(crate) fn handle(
 ) -> Reply<TxnOffsetCommitResponse> {
     let version = ctx.version;
     let image = node.image.load_full();
-    let by_id = TOPIC_IDS_VERSION <= version;
+    let by_id = version >= TOPIC_IDS_VERSION;
     let requested = request.topics.into_iter().map(to_offset_commit_topic);
     let authorized = ctx.check_transactional_id(&request.transactional_id);
     if let Err(code) = authorized.and_then(|()| ctx.check_group(&request.group_id)) {
@@ -68,7 +68,7 @@ pub(crate) fn handle(
         member: request.member_id.as_str().into(),
         instance: request.group_instance_id.map(|id| id.as_str().into()),
         retention: None,
-        knows_group_id_not_found: TOPIC_IDS_VERSION <= version,
+        knows_group_id_not_found: version >= TOPIC_IDS_VERSION,
         topics,
     };
     // Only OffsetCommit allows an empty group id.
@@ -84,7 +84,8 @@ pub(crate) fn handle(
         return Reply::Now(to_txn_response(builder.build(), version));
     };
     let producer = TransactionProducer { id: producer_id, epoch };
-    let (node, replicas) = (node.clone(), replicas.clone());
+    let node = node.clone();
+    let replicas = replicas.clone();
     let coordinators = coordinators.clone();
     Reply::later(async move {
         let admission =
@@ -122,7 +123,7 @@ async fn verify_partition(
     group: &GroupId,
     producer: TransactionProducer,
 ) -> Result<Admission, ErrorCode> {
-    let adds_partitions = IMPLICIT_ADD_VERSION <= version;
+    let adds_partitions = version >= IMPLICIT_ADD_VERSION;
     let hosted = replicas.partitions.find(None, OFFSETS_TOPIC);
     let partition =
         hosted.and_then(|topic| topic.partition(coordinators.groups.partition_for(group)));
@@ -148,7 +149,7 @@ async fn verify_partition(
         producer: (producer, epoch),
         partitions: [partition.topic_partition().clone()].into(),
         adds_partitions,
-        supports_abortable: ABORTABLE_VERSION <= version,
+        supports_abortable: version >= ABORTABLE_VERSION,
     };
     match entry.verify(&coordinators.verifier).await.into_values().next() {
         Some(ErrorCode::None) => {}

@@ -22,7 +22,8 @@ pub(crate) fn handle(
         let markers = request.markers.iter().map(|marker| marker_error(marker, code)).collect();
         return Reply::Now(WriteTxnMarkersResponse { markers });
     }
-    let (replicas, groups) = (replicas.clone(), coordinators.groups.clone());
+    let replicas = replicas.clone();
+    let groups = coordinators.groups.clone();
     Reply::later(async move {
         let markers = write_markers(&replicas, &groups, request.markers).await;
         WriteTxnMarkersResponse { markers }

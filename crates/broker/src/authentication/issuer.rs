@@ -81,7 +81,8 @@ impl Issuer {
         } else {
             config.refresh
         };
-        let (retry_first, retry_max) = (config.retry_first, config.retry_max);
+        let retry_first = config.retry_first;
+        let retry_max = config.retry_max;
         let times = RefreshTimes { interval, retry_first, retry_max };
         Ok(Self {
             listener: listener.to_owned(),
@@ -149,7 +150,8 @@ impl Issuer {
     }
 
     async fn fetch(&self, clock: Clock) {
-        let (listener, from) = (&self.listener, &self.endpoint);
+        let listener = &self.listener;
+        let from = &self.endpoint;
         let document = from.get_following_redirects().await;
         let document = document.map_err(|error| {
             format!("{}{}", ottla_types::format_with_causes(&error), certificate_hint(&error))

@@ -50,7 +50,7 @@ impl AuditLog {
         // Use `fetch_max`, because a request that has waited carries an old timestamp and must not reset the count.
         if self.second.fetch_max(second, Ordering::Relaxed) < second {
             let previous = self.denials.swap(0, Ordering::Relaxed);
-            if DENIALS_PER_SECOND < previous {
+            if previous > DENIALS_PER_SECOND {
                 let left_out = previous - DENIALS_PER_SECOND;
                 tracing::info!(target: AUDIT_LOGGER, left_out, "additional denied requests were not logged");
             }
@@ -64,7 +64,9 @@ impl fmt::Display for AuditEntry<'_> {
         let Self { permissions, action: Action { operation, resource_type, name }, rule, .. } =
             self;
         let ClientIdentity { principal, host, .. } = &*permissions.identity;
-        let (operation, kind, api) = (operation.title(), resource_type.title(), permissions.api);
+        let operation = operation.title();
+        let kind = resource_type.title();
+        let api = permissions.api;
         let result = if self.is_allowed { "Allowed" } else { "Denied" };
         write!(
             f,
@@ -78,7 +80,8 @@ impl Permissions {
     /// Logs a change made by the client, if an authorizer is configured. `change` must not contain secrets.
     pub(crate) fn log_change(&self, change: fmt::Arguments<'_>) {
         if self.has_authorizer() {
-            let (ClientIdentity { principal, host, .. }, api) = (&*self.identity, self.api);
+            let ClientIdentity { principal, host, .. } = &*self.identity;
+            let api = self.api;
             tracing::info!(target: AUDIT_LOGGER, "Principal = {principal} from host = {host} {change} for request = {api}");
         }
     }

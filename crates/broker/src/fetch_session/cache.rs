@@ -208,14 +208,16 @@ impl EvictionIndex {
         let entry = self.entries.get_mut(&id)?;
         let mut session = entry.session.lock();
         session.indexed_size = session.partitions.len();
-        let (last_used, priority) = (session.last_used, (entry.priority.0, session.indexed_size));
+        let last_used = session.last_used;
+        let priority = (entry.priority.0, session.indexed_size);
         drop(session);
         self.by_last_use.remove(&(entry.last_used, id));
         self.by_last_use.insert((last_used, id));
         if self.by_priority.remove(&(entry.priority, id)) {
             self.by_priority.insert((priority, id));
         }
-        (entry.last_used, entry.priority) = (last_used, priority);
+        entry.last_used = last_used;
+        entry.priority = priority;
         Some(entry)
     }
 }

@@ -102,7 +102,8 @@ pub(super) fn assemble(
         .map(|store| TieredStorage::start(store, &replicas, &forwarder, find_removed_topics))
         .transpose()?;
     let requests = RequestStats::new(&node.metrics, Arc::default(), request_memory(&config));
-    let (for_quotas, for_sessions) = (quotas.clone(), sessions.clone());
+    let for_quotas = quotas.clone();
+    let for_sessions = sessions.clone();
     let metrics_source =
         ServerMetricsSource { node: node.clone(), quotas: for_quotas, sessions: for_sessions };
     let telemetry = Telemetry::new(
@@ -151,7 +152,8 @@ pub(super) fn start_controller_tasks(
     bound: &[BoundListener],
     advertised: watch::Receiver<Vec<AdvertisedListener>>,
 ) -> (Option<Lifecycle>, Vec<JoinHandle<()>>) {
-    let (node, forwarder) = (&parts.node, &parts.forwarder);
+    let node = &parts.node;
+    let forwarder = &parts.forwarder;
     let config = node.config.load();
     let mut tasks = Vec::new();
     if config.roles.controller {

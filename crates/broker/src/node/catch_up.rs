@@ -25,8 +25,10 @@ pub(super) fn spawn_acl_loading_task(parts: &Arc<NodeParts>) -> Option<JoinHandl
 /// Whether the node has applied all records committed before it started. Seeing its own registration proves this,
 /// because that record was written after the start.
 pub(super) fn has_caught_up(parts: &NodeParts) -> bool {
-    let (node, status) = (&parts.node, parts.quorum.status());
-    let (image, incarnation) = (node.image.load(), node.identity.incarnation);
+    let node = &parts.node;
+    let status = parts.quorum.status();
+    let image = node.image.load();
+    let incarnation = node.identity.incarnation;
     let Some(version) = image.metadata_version() else { return false };
     let controller = image.controllers().get(&node.id());
     // Two kinds of node may rely on the image having reached the current leader epoch instead of on a registration: the

@@ -87,7 +87,8 @@ pub(super) fn apply_tls_settings(
     config: &BrokerConfig,
     texts: &RawConfigs,
 ) -> BTreeSet<String> {
-    let (old, now) = (parts.certificates.load_full(), parts.node.clock.wall());
+    let old = parts.certificates.load_full();
+    let now = parts.node.clock.wall();
     let (mut new, mut failed) = (Certificates::new(), BTreeSet::new());
     for (listener, settings) in listener_settings(config, texts) {
         new.extend(old.get(listener).map(|tls| (listener.to_owned(), tls.clone())));
@@ -150,8 +151,8 @@ fn log_reload(listener: &str, reloaded: Result<bool, TlsError>) {
 /// Exports each listener's certificate expiry time as a metric. A removed listener reports NaN.
 fn register_expiry_metrics(certificates: &Certificates, registry: &Registry) {
     for (listener, tls) in certificates {
-        let (tls, labels) =
-            (Arc::downgrade(tls), label::ListenerName { listener: listener.as_str() });
+        let tls = Arc::downgrade(tls);
+        let labels = label::ListenerName { listener: listener.as_str() };
         registry.register_computed(&table::CERTIFICATE_EXPIRES, &labels.pairs(), move || {
             tls.upgrade()
                 .and_then(|tls| tls.certificate())

@@ -84,9 +84,11 @@ impl ConsoleAccess {
             let without_key = || -> Result<ClientTls, TlsError> {
                 // With the node's certificate, a user would have the node's permissions.
                 let mut settings = tls_settings(&security.tls, &revocation)?;
-                (settings.key_store, settings.key_store_password) = (None, None);
-                (settings.key, settings.key_password, settings.certificate_chain) =
-                    (None, None, None);
+                settings.key_store = None;
+                settings.key_store_password = None;
+                settings.key = None;
+                settings.key_password = None;
+                settings.certificate_chain = None;
                 ClientTls::client(settings)
             };
             let tls = without_key().map_err(|error| format!("listener {name}: {error}"))?;

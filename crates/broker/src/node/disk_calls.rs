@@ -27,7 +27,7 @@ static PENDING_HANDOFFS: AtomicU32 = AtomicU32::new(0);
 
 /// Routes the disk calls of this process through this module.
 pub(super) fn install_hook(log_directories: usize) {
-    HAS_SEVERAL_DIRECTORIES.fetch_or(1 < log_directories, Relaxed);
+    HAS_SEVERAL_DIRECTORIES.fetch_or(log_directories > 1, Relaxed);
     ottla_sys::blocking::set_hook(run_call);
 }
 
@@ -52,7 +52,7 @@ fn run_write(write: &mut dyn FnMut()) {
         let started = Instant::now();
         write();
         let elapsed = started.elapsed();
-        if STALLED_WRITE <= elapsed {
+        if elapsed >= STALLED_WRITE {
             let earned = elapsed.as_micros() / STALL_PER_HANDOFF.as_micros();
             let earned = u32::try_from(earned).unwrap_or(u32::MAX);
             let add = |pending: u32| pending.saturating_add(earned).min(PENDING_HANDOFFS_MAX);

@@ -56,7 +56,8 @@ impl StaticListeners {
 
 /// The configured listeners with their current certificates.
 fn configured_listeners(parts: &NodeParts) -> OpenListeners {
-    let (config, certificates) = (parts.node.config.load(), parts.certificates.load());
+    let config = parts.node.config.load();
+    let certificates = parts.certificates.load();
     config
         .listeners
         .all
@@ -109,7 +110,8 @@ impl ListenerReconciler {
     async fn reconcile(&mut self) -> bool {
         // The config and the certificates are updated separately. If they disagree now, the second update triggers
         // another pass.
-        let (desired, previous) = (configured_listeners(&self.parts), self.open.clone());
+        let desired = configured_listeners(&self.parts);
+        let previous = self.open.clone();
         let config = self.parts.node.config.load_full();
         self.open.retain(|it| contains_listener(&desired, it));
         let mut is_changed = self.open.len() < previous.len();

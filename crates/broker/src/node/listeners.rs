@@ -55,10 +55,10 @@ pub(super) fn bind_one(
     // the limit, so that other brokers can still connect after clients have exhausted it.
     let listeners = &config.listeners;
     options.group = u8::from(listeners.is_controller(&listener.name));
-    options.protected = 1 < listeners.broker().count() && listeners.inter_broker == listener.name;
+    options.protected = listeners.broker().count() > 1 && listeners.inter_broker == listener.name;
     // Two listeners may have the same port if one is for IPv4 and one for IPv6.
     let same_port = |other: &&Listener| other.port == listener.port && other.port != 0;
-    options.one_family = 1 < listeners.all.iter().filter(same_port).count();
+    options.one_family = listeners.all.iter().filter(same_port).count() > 1;
     options.tls = tls;
     // Clients that have used up the request memory must not delay Raft messages and ISR changes.
     options.budget = listeners.is_controller(&listener.name).then(|| request_memory(config));

@@ -145,7 +145,9 @@ pub(super) fn start_quorum(
     opened: OpenedMetadata,
     publisher: &Publisher,
 ) -> std::io::Result<(QuorumHandle, Option<ControllerHandle>, QuorumThread)> {
-    let (node, controllers, publisher) = (node.clone(), controllers.clone(), publisher.clone());
+    let node = node.clone();
+    let controllers = controllers.clone();
+    let publisher = publisher.clone();
     let OpenedMetadata { disk, replica_key, role } = opened;
 
     match role {
@@ -278,8 +280,8 @@ pub(super) fn spawn_partition_retries(parts: &NodeParts, publisher: Publisher) -
 
 /// Starts the task that maintains the reserved space of a dedicated metadata log directory.
 pub(super) fn spawn_reserved_space_task(directory: &OpenedDirectory) -> JoinHandle<()> {
-    let (reserve, dir) =
-        (directory.log.reserve().clone(), directory.log.path().display().to_string());
+    let reserve = directory.log.reserve().clone();
+    let dir = directory.log.path().display().to_string();
     tokio::spawn(essential::task("metadata disk reserve", async move {
         let (mut action, mut was_full): (fn(&Reserve<_>) -> _, _) =
             (Reserve::allocate_at_startup, false);

@@ -119,7 +119,8 @@ pub(crate) fn affects_listeners(name: &str) -> bool {
 
 /// The keys whose effective values differ.
 pub(crate) fn changed_keys<'a>(old: &'a Layers, new: &'a Layers) -> impl Iterator<Item = &'a str> {
-    let (old, new) = (old.texts(), new.texts());
+    let old = old.texts();
+    let new = new.texts();
     old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).map(String::as_str)
 }
 
@@ -147,7 +148,8 @@ fn validate_certificates(
     texts: &RawConfigs,
     is_affected: &dyn Fn(&str) -> bool,
 ) -> Result<(), String> {
-    let (current, now) = (parts.certificates.load_full(), parts.node.clock.wall());
+    let current = parts.certificates.load_full();
+    let now = parts.node.clock.wall();
     for (listener, settings) in
         certificates::listener_settings(config, texts).filter(|(it, _)| is_affected(it))
     {
@@ -273,7 +275,8 @@ fn outgoing_security(
         let check = || {
             let settings =
                 tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))?;
-            let (is_changed, now) = (!tls.has_settings(&settings), parts.node.clock.wall());
+            let is_changed = !tls.has_settings(&settings);
+            let now = parts.node.clock.wall();
             if is_changed && destination == Destination::Brokers {
                 certificates::check_inter_broker(&settings, !is_running, now)?;
             }

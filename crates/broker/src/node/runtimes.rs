@@ -41,7 +41,8 @@ impl ControlPlane {
         replicas: Arc<ReplicaManager>,
         connections: LimitsHandle,
     ) -> JoinHandle<()> {
-        let (workers, directories) = (Handle::current(), replicas.directories.clone());
+        let workers = Handle::current();
+        let directories = replicas.directories.clone();
         disk_calls::install_hook(directories.paths().count());
         let mut monitor = HangMonitor::new(replicas);
         self.handle.spawn(essential::task("hang monitor", async move {

@@ -25,7 +25,8 @@ pub fn check_startup(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
 }
 
 fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
-    let (mut found, mut notes) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut notes = Vec::new();
     for path in configured_paths(config).into_iter().map(Path::new) {
         match read_meta(path) {
             Ok(meta) => found.push((path, meta)),

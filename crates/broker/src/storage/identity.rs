@@ -142,11 +142,13 @@ pub(super) fn check_owner(
     let Some(meta) = meta else { return Ok(()) };
     let path = path.to_owned();
     if meta.cluster_id != cluster_id {
-        let (found, expected) = (meta.cluster_id.clone(), cluster_id.to_owned());
+        let found = meta.cluster_id.clone();
+        let expected = cluster_id.to_owned();
         return Err(StorageError::Foreign { path, what: "cluster", found, expected });
     }
     if meta.node_id != config.node_id {
-        let (found, expected) = (meta.node_id.to_string(), config.node_id.to_string());
+        let found = meta.node_id.to_string();
+        let expected = config.node_id.to_string();
         return Err(StorageError::Foreign { path, what: "node", found, expected });
     }
     Ok(())

@@ -80,7 +80,8 @@ impl RecoverySource {
     }
 
     fn describe(&self) -> String {
-        let (SnapshotId { end, epoch }, path) = (self.end(), self.path.display());
+        let SnapshotId { end, epoch } = self.end();
+        let path = self.path.display();
         let topics = self.copy.image.stable().topics().len();
         format!("{path} (node {}, epoch {epoch}, end offset {end}, topics: {topics})", self.node)
     }
@@ -170,8 +171,9 @@ impl<'a> StoppedNode<'a> {
         others: &[PathBuf],
         ignore_local: bool,
     ) -> Result<RecoveryPlan, RecoveryError> {
-        let (mut sources, mut skipped, mut local_epoch) =
-            (Vec::new(), Vec::new(), LeaderEpoch::ZERO);
+        let mut sources = Vec::new();
+        let mut skipped = Vec::new();
+        let mut local_epoch = LeaderEpoch::ZERO;
         let local = "this node's own metadata".to_owned();
         quorum::check_not_superseded(self.root.path())?;
         match self.read_source(self.root.path(), &mut skipped) {
@@ -287,7 +289,8 @@ impl<'a> StoppedNode<'a> {
         quorum::check_not_superseded(path)?;
         let mut copy = MetadataCopy::read(path)?;
         if copy.has_unreadable_tail {
-            let (path, end) = (path.display(), copy.image.end());
+            let path = path.display();
+            let end = copy.image.end();
             skipped.push((
                 format!("the torn or corrupt metadata log in {path} from offset {end}"),
                 None,

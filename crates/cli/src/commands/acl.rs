@@ -162,7 +162,9 @@ impl TableRow for AclRow {
         let [permission, operation, kind, pattern] =
             [self.permission, self.operation, self.resource_type, self.pattern_type]
                 .map(str::to_lowercase);
-        let (principal, name, host) = (&self.principal, &self.resource, &self.host);
+        let principal = &self.principal;
+        let name = &self.resource;
+        let host = &self.host;
         vec![principal.clone(), permission, operation, kind, name.clone(), pattern, host.clone()]
     }
 }

@@ -185,7 +185,8 @@ fn host(address: &str) -> &str {
 fn group_by_client(connections: &[Connection]) -> Vec<Client> {
     let mut clients: BTreeMap<(&str, String, &str), Client> = BTreeMap::new();
     for it in connections {
-        let (software, host) = (software(it), host(&it.address));
+        let software = software(it);
+        let host = host(&it.address);
         let client =
             clients.entry((&it.client_id, software.clone(), host)).or_insert_with(|| Client {
                 client_id: it.client_id.clone(),

@@ -301,7 +301,8 @@ async fn show_log_dirs(
         Some(id) => vec![NodeId(id)],
         None => admin.describe_cluster().await?.brokers.into_iter().map(|node| node.id).collect(),
     };
-    let (mut rows, mut failures) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut failures = Vec::new();
     for id in &brokers {
         let dirs = match admin.describe_log_dirs(*id).await {
             Ok(dirs) => dirs,

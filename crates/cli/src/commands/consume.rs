@@ -195,7 +195,8 @@ impl<'a> ConsumeRun<'a> {
             let member = group::join(admin, name, subscription, settings, terminal);
             RecordSource::GroupMember(Box::new(member))
         } else {
-            let (partitions, options) = (&args.partitions, settings.consumer);
+            let partitions = &args.partitions;
+            let options = settings.consumer;
             let standalone =
                 Standalone::new(admin, subscription, partitions, range, options, terminal);
             RecordSource::Standalone(Box::new(standalone.await?))
@@ -236,7 +237,7 @@ impl<'a> ConsumeRun<'a> {
         let mut remaining = self.args.record_limit();
         let mut idle = IdleTimer::new();
         let mut ends = None;
-        while 0 < remaining && !self.source.is_finished() {
+        while remaining > 0 && !self.source.is_finished() {
             // With a backlog the poll never waits, and a signal would not be seen.
             tokio::task::yield_now().await;
             let polled = self.poll().await?;

@@ -106,7 +106,7 @@ impl Render for Vec<GroupReport> {
             group_records::render_in_flight(&group.in_flight, text);
             render_tasks(&group.members, text);
             let idle = group.members.iter().filter(|member| member.partitions == 0).count();
-            if 0 < idle {
+            if idle > 0 {
                 text.blank_line();
                 text.line(format!("{} without a partition", pluralize(idle, "member")));
             }
@@ -177,7 +177,8 @@ struct LogOffsets {
 
 async fn log_offsets(admin: &Admin, keys: &BTreeSet<&(String, PartitionIndex)>) -> LogOffsets {
     let names = Vec::from_iter(BTreeSet::from_iter(keys.iter().map(|(topic, _)| topic.as_str())));
-    let (mut ends, mut retries) = (BTreeMap::new(), BTreeMap::<String, Vec<_>>::new());
+    let mut ends = BTreeMap::new();
+    let mut retries = BTreeMap::<String, Vec<_>>::new();
     let mut topics = admin.client().metadata(Some(&names), false).await.map_or_else(
         |_| {
             keys.iter()

@@ -20,7 +20,8 @@ pub(super) struct GroupOffsets {
 impl GroupOffsets {
     pub(super) async fn read(admin: &Admin, id: &str) -> Result<Self, ClientError> {
         let share = admin.describe_share_group(id).await?;
-        let (mut offsets, mut lags) = (BTreeMap::new(), BTreeMap::new());
+        let mut offsets = BTreeMap::new();
+        let mut lags = BTreeMap::new();
         if share.is_some() {
             for (key, offset) in admin.share_group_offsets(id).await? {
                 lags.extend(offset.lag.map(|lag| (key.clone(), lag)));

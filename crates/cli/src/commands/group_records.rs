@@ -100,8 +100,8 @@ pub(super) async fn release_or_archive(
         return Err(add_group_hint(admin, group, failure).await);
     }
     requested_partitions(&require_topic(admin, topic).await?, &[*partition])?;
-    let (record, index) =
-        (format!("offset {offset} of {topic}-{partition}"), PartitionIndex(*partition));
+    let record = format!("offset {offset} of {topic}-{partition}");
+    let index = PartitionIndex(*partition);
     if !admin.share_group_offsets(group).await?.contains_key(&(topic.clone(), index)) {
         return Err(Failure::new(
             Exit::NotFound,

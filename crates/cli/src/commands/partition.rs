@@ -299,8 +299,9 @@ async fn move_partitions(
         }
         blocked_failure(&cluster, &plan).map_or(Ok(()), Err)?;
         warn_about_side_effects(&cluster, &plan, &BTreeSet::new(), terminal);
-    } else if 0 < resized {
-        let (partitions, factor) = (pluralize(resized, "partition"), args.to.len());
+    } else if resized > 0 {
+        let partitions = pluralize(resized, "partition");
+        let factor = args.to.len();
         terminal.warn(format!("--to changes the replication factor of {partitions} to {factor}"));
     }
     let mut execution = Execution::new(admin, args.execution, terminal);
@@ -416,7 +417,8 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
         terminal.confirm_with_warning(args.yes, Some(warning), &question)?;
         election = Election::Unclean;
     }
-    let (mut rows, mut failures) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut failures = Vec::new();
     for (topic_partition, result) in admin.elect_leaders(election, Some(&targets)).await? {
         match result {
             Ok(()) => rows.push(row(&topic_partition, "elected")),

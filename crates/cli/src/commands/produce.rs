@@ -305,13 +305,13 @@ impl LineProducer {
             self.create_topic_if_missing().await?;
         }
         let bytes = record.key.iter().chain(&record.value).map(Bytes::len).sum();
-        if LARGE_RECORD_BYTES < bytes && !self.is_compressed {
+        if bytes > LARGE_RECORD_BYTES && !self.is_compressed {
             self.check_topic_limit(bytes).await?;
         }
         let delivery = self.producer.send(&self.summary.topic, record).await?;
         self.pending.push_back((self.line_number, delivery));
         self.collect_completed();
-        while MAX_PENDING < self.pending.len() {
+        while self.pending.len() > MAX_PENDING {
             self.await_oldest().await;
         }
         Ok(())
@@ -319,7 +319,8 @@ impl LineProducer {
 
     /// Lets the broker auto-create a missing topic, as any producer would, but says so: the name may be misspelt.
     async fn create_topic_if_missing(&self) -> Result<(), ClientError> {
-        let (client, topic) = (self.admin.client(), &self.summary.topic);
+        let client = self.admin.client();
+        let topic = &self.summary.topic;
         match client.refreshed_topic(topic, false).await {
             Err(error) if is_missing(error.code()) => {}
             found => return found.map(drop),
@@ -376,7 +377,8 @@ impl LineProducer {
     /// Waits for the oldest acknowledgement. Cancel-safe: a cancelled call loses no acknowledgement.
     async fn await_oldest(&mut self) {
         let Some((line, oldest)) = self.pending.front_mut() else { return };
-        let (line, result) = (*line, oldest.await.ok());
+        let line = *line;
+        let result = oldest.await.ok();
         self.pending.pop_front();
         self.record_result(line, result);
     }
@@ -384,7 +386,8 @@ impl LineProducer {
     /// Collects the acknowledgements that have already arrived, in line order.
     fn collect_completed(&mut self) {
         while let Some((line, oldest)) = self.pending.front_mut() {
-            let (line, result) = (*line, oldest.try_recv());
+            let line = *line;
+            let result = oldest.try_recv();
             if matches!(result, Err(TryRecvError::Empty)) {
                 return;
             }
@@ -426,10 +429,10 @@ impl LineProducer {
             ),
         };
         // Omit the line number and the count if the cluster or the topic was unavailable from the start.
-        let has_started = 0 < self.summary.records
+        let has_started = self.summary.records > 0
             || self.first_error.is_some()
-            || 0 < self.unacknowledged
-            || [Exit::Usage, Exit::Failed].contains(&failure.exit) && 0 < line;
+            || self.unacknowledged > 0
+            || [Exit::Usage, Exit::Failed].contains(&failure.exit) && line > 0;
         if has_started && !whole {
             failure.message = format!("line {line}: {}", failure.message);
         }
@@ -437,7 +440,7 @@ impl LineProducer {
             failure.message =
                 format!("{}; {} delivered", failure.message, self.format_delivered_count());
         }
-        if 1 < self.unacknowledged {
+        if self.unacknowledged > 1 {
             let count = self.unacknowledged;
             failure.message = format!("{}, {count} were not acknowledged", failure.message);
         }

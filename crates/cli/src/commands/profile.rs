@@ -176,7 +176,8 @@ fn set(profiles: &Profiles, args: &SetArgs, terminal: Terminal) -> Result<(), Fa
         return Err(Failure::usage("there is nothing to set")
             .with_hint("Give KEY=VALUE, -b HOST:PORT, --from FILE or --delete KEY."));
     }
-    let (name, path) = (&args.name, profiles.path(&args.name)?);
+    let name = &args.name;
+    let path = profiles.path(&args.name)?;
     let _lock = profiles.lock()?;
     let exists = path.exists();
     let mut configs = if exists { profiles.read(name)? } else { Properties::new() };
@@ -198,8 +199,8 @@ fn set(profiles: &Profiles, args: &SetArgs, terminal: Terminal) -> Result<(), Fa
 
     make_paths_absolute(&mut configs)?;
     profiles.write(name, &configs)?;
-    let (verb, count) =
-        (if exists { "changed" } else { "created" }, pluralize(configs.len(), "config"));
+    let verb = if exists { "changed" } else { "created" };
+    let count = pluralize(configs.len(), "config");
     terminal.info(format!("profile {name} {verb}: {count} in {}", path.display()));
     Ok(())
 }

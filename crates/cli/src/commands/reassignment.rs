@@ -74,7 +74,7 @@ impl<'a> Execution<'a> {
     pub(super) async fn run(&mut self, cluster: &Cluster, plan: &Plan) -> Result<(), Failure> {
         self.outcomes.retain(|_, (_, state)| *state != MoveState::Outdated);
         let running = plan.moves.iter().filter(|it| it.is_running).count();
-        if 0 < running {
+        if running > 0 {
             self.terminal
                 .info(format!("{} already in progress.", pluralize(running, "reassignment")));
         }

@@ -157,7 +157,8 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
 /// Parses `--days`: a number, or a duration with units that is a whole number of days.
 fn parse_days(text: &str) -> Result<u32, String> {
     let with_units = || {
-        let (millis, day) = (u128::from(parse_duration(text)?), DAY.as_millis());
+        let millis = u128::from(parse_duration(text)?);
+        let day = DAY.as_millis();
         u32::try_from(millis / day).ok().filter(|_| millis % day == 0)
     };
     let days = text.parse().ok().or_else(with_units);

@@ -305,7 +305,8 @@ async fn describe_topic(
             let offset_in = |all: &BTreeMap<PartitionIndex, Result<ottla_client::OffsetAt, _>>| {
                 all.get(&index).and_then(|found| found.as_ref().ok()?.offset).map(|o: Offset| o.0)
             };
-            (it.start_offset, it.end_offset) = (offset_in(&starts), offset_in(&ends));
+            it.start_offset = offset_in(&starts);
+            it.end_offset = offset_in(&ends);
         }
     }
     Ok(TopicReport {

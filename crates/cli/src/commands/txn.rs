@@ -130,7 +130,8 @@ impl TableRow for TransactionRow {
     const HEADER: &'static [&'static str] = &["id", "state", "producer", "coordinator"];
 
     fn cells(&self) -> Vec<String> {
-        let (producer, coordinator) = (self.producer_id.to_string(), self.coordinator.to_string());
+        let producer = self.producer_id.to_string();
+        let coordinator = self.coordinator.to_string();
         vec![self.id.clone(), self.state.clone(), producer, coordinator]
     }
 }
@@ -166,7 +167,8 @@ impl Render for Vec<TransactionReport> {
 }
 
 async fn describe(admin: &Admin, ids: &[String], terminal: Terminal) -> Result<Exit, Failure> {
-    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut failures = Vec::new();
     for id in ids {
         match admin.describe_transaction(id).await {
             Ok(described) => found.push(to_report(described)),
@@ -284,7 +286,9 @@ async fn find_candidates(
     for name in BTreeSet::from_iter(names) {
         topics.push(require_topic(admin, name).await?);
     }
-    let (mut candidates, mut unchecked, mut is_outage) = (Vec::new(), Vec::new(), false);
+    let mut candidates = Vec::new();
+    let mut unchecked = Vec::new();
+    let mut is_outage = false;
     for (topic, results) in have_open_transactions(admin.client(), &topics).await {
         for (index, result) in results {
             let partition = TopicPartition::new(topic.as_str(), index);
@@ -305,7 +309,8 @@ async fn find_candidates(
         }
     }
     let failure = unchecked.first().map(|(first, error)| {
-        let (failure, count) = (Failure::from(&**error), pluralize(unchecked.len(), "partition"));
+        let failure = Failure::from(&**error);
+        let count = pluralize(unchecked.len(), "partition");
         let message = format!("{count} could not be checked, such as {first}: {}", failure.message);
         Failure { message, ..failure }
     });

@@ -131,13 +131,14 @@ fn check_broker_modes(cluster: &Cluster, has_balancer: bool) -> impl Iterator<It
 }
 
 fn check_empty_brokers(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Option<Finding> {
-    let (loads, balanced) = (Plan::default().loads(cluster), plan.loads(cluster));
+    let loads = Plan::default().loads(cluster);
+    let balanced = plan.loads(cluster);
     let is_empty = |id: NodeId, it: &Broker| {
-        let has_replicas = loads.get(&id).is_some_and(|load| 0 < load.replicas);
+        let has_replicas = loads.get(&id).is_some_and(|load| load.replicas > 0);
         it.is_balanced() && !has_replicas && !cluster.partitions.is_empty()
     };
     let is_filled = |(id, it): (&NodeId, &Broker)| {
-        is_empty(*id, it) && balanced.get(id).is_some_and(|load| 0 < load.replicas)
+        is_empty(*id, it) && balanced.get(id).is_some_and(|load| load.replicas > 0)
     };
     let can_fill = cluster.brokers.iter().any(is_filled);
     let advice = if can_fill && has_balancer {
@@ -153,7 +154,8 @@ fn check_empty_brokers(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Op
 }
 
 fn check_imbalance(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Option<Finding> {
-    let (loads, balanced) = (Plan::default().loads(cluster), plan.loads(cluster));
+    let loads = Plan::default().loads(cluster);
+    let balanced = plan.loads(cluster);
     let mut relocated_bytes = BTreeMap::<NodeId, u64>::new();
     for planned in plan.moves.iter().filter(|it| !it.is_running) {
         planned.relocated().for_each(|id| *relocated_bytes.entry(id).or_default() += planned.bytes);

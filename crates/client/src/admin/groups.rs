@@ -103,7 +103,8 @@ impl Admin {
     /// Fails if a broker does not respond or rejects the request.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
-        let (mut groups, mut index_by_id) = (Vec::<GroupListing>::new(), HashMap::new());
+        let mut groups = Vec::<GroupListing>::new();
+        let mut index_by_id = HashMap::new();
         for broker in brokers {
             let request = ListGroupsRequest::default();
             let attempt =
@@ -204,11 +205,11 @@ impl Admin {
             let version =
                 connection.version_of::<OffsetFetchRequest>(MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)?;
             let mut request = OffsetFetchRequest {
-                require_stable: assigned.is_some() && 7 <= version,
+                require_stable: assigned.is_some() && version >= 7,
                 ..Default::default()
             };
             // From version 8 on, a request can contain several groups (KIP-709).
-            if 8 <= version {
+            if version >= 8 {
                 request.groups = vec![offset_fetch_request::OffsetFetchRequestGroup {
                     group_id: Str::from(id),
                     topics: assigned.map(|assigned| {
@@ -453,7 +454,8 @@ fn committed_offsets(
             for p in &topic.partitions {
                 BrokerError::check(p.error_code, None, what)
                     .requires(Operation::Describe, Resource::Topic(&topic.name))?;
-                let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
+                let offset = p.committed_offset;
+                let epoch = p.committed_leader_epoch;
                 insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
             }
         }
@@ -463,7 +465,8 @@ fn committed_offsets(
             BrokerError::check(p.error_code, None, what)
                 .requires(Operation::Describe, Resource::Group(id))
                 .requires(Operation::Describe, Resource::Topic(&topic.name))?;
-            let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
+            let offset = p.committed_offset;
+            let epoch = p.committed_leader_epoch;
             insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
         }
     }

@@ -208,7 +208,8 @@ impl Admin {
         (BTreeMap<NodeId, Vec<PartitionIndex>>, Vec<(PartitionIndex, BrokerError)>),
         ClientError,
     > {
-        let (mut by_leader, mut leaderless) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        let mut leaderless = Vec::new();
         for index in partitions {
             match self.client.leader_id(topic, *index).await {
                 Ok(leader) => by_leader.entry(leader).or_default().push(*index),

@@ -159,7 +159,8 @@ impl Admin {
         topic: &str,
         indexes: &[PartitionIndex],
     ) -> Result<BTreeMap<PartitionIndex, InFlight>, ClientError> {
-        let (mut leaders, mut by_partition) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+        let mut leaders = BTreeMap::<_, Vec<_>>::new();
+        let mut by_partition = BTreeMap::new();
         let topic_id = self.client.refreshed_topic(topic, false).await?.id;
         for index in indexes {
             let partition =
@@ -202,7 +203,8 @@ impl Admin {
     ) -> Result<(), ClientError> {
         let acknowledgement =
             if archive { Acknowledgement::Reject } else { Acknowledgement::Release };
-        let (first_offset, last_offset) = (offset.to_wire(), offset.to_wire());
+        let first_offset = offset.to_wire();
+        let last_offset = offset.to_wire();
         let batch = AcknowledgementBatch {
             first_offset,
             last_offset,
@@ -305,7 +307,8 @@ impl Admin {
 fn in_flight_from_wire(
     data: &ottla_protocol::share_fetch_response::PartitionData,
 ) -> Option<InFlight> {
-    let (ranges, oldest) = (data.acquired_records.iter(), data.acquired_records.first()?);
+    let ranges = data.acquired_records.iter();
+    let oldest = data.acquired_records.first()?;
     Some(InFlight {
         records: ranges.map(|it| it.last_offset.abs_diff(it.first_offset) + 1).sum(),
         oldest: Offset::from_wire(oldest.first_offset)?,

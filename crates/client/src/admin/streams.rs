@@ -137,8 +137,9 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
             assigned: inputs.collect(),
             consumer: None,
         };
-        let (epoch, topology_epoch, process) =
-            (it.member_epoch, it.topology_epoch, it.process_id.to_string());
+        let epoch = it.member_epoch;
+        let topology_epoch = it.topology_epoch;
+        let process = it.process_id.to_string();
         (
             member,
             StreamsMember {

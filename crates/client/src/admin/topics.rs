@@ -251,7 +251,8 @@ fn to_creatable_topic(topic: &NewTopic) -> create_topics_request::CreatableTopic
         create_topics_request::CreatableReplicaAssignment { partition_index, broker_ids }
     });
     let configs = topic.configs.iter().map(|(name, value)| {
-        let (name, value) = (Str::from(name.as_str()), Some(Str::from(value.as_str())));
+        let name = Str::from(name.as_str());
+        let value = Some(Str::from(value.as_str()));
         create_topics_request::CreatableTopicConfig { name, value }
     });
     let wire = |count: Option<u32>| count.map_or(-1, |n| i32::try_from(n).unwrap_or(i32::MAX));

@@ -173,7 +173,7 @@ impl Admin {
                 timeout: Duration::from_millis(
                     u64::try_from(found.transaction_timeout_ms).unwrap_or_default(),
                 ),
-                started: (0 <= started).then_some(Timestamp(started)),
+                started: (started >= 0).then_some(Timestamp(started)),
                 partitions: partitions.collect(),
                 coordinator,
             })

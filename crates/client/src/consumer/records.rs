@@ -35,7 +35,8 @@ pub(super) fn read_partition(
         }
         let header = batch.header();
         if position.next < header.next_offset() {
-            (position.next, position.last_epoch) = (header.next_offset(), header.leader_epoch);
+            position.next = header.next_offset();
+            position.last_epoch = header.leader_epoch;
         }
     }
     Ok(())

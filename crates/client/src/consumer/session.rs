@@ -79,7 +79,8 @@ impl FetchSession {
         for (topic, index) in
             previous.keys().filter(|key| !is_full && !self.requested.contains_key(key))
         {
-            let (topic, partitions) = (Str::from(&**topic), vec![index.to_wire()]);
+            let topic = Str::from(&**topic);
+            let partitions = vec![index.to_wire()];
             request.forgotten_topics_data.push(ForgottenTopic {
                 topic,
                 partitions,

@@ -78,7 +78,8 @@ impl Consumer {
         by_leader: &mut BTreeMap<NodeId, FetchOffsets>,
     ) -> Result<bool, ClientError> {
         let mut is_stale = false;
-        let (first, last) = (PartitionIndex(0), PartitionIndex(u32::MAX));
+        let first = PartitionIndex(0);
+        let last = PartitionIndex(u32::MAX);
         let all = (Arc::clone(topic), first)..=(Arc::clone(topic), last);
         let all: Vec<_> =
             self.positions.range(all).map(|(key, position)| (key.clone(), *position)).collect();
@@ -157,7 +158,8 @@ impl Consumer {
         if !self.refreshing_topics.insert(Arc::clone(topic)) {
             return;
         }
-        let (client, name) = (self.client.clone(), Arc::clone(topic));
+        let client = self.client.clone();
+        let name = Arc::clone(topic);
         let backoff = self.backoff();
         self.tasks.spawn(async move {
             tokio::time::sleep(backoff).await;
@@ -314,7 +316,8 @@ impl Consumer {
                 Err(rejection.into())
             };
         }
-        let (mut records, mut failure) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut failure = None;
         for topic in response.responses {
             let topic_name: Arc<str> = Arc::from(topic.topic.as_str());
             for partition in topic.partitions {
@@ -408,7 +411,8 @@ impl Consumer {
             if let Some(position) = self.positions.get_mut(key)
                 && position.state == FetchState::Ready
             {
-                (position.state, position.preferred_replica) = (FetchState::AwaitingMetadata, None);
+                position.state = FetchState::AwaitingMetadata;
+                position.preferred_replica = None;
             }
         }
         self.sessions.values_mut().for_each(|session| session.is_stale = true);

@@ -49,7 +49,8 @@ impl Consumer {
                 continue;
             };
             if position.validated_topic_id != metadata.id {
-                (position.validated_topic_id, position.validated_epoch) = (metadata.id, None);
+                position.validated_topic_id = metadata.id;
+                position.validated_epoch = None;
             }
             match position.last_epoch.zip(partition.leader_epoch) {
                 // Never go back to an earlier epoch: its deposed leader would accept the fetch, find the position out
@@ -58,7 +59,8 @@ impl Consumer {
                     .leader_epoch
                     .is_some_and(|it| Some(it) <= position.validated_epoch) => {}
                 Some((last, current)) if last < current => {
-                    (position.state, position.preferred_replica) = (FetchState::Validating, None);
+                    position.state = FetchState::Validating;
+                    position.preferred_replica = None;
                     by_leader.entry(leader).or_default().push(OffsetForLeaderPartition {
                         partition: index.to_wire(),
                         current_leader_epoch: current.to_wire(),
@@ -76,7 +78,8 @@ impl Consumer {
             }
         }
         if let Some(first) = stale.first() {
-            let (what, code) = (partition_name(first), ErrorCode::UnknownLeaderEpoch);
+            let what = partition_name(first);
+            let code = ErrorCode::UnknownLeaderEpoch;
             self.block_partitions(&stale, &BrokerError { what, code, message: None }.into());
         }
         for (leader, requested) in by_leader {
@@ -109,10 +112,8 @@ impl Consumer {
         let mut epochs = BTreeMap::new();
         for partition in requested {
             let Some(index) = PartitionIndex::from_wire(partition.partition) else { continue };
-            let (key, epoch) = (
-                (Arc::clone(&topic), index),
-                LeaderEpoch::from_wire(partition.current_leader_epoch),
-            );
+            let key = (Arc::clone(&topic), index);
+            let epoch = LeaderEpoch::from_wire(partition.current_leader_epoch);
             let position = self.positions.get_mut(&key);
             let Some(position) = position.filter(|it| it.state == FetchState::Validating) else {
                 continue;

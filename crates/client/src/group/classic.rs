@@ -108,7 +108,8 @@ async fn join_once(
         ..MetadataSnapshot::default()
     };
     let Membership { id, generation } = member.membership().clone();
-    let (topics, user_data) = (snapshot.subscribed.clone(), member.sticky_user_data().clone());
+    let topics = snapshot.subscribed.clone();
+    let user_data = member.sticky_user_data().clone();
     let subscription = Subscription { topics, owned: owned.clone(), generation, user_data };
     let assignor = Str::from_static(assignor_name(options.protocol));
     let request = JoinGroupRequest {
@@ -195,7 +196,8 @@ async fn assign(
         protocol => {
             // Static members come first, ordered by instance id, because their member ids change with every restart.
             let ordered = joined.members.iter().filter_map(|it| {
-                let (instance_id, id) = (it.group_instance_id.as_deref(), it.member_id.as_str());
+                let instance_id = it.group_instance_id.as_deref();
+                let id = it.member_id.as_str();
                 Some(((instance_id.is_none(), instance_id, id), members.get(id)?.topics.clone()))
             });
             let assignor = if protocol == GroupProtocol::RoundRobin {
@@ -229,7 +231,7 @@ pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let member_id = member.membership().id.clone();
     let mut request =
         LeaveGroupRequest { group_id: member.group_id(), ..LeaveGroupRequest::default() };
-    if 3 <= connection.version_of::<LeaveGroupRequest>(i16::MAX)? {
+    if connection.version_of::<LeaveGroupRequest>(i16::MAX)? >= 3 {
         request.members = vec![MemberIdentity { member_id, ..Default::default() }];
     } else {
         request.member_id = member_id;

@@ -104,7 +104,8 @@ fn base_request(member: &Member) -> ConsumerGroupHeartbeatRequest {
     if membership.id.is_empty() {
         membership.id = new_member_id();
     }
-    let (member_id, member_epoch) = (membership.id.clone(), membership.generation);
+    let member_id = membership.id.clone();
+    let member_epoch = membership.generation;
     ConsumerGroupHeartbeatRequest {
         group_id: member.group_id(),
         member_id,

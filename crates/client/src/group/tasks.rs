@@ -94,7 +94,8 @@ impl GroupConsumer {
             self.spawn_heartbeat(is_classic);
         }
         if self.tasks.next_metadata_check.take_if(|due| *due <= now).is_some() {
-            let (member, snapshot) = (Arc::clone(&self.member), self.snapshot.clone());
+            let member = Arc::clone(&self.member);
+            let snapshot = self.snapshot.clone();
             self.tasks.running.spawn(async move {
                 TaskResult::MetadataChecked { has_changed: snapshot.has_changed(&member).await }
             });
@@ -102,7 +103,8 @@ impl GroupConsumer {
         let interval = self.member.options.commit_interval.filter(|_| self.tasks.commit.is_none());
         if interval.is_some_and(|interval| self.tasks.last_commit + interval <= now) {
             self.tasks.last_commit = now;
-            let (member, offsets) = (Arc::clone(&self.member), self.uncommitted_offsets());
+            let member = Arc::clone(&self.member);
+            let offsets = self.uncommitted_offsets();
             if !offsets.is_empty() {
                 let commit = async move {
                     TaskResult::Committed(member.commit(&offsets).await.map(|()| offsets))
@@ -114,8 +116,10 @@ impl GroupConsumer {
     }
 
     fn spawn_join(&mut self) {
-        (self.state, self.tasks) = (MemberState::Joining, Tasks::new());
-        let (member, owned) = (Arc::clone(&self.member), self.owned.clone());
+        self.state = MemberState::Joining;
+        self.tasks = Tasks::new();
+        let member = Arc::clone(&self.member);
+        let owned = self.owned.clone();
         let revoked_offsets = std::mem::take(&mut self.revoked_offsets);
         let (joined, has_joined) = tokio::sync::oneshot::channel();
         self.tasks.running.spawn(async move {
@@ -145,8 +149,9 @@ impl GroupConsumer {
             });
             return;
         }
-        let (owned, ids, revoked_offsets) =
-            (self.owned.clone(), self.topic_ids.clone(), std::mem::take(&mut self.revoked_offsets));
+        let owned = self.owned.clone();
+        let ids = self.topic_ids.clone();
+        let revoked_offsets = std::mem::take(&mut self.revoked_offsets);
         self.tasks.running.spawn(async move {
             TaskResult::Heartbeat(
                 consumer_protocol::send_heartbeat(&member, owned, ids, revoked_offsets).await,
@@ -155,8 +160,8 @@ impl GroupConsumer {
     }
 
     fn spawn_offset_fetch(&mut self) {
-        let (coordinator, partitions) =
-            (self.member.coordinator.clone(), group_by_topic(&self.awaiting_offsets));
+        let coordinator = self.member.coordinator.clone();
+        let partitions = group_by_topic(&self.awaiting_offsets);
         self.tasks.lookup = Some(self.tasks.running.spawn(async move {
             let found = Admin::new(coordinator.client)
                 .fetch_group_offsets(&coordinator.key, Some(&partitions))
@@ -345,7 +350,8 @@ impl GroupConsumer {
         if self.member.options.protocol.is_eager() {
             self.revoke_all_but(Partitions::new());
         }
-        (self.state, self.tasks) = (MemberState::Unjoined, Tasks::new());
+        self.state = MemberState::Unjoined;
+        self.tasks = Tasks::new();
     }
 
     fn on_partitions_lost(&mut self) {

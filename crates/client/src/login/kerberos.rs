@@ -58,7 +58,8 @@ impl GssapiExchange {
         host: &str,
     ) -> Result<(Vec<u8>, Self), GssError> {
         let service = format!("{}@{host}", login.service);
-        let (login, context) = (login.clone(), GssContext::new());
+        let login = login.clone();
+        let context = GssContext::new();
         let exchange = Self { login, service, context, principal: None };
         exchange.step(Vec::new()).await
     }

@@ -145,7 +145,8 @@ impl ProducerBatch {
         {
             let headers: Vec<_> =
                 record.headers.iter().map(|it| (&*it.key, it.value.as_deref())).collect();
-            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let key = record.key.as_deref();
+            let value = record.value.as_deref();
             builder.push(&NewRecord { timestamp: record.timestamp, key, value, headers: &headers });
         }
         builder

@@ -150,7 +150,7 @@ impl PartitionQueue {
         let has_gap = self.sequences.is_some_and(|sequences| sequences.has_gap);
         let pipelines =
             self.may_pipeline && !has_gap && (self.options.idempotent || self.options.may_reorder);
-        if 0 < self.in_flight && !pipelines {
+        if self.in_flight > 0 && !pipelines {
             return None;
         }
         let lingers = !skip_linger && !next.is_closed && next.buffered_bytes < self.batch_bytes;
@@ -202,7 +202,7 @@ impl PartitionQueue {
         let sequences = match self.sequences.filter(|sequences| sequences.assigned == assigned) {
             Some(sequences) if !sequences.has_gap => sequences,
             // Change the producer id or epoch only with no batch in flight, so that batches cannot be reordered.
-            _ if 0 < self.in_flight => return None,
+            _ if self.in_flight > 0 => return None,
             None => fresh(assigned),
             Some(SequenceState { identity, .. }) if identity.epoch.0 < EPOCH_MAX => {
                 fresh(ProducerIdentity { epoch: ProducerEpoch(identity.epoch.0 + 1), ..identity })
@@ -253,9 +253,9 @@ impl PartitionQueue {
                 self.back_off(Arc::clone(&error), now);
                 self.complete(at, Err(error), send_state);
             }
-            _ if 0 < at => {}
+            _ if at > 0 => {}
             Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
-                if 1 < batch.record_count() =>
+                if batch.record_count() > 1 =>
             {
                 self.split(send_state)
             }
@@ -280,7 +280,9 @@ impl PartitionQueue {
         send_state: &mut SendState,
     ) {
         if at == 0 {
-            (self.may_pipeline, self.backoff, self.last_success) = (true, BACKOFF_MIN, now);
+            self.may_pipeline = true;
+            self.backoff = BACKOFF_MIN;
+            self.last_success = now;
             self.last_error = None;
         }
         self.complete(at, Ok(base), send_state);
@@ -330,7 +332,9 @@ impl PartitionQueue {
 
     /// Backs off after a transient error; the leader is then looked up again.
     pub(super) fn back_off(&mut self, error: Arc<ClientError>, now: Instant) {
-        (self.leader, self.may_pipeline, self.last_error) = (None, false, Some(error));
+        self.leader = None;
+        self.may_pipeline = false;
+        self.last_error = Some(error);
         self.retry_at = now + self.backoff;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }

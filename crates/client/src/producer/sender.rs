@@ -151,7 +151,8 @@ impl Sender {
                 // Follow the leader hint (KIP-951) only after the first failure, because two brokers may name each
                 // other as leader.
                 if new_leader.is_some() && queue.has_failed_once() {
-                    (queue.leader, queue.retry_at) = (new_leader, now);
+                    queue.leader = new_leader;
+                    queue.retry_at = now;
                 }
             }
         }
@@ -167,10 +168,12 @@ impl Sender {
         if let Some(failure) = state.send_state.failure.clone() {
             state.for_each_active(|_, queue, send_state| queue.fail_unsent(&failure, send_state));
         }
-        let (skip_linger, adds_partitions) = (state.drain_target.is_some(), state.adds_partitions);
+        let skip_linger = state.drain_target.is_some();
+        let adds_partitions = state.adds_partitions;
         let needs_producer_id =
             self.shared.options.idempotent && state.send_state.identity.is_none();
-        let (mut unregistered, mut failing) = (Vec::new(), None);
+        let mut unregistered = Vec::new();
+        let mut failing = None;
         state.for_each_active(|queue_index, queue, _| {
             failing = failing.or_else(|| queue.last_error.as_ref().map(|_| queue_index));
             let Some(due) = queue.due_at(skip_linger) else { return };
@@ -210,7 +213,8 @@ impl Sender {
         if !self.refreshing_topics.insert(Arc::clone(topic)) {
             return;
         }
-        let (client, topic) = (self.shared.client.clone(), Arc::clone(topic));
+        let client = self.shared.client.clone();
+        let topic = Arc::clone(topic);
         let create = self.shared.options.create_topics;
         self.tasks.spawn(async move {
             if after_error {
@@ -266,7 +270,8 @@ impl Sender {
                         // With acks=0, a broker signals that it is no longer the leader by closing the connection.
                         client.state().topics.clear();
                     }
-                    let (client, node) = (client.clone(), *node);
+                    let client = client.clone();
+                    let node = *node;
                     self.tasks.spawn(async move {
                         let connection = client.connect_to_broker(node).await;
                         if let Ok(connection) = &connection {
@@ -343,7 +348,9 @@ fn send_produce_request(
         timeout_ms: duration_to_wire_ms(shared.client.options().connection.request_timeout),
         ..ProduceRequest::default()
     };
-    let (request_id, mut queues, mut bytes) = (state.send_state.stats.requests, Vec::new(), 0);
+    let request_id = state.send_state.stats.requests;
+    let mut queues = Vec::new();
+    let mut bytes = 0;
     let served =
         channel.candidates.partition_point(|queue_index| *queue_index <= channel.last_queue);
     channel.candidates.rotate_left(served);

@@ -270,7 +270,8 @@ impl SharedProducer {
         group: &Coordinator,
         position: &GroupPosition,
     ) -> Result<(), ClientError> {
-        let (coordinator, (identity, version)) = (self.coordinator()?, self.identity_and_version());
+        let coordinator = self.coordinator()?;
+        let (identity, version) = self.identity_and_version();
         let add = AddOffsetsToTxnRequest {
             transactional_id: Str::from(&*coordinator.key),
             producer_id: identity.id.to_wire(),
@@ -320,7 +321,8 @@ impl SharedProducer {
         committed: bool,
         has_failed: bool,
     ) -> Result<ProducerIdentity, ClientError> {
-        let (coordinator, (old, version)) = (self.coordinator()?, self.identity_and_version());
+        let coordinator = self.coordinator()?;
+        let (old, version) = self.identity_and_version();
         let request = EndTxnRequest {
             transactional_id: Str::from(&*coordinator.key),
             producer_id: old.id.to_wire(),

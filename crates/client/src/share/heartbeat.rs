@@ -74,7 +74,8 @@ async fn resolve_topic_names(member: &Member, target: &[TopicPartitions]) -> (As
             .metadata(Some(&Vec::from_iter(member.topics.iter().map(String::as_str))), false)
             .await;
     }
-    let (mut assignment, mut is_complete) = (Vec::new(), true);
+    let mut assignment = Vec::new();
+    let mut is_complete = true;
     for topic in target {
         let Some(name) = find(topic.topic_id).map(|name| Arc::<str>::from(name.as_str())) else {
             is_complete = false;

@@ -153,7 +153,8 @@ impl ShareSession {
     }
 
     fn build_acknowledge_request(&self, share_session_epoch: i32) -> ShareAcknowledgeRequest {
-        let (group_id, member_id) = (Some(self.member.group_id()), Some(self.member.id.clone()));
+        let group_id = Some(self.member.group_id());
+        let member_id = Some(self.member.id.clone());
         ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, ..Default::default() }
     }
 
@@ -188,7 +189,8 @@ impl ShareSession {
             )
         });
         let (connection, share_session_epoch) = self.connect_and_advance_epoch().await?;
-        let (options, limit) = (&self.member.options, |it| i32::try_from(it).unwrap_or(i32::MAX));
+        let options = &self.member.options;
+        let limit = |it| i32::try_from(it).unwrap_or(i32::MAX);
         let request = ShareFetchRequest {
             group_id: Some(self.member.group_id()),
             member_id: Some(self.member.id.clone()),
@@ -252,7 +254,8 @@ impl ShareSession {
             what: format!("records of {topic}-{}", partition_id.1),
             reason,
         };
-        let (mut records, key) = (Vec::new(), (topic.clone(), partition_id.1));
+        let mut records = Vec::new();
+        let key = (topic.clone(), partition_id.1);
         let first = data.acquired_records.first().and_then(|it| Offset::from_wire(it.first_offset));
         if let (RecordData::Bytes(bytes), Some(first)) = (data.records, first) {
             for batch in Batches::new(bytes) {

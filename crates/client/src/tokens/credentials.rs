@@ -51,11 +51,10 @@ impl ProviderCredentials {
             let text = setting(name).or_else(option).filter(|text| !text.is_empty());
             text.map(str::to_owned)
         };
-        let (id, secret) = (
-            "sasl.oauthbearer.client.credentials.client.id",
-            "sasl.oauthbearer.client.credentials.client.secret",
-        );
-        let (client_id, scope) = (text(id, "clientId"), text("sasl.oauthbearer.scope", "scope"));
+        let id = "sasl.oauthbearer.client.credentials.client.id";
+        let secret = "sasl.oauthbearer.client.credentials.client.secret";
+        let client_id = text(id, "clientId");
+        let scope = text("sasl.oauthbearer.scope", "scope");
         let retriever = setting("sasl.oauthbearer.jwt.retriever.class");
         let role = if retriever.is_some_and(|class| class.ends_with(".JwtBearerJwtRetriever")) {
             AssertionRole::Grant

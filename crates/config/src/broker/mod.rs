@@ -436,7 +436,7 @@ impl NetworkConfig {
             send_buffer_bytes: buffer("socket.send.buffer.bytes"),
             receive_buffer_bytes: buffer("socket.receive.buffer.bytes"),
             request_bytes_max: r.bytes("socket.request.max.bytes"),
-            queued_bytes_max: r.bytes_or_unlimited("queued.max.request.bytes").filter(|n| 0 < *n),
+            queued_bytes_max: r.bytes_or_unlimited("queued.max.request.bytes").filter(|n| *n > 0),
             listen_backlog: r
                 .is_set("socket.listen.backlog.size")
                 .then(|| r.count("socket.listen.backlog.size")),

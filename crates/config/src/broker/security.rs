@@ -248,7 +248,8 @@ impl ListenerKeys<'_> {
 
     /// The raw value of a per-mechanism key, falling back to the listener's value and then the unprefixed key.
     fn mechanism_value(&self, mechanism: &str, name: &str) -> Option<&str> {
-        let (listener, mechanism) = (&self.listener, mechanism.to_lowercase());
+        let listener = &self.listener;
+        let mechanism = mechanism.to_lowercase();
         let mechanism_key = format!("listener.name.{listener}.{mechanism}.{name}");
         let names = [mechanism_key, format!("listener.name.{listener}.{name}"), name.to_owned()];
         names.iter().find_map(|name| self.r.raw_values().get(name)).map(String::as_str)
@@ -313,7 +314,7 @@ impl SaslConfig {
         });
         let max_reauth = mechanisms.iter().filter_map(|mechanism| {
             let text = keys.mechanism_value(mechanism, "connections.max.reauth.ms")?;
-            let time = text.trim().parse().ok().filter(|time| 0 < *time)?;
+            let time = text.trim().parse().ok().filter(|time| *time > 0)?;
             Some((mechanism.clone(), Duration::from_millis(time)))
         });
         Self {

@@ -164,7 +164,8 @@ fn parse_iso_duration(text: &str) -> Option<Duration> {
         if days.is_empty() { 0 } else { number(days.strip_suffix('D')?)?.checked_mul(86_400)? };
     for (unit, length) in [('H', 3600), ('M', 60)] {
         if let Some((count, rest)) = time.split_once(unit) {
-            (seconds, time) = (seconds.checked_add(number(count)?.checked_mul(length)?)?, rest);
+            seconds = seconds.checked_add(number(count)?.checked_mul(length)?)?;
+            time = rest;
         }
     }
     let last = if time.is_empty() { "0" } else { time.strip_suffix('S')? };

@@ -26,7 +26,8 @@ impl Loader {
                 // them.
                 Some(key) if key.is_tls_or_sasl_only() => {
                     let reason = security_checks::unknown_mechanism_prefix(name);
-                    let (name, origin) = (name.to_owned(), setting.origin.clone());
+                    let name = name.to_owned();
+                    let origin = setting.origin.clone();
                     self.notices.extend(reason.map(|reason| Notice::Inert {
                         name,
                         origin,
@@ -56,7 +57,7 @@ impl Loader {
         for (name, setting) in settings.iter() {
             let text = setting.text.trim();
             let is_quoted_with =
-                |char| 1 < text.len() && text.starts_with(char) && text.ends_with(char);
+                |char| text.len() > 1 && text.starts_with(char) && text.ends_with(char);
             let Some(key) =
                 table::broker_key(name).filter(|_| is_quoted_with('"') || is_quoted_with('\''))
             else {
@@ -106,7 +107,8 @@ impl Loader {
             return self.problems.push(Problem { origin: Some(origin), error });
         }
         if let Some(reason) = removed_keys::removal_reason(name) {
-            let (name, reason) = (name.to_owned(), reason.to_owned());
+            let name = name.to_owned();
+            let reason = reason.to_owned();
             return self.notices.push(Notice::Inert { name, origin, reason });
         }
         let nearest = suggest::nearest(name, table::broker_keys().map(|key| key.name));

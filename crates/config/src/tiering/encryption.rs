@@ -27,8 +27,8 @@ impl EncryptionConfig {
             keys.violate(ENABLED, "must be set to true or false if other encryption keys are set");
         }
         keys.flag(ENABLED).filter(|is_enabled| *is_enabled)?;
-        let (active, ids) =
-            (keys.required(ACTIVE), crate::value::split_list(&keys.required(PAIRS)));
+        let active = keys.required(ACTIVE);
+        let ids = crate::value::split_list(&keys.required(PAIRS));
         if ids.iter().any(|id| id.contains(':')) {
             keys.reject(PAIRS, "an id must not contain a colon");
         }

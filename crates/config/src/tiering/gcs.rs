@@ -45,7 +45,7 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, bucket: String) ->
         keys.flag("storage.gcs.credentials.default")
             .map(|it| if it { GcsCredentials::Default } else { GcsCredentials::Anonymous }),
     ];
-    if 1 < sources.iter().flatten().count() {
+    if sources.iter().flatten().count() > 1 {
         keys.violate(
             "storage.gcs.credentials.*",
             "has several of json, path and default; set only one",

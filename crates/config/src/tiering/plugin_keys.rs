@@ -58,7 +58,7 @@ impl<'a> PluginKeys<'a> {
     /// Rejects a value that is the secret itself instead of its file's path, because errors show the path.
     pub(super) fn check_path(&mut self, name: &str) {
         if self.text(name).is_some_and(|text| {
-            text.contains("-----") || text.starts_with('{') || 1024 < text.len()
+            text.contains("-----") || text.starts_with('{') || text.len() > 1024
         }) {
             self.violate(name, "must be the path of a file, not its contents");
         }

@@ -66,8 +66,8 @@ impl TopicTieringConfig {
             // A lag of -1 means as long as the segment is local.
             (u64::try_from(local).ok(), u64::try_from(if lag == -1 { local } else { lag }).ok())
         };
-        let ((local_ms, lag_ms), (local_retention_bytes, copy_lag_bytes)) =
-            (limits("ms"), limits("bytes"));
+        let (local_ms, lag_ms) = limits("ms");
+        let (local_retention_bytes, copy_lag_bytes) = limits("bytes");
         Some(Self {
             local_retention: local_ms.map(Duration::from_millis),
             local_retention_bytes,
@@ -133,26 +133,26 @@ pub(crate) fn validate_tiered_topic(
     }
     for unit in ["bytes", "ms"] {
         let Limits { total, local, lag } = Limits::read(texts, unit);
-        let (total_key, local_key) =
-            (format!("retention.{unit}"), format!("local.retention.{unit}"));
+        let total_key = format!("retention.{unit}");
+        let local_key = format!("local.retention.{unit}");
         let invalid = |name: &str, value: i64, reason| {
             Err(ConfigError::invalid_value(name, &value.to_string(), reason))
         };
-        if 0 <= total && local == -1 {
+        if total >= 0 && local == -1 {
             return invalid(
                 &local_key,
                 local,
                 format!("Value must not be -1 as {total_key} value is set as {total}."),
             );
         }
-        if 0 <= total && total < local {
+        if total >= 0 && total < local {
             return invalid(
                 &local_key,
                 local,
                 format!("Value must not be more than {total_key} property value: {total}"),
             );
         }
-        if 0 <= local && local < lag {
+        if local >= 0 && local < lag {
             let reason = format!("Value must not exceed {local_key} (effective value: {local})");
             return invalid(&format!("remote.copy.lag.{unit}"), lag, reason);
         }

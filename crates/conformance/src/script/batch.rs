@@ -52,7 +52,9 @@ fn build(spec: &str) -> Result<Vec<u8>> {
     if let Some(producer) = get("producer") {
         let mut numbers = producer.split(':').map(str::parse::<i64>);
         let mut next = || numbers.next().context("producer=ID:EPOCH:SEQUENCE");
-        let (id, epoch, sequence) = (next()??, next()??, next()??);
+        let id = next()??;
+        let epoch = next()??;
+        let sequence = next()??;
         builder = builder.producer(
             ProducerId::from_wire(id).context("producer id")?,
             ProducerEpoch::from_wire(i16::try_from(epoch)?).context("epoch")?,
@@ -89,7 +91,8 @@ fn build(spec: &str) -> Result<Vec<u8>> {
 
 fn apply_patch(bytes: &mut [u8], patch: &str) -> Result<()> {
     let (at, hex) = patch.split_once(':').context("set=AT:HEX")?;
-    let (at, new) = (at.parse::<usize>()?, from_hex(hex));
+    let at = at.parse::<usize>()?;
+    let new = from_hex(hex);
     bytes
         .get_mut(at..at + new.len())
         .context("the patch is outside the batch")?

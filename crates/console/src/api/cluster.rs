@@ -49,7 +49,9 @@ where
     Q::Response: Send,
 {
     let send = |broker: &Node| {
-        let (client, id, request) = (client.clone(), broker.id, request(broker.id));
+        let client = client.clone();
+        let id = broker.id;
+        let request = request(broker.id);
         async move { (id, async { client.connect_to_broker(id).await?.send(&request).await }.await) }
     };
     JoinSet::from_iter(brokers.iter().map(send)).join_all().await.into_iter().collect()
@@ -85,7 +87,8 @@ pub(super) async fn replica_sizes(
         partitions: indexes.iter().map(|it| it.to_wire()).collect(),
     };
     let topics = partitions.map(|partitions| partitions.into_iter().map(topic).collect());
-    let (mut sizes, mut first_failure) = (ReplicaSizes::new(), None);
+    let mut sizes = ReplicaSizes::new();
+    let mut first_failure = None;
     for (id, response) in describe_log_dirs(client, brokers, topics).await {
         let dirs = response.map(|it| it.results).unwrap_or_else(|failure| {
             first_failure.get_or_insert(failure);
@@ -104,7 +107,8 @@ pub(super) async fn replica_sizes(
 pub(super) async fn disks(session: &Caller<'_>) -> ApiResult {
     let admin = session.admin();
     let brokers = admin.client().metadata(Some(&[]), false).await?.brokers;
-    let (mut disks, mut errors) = (Vec::new(), Vec::new());
+    let mut disks = Vec::new();
+    let mut errors = Vec::new();
     for (id, response) in describe_log_dirs(admin.client(), &brokers, Some(Vec::new())).await {
         match response {
             Ok(response) => disks.extend(response.results.iter().map(|dir| {
@@ -136,7 +140,8 @@ pub(super) async fn reassignments(session: &Caller<'_>) -> ApiResult {
     let brokers = admin.client().metadata(Some(&[]), false).await?.brokers;
     let (sizes, failure) = replica_sizes(admin.client(), &brokers, Some(partitions)).await;
     let rows = moves.iter().map(|it| -> Value {
-        let (topic, index) = (it.partition.topic.as_str(), it.partition.partition);
+        let topic = it.partition.topic.as_str();
+        let index = it.partition.partition;
         let size =
             |id: &NodeId| sizes.get(&Str::from(topic))?.get(&(index.to_wire(), *id)).copied();
         let ids = |ids: &[NodeId]| Vec::from_iter(ids.iter().map(|id| id.0));

@@ -56,7 +56,8 @@ pub(super) async fn run(
     session: &Caller<'_>,
     request: CommandRequest,
 ) -> ApiResult {
-    let (command, output) = (parse(console, session, &request.words)?, SharedOutput::default());
+    let command = parse(console, session, &request.words)?;
+    let output = SharedOutput::default();
     let exit = command.run(session.admin(), request.password.map(Into::into), output.clone()).await;
     let mut output = output.with(std::mem::take);
     if output.result.is_null() && exit != Exit::PartialFailure && !output.errors.is_empty() {
@@ -81,7 +82,8 @@ pub(super) fn start_job(
     request: CommandRequest,
 ) -> ApiResult {
     ensure_writable(console, session, "start a job")?;
-    let (command, output) = (parse(console, session, &request.words)?, SharedOutput::default());
+    let command = parse(console, session, &request.words)?;
+    let output = SharedOutput::default();
     let mut job = session.job.lock();
     if job.as_ref().is_some_and(Job::is_running) {
         let failure =

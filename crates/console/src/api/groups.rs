@@ -120,7 +120,8 @@ async fn sample(console: &Console, session: &Caller<'_>, id: &str, is_viewed: bo
         .get(id)
         .map(|it| it.positions.clone())
         .unwrap_or_default();
-    let (mut positions, deadline) = (HashMap::new(), Instant::now() + TIMING_TIMEOUT);
+    let mut positions = HashMap::new();
+    let deadline = Instant::now() + TIMING_TIMEOUT;
     let total = group.get("total_lag").and_then(Value::as_u64);
     let lag_of = |row: &Value| row.get("lag").and_then(Value::as_u64);
 
@@ -207,7 +208,7 @@ impl LagHistories {
             }
             history.samples.drain(..history.samples.len().saturating_sub(SAMPLES_MAX));
         }
-        if WATCHED_GROUPS_MAX < self.groups.len()
+        if self.groups.len() > WATCHED_GROUPS_MAX
             && let Some(oldest) =
                 self.groups.iter().min_by_key(|(_, it)| it.viewed_at).map(|(id, _)| id.clone())
         {
@@ -243,11 +244,12 @@ where
     T: 'static,
     F: Future<Output = T> + 'static,
 {
-    let (permits, deadline) =
-        (Arc::new(Semaphore::new(CONCURRENT_GROUPS_MAX)), Instant::now() + MANY_GROUPS_TIMEOUT);
+    let permits = Arc::new(Semaphore::new(CONCURRENT_GROUPS_MAX));
+    let deadline = Instant::now() + MANY_GROUPS_TIMEOUT;
     let mut tasks = JoinSet::new();
     for item in items.into_iter().take(GROUPS_MAX) {
-        let (permits, call) = (permits.clone(), call(item));
+        let permits = permits.clone();
+        let call = call(item);
         tasks.spawn_local(async move {
             let _permit = permits.acquire().await;
             call.await
@@ -284,9 +286,11 @@ pub(super) async fn of_topics(session: &Caller<'_>, request: TopicsRequest) -> A
     let names = Vec::from_iter(request.topics.iter().map(String::as_str));
     let topics = admin.client().metadata(Some(&names), false).await?.topics;
     let groups = admin.list_groups().await?;
-    let (total, selected) = (groups.len(), Arc::new(request.topics.clone()));
+    let total = groups.len();
+    let selected = Arc::new(request.topics.clone());
     let read = |group: GroupListing| {
-        let (admin, selected) = (admin.clone(), selected.clone());
+        let admin = admin.clone();
+        let selected = selected.clone();
         async move {
             let mut offsets = Box::pin(read_offsets(&admin, &group)).await?;
             offsets.retain(|(topic, _), _| selected.contains(topic));

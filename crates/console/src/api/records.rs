@@ -122,7 +122,8 @@ pub(super) async fn scan(
     let columns = Column::parse_all(&request.columns).map_err(ApiError::invalid)?;
     let decoder = Decoder::new(console, &request.topic, &request.formats)?;
 
-    let (client, mut warnings) = (session.reader(), Vec::new());
+    let client = session.reader();
+    let mut warnings = Vec::new();
     let admin = session.admin();
     let mut topic = require_topic(&admin, &request.topic).await?;
     let (cursor, ends) = match &request.from {
@@ -155,8 +156,8 @@ pub(super) async fn scan(
         }
     };
     let length = |ranges: &[Range]| ranges.iter().map(Range::len).fold(0, u64::saturating_add);
-    let (Cursor { topic_id, is_tail, direction, ranges }, _permit) =
-        (cursor, console.scans.acquire().await);
+    let Cursor { topic_id, is_tail, direction, ranges } = cursor;
+    let _permit = console.scans.acquire().await;
     let before = length(&ranges);
     let scan = Scan {
         client: &client,
@@ -175,7 +176,7 @@ pub(super) async fn scan(
     let page = scan.run(direction, ranges).await?;
     warnings.extend(page.warnings);
     let remaining = length(&page.ranges);
-    let cursor = (0 < remaining)
+    let cursor = (remaining > 0)
         .then(|| json!(Cursor { topic_id, is_tail, direction, ranges: page.ranges }).to_string());
     Ok(json!({
         "records": page.records,
@@ -237,7 +238,8 @@ async fn find_ranges(
     };
     let previous: Option<Ends> =
         if let Start::Since(text) = &request.from { Some(parse_position(text)?) } else { None };
-    let (topic_id, is_tail) = (topic.id.to_string(), previous.is_some());
+    let topic_id = topic.id.to_string();
+    let is_tail = previous.is_some();
     let mut ends = previous.filter(|it| it.topic_id == topic_id).unwrap_or_default().offsets;
     let lowest = if let Start::Offset(text) = &request.from { parse_offset(text)?.0 } else { 0 };
     let topics = std::slice::from_ref(topic);
@@ -245,7 +247,8 @@ async fn find_ranges(
         list_offsets(client, topics, spec, request.committed),
         list_offsets(client, topics, OffsetSpec::Latest, request.committed),
     );
-    let (mut ranges, mut unavailable) = (Vec::new(), Vec::new());
+    let mut ranges = Vec::new();
+    let mut unavailable = Vec::new();
     for index in topic.partitions.iter().map(|it| it.index) {
         let error = [&starts, &latest]
             .into_iter()

@@ -29,7 +29,8 @@ pub(super) async fn of_brokers(session: &Caller<'_>, request: StatusRequest) -> 
     let for_broker = |id: ottla_types::NodeId| {
         status_request(ResourceType::Broker, &id.to_string(), &request.page)
     };
-    let (mut pages, mut errors) = (Vec::new(), Vec::new());
+    let mut pages = Vec::new();
+    let mut errors = Vec::new();
     for (id, response) in ask_brokers(&client, &brokers, for_broker).await {
         match response
             .map_err(Failure::from)

@@ -42,7 +42,8 @@ pub(super) async fn list(session: &Caller<'_>, request: ListRequest) -> ApiResul
         );
     }
     let row = |topic: &TopicMetadata| {
-        let (start, end) = (sum(&starts, topic), sum(&ends, topic));
+        let start = sum(&starts, topic);
+        let end = sum(&ends, topic);
         let size = sizes.get(&Str::from(topic.name.as_str())).filter(|_| failure.is_none());
         json!({
             "name": topic.name,
@@ -78,7 +79,8 @@ fn first_failure(offsets: &Offsets) -> Option<Failure> {
 
 pub(super) async fn describe(session: &Caller<'_>, request: DescribeRequest) -> ApiResult {
     let admin = session.admin();
-    let (client, topic) = (admin.client(), require_topic(&admin, &request.name).await?);
+    let client = admin.client();
+    let topic = require_topic(&admin, &request.name).await?;
     let brokers = client.metadata(Some(&[]), false).await?.brokers;
     let topics = std::slice::from_ref(&topic);
     let selected = BTreeMap::from([(

@@ -82,7 +82,7 @@ impl Payload {
             {
                 "json"
             }
-            Ok(text) if text.bytes().all(|byte| b' ' <= byte || b"\t\n\r\x1b".contains(&byte)) => {
+            Ok(text) if text.bytes().all(|byte| byte >= b' ' || b"\t\n\r\x1b".contains(&byte)) => {
                 "text"
             }
             _ => "hex",
@@ -250,7 +250,7 @@ impl<'a> Decoder<'a> {
         let registry = self.registry.ok_or("no schema registry is configured")?;
         let schema = match registry.cached(id) {
             Some(cached) => cached?,
-            None if FAILED_LOOKUPS_MAX <= self.failed_lookups => {
+            None if self.failed_lookups >= FAILED_LOOKUPS_MAX => {
                 return Err("too many schema lookups have failed".to_owned());
             }
             None => registry.load(id).await.inspect_err(|_| self.failed_lookups += 1)?,

@@ -99,7 +99,8 @@ pub(super) fn decoded_line(
     };
 
     let ConsumedRecord { partition, offset, timestamp, .. } = record;
-    let (timestamp, headers) = (timestamp.0, export_headers(record));
+    let timestamp = timestamp.0;
+    let headers = export_headers(record);
     format!(
         "{{\"partition\":{partition},\"offset\":{offset},\"timestamp_ms\":{timestamp},\"key_format\":\"{key_format}\",\
          \"key\":{key},\"value_format\":\"{value_format}\",\"value\":{value},\"headers\":{headers}{transaction}}}\n"

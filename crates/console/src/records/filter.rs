@@ -64,7 +64,7 @@ struct Literal {
 impl Filter {
     /// Parses a filter; `None` if it is blank.
     pub(crate) fn parse(text: &str) -> Result<Option<Self>, String> {
-        if FILTER_BYTES_MAX < text.len() {
+        if text.len() > FILTER_BYTES_MAX {
             return Err(format!("the filter is longer than {FILTER_BYTES_MAX} bytes"));
         }
         let mut parser = Parser { rest: text.trim(), depth: 0, terms: 0, has_regex: false };
@@ -81,7 +81,7 @@ impl Filter {
     /// Whether a regular expression does not see all of the record.
     pub(super) fn truncates(&self, decoded: &Decoded) -> bool {
         let mut contents = [&decoded.key, &decoded.value].into_iter().flat_map(|it| &it.content);
-        self.has_regex && contents.any(|it| REGEX_INPUT_MAX < it.len())
+        self.has_regex && contents.any(|it| it.len() > REGEX_INPUT_MAX)
     }
 }
 
@@ -148,7 +148,7 @@ impl Literal {
         if operator.starts_with(['<', '>']) && has_separator {
             return Err(format!("{text} is not a number; write numbers like 1000 or 0.5"));
         }
-        if operator == "~" && 2 < text.len() && text.starts_with('/') && text.ends_with('/') {
+        if operator == "~" && text.len() > 2 && text.starts_with('/') && text.ends_with('/') {
             return Err(
                 "write the regular expression without slashes, or in double quotes to match them"
                     .to_owned(),
@@ -192,7 +192,7 @@ impl Parser<'_> {
         while !(self.rest.is_empty()
             || self.at_keyword("or")
             || self.at_keyword("||")
-            || (0 < self.depth && self.rest.starts_with(')')))
+            || (self.depth > 0 && self.rest.starts_with(')')))
         {
             if !self.keyword("and") {
                 self.keyword("&&");
@@ -204,7 +204,7 @@ impl Parser<'_> {
 
     fn term(&mut self) -> Result<Expression, String> {
         self.terms += 1;
-        if TERMS_MAX < self.terms {
+        if self.terms > TERMS_MAX {
             return Err(format!(
                 "it has more than {TERMS_MAX} terms; put a phrase in double quotes"
             ));
@@ -294,7 +294,7 @@ impl Parser<'_> {
             ))
         });
         let Some((quoted, close)) = quoted else {
-            let end = self.rest.find(|c: char| c.is_whitespace() || (c == ')' && 0 < self.depth));
+            let end = self.rest.find(|c: char| c.is_whitespace() || (c == ')' && self.depth > 0));
             let (text, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
             self.rest = rest.trim_start();
             return match text {
@@ -302,7 +302,8 @@ impl Parser<'_> {
                 _ => Ok(Literal { text: text.to_owned(), is_quoted: false }),
             };
         };
-        let (mut text, mut chars) = (String::new(), quoted.chars());
+        let mut text = String::new();
+        let mut chars = quoted.chars();
         loop {
             match chars.next().ok_or_else(|| format!("a quote has no closing {close}"))? {
                 next if next == close => break,
@@ -349,7 +350,8 @@ fn compile(builder: &mut RegexBuilder, size_max: usize) -> Result<Regex, String>
 /// Parses steps such as `.name`, `[0]`, `[*]` and `["a name"]`.
 pub(super) fn parse_path(path: &str) -> Result<Vec<Step>, String> {
     let invalid = || format!("the path {path} must consist of .name, [0] and [\"name\"]");
-    let (mut steps, mut rest) = (Vec::new(), path);
+    let mut steps = Vec::new();
+    let mut rest = path;
     while !rest.is_empty() {
         let (step, after) = if let Some(quoted) = rest.strip_prefix("[\"") {
             quoted

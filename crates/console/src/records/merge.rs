@@ -107,7 +107,7 @@ impl<T> Merge<T> {
             ranges.iter_mut().for_each(|range| range.bound = range.partition.into());
         }
 
-        let open = ranges.iter().enumerate().filter(|(_, range)| 0 < range.len());
+        let open = ranges.iter().enumerate().filter(|(_, range)| range.len() > 0);
         let queue = open.map(|(at, range)| (range.bound, at)).collect();
         Self {
             direction,
@@ -141,7 +141,7 @@ impl<T> Merge<T> {
         self.ranges[at].window = chunk.window;
         self.reposition(at, chunk.reached, bound);
         let (records_max, size_max) = self.limits;
-        while records_max < self.page.len() || (size_max < self.size && 1 < self.page.len()) {
+        while records_max < self.page.len() || (size_max < self.size && self.page.len() > 1) {
             self.put_back_last();
         }
         if let Some(((key, _), _)) =
@@ -179,7 +179,7 @@ impl<T> Merge<T> {
 
     /// Like [`Self::finish`], but also returns the records that an unread record may precede.
     pub(super) fn finish_unordered(mut self) -> (Vec<T>, Vec<Range>) {
-        self.ranges.retain(|range| 0 < range.len());
+        self.ranges.retain(|range| range.len() > 0);
         (self.page.into_values().map(|(_, found)| found.item).collect(), self.ranges)
     }
 
@@ -199,7 +199,7 @@ impl<T> Merge<T> {
             Direction::Forward => range.start = reached,
             Direction::Backward => range.end = reached,
         }
-        if 0 < range.len() {
+        if range.len() > 0 {
             self.queue.insert((bound, at));
         }
     }

@@ -103,7 +103,8 @@ fn render(
 }
 
 fn payload(original: Option<&Bytes>, payload: &Payload, bytes_max: usize) -> Value {
-    let (format, content) = (payload.format(), payload.content.as_deref().unwrap_or_default());
+    let format = payload.format();
+    let content = payload.content.as_deref().unwrap_or_default();
     let mut length = content.len().min(if format == "hex" { bytes_max / 4 } else { bytes_max });
     let is_continuation = |at: usize| content.get(at).is_some_and(|byte| byte & 0xc0 == 0x80);
     length -= (0..3)

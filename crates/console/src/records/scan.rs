@@ -87,7 +87,8 @@ struct Read {
 
 impl Read {
     fn new(start: u64, end: u64) -> Self {
-        let (matches, started_at) = (VecDeque::new(), Instant::now());
+        let matches = VecDeque::new();
+        let started_at = Instant::now();
         Self {
             start,
             end,
@@ -102,9 +103,9 @@ impl Read {
     }
 
     fn is_over_budget(&self) -> bool {
-        READ_BYTES < self.decoded_bytes
-            || DECODE_TIME < self.decode_time
-            || READ_TIME < self.started_at.elapsed()
+        self.decoded_bytes > READ_BYTES
+            || self.decode_time > DECODE_TIME
+            || self.started_at.elapsed() > READ_TIME
     }
 }
 
@@ -123,7 +124,8 @@ impl Scan<'_> {
         ranges: Vec<Range>,
     ) -> Result<Page, Failure> {
         let mut merge = Merge::new(direction, self.order, ranges, (self.limit, PAGE_BYTES));
-        let (mut page, deadline) = (Page::default(), Instant::now() + STEP_TIME);
+        let mut page = Page::default();
+        let deadline = Instant::now() + STEP_TIME;
         while let Some((at, range)) =
             merge.next_read().filter(|_| Instant::now() < deadline && page.waiting.is_none())
         {
@@ -187,13 +189,14 @@ impl Scan<'_> {
             Interruption::Failed(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {}
             _ => return None,
         }
-        let (admin, index) = (Admin::new(self.client.clone()), PartitionIndex(range.partition));
+        let admin = Admin::new(self.client.clone());
+        let index = PartitionIndex(range.partition);
         let look_up = async |spec| {
             let offsets = admin.list_offsets(self.topic, &[index], spec).await.ok()?;
             Some(offsets.into_values().next()?.ok()?.offset?.0)
         };
-        let (start, end) =
-            (look_up(OffsetSpec::Earliest).await?, look_up(OffsetSpec::Latest).await?);
+        let start = look_up(OffsetSpec::Earliest).await?;
+        let end = look_up(OffsetSpec::Latest).await?;
         (range.start < start || end < range.end).then_some((start, end))
     }
 
@@ -202,8 +205,8 @@ impl Scan<'_> {
         range: Range,
         page: &mut Page,
     ) -> Result<Chunk<Value>, Interruption> {
-        let (mut read, window) =
-            (Read::new(range.start, range.end), range.window.max(FIRST_WINDOW));
+        let mut read = Read::new(range.start, range.end);
+        let window = range.window.max(FIRST_WINDOW);
         let batches = self.fetch(range.partition, read.next, fetch_bytes(window), page).await?;
         self.scan_batches(batches, &mut read, None, page).await?;
         let is_full = self.limit <= read.matches.len();
@@ -228,8 +231,8 @@ impl Scan<'_> {
             Some(_) => window.saturating_mul(16).min(WINDOW_EXTENSION_MAX),
             None => self.limit as u64,
         };
-        let (mut floor, mut max_bytes) =
-            (read.start.saturating_sub(extension).max(range.start), fetch_bytes(window));
+        let mut floor = read.start.saturating_sub(extension).max(range.start);
+        let mut max_bytes = fetch_bytes(window);
         let smaller = Chunk {
             reached: range.end,
             matches: Vec::new(),
@@ -238,24 +241,25 @@ impl Scan<'_> {
         };
         let first = read.next;
         while read.next < read.end {
-            if read.is_over_budget() && 1 < window {
+            if read.is_over_budget() && window > 1 {
                 return Ok(smaller);
             }
-            let (before, fetched) =
-                (read.next, self.fetch(range.partition, read.next, max_bytes, page).await);
+            let before = read.next;
+            let fetched = self.fetch(range.partition, read.next, max_bytes, page).await;
             // A window that needs several fetches may never fit in a quota.
             if matches!(fetched, Err(Interruption::Throttled)) && first < before {
                 return Ok(smaller);
             }
             // An entry that cannot be parsed must not take the valid records after it along.
             match self.scan_batches(fetched?, &mut read, Some(floor), page).await {
-                Err(_) if 1 < window => return Ok(smaller),
+                Err(_) if window > 1 => return Ok(smaller),
                 other => other?,
             }
             if read.next == before && (window == 1 || !read.is_over_budget()) {
                 return Err(Interruption::Empty);
             }
-            (floor, max_bytes) = (read.next, (max_bytes * 4).min(FETCH_BYTES_MAX));
+            floor = read.next;
+            max_bytes = (max_bytes * 4).min(FETCH_BYTES_MAX);
         }
         // The next window, with its extension, must fit in the budget.
         let is_fast = read.decode_time * if window == 1 { 64 } else { 8 } < DECODE_TIME;
@@ -302,7 +306,7 @@ impl Scan<'_> {
         for (at, batch) in batches.enumerate() {
             let batch = match batch {
                 // The records so far are kept, and the next fetch starts at the invalid entry.
-                Err(_) if 0 < at => break,
+                Err(_) if at > 0 => break,
                 other => other.map_err(Interruption::Failed)?,
             };
             if let Some(floor) = floor.filter(|floor| at == 0 && *floor < read.next) {
@@ -351,7 +355,7 @@ impl Scan<'_> {
                 if is_backward {
                     self.drop_oldest_matches(read);
                 }
-                let is_full = self.limit <= read.matches.len() || PAGE_BYTES < read.matched_bytes;
+                let is_full = self.limit <= read.matches.len() || read.matched_bytes > PAGE_BYTES;
                 if (is_full && !is_backward) || read.is_over_budget() {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -367,7 +371,9 @@ impl Scan<'_> {
         read: &mut Read,
         page: &mut Page,
     ) {
-        let (offset, timestamp, started_at) = (record.offset.0, record.timestamp.0, Instant::now());
+        let offset = record.offset.0;
+        let timestamp = record.timestamp.0;
+        let started_at = Instant::now();
         read.next = offset + 1;
         read.timestamps = Some((read.timestamps.map_or(timestamp, |(first, _)| first), timestamp));
         if self.until.is_some_and(|until| timestamp > until) {
@@ -400,14 +406,14 @@ impl Scan<'_> {
 
         let elapsed = started_at.elapsed();
         read.decode_time += elapsed;
-        if SLOW_RECORD < elapsed {
+        if elapsed > SLOW_RECORD {
             tokio::task::yield_now().await;
         }
     }
 
     fn drop_oldest_matches(&self, read: &mut Read) {
         while (self.limit < read.matches.len()
-            || (PAGE_BYTES < read.matched_bytes && 1 < read.matches.len()))
+            || (read.matched_bytes > PAGE_BYTES && read.matches.len() > 1))
             && let Some(oldest) = read.matches.pop_front()
         {
             read.matched_bytes -= oldest.size;

@@ -214,7 +214,7 @@ const JSON_BYTES_MAX: usize = crate::sandbox::MESSAGE_BYTES_MAX;
 
 impl std::io::Write for BoundedJson<'_> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        if JSON_BYTES_MAX < self.0.len() + bytes.len() {
+        if self.0.len() + bytes.len() > JSON_BYTES_MAX {
             return Err(std::io::Error::other("the decoded record is too large"));
         }
         self.0.write(bytes)

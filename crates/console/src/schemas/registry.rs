@@ -85,8 +85,8 @@ impl SchemaRegistry {
         }
         if endpoint.is_encrypted() {
             let mut settings = TlsSettings::default();
-            (settings.trust_store, settings.trust_store_type) =
-                (config.ca_file.as_ref().map(Into::into), StoreType::Pem);
+            settings.trust_store = config.ca_file.as_ref().map(Into::into);
+            settings.trust_store_type = StoreType::Pem;
             let tls = ClientTls::client(settings)
                 .map_err(|error| format!("schema registry: {}", format_with_causes(&error)))?;
             endpoint.tls = Some(Arc::new(tls));

@@ -31,7 +31,7 @@ impl<K: CoordinatorKind> Shard<K> {
     pub(super) fn deliver_or_queue(self: &Arc<Self>, event: Event<K>) {
         let mut events = self.backlog.events.lock();
         let is_full = |events: &mut Option<VecDeque<_>>| {
-            events.as_ref().is_some_and(|queue| EVENTS_MAX <= queue.len())
+            events.as_ref().is_some_and(|queue| queue.len() >= EVENTS_MAX)
         };
         self.backlog.dequeued.wait_while(&mut events, is_full);
         if let Some(queue) = &mut *events {

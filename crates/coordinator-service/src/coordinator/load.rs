@@ -79,7 +79,8 @@ pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
     if shard.is_closed() {
         return;
     }
-    let (partition, subject) = (shard.partition().topic_partition(), K::SUBJECT);
+    let partition = shard.partition().topic_partition();
+    let subject = K::SUBJECT;
     let source = outcome.as_ref().and_then(std::error::Error::source);
     match &outcome {
         Some(error) if error.blame() == ErrorOrigin::Client => {
@@ -98,8 +99,8 @@ async fn replay_with_retry<K: CoordinatorKind>(
     shard: &Shard<K>,
 ) -> Result<Result<(K::Machine, Offset), LoadError>, JoinError> {
     loop {
-        let (mut machine, chunk_size) =
-            (shard.context().new_machine(), shard.context().load_buffer_size());
+        let mut machine = shard.context().new_machine();
+        let chunk_size = shard.context().load_buffer_size();
         let partition = shard.partition().clone();
         let reading =
             move || replay_log(&partition, chunk_size, &mut machine).map(|end| (machine, end));
@@ -120,7 +121,8 @@ fn check_skipped_records<K: CoordinatorKind>(
     shard: &Shard<K>,
     machine: &K::Machine,
 ) -> Result<(), LoadError> {
-    let (partition, skipped) = (shard.partition().topic_partition(), K::skipped_records(machine));
+    let partition = shard.partition().topic_partition();
+    let skipped = K::skipped_records(machine);
     let total = skipped.count();
     shard.load_problems.lock().skipped_records = total;
     for (offset, reason) in skipped.samples() {

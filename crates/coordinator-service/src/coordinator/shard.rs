@@ -250,7 +250,8 @@ impl<K: CoordinatorKind> Log for ShardLog<'_, K> {
         records: &[Record],
     ) -> Result<Offset, AppendFailure> {
         let Shard { partition: log, env, .. } = self.shard;
-        let (partition, subject) = (log.topic_partition(), K::SUBJECT);
+        let partition = log.topic_partition();
+        let subject = K::SUBJECT;
         let records = writer.batch(records, env.context.compression(), now.wall.timestamp());
         let records = records.map_err(|error| {
             tracing::error!(%partition, %error, "failed to build a batch of {subject}");
@@ -267,7 +268,8 @@ impl<K: CoordinatorKind> Log for ShardLog<'_, K> {
                 Ok(appended.last_offset.next())
             }
             Err(rejection) => {
-                let (code, text) = (rejection.code, rejection.message());
+                let code = rejection.code;
+                let text = rejection.message();
                 // The log directory has already logged why it rejects appends, and clients retry.
                 if code != ErrorCode::KafkaStorageError {
                     tracing::warn!(%partition, %code, text, "failed to append records for {subject}");

@@ -103,7 +103,8 @@ async fn committed_offset(groups: &GroupHandle) -> Option<i64> {
         topic_id: TopicId::default(),
         partitions: vec![PartitionIndex(0)],
     };
-    let (group, topics) = ("g".into(), Some(vec![topic]));
+    let group = "g".into();
+    let topics = Some(vec![topic]);
     let request = Request::OffsetFetch(OffsetFetch {
         group,
         member: None,

@@ -83,7 +83,8 @@ impl GroupMetrics {
     pub(super) fn add_counters(&mut self, stats: &Stats) {
         self.share_rebalances += stats.share_rebalances;
         self.streams_rebalances += stats.streams_rebalances;
-        let (sum, shard) = (&mut self.counters, &stats.counters);
+        let sum = &mut self.counters;
+        let shard = &stats.counters;
         sum.offset_commits += shard.offset_commits;
         sum.offset_expirations += shard.offset_expirations;
         sum.offset_deletions += shard.offset_deletions;

@@ -49,7 +49,8 @@ pub(super) async fn write(
     pending: &[DeadLetters],
     is_enabled: bool,
 ) -> Option<Offset> {
-    let (group, mut end) = (&*handle.key.group, pending.last()?.records.offsets.end);
+    let group = &*handle.key.group;
+    let mut end = pending.last()?.records.offsets.end;
     if !is_enabled {
         return Some(end);
     }
@@ -57,7 +58,9 @@ pub(super) async fn write(
         |metric| manager.replicas.node.metrics.meter(metric, &label::ShareGroup { group }.pairs());
     let mut attempt = async || {
         let destination = resolve_destination(manager, handle).await?;
-        let (source, target, letters) = (handle.clone(), destination.clone(), pending.to_vec());
+        let source = handle.clone();
+        let target = destination.clone();
+        let letters = pending.to_vec();
         let now = manager.replicas.node.clock.wall().timestamp();
         // Building the batch may block on disk reads and decompression.
         let batch =
@@ -77,8 +80,8 @@ pub(super) async fn write(
         Err(WriteFailure::Retriable) => return None,
         Err(WriteFailure::Permanent(why)) => {
             manager.meters.lost_dead_letters.add(records);
-            let (partition, first) =
-                (handle.partition.topic_partition(), pending.first()?.records.offsets.start);
+            let partition = handle.partition.topic_partition();
+            let first = pending.first()?.records.offsets.start;
             tracing::warn!(group, %partition, %first, records, why, "archiving records without writing dead letters");
         }
     }
@@ -98,15 +101,17 @@ async fn resolve_destination(
     manager: &SharePartitionManager,
     handle: &SharePartitionHandle,
 ) -> Result<Destination, WriteFailure> {
-    let (node, group) = (&manager.replicas.node, &*handle.key.group);
-    let (image, broker) = (node.image.load_full(), node.config.load_full());
+    let node = &manager.replicas.node;
+    let group = &*handle.key.group;
+    let image = node.image.load_full();
+    let broker = node.config.load_full();
     let is_enabled = |kind, name, key| {
         config_value(&image, kind, name, key).is_some_and(|it| it.eq_ignore_ascii_case("true"))
     };
     let name = config_value(&image, ConfigKind::Group, group, DEAD_LETTER_TOPIC)
         .ok_or(WriteFailure::Retriable)?;
-    let (prefix, fail) =
-        (&broker.shares.dead_letter_prefix, |why| Err(WriteFailure::Permanent(why)));
+    let prefix = &broker.shares.dead_letter_prefix;
+    let fail = |why| Err(WriteFailure::Permanent(why));
     if !name.starts_with(prefix) || name.starts_with("__") {
         return fail(format!("{DEAD_LETTER_TOPIC} is {name}, but must start with {prefix}"));
     }
@@ -176,13 +181,16 @@ fn build_batch(
     pending: &[DeadLetters],
     now: Timestamp,
 ) -> Result<(Bytes, Offset), WriteFailure> {
-    let (mut builder, mut end) = (BatchBuilder::new(Compression::None), Offset::ZERO);
-    let (mut source, partition) = (SourceReader::default(), handle.key.partition.to_string());
+    let mut builder = BatchBuilder::new(Compression::None);
+    let mut end = Offset::ZERO;
+    let mut source = SourceReader::default();
+    let partition = handle.key.partition.to_string();
     let offsets = pending.iter().flat_map(|it| {
         (it.records.offsets.start.0..it.records.offsets.end.0).map(move |at| (Offset(at), it))
     });
     for (offset, letters) in offsets {
-        let (at, deliveries) = (offset.to_string(), letters.records.deliveries.to_string());
+        let at = offset.to_string();
+        let deliveries = letters.records.deliveries.to_string();
         let cause = if letters.are_rejected {
             "Offset rejected by client."
         } else {
@@ -202,10 +210,11 @@ fn build_batch(
             original.map_or((None, None), |it| (it.key.as_deref(), it.value.as_deref()));
         let mut letter = NewRecord { timestamp: now, key, value, headers: &headers };
         if target.max_bytes < builder.uncompressed_len() + letter.encoded_len(builder.count(), 0) {
-            if 0 < builder.count() {
+            if builder.count() > 0 {
                 break;
             }
-            (letter.key, letter.value) = (None, None);
+            letter.key = None;
+            letter.value = None;
         }
         builder.push(&letter);
         end = offset.next();

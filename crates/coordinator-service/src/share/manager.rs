@@ -80,7 +80,7 @@ impl SharePartitionManager {
 
     /// Whether the cluster's finalized features enable share groups.
     pub fn is_enabled(image: &ClusterImage) -> bool {
-        1 <= image.feature("share.version")
+        image.feature("share.version") >= 1
     }
 
     /// A group's effective config.
@@ -92,7 +92,7 @@ impl SharePartitionManager {
     pub(crate) fn reconfigure(&self, image: &ClusterImage) {
         let shares = &self.replicas.node.config.load().shares;
         let overrides = group_configs(image, shares).map(|(group, mut overrides)| {
-            overrides.has_dead_letters &= 2 <= image.feature("share.version");
+            overrides.has_dead_letters &= image.feature("share.version") >= 2;
             (group.into(), overrides)
         });
         self.configs.store(Arc::new((shares.of_group(|_| None), overrides.collect())));

@@ -59,7 +59,8 @@ pub struct ShareGroupMeters {
 
 impl ShareGroupMeters {
     pub(super) fn new(registry: &Registry, key: &ShareKey, topic: &str) -> Self {
-        let (group, partition) = (&*key.group, key.partition.to_string());
+        let group = &*key.group;
+        let partition = key.partition.to_string();
         let partition = label::SharePartition { group, topic, partition: &*partition }.pairs();
         let group = label::ShareGroup { group }.pairs();
         Self {

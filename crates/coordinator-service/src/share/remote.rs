@@ -35,11 +35,13 @@ pub(super) async fn call(
             result
         }};
     }
-    let (partition, mut stored) = (key.partition.to_wire(), PersistedState::default());
+    let partition = key.partition.to_wire();
+    let mut stored = PersistedState::default();
     let epoch = |epoch: Option<StateEpoch>| epoch.map_or(-1, |epoch| epoch.0);
     match operation {
         StateRequest::Initialize(state_epoch, start) => {
-            let (state_epoch, start_offset) = (epoch(state_epoch), Offset::option_to_wire(start));
+            let state_epoch = epoch(state_epoch);
+            let start_offset = Offset::option_to_wire(start);
             let data = initialize::PartitionData { partition, state_epoch, start_offset };
             exchange!(InitializeShareGroupStateRequest, initialize::InitializeStateData, data);
         }
@@ -52,10 +54,8 @@ pub(super) async fn call(
             let batches = result.state_batches.iter();
             let batches = batches
                 .map(|it| (it.first_offset, it.last_offset, it.delivery_state, it.delivery_count));
-            (stored.state_epoch, stored.records) = (
-                StateEpoch(result.state_epoch),
-                Update::from_wire(result.start_offset, -1, batches),
-            );
+            stored.state_epoch = StateEpoch(result.state_epoch);
+            stored.records = Update::from_wire(result.start_offset, -1, batches);
         }
         StateRequest::Summarize => {
             let data = summary::PartitionData { partition, leader_epoch: -1 };

@@ -141,7 +141,7 @@ impl SharePartitionHandle {
     /// reset: the partition is new to the member's session, or fetches have paused.
     pub fn revalidate_for_fetch(&self, is_new_to_session: bool) -> Option<Revalidation> {
         let previous = std::mem::replace(&mut self.state.lock().last_fetch, Instant::now());
-        (is_new_to_session || FETCH_PAUSE <= previous.elapsed()).then(|| self.revalidate())?
+        (is_new_to_session || previous.elapsed() >= FETCH_PAUSE).then(|| self.revalidate())?
     }
 
     /// Asks the task to unload the share-partition if its state was reset or deleted; `None` if no state is cached.
@@ -170,7 +170,7 @@ impl SharePartitionHandle {
     pub fn wake_on_change(&self, wait: &Arc<RequestWaiter>) {
         let mut state = self.state.lock();
         if state.waiters.len() == state.waiters.capacity() {
-            state.waiters.retain(|wait| 0 < wait.strong_count());
+            state.waiters.retain(|wait| wait.strong_count() > 0);
         }
         state.waiters.push(Arc::downgrade(wait));
         self.partition.wake_on_next_change(wait);
@@ -199,8 +199,8 @@ impl SharePartitionHandle {
     ) -> Result<Delivery, Rejection> {
         let mut state = self.state.lock();
         let Some(core) = state.active_partition()? else { return Ok(Delivery::default()) };
-        let (rules, before) =
-            (share_partition_config(request.config), (core.poll_timeout(), core.has_unsaved()));
+        let rules = share_partition_config(request.config);
+        let before = (core.poll_timeout(), core.has_unsaved());
         let read = |range| {
             self.partition.read_offset_range(
                 range,
@@ -209,7 +209,8 @@ impl SharePartitionHandle {
                 buffers,
             )
         };
-        let (mut delivery, locked_at) = (Delivery::default(), Instant::now());
+        let mut delivery = Delivery::default();
+        let locked_at = Instant::now();
         // A round that finds only undeliverable offsets skips them and reads again. If all rounds do, the delivery is
         // empty; the background task wakes the fetch once it has persisted the skipped offsets.
         for _ in 0..MAX_READ_ROUNDS {
@@ -366,8 +367,10 @@ impl SharePartitionHandle {
 
 pub(super) fn share_partition_config(config: &ShareGroupConfig) -> SharePartitionConfig {
     let mut rules = SharePartitionConfig::default();
-    (rules.lock, rules.renews) = (config.lock, config.renews);
-    (rules.deliveries_max, rules.in_flight_max) = (config.deliveries_max, config.in_flight_max);
+    rules.lock = config.lock;
+    rules.renews = config.renews;
+    rules.deliveries_max = config.deliveries_max;
+    rules.in_flight_max = config.in_flight_max;
     rules.dead_letters = config.has_dead_letters;
     rules
 }

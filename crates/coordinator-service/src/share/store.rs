@@ -163,7 +163,8 @@ impl ShareStore {
         let exists = image
             .topic_by_id(key.topic)
             .is_some_and(|it| it.partitions.contains_key(&key.partition));
-        let (clock, started) = (self.replicas.node.clock, Instant::now());
+        let clock = self.replicas.node.clock;
+        let started = Instant::now();
         let write_times =
             matches!(operation, StateRequest::Write(..)).then(|| self.write_times.clone());
         self.writes.add(write_times.is_some().into());
@@ -212,14 +213,16 @@ impl ShareStore {
     ) -> Vec<(ShareKey, Result<PersistedState, Rejection>)> {
         // Stop retrying before the group coordinator requests the same work again, after `initialize_retry_interval`.
         let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
-        let (mut calls, mut results) = (JoinSet::new(), Vec::new());
+        let mut calls = JoinSet::new();
+        let mut results = Vec::new();
         for (topic, indexes) in partitions {
             for partition in indexes {
-                if MAX_CONCURRENT_CALLS <= calls.len() {
+                if calls.len() >= MAX_CONCURRENT_CALLS {
                     results.extend(calls.join_next().await.and_then(Result::ok));
                 }
                 let key = ShareKey { group: group.into(), topic: *topic, partition: *partition };
-                let (store, operation) = (self.clone(), make_operation(*topic, *partition));
+                let store = self.clone();
+                let operation = make_operation(*topic, *partition);
                 calls.spawn(async move {
                     let result = store.call_with_retry(&key, &operation, deadline).await;
                     if result.is_ok() && matches!(operation, StateRequest::Initialize(_, Some(_))) {
@@ -252,8 +255,8 @@ impl ShareStore {
         operation: &StateRequest,
         deadline: Instant,
     ) -> Result<PersistedState, Rejection> {
-        let (mut backoff, mut last_error) =
-            (MIN_BACKOFF, ErrorCode::CoordinatorNotAvailable.into());
+        let mut backoff = MIN_BACKOFF;
+        let mut last_error = ErrorCode::CoordinatorNotAvailable.into();
         while Instant::now() < deadline {
             match timeout_at(deadline, self.call(key, operation.clone())).await {
                 Ok(Err(rejection)) if is_retriable(&rejection) => last_error = rejection,

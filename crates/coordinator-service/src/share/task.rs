@@ -72,7 +72,8 @@ impl ExpectedState {
 
 impl SharePartitionTask {
     async fn persist_changes(&self, mut stored: ExpectedState) -> Result<Infallible, Rejection> {
-        let (handle, clock) = (&self.handle, self.manager.replicas.node.clock);
+        let handle = &self.handle;
+        let clock = self.manager.replicas.node.clock;
         let mut revalidate_at = clock.now().after(REVALIDATION_INTERVAL);
         loop {
             let waiting = std::mem::take(&mut handle.state.lock().revalidations);
@@ -128,7 +129,8 @@ impl SharePartitionTask {
     }
 
     async fn write_dead_letters(&self) -> Result<Infallible, Rejection> {
-        let (handle, mut backoff) = (&self.handle, MIN_BACKOFF);
+        let handle = &self.handle;
+        let mut backoff = MIN_BACKOFF;
         loop {
             let rules = share_partition_config(&self.manager.config(&handle.key.group));
             let pending =
@@ -162,7 +164,8 @@ impl SharePartitionTask {
     }
 
     async fn load(&self) -> Result<ExpectedState, Rejection> {
-        let (handle, started) = (&self.handle, Instant::now());
+        let handle = &self.handle;
+        let started = Instant::now();
         let PersistedState { state_epoch, records, .. } = self.read_state().await?;
         let start = match records.start {
             Some(start) => start,
@@ -313,7 +316,8 @@ impl SharePartitionTask {
         &self,
         operation: StateRequest,
     ) -> Result<Result<PersistedState, Rejection>, Rejection> {
-        let (key, mut backoff) = (&self.handle.key, MIN_BACKOFF);
+        let key = &self.handle.key;
+        let mut backoff = MIN_BACKOFF;
         loop {
             match self.manager.store.call(key, operation.clone()).await {
                 Ok(stored) => return Ok(Ok(stored)),

@@ -48,7 +48,9 @@ impl PendingMarkers {
     fn report_done(&self, partitions: &BTreeSet<TopicPartition>) {
         if let Some(shard) = self.shard.upgrade().filter(|_| !partitions.is_empty()) {
             let Markers { id, producer, .. } = &self.markers;
-            let (id, producer, partitions) = (id.clone(), *producer, partitions.clone());
+            let id = id.clone();
+            let producer = *producer;
+            let partitions = partitions.clone();
             shard.clone().spawn(async move {
                 shard.deliver_event(|transactions, now| {
                     transactions.on_markers_written(now, &id, producer, &partitions);
@@ -264,7 +266,8 @@ fn apply_results(
     mut pending: PendingMarkers,
     results: &ResultsByProducer,
 ) -> Option<PendingMarkers> {
-    let (id, producer) = (pending.markers.id.clone(), pending.markers.producer);
+    let id = pending.markers.id.clone();
+    let producer = pending.markers.producer;
     let producer_results = results.get(&producer.0.to_wire()).map_or(&[][..], Vec::as_slice);
     let mut done = BTreeSet::new();
     pending.markers.partitions.retain(|partition| {

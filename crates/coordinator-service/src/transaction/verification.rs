@@ -47,7 +47,8 @@ impl PartitionVerification {
     /// Sends the request to the coordinator once; returns error codes that the client understands.
     pub async fn verify(&self, verifier: &TransactionVerifier) -> PartitionErrors {
         let node = verifier.node();
-        let (registry, started) = (&node.metrics, node.clock.now());
+        let registry = &node.metrics;
+        let started = node.clock.now();
         let mut outcomes = self.call_coordinator(verifier).await;
         if node.may_be_fenced() {
             // This broker cannot reach the controller, so its metadata may be stale and the real leader may accept the
@@ -99,8 +100,8 @@ impl PartitionVerification {
     pub async fn verify_with_retry(&self, verifier: &TransactionVerifier) -> PartitionErrors {
         let node = verifier.node();
         let config = node.config.load_full();
-        let (backoff, retry_limit) =
-            (config.transactions.add_retry_backoff, config.transactions.add_retry_limit);
+        let backoff = config.transactions.add_retry_backoff;
+        let retry_limit = config.transactions.add_retry_limit;
         let started = node.clock.now();
         loop {
             let outcomes = self.verify(verifier).await;

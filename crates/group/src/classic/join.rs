@@ -221,7 +221,7 @@ pub(crate) fn copy_and_dedup_protocols(protocols: &mut Vec<(ProtocolName, Bytes)
 fn new_member_id(instance: Option<&InstanceId>, client_id: &str, random: Uuid) -> MemberId {
     let mut id = instance.map_or(client_id, InstanceId::as_str).to_owned();
     // Kafka strings have a length limit, so a long client id is truncated to leave space for the UUID.
-    while STRING_MAX < id.len() + UUID_LEN {
+    while id.len() + UUID_LEN > STRING_MAX {
         id.pop();
     }
     for (index, byte) in random.bytes().into_iter().enumerate() {

@@ -46,7 +46,7 @@ impl ConsumerGroup {
         let remaining = self.members.len() - leaving().count();
         let leaving_classic = leaving().filter(|it| it.subscription.classic.is_some()).count();
         config.consumer_migration.allows_downgrade()
-            && 0 < remaining
+            && remaining > 0
             && remaining <= config.group_size_max
             && remaining == self.classic_members - leaving_classic
     }
@@ -322,7 +322,8 @@ impl ConvertedMember {
         for (topic, partitions) in &self.assignment {
             assigned.insert(*topic, partitions.iter().map(|index| (index, epoch)).collect());
         }
-        let (progress, revoking) = (MemberState::Stable, AssignedPartitions::new());
+        let progress = MemberState::Stable;
+        let revoking = AssignedPartitions::new();
         let current =
             CurrentAssignment { epoch, previous_epoch: epoch, state: progress, assigned, revoking };
         Change::Current(self.id.clone(), Some(current))

@@ -283,7 +283,8 @@ impl GroupEditor<'_, ConsumerGroup> {
     ) -> (Member, Arc<CurrentAssignment>) {
         let before = self.group.member(id).cloned().unwrap_or_default();
         let names_changed = subscription.topics != before.subscription.topics;
-        let (old, new) = (before.subscription.regex().cloned(), subscription.regex().cloned());
+        let old = before.subscription.regex().cloned();
+        let new = subscription.regex().cloned();
         let regex_changed = subscription.regex.as_deref().unwrap_or("")
             != before.subscription.regex.as_deref().unwrap_or("");
         let subscriber_count =
@@ -331,7 +332,8 @@ impl GroupEditor<'_, ConsumerGroup> {
     /// Replaces a static member's id; the member keeps its assignment.
     pub(super) fn replace_static_member(&mut self, instance: &InstanceId, id: &MemberId) {
         let Some((holder, member)) = self.group.static_member(instance) else { return };
-        let (holder, member) = (holder.clone(), member.clone());
+        let holder = holder.clone();
+        let member = member.clone();
         let target = self.group.targets.get(&holder).cloned().unwrap_or_default();
         self.remove_member(&holder);
         cancel_member_timers(self.fx, self.group, &holder);

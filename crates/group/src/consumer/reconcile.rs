@@ -78,8 +78,9 @@ impl Reconciliation<'_> {
 
     fn step_towards_target(&self, epoch: Epoch) -> CurrentAssignment {
         let current = self.current;
-        let (mut retained, mut revoked, mut newly_assigned) =
-            (AssignedPartitions::new(), AssignedPartitions::new(), AssignedPartitions::new());
+        let mut retained = AssignedPartitions::new();
+        let mut revoked = AssignedPartitions::new();
+        let mut newly_assigned = AssignedPartitions::new();
         let mut unreleased = false;
         for (topic, held) in &current.assigned {
             let target = self.target.get(topic).filter(|_| self.subscribed.contains(topic));

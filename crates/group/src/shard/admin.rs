@@ -59,7 +59,8 @@ impl GroupShard {
 
     pub(super) fn delete_groups(&mut self, groups: Vec<GroupId>, token: Token) {
         let mut results = Vec::with_capacity(groups.len());
-        let (mut records, mut ops) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut ops = Vec::new();
         for group in groups {
             let result = self.check_delete_group(&group);
             if result.is_ok() {

@@ -44,7 +44,8 @@ impl GroupShard {
             fx.reject_join(token, &member, GroupError::MemberIdRequired);
             return Ok(());
         }
-        let (before, is_member) = (group.epoch, group.member(&member).is_some());
+        let before = group.epoch;
+        let is_member = group.member(&member).is_some();
         let join = group.check_classic_join(&fx.config, &*topics.image, &request, &member)?;
         let downgrades = join.downgrades;
         let epoch = edit.join_classic(join);

@@ -30,7 +30,8 @@ impl GroupShard {
             }
         };
         let mut edit = self.edit_or_create::<ConsumerGroup>(now, &heartbeat.group);
-        let (epoch, is_new) = (edit.group.epoch, edit.group.member(&heartbeat.member).is_none());
+        let epoch = edit.group.epoch;
+        let is_new = edit.group.member(&heartbeat.member).is_none();
         if let Some(converted) = &converted {
             edit.import_classic_members(converted);
         }

@@ -28,7 +28,8 @@ impl GroupShard {
         now: Now,
         id: &GroupId,
     ) -> GroupEditor<'_, G> {
-        let (mut records, mut ops) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut ops = Vec::new();
         if self.groups.get_as::<G>(id).is_none() {
             self.remove_group(id, &mut records, &mut ops);
             self.groups.create(id.clone(), G::new(id.clone()).into_group());

@@ -15,7 +15,8 @@ impl GroupShard {
     pub(super) fn fetch_offsets(&mut self, request: OffsetFetch, token: Token) {
         let view =
             if request.require_stable { ReadIsolation::Newest } else { ReadIsolation::Committed };
-        let (member, epoch) = (request.member.as_ref(), request.member_epoch);
+        let member = request.member.as_ref();
+        let epoch = request.member_epoch;
         let checked = match self.groups.get(&request.group) {
             Some(Group::Consumer(group)) => group.check_fetch(member, epoch),
             Some(Group::Streams(group)) => group.check_fetch(member, epoch),

@@ -30,7 +30,9 @@ impl Machine for GroupShard {
         let transaction_of = header.producer_id.filter(|_| header.attributes.is_transactional());
         for record in batch.records(&DecompressLimits::default())? {
             let record = record?;
-            let (offset, key, value) = (record.offset, record.key, record.value);
+            let offset = record.offset;
+            let key = record.key;
+            let value = record.value;
             self.replay(&LoggedRecord { offset, transaction_of, key, value });
         }
         Ok(())

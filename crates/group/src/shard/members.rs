@@ -67,7 +67,8 @@ impl GroupShard {
         if !self.is_within_group_limit(&id) {
             return Err((request.member, GroupError::CoordinatorNotAvailable));
         }
-        let (mut records, mut ops) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut ops = Vec::new();
         // If an empty group of another type has this id, remove it first. Removing it after the join would cancel the
         // new group's timers.
         self.remove_group(&id, &mut records, &mut ops);

@@ -45,7 +45,8 @@ impl GroupShard {
                 return;
             }
         };
-        let (mut records, mut ops) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut ops = Vec::new();
         if create {
             let group = ClassicGroup::new(request.group.clone(), now.wall);
             self.groups.create(request.group.clone(), Group::Classic(Box::new(group)));
@@ -63,7 +64,8 @@ impl GroupShard {
                     continue;
                 }
                 let value = offset_value(partition, topic.topic_id, now, request.retention);
-                let (group, topic) = (request.group.clone(), topic.topic.clone());
+                let group = request.group.clone();
+                let topic = topic.topic.clone();
                 records.push(records::offset_commit(&group, &topic, index, &value));
                 ops.push(self.store_offset(producer, (group, topic, index), value));
                 partitions.push((index, Ok(())));
@@ -170,7 +172,8 @@ impl GroupShard {
             self.fx.reply(token, Response::OffsetDelete(Err(error)));
             return;
         }
-        let (mut records, mut ops) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut ops = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic, partitions) in request.topics {
             let subscribed = self.is_subscribed(&request.group, &topic);
@@ -273,7 +276,8 @@ impl GroupShard {
             }
         }
         for (group, topic, partition) in obsolete {
-            let (mut records, mut ops) = (Vec::new(), Vec::new());
+            let mut records = Vec::new();
+            let mut ops = Vec::new();
             self.remove_offset(&group, &topic, partition, &mut records, &mut ops);
             if !records.is_empty() {
                 self.fx.append(records, ops, Vec::new());

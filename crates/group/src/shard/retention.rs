@@ -65,7 +65,8 @@ impl GroupShard {
             Group::Share(_) => false,
             Group::Streams(group) => group.is_empty(),
         };
-        let (mut records, mut ops) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut ops = Vec::new();
         for (topic, partition) in expired {
             self.remove_offset(id, &topic, partition, &mut records, &mut ops);
             self.fx.counters.offset_expirations += 1;

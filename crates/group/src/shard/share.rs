@@ -34,8 +34,8 @@ impl GroupShard {
                 if heartbeat.epoch == Epoch::LEFT {
                     edit.fx.history.record(now, id, GroupChange::Left(member, None));
                 } else if !edit.group.members.contains_key(&member) {
-                    let (client_id, client_host) =
-                        (heartbeat.client_id.clone(), heartbeat.client_host.clone());
+                    let client_id = heartbeat.client_id.clone();
+                    let client_host = heartbeat.client_host.clone();
                     edit.fx.history.record(
                         now,
                         id,

@@ -55,7 +55,8 @@ impl GroupShard {
         identity: &StreamsIdentity,
         token: Token,
     ) -> Result<(), HeartbeatRejection> {
-        let (new, is_join) = (StreamsGroup::new(id.clone()), heartbeat.epoch == Epoch(0));
+        let new = StreamsGroup::new(id.clone());
+        let is_join = heartbeat.epoch == Epoch(0);
         let existing = match self.groups.get(id) {
             Some(Group::Streams(group)) => Some(&**group),
             // Replace the empty classic group, so that an application that switches protocols keeps its offsets.
@@ -73,14 +74,15 @@ impl GroupShard {
             identity,
         )?;
         let mut edit = self.edit_or_create::<StreamsGroup>(now, id);
-        let (member, before) = (heartbeat.member.clone(), edit.group.epoch());
+        let member = heartbeat.member.clone();
+        let before = edit.group.epoch();
         if heartbeat.epoch == Epoch::LEFT {
             edit.fx.history.record(now, id, GroupChange::Left(member, None));
         } else if heartbeat.epoch == Epoch::AWAY {
             edit.fx.history.record(now, id, GroupChange::Away(member));
         } else if !edit.group.members.contains_key(&member) {
-            let (client_id, client_host) =
-                (heartbeat.client_id.clone(), heartbeat.client_host.clone());
+            let client_id = heartbeat.client_id.clone();
+            let client_host = heartbeat.client_host.clone();
             edit.fx.history.record(now, id, GroupChange::Joined { member, client_id, client_host });
         }
         let mut assignment =

@@ -36,7 +36,7 @@ pub(super) fn assign(
             let mut quota = slots / members.len() + usize::from(position < slots % members.len());
             for key in previous.iter().flat_map(|(id, all)| all.iter().map(|index| (*id, *index))) {
                 if let Some(capacity) =
-                    capacity.get_mut(&key).filter(|capacity| 0 < **capacity && 0 < quota)
+                    capacity.get_mut(&key).filter(|capacity| **capacity > 0 && quota > 0)
                 {
                     (*capacity, quota) = (*capacity - 1, quota - 1);
                     assigned.entry(key.0).or_default().insert(key.1);

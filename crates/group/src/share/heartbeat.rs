@@ -29,7 +29,9 @@ pub(crate) fn check_heartbeat(
     config: &GroupConfig,
     heartbeat: &ShareHeartbeat,
 ) -> Result<(), RequestRejection> {
-    let (id, member, max_size) = (&group.id, &heartbeat.member, config.share_group_size_max);
+    let id = &group.id;
+    let member = &heartbeat.member;
+    let max_size = config.share_group_size_max;
     if !group.members.contains_key(member) {
         if heartbeat.epoch != Epoch(0) {
             let text = format!("Member {member} is not a member of group {id}.");
@@ -45,7 +47,7 @@ pub(crate) fn check_heartbeat(
     // The previous epoch is accepted too, because the response with the current epoch may have been lost.
     let valid_epochs =
         group.current_assignments.get(member).map(|it| [it.member_epoch, it.previous_member_epoch]);
-    if 0 < heartbeat.epoch.0
+    if heartbeat.epoch.0 > 0
         && !valid_epochs.is_some_and(|valid_epochs| valid_epochs.contains(&heartbeat.epoch.0))
     {
         let text = format!(
@@ -63,8 +65,8 @@ impl GroupEditor<'_, ShareGroup> {
         &mut self,
         heartbeat: &ShareHeartbeat,
     ) -> (ConsumerGroupHeartbeatResponse, ShareStatePartitions) {
-        let (member, times) =
-            (heartbeat.member.clone(), *self.fx.config.share_timeouts(&self.group.id));
+        let member = heartbeat.member.clone();
+        let times = *self.fx.config.share_timeouts(&self.group.id);
         if heartbeat.epoch == Epoch::LEFT {
             self.remove_member(&member);
             let response = ConsumerGroupHeartbeatResponse {
@@ -75,10 +77,10 @@ impl GroupEditor<'_, ShareGroup> {
             };
             return (response, ShareStatePartitions::default());
         }
-        let (before, subscription_changed) =
-            (self.group.assigned_to(&member), self.update_subscription(heartbeat));
-        let (version, mut work) =
-            (Some(self.topics.image.version()), ShareStatePartitions::default());
+        let before = self.group.assigned_to(&member);
+        let subscription_changed = self.update_subscription(heartbeat);
+        let version = Some(self.topics.image.version());
+        let mut work = ShareStatePartitions::default();
         let mut is_up_to_date = self.group.up_to_date_version == version;
         if !is_up_to_date {
             let names = self.group.subscribed_topics();
@@ -116,8 +118,8 @@ impl GroupEditor<'_, ShareGroup> {
         } else {
             FAST_HEARTBEAT_INTERVAL
         });
-        let (interval, assignment) =
-            (Some(interval), send_assignment.then(|| assignment.collect()));
+        let interval = Some(interval);
+        let assignment = send_assignment.then(|| assignment.collect());
         (ConsumerGroupHeartbeatResponse { member, epoch, interval, assignment }, work)
     }
 
@@ -195,8 +197,8 @@ impl GroupEditor<'_, ShareGroup> {
                 self.apply(Change::Target(id, Some(Target { topic_partitions: all.collect() })));
             }
         }
-        let (assignment_epoch, assignment_timestamp) =
-            (self.group.epoch().0, self.now.wall.as_millis());
+        let assignment_epoch = self.group.epoch().0;
+        let assignment_timestamp = self.now.wall.as_millis();
         self.apply(Change::TargetEpoch(Some(TargetEpoch {
             assignment_epoch,
             assignment_timestamp,
@@ -205,7 +207,8 @@ impl GroupEditor<'_, ShareGroup> {
 
     /// Assigns the member its target partitions for the topics that it still subscribes to.
     fn reconcile(&mut self, member: &MemberId) -> (Epoch, PartitionSet) {
-        let (group, epoch) = (&*self.group, self.group.assignment_epoch());
+        let group = &*self.group;
+        let epoch = self.group.assignment_epoch();
         let names = group.members.get(member).into_iter().flat_map(|it| &it.subscribed_topic_names);
         let ids: BTreeSet<_> =
             names.filter_map(|name: &Str| Some(self.topics.image.find(name)?.id)).collect();
@@ -241,8 +244,8 @@ impl ShareGroup {
         for (id, all) in self.targets.keys().flat_map(|member| self.target_assignment_of(member)) {
             assigned.entry(id).or_default().extend(all);
         }
-        let (initialized, mut ids) =
-            (self.initialized_partitions(), names.iter().filter_map(|it| topics.image.find(it)));
+        let initialized = self.initialized_partitions();
+        let mut ids = names.iter().filter_map(|it| topics.image.find(it));
         ids.any(|topic| {
             initialized.get(&topic.id).filter(|all| !all.is_empty()) != assigned.get(&topic.id)
         })

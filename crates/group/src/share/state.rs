@@ -110,7 +110,8 @@ impl GroupEditor<'_, ShareGroup> {
             add(&mut state.initializing, &partitions);
             state.deleting.retain(|id| !partitions.contains_key(id));
         });
-        let (epoch, pending) = (self.group.epoch(), &mut self.group.pending_state_epochs);
+        let epoch = self.group.epoch();
+        let pending = &mut self.group.pending_state_epochs;
         pending.retain(|(id, _), _| self.topics.image.name_of(*id).is_some());
         pending.extend(flatten(&partitions).map(|key| (key, epoch)));
         self.begin_state_operation(partitions)
@@ -132,8 +133,8 @@ impl GroupEditor<'_, ShareGroup> {
         work: ShareStatePartitions,
         mut done: PartitionSet,
     ) -> PartitionSet {
-        let (mut requested, superseded) =
-            (work.partitions, self.group.superseded_partitions(work.epoch, &done));
+        let mut requested = work.partitions;
+        let superseded = self.group.superseded_partitions(work.epoch, &done);
         let replaced = self.group.superseded_partitions(work.epoch, &requested);
         subtract(&mut requested, &replaced);
         subtract(&mut done, &superseded);
@@ -157,7 +158,8 @@ impl GroupEditor<'_, ShareGroup> {
     }
 
     pub(crate) fn begin_deleting(&mut self, topic_ids: Option<&[TopicId]>) -> ShareStatePartitions {
-        let (mut partitions, topics) = (PartitionSet::new(), self.topics.image.clone());
+        let mut partitions = PartitionSet::new();
+        let topics = self.topics.image.clone();
         self.update_state_partitions(|state| {
             let tracked =
                 state.initialized.keys().chain(state.initializing.keys()).chain(&state.deleting);

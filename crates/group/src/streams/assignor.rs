@@ -66,8 +66,10 @@ struct AssignmentBuilder<'a> {
 
 impl<'a> AssignmentBuilder<'a> {
     fn new(threads: &[StreamThread<'a>]) -> Self {
-        let (mut names, mut processes) = (BTreeMap::new(), Vec::<Vec<usize>>::new());
-        let (mut thread_slots, mut before) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut names = BTreeMap::new();
+        let mut processes = Vec::<Vec<usize>>::new();
+        let mut thread_slots = Vec::new();
+        let mut before = BTreeMap::<_, Vec<_>>::new();
         for (index, thread) in threads.iter().enumerate() {
             let process = *names.entry(thread.process).or_insert(processes.len());
             processes.resize_with(names.len(), Vec::new);
@@ -92,8 +94,8 @@ impl<'a> AssignmentBuilder<'a> {
     }
 
     fn assign_task(&mut self, thread: usize, role: TaskRole, task: &Task) {
-        let ((process, index_in_process), load) =
-            (self.thread_slots[thread], self.assignment[thread].len());
+        let (process, index_in_process) = self.thread_slots[thread];
+        let load = self.assignment[thread].len();
         self.by_load.remove(&(load, index_in_process, thread));
         self.by_load.insert((load + 1, index_in_process, thread));
         self.assignment[thread].insert((role, task.clone()));
@@ -106,7 +108,8 @@ impl<'a> AssignmentBuilder<'a> {
 
     fn assign_active(&mut self, tasks: &[Task]) {
         let threads = self.thread_slots.len();
-        let (quota, mut remainder) = (tasks.len() / threads, tasks.len() % threads);
+        let quota = tasks.len() / threads;
+        let mut remainder = tasks.len() % threads;
         let mut process_remainder = Vec::from_iter(
             self.processes.iter().map(|it| (remainder * it.len()).div_ceil(threads)),
         );
@@ -121,7 +124,7 @@ impl<'a> AssignmentBuilder<'a> {
                     let load = self.assignment[*thread].len();
                     load < quota
                         || (load == quota
-                            && 0 < remainder.min(process_remainder[self.thread_slots[*thread].0]))
+                            && remainder.min(process_remainder[self.thread_slots[*thread].0]) > 0)
                 };
                 let mut owners = self.previous_owners_of(task);
                 let found = match placement {

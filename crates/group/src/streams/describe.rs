@@ -88,8 +88,8 @@ impl StreamsGroup {
         role: TaskRole,
         topics: &dyn Topics,
     ) -> Vec<(Str, Vec<i32>)> {
-        let (tasks, mut all) =
-            (role.partitions_by_subtopology(current.assigned.keys()), Vec::new());
+        let tasks = role.partitions_by_subtopology(current.assigned.keys());
+        let mut all = Vec::new();
         for subtopology in self.subtopologies() {
             let Some(task_partitions) = tasks.get(&subtopology.subtopology_id) else { continue };
             all.extend(input_topics(subtopology).map(|topic| {
@@ -141,8 +141,8 @@ impl StreamsGroup {
             commit.topics.iter().all(|topic| {
                 let Some(reader) = self.subtopology_for_topic(&topic.topic) else { return false };
                 topic.partitions.iter().all(|it| {
-                    let (subtopology, partition) =
-                        (reader.subtopology_id.clone(), it.partition.to_wire());
+                    let subtopology = reader.subtopology_id.clone();
+                    let partition = it.partition.to_wire();
                     let task = (TaskRole::Active, Task { subtopology, partition });
                     current
                         .assigned

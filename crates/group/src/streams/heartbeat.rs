@@ -81,7 +81,8 @@ pub(crate) fn check_heartbeat(
     // With regular expressions, a member may still own the tasks of a topic that no longer matches.
     let knows_all_tasks = resolved.not_ready_status.is_none() && resolved.expanded.is_none();
     for (_, task) in heartbeat.owned.iter().flatten().filter(|_| knows_all_tasks) {
-        let (id, partition) = (&task.subtopology, task.partition);
+        let id = &task.subtopology;
+        let partition = task.partition;
         let text = match resolved.tasks.get(id) {
             Some((count, _)) if (0..*count).contains(&partition) => continue,
             Some((count, _)) => format!(
@@ -100,7 +101,9 @@ fn check_member(
     heartbeat: &StreamsHeartbeat,
     identity: &StreamsIdentity,
 ) -> Result<(), RequestRejection> {
-    let (id, member, max_size) = (&group.id, &heartbeat.member, config.streams_group_size_max);
+    let id = &group.id;
+    let member = &heartbeat.member;
+    let max_size = config.streams_group_size_max;
     if !group.members.contains_key(member) {
         if heartbeat.epoch != Epoch(0) {
             let text = format!("Member {member} is not a member of group {id}.");
@@ -127,7 +130,7 @@ fn check_member(
                 && it.epoch != Epoch::AWAY
                 && heartbeat.owned.as_ref().is_some_and(is_subset))
     });
-    if 0 < heartbeat.epoch.0 && !is_valid_epoch {
+    if heartbeat.epoch.0 > 0 && !is_valid_epoch {
         let text = format!(
             "Member {member} sent the invalid member epoch {}. It must abandon all its tasks and rejoin.",
             heartbeat.epoch
@@ -217,7 +220,8 @@ impl GroupEditor<'_, StreamsGroup> {
         instance: Option<&Str>,
         resolved: Arc<ResolvedTopology>,
     ) -> StreamsAssignment {
-        let (id, settings) = (&heartbeat.member, *self.fx.config.streams_settings(&self.group.id));
+        let id = &heartbeat.member;
+        let settings = *self.fx.config.streams_settings(&self.group.id);
         if self.group.is_empty() {
             self.group.initial_delay_deadline = Some(self.now.mono.after(settings.initial_delay));
         }
@@ -278,7 +282,8 @@ impl GroupEditor<'_, StreamsGroup> {
 
     /// Handles a shutdown request, a departure, or the return of a static member.
     fn update_membership(&mut self, heartbeat: &StreamsHeartbeat, instance: Option<&Str>) {
-        let (id, group) = (&heartbeat.member, &mut *self.group);
+        let id = &heartbeat.member;
+        let group = &mut *self.group;
         if group.shutdown_requested_by.is_some() && group.members.keys().all(|it| group.is_away(it))
         {
             group.shutdown_requested_by = None;
@@ -426,15 +431,15 @@ impl GroupEditor<'_, StreamsGroup> {
         });
         let after = assignor::assign(&resolved.tasks, &Vec::from_iter(threads), settings.standbys);
         let mut targets: BTreeMap<_, _> = group.members.keys().cloned().zip(after).collect();
-        if 0 < settings.warmups {
+        if settings.warmups > 0 {
             group.defer_moves_until_warm(&mut targets, resolved, settings);
         }
         targets.retain(|id, tasks| group.targets.get(id) != Some(tasks));
         for (id, tasks) in targets {
             self.apply(Change::Target(id, Some(tasks)));
         }
-        let (assignment_epoch, assignment_timestamp) =
-            (self.group.epoch().0, self.now.wall.as_millis());
+        let assignment_epoch = self.group.epoch().0;
+        let assignment_timestamp = self.now.wall.as_millis();
         self.apply(Change::TargetEpoch(Some(TargetEpoch {
             assignment_epoch,
             assignment_timestamp,

@@ -63,9 +63,10 @@ impl StreamsGroup {
         id: &MemberId,
         owned: Option<&Tasks>,
     ) -> Option<CurrentAssignment> {
-        let (initial, no_tasks) = (CurrentAssignment::default(), Tasks::new());
-        let (old, target_epoch) =
-            (self.current_assignments.get(id).unwrap_or(&initial), self.assignment_epoch());
+        let initial = CurrentAssignment::default();
+        let no_tasks = Tasks::new();
+        let old = self.current_assignments.get(id).unwrap_or(&initial);
+        let target_epoch = self.assignment_epoch();
         let may_own = |tasks: &AssignedTasks| {
             // A member that has missed a promotion still reports the task in its former role.
             let reports = |owned: &Tasks, task: &Task| {

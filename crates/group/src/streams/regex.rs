@@ -41,7 +41,7 @@ impl ExpandedTopology {
         expires: MonoTime,
     ) -> Result<Self, String> {
         let subtopologies = || topology.subtopologies.iter();
-        if EXPRESSIONS_MAX < subtopologies().map(|it| it.source_topic_regex.len()).sum() {
+        if subtopologies().map(|it| it.source_topic_regex.len()).sum::<usize>() > EXPRESSIONS_MAX {
             return Err(format!(
                 "The topology has more than {EXPRESSIONS_MAX} regular expressions."
             ));
@@ -51,8 +51,9 @@ impl ExpandedTopology {
             it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal)
         });
         let mut taken: BTreeSet<&str> = named.map(Str::as_str).collect();
-        let (names, mut topology, mut matches) =
-            (topics.image.names(), topology.clone(), Vec::new());
+        let names = topics.image.names();
+        let mut topology = topology.clone();
+        let mut matches = Vec::new();
         for subtopology in &mut topology.subtopologies {
             let mut indexes = BTreeMap::<i16, Vec<i16>>::new();
             for (at, pattern) in (0..).zip(&subtopology.source_topic_regex) {

@@ -17,7 +17,8 @@ impl StreamsGroup {
     ) -> Result<(), HeartbeatRejection> {
         let invalid = |text| Err(Ok(StreamsResponse::InvalidRequest(text)));
         let reject = |error, text: String| Err(Err(RequestRejection::new(error, text)));
-        let (id, is_join) = (&heartbeat.member, heartbeat.epoch == Epoch(0));
+        let id = &heartbeat.member;
+        let is_join = heartbeat.epoch == Epoch(0);
         let Some(instance) = instance else {
             return match heartbeat.epoch {
                 Epoch::AWAY => invalid("InstanceId can't be null.".to_owned()),
@@ -79,12 +80,14 @@ impl GroupEditor<'_, StreamsGroup> {
 
     /// If the holder of the instance id is away, moves its records to the joining member.
     pub(super) fn take_over_instance(&mut self, heartbeat: &StreamsHeartbeat, instance: &Str) {
-        let (group, id) = (&*self.group, &heartbeat.member);
+        let group = &*self.group;
+        let id = &heartbeat.member;
         let Some(old) = group.static_members.get(instance).filter(|it| group.is_away(it)).cloned()
         else {
             return;
         };
-        let (member, target) = (group.members.get(&old).cloned(), group.targets.get(&old).cloned());
+        let member = group.members.get(&old).cloned();
+        let target = group.targets.get(&old).cloned();
         let mut assigned =
             group.current_assignments.get(&old).map(|it| it.assigned.clone()).unwrap_or_default();
         // The instance may return in another process, whose threads must not share a task.

@@ -70,7 +70,7 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
     if topology.epoch < 0 {
         return Err("The topology epoch is negative.".to_owned());
     }
-    if SUBTOPOLOGIES_MAX < subtopologies.len() {
+    if subtopologies.len() > SUBTOPOLOGIES_MAX {
         return Err(format!("The topology has more than {SUBTOPOLOGIES_MAX} subtopologies."));
     }
     let mut ids = BTreeSet::new();
@@ -108,7 +108,8 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
 }
 
 fn has_valid_regex_indexes(subtopology: &Subtopology) -> bool {
-    let (count, mut seen) = (subtopology.source_topic_regex.len(), BTreeSet::new());
+    let count = subtopology.source_topic_regex.len();
+    let mut seen = BTreeSet::new();
     let mut indexes = subtopology.copartition_groups.iter().flat_map(|it| &it.source_topic_regex);
     indexes.all(|at| usize::try_from(*at).is_ok_and(|at| at < count && seen.insert(at)))
 }
@@ -142,7 +143,8 @@ impl ResolvedTopology {
             .iter()
             .flat_map(|it| input_topics(it).chain(internal_topics(it).map(|it| &it.name)));
         let needed: BTreeSet<Topic> = needed.map(|name| name.as_str().into()).collect();
-        let (hash, topics) = (known_topics.group_hash(needed.iter()), &*known_topics.image);
+        let hash = known_topics.group_hash(needed.iter());
+        let topics = &*known_topics.image;
         let mut resolved = Self {
             version: topics.version(),
             hash,
@@ -167,7 +169,7 @@ impl ResolvedTopology {
         ) {
             resolved.not_ready_status = Some((StreamsStatus::IncorrectlyPartitionedTopics, text));
         }
-        if TASKS_MAX < resolved.tasks.values().map(|it| i64::from(it.0)).sum() {
+        if resolved.tasks.values().map(|it| i64::from(it.0)).sum::<i64>() > TASKS_MAX {
             return Err(format!("The topology has more than {TASKS_MAX} tasks."));
         }
         if resolved.not_ready_status.is_some() {

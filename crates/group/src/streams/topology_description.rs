@@ -55,7 +55,7 @@ impl StreamsGroup {
             let text = format!("Topology epoch {epoch} is not the group's current one.");
             return Ok(StreamsResponse::InvalidRequest(text));
         }
-        if DESCRIPTION_BYTES_MAX < description.len() {
+        if description.len() > DESCRIPTION_BYTES_MAX {
             self.description = TopologyDescription::TooLarge;
             let text = format!("The topology description exceeds {DESCRIPTION_BYTES_MAX} bytes.");
             return Ok(StreamsResponse::TopologyDescriptionRejected(text));

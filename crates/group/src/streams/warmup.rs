@@ -40,7 +40,8 @@ impl StreamsGroup {
         settings: &StreamsSettings,
     ) -> bool {
         let lag = |it: &TaskOffsets| {
-            let (reached, end) = (it.reached.as_ref()?.get(task)?, it.ends.as_ref()?.get(task)?);
+            let reached = it.reached.as_ref()?.get(task)?;
+            let end = it.ends.as_ref()?.get(task)?;
             Some(end.saturating_sub(*reached))
         };
         self.offsets.get(id).and_then(lag).is_some_and(|lag| lag <= settings.recovery_lag)
@@ -63,7 +64,8 @@ impl StreamsGroup {
         layout: &ResolvedTopology,
         settings: &StreamsSettings,
     ) {
-        let (before, process) = (active_owners(&self.targets), |id: &MemberId| self.process_of(id));
+        let before = active_owners(&self.targets);
+        let process = |id: &MemberId| self.process_of(id);
         let mut moves = Vec::new();
         for (task, to) in active_owners(targets) {
             let Some(from) = before.get(&task).filter(|from| process(from) != process(&to)) else {

@@ -61,7 +61,8 @@ fn format_api_versions(response: &ApiVersionsResponse) -> String {
         }
     }
     for api in &response.api_keys {
-        let (low, high) = (api.min_version, api.max_version);
+        let low = api.min_version;
+        let high = api.max_version;
         let range = if low == high { low.to_string() } else { format!("{low} to {high}") };
         let known = ApiKey::from_key(api.api_key);
         let line = match known.and_then(|known| Some((known, latest_usable_version(known)?))) {

@@ -171,7 +171,8 @@ async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult
     let kind = if controllers { "controller" } else { "broker" };
     for node in nodes {
         let state = if node.fenced { "fenced" } else { "unfenced" };
-        let (id, port) = (node.id.to_string(), node.address.port.to_string());
+        let id = node.id.to_string();
+        let port = node.address.port.to_string();
         let rack = node.rack.as_deref().unwrap_or("null");
         line(&id, &node.address.host, &port, rack, state, kind);
     }

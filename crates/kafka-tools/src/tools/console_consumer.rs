@@ -491,7 +491,8 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         () = sleep_until_deadline(deadline) => return Ok(()),
         code = signals.next() => return Err(EarlyExit::from_signal(code)),
     };
-    let (mut result, mut in_time) = (Ok(()), true);
+    let mut result = Ok(());
+    let mut in_time = true;
     let mut outage = Outage::default();
     let mut unread = Vec::new();
     while settings.max_messages.is_none_or(|max| *count < max) {
@@ -564,7 +565,9 @@ fn print_records<'a>(
     settings: &ConsumerSettings,
     records: impl ExactSizeIterator<Item = &'a ConsumedRecord>,
 ) -> (usize, ControlFlow<ToolResult<()>>) {
-    let (mut out, mut printed, total) = (Vec::new(), 0, records.len());
+    let mut out = Vec::new();
+    let mut printed = 0;
+    let total = records.len();
     for (count, record) in (1..).zip(records) {
         let formatted = settings.formatter.write(record, None, &mut out);
         let error = formatted.err().filter(|_| !settings.skip_on_error);

@@ -366,7 +366,7 @@ impl RecordSender {
                 Err(EarlyExit::fail_with_stderr(format!("{summary}, {} did not", stats.failed)))
             }
             Err(exit) => {
-                if 1 < line {
+                if line > 1 {
                     print_error(&format!("{summary}, then:"));
                 }
                 Err(exit)

@@ -107,8 +107,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
     let group = group_id(&options, &properties, false)?.unwrap_or_else(|| DEFAULT_ID.to_owned());
     let formatter = formatter(&options)?;
-    let (mut member, mut count) =
-        (new_share_consumer(&properties, DEFAULT_ID, &group, topic)?.1, 0);
+    let mut member = new_share_consumer(&properties, DEFAULT_ID, &group, topic)?.1;
+    let mut count = 0;
     let result = consume(&mut member, &options, &formatter, &mut count).await;
     if !matches!(timeout(SHORT_CLOSE_TIMEOUT, member.close()).await, Ok(Ok(()))) {
         print_error(
@@ -143,16 +143,15 @@ async fn consume(
     let limit = |name| {
         Ok::<_, EarlyExit>(options.number::<i32>(name)?.and_then(|it| u64::try_from(it).ok()))
     };
-    let (max_messages, idle_timeout) = (
-        limit("max-messages")?.unwrap_or(u64::MAX),
-        limit("timeout-ms")?.map(Duration::from_millis),
-    );
+    let max_messages = limit("max-messages")?.unwrap_or(u64::MAX);
+    let idle_timeout = limit("timeout-ms")?.map(Duration::from_millis);
     let acknowledgement = match options.first_present(&["reject", "release"]) {
         Some("reject") => Acknowledgement::Reject,
         Some(_) => Acknowledgement::Release,
         None => Acknowledgement::Accept,
     };
-    let (mut signals, mut last_received) = (EnforcedSignals::new()?, Instant::now());
+    let mut signals = EnforcedSignals::new()?;
+    let mut last_received = Instant::now();
     while *count < max_messages {
         let records = tokio::select! {
             biased;

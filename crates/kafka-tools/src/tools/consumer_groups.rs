@@ -206,7 +206,7 @@ fn check_combinations(options: &Options) -> Result<(), String> {
 pub(super) fn check_describe(options: &Options) -> Result<(), String> {
     let problem = if options.count(&["group", "all-groups"]) == 0 {
         "takes one of these options: [all-groups], [group]"
-    } else if 1 < options.count(&["members", "offsets", "state"]) {
+    } else if options.count(&["members", "offsets", "state"]) > 1 {
         "takes at most one of these options: [members], [offsets], [state]"
     } else if options.value("state")?.is_some() {
         "does not take a value for [state]"
@@ -306,7 +306,8 @@ async fn distinct_selected_groups(admin: &Admin, options: &Options) -> ToolResul
 }
 
 async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let (show_type, show_state) = (options.has("type"), options.has("state"));
+    let show_type = options.has("type");
+    let show_state = options.has("state");
     if !show_type && !show_state {
         for group in consumer_groups(admin).await.map_err(runtime_exception)? {
             print_line(&group.id);
@@ -325,8 +326,8 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
         if found.iter().all(|item| lowercase.contains(item)) {
             return Ok(found);
         }
-        let (list, kinds) =
-            (valid.join(", "), if filter_name == "state" { "states" } else { "types" });
+        let list = valid.join(", ");
+        let kinds = if filter_name == "state" { "states" } else { "types" };
         let filter_name = if filter_name == "state" { "state" } else { "types" };
         Err(EarlyExit::illegal_argument(format!(
             "Invalid {filter_name} list '{text}'. Valid {kinds} are: {list}"
@@ -370,7 +371,8 @@ const STATES: [&str; 7] = [
 
 async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
     let groups = distinct_selected_groups(admin, options).await?;
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut failed = Vec::new();
     for group in groups {
         match admin.delete_group(&group).await {
             Ok(()) => deleted.push(format!("'{group}'")),

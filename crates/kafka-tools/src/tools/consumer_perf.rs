@@ -67,14 +67,14 @@ struct Totals {
 impl Totals {
     fn format_stats(self, before: Self) -> String {
         let megabytes = |bytes: usize| bytes as f64 / 1_048_576.0;
-        let (elapsed_ms, rebalance_ms) =
-            (self.time - before.time, self.rebalance_ms - before.rebalance_ms);
+        let elapsed_ms = self.time - before.time;
+        let rebalance_ms = self.rebalance_ms - before.rebalance_ms;
         let rates = |millis: i64| {
             [megabytes(self.bytes - before.bytes), (self.records - before.records) as f64]
                 .map(|it| it * 1e3 / millis.max(1) as f64)
         };
-        let ([bytes, records], [fetched_bytes, fetched]) =
-            (rates(elapsed_ms), rates(elapsed_ms - rebalance_ms));
+        let [bytes, records] = rates(elapsed_ms);
+        let [fetched_bytes, fetched] = rates(elapsed_ms - rebalance_ms);
         format!(
             "{:.4}, {bytes:.4}, {}, {records:.4}, {rebalance_ms}, {}, {fetched_bytes:.4}, {fetched:.4}",
             megabytes(self.bytes),
@@ -101,11 +101,13 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
         ));
     }
     let start = Totals { time: now(), ..Totals::default() };
-    let (mut totals, mut reported, mut last_read) = (start, start, start.time);
+    let mut totals = start;
+    let mut reported = start;
+    let mut last_read = start.time;
     while totals.records < num_records && totals.time - last_read <= timeout {
         let was_unassigned = consumer.positions().next().is_none();
         let records = match consumer.poll(Duration::from_millis(100)).await {
-            Err(error) if error.is_retriable() && 0 < consumer.rebalances() => Vec::new(),
+            Err(error) if error.is_retriable() && consumer.rebalances() > 0 => Vec::new(),
             polled => polled?,
         };
         let before = std::mem::replace(&mut totals.time, now());
@@ -164,10 +166,8 @@ fn new_consumer(options: &Options) -> ToolResult<(GroupConsumer, String)> {
     set_member_options(&properties, &mut settings.group)?;
     settings.group.pattern = options.value("include")?.map(str::to_owned);
     let random_group = format!("perf-consumer-{}", u32::from_be_bytes(ottla_sys::random_bytes()));
-    let (group, topics) = (
-        options.value("group")?.unwrap_or(&random_group),
-        options.value("topic")?.map(str::to_owned),
-    );
+    let group = options.value("group")?.unwrap_or(&random_group);
+    let topics = options.value("topic")?.map(str::to_owned);
     let new_consumer = GroupConsumer::new(
         client,
         group,

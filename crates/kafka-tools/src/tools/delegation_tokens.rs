@@ -98,7 +98,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 }
 
 async fn create(client: &Client, options: &Options) -> ToolResult<()> {
-    let (renewers, owners) = (principals(options, RENEWER)?, principals(options, OWNER)?);
+    let renewers = principals(options, RENEWER)?;
+    let owners = principals(options, OWNER)?;
     let max_lifetime_ms: i64 = options.number(MAX_LIFETIME)?.unwrap_or(-1);
     let renewer_list = format_list(&renewers);
     print_line(&format!(

@@ -153,7 +153,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
     for (at, entry) in entries.into_iter().enumerate() {
         let IndexEntry::Offset { relative_offset, position } = entry else { continue };
         // A zero offset after the first entry marks the start of the unused, preallocated part of the index.
-        if 0 < at && relative_offset == 0 {
+        if at > 0 && relative_offset == 0 {
             break;
         }
         let offset = base + i64::from(relative_offset);
@@ -204,11 +204,13 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
         print_line(&format!("{} passed sanity check.", path.display()));
         return Ok(());
     }
-    let (mut mismatches, mut out_of_order, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    let mut mismatches = Vec::new();
+    let mut out_of_order = Vec::new();
+    let mut missing = Vec::new();
     let mut previous = -1;
     for (at, entry) in times.into_iter().enumerate() {
         let IndexEntry::Time { timestamp_ms, relative_offset } = entry else { continue };
-        if 0 < at && relative_offset == 0 {
+        if at > 0 && relative_offset == 0 {
             break;
         }
         let offset = base + i64::from(relative_offset);
@@ -285,8 +287,9 @@ fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
             number("coordinatorEpoch"),
             number("timestamp")
         );
-        let (last, delta) = (number("lastSequence"), number("offsetDelta"));
-        if 0 <= number("lastOffset") {
+        let last = number("lastSequence");
+        let delta = number("offsetDelta");
+        if number("lastOffset") >= 0 {
             // Sequence numbers wrap around to 0.
             let first = (last - delta).rem_euclid(1 << 31);
             line.push_str(&format!(

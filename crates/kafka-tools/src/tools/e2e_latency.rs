@@ -55,7 +55,7 @@ pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
         .value("producer-acks")?
         .filter(|it| ["1", "all"].contains(it))
         .ok_or_else(|| invalid_acks.to_owned())?;
-    let count = options.number::<i32>("num-records")?.filter(|it| 0 < *it);
+    let count = options.number::<i32>("num-records")?.filter(|it| *it > 0);
     let count =
         count.ok_or_else(|| "Value for --num-records must be a positive integer.".to_owned())?;
     let records = (b'A'..=b'C')
@@ -72,7 +72,8 @@ pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
         consumer.assign_at(topic, partition.index, OffsetSpec::Latest).await?;
     }
     let mut producer = Producer::new(client, settings.producer);
-    let (mut latencies, mut total) = (LatencyHistogram::default(), Duration::ZERO);
+    let mut latencies = LatencyHistogram::default();
+    let mut total = Duration::ZERO;
     for (number, record) in (0..count).zip(records.iter().cycle()) {
         let latency = round_trip(&mut producer, &mut consumer, topic, record).await?;
         if number % 1000 == 0 {
@@ -127,7 +128,8 @@ fn build_record(options: &Options, letter: u8) -> ToolResult<OutgoingRecord> {
         bytes("record-header-key-size")?,
         has_value.then(|| bytes("record-header-size")).transpose()?,
     );
-    let (key, value) = (Some(bytes("record-key-size")?), Some(bytes("record-size")?));
+    let key = Some(bytes("record-key-size")?);
+    let value = Some(bytes("record-size")?);
     Ok(OutgoingRecord {
         key,
         value,
@@ -169,7 +171,8 @@ async fn round_trip(
         return Err(EarlyExit::fail_with_stderr(error.to_string()));
     }
     while let Some(remaining) = POLL_TIMEOUT.checked_sub(start.elapsed()) {
-        let (polled, latency) = (consumer.poll(remaining).await?, start.elapsed());
+        let polled = consumer.poll(remaining).await?;
+        let latency = start.elapsed();
         match &polled[..] {
             [] => {}
             [received]

@@ -223,7 +223,8 @@ impl FeatureUpdates {
         args: &ParsedArgs,
         controllers: bool,
     ) -> ToolResult<()> {
-        let (operation, dry_run) = (args.command, args.has("dry-run"));
+        let operation = args.command;
+        let dry_run = args.has("dry-run");
         let updates = &mut self.0;
         if updates.is_empty() {
             let text = format!("You must specify at least one feature to {operation}");
@@ -293,7 +294,8 @@ fn format_outcome(
 
 /// Collects the feature updates from the options of `upgrade` or `downgrade`.
 fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
-    let (metadata, features) = (args.value("metadata"), args.values("feature"));
+    let metadata = args.value("metadata");
+    let features = args.values("feature");
     let upgrade = args.command == "upgrade";
     let mut updates = FeatureUpdates::default();
     if let Some(text) = args.value("release-version") {
@@ -307,7 +309,7 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
         for feature in Feature::ALL {
             let level = feature.default_level(version);
             // When upgrading, skip features whose default level is 0: a feature cannot be upgraded to level 0.
-            if !upgrade || 0 < level {
+            if !upgrade || level > 0 {
                 updates.add(feature.name(), level)?;
             }
         }

@@ -61,7 +61,7 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     validate_bootstrap(bootstrap).map_err(EarlyExit::Usage)?;
-    if options.has("topic-partitions") && 0 < options.count(&["topic", "partitions"]) {
+    if options.has("topic-partitions") && options.count(&["topic", "partitions"]) > 0 {
         return Err(EarlyExit::illegal_argument(
             "--topic-partitions cannot be used with --topic or --partitions",
         ));
@@ -144,7 +144,7 @@ async fn partition_offset(
     let partition_response = response.topics.iter().flat_map(|topic| &topic.partitions).next();
     let Some(partition_response) = partition_response else { return Ok(None) };
     check_error_code(partition_response.error_code, None)?;
-    Ok(Some(partition_response.offset).filter(|partition_offset| 0 <= *partition_offset))
+    Ok(Some(partition_response.offset).filter(|partition_offset| *partition_offset >= 0))
 }
 
 fn parse_time(text: &str) -> ToolResult<i64> {

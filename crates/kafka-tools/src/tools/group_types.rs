@@ -107,11 +107,13 @@ impl GroupType {
         mut ids: Vec<String>,
         suffix: &str,
     ) -> ToolResult<Vec<String>> {
-        let (groups, name) = (self.groups(admin).await?, self.name);
+        let groups = self.groups(admin).await?;
+        let name = self.name;
         ids.sort();
         ids.dedup();
         sort_in_hash_map_order(&mut ids, 16, |id| id);
-        let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut failed = Vec::new();
         for id in ids {
             let reason = match groups.iter().find(|group| group.id == id) {
                 None => format!(

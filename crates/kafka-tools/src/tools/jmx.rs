@@ -142,7 +142,7 @@ impl<'a> MBeanQuery<'a> {
                 Ok((values, _)) => return Ok(values),
                 Err(failure) => failure,
             };
-            if !wait || WAIT_TIMEOUT <= start.elapsed() {
+            if !wait || start.elapsed() >= WAIT_TIMEOUT {
                 return Err(failure);
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -170,7 +170,8 @@ impl<'a> MBeanQuery<'a> {
         }
         let responses: Vec<Value> = serde_json::from_slice(&response.body)
             .map_err(|_| read_error(format!("status {}", response.status)))?;
-        let (mut values, mut missing) = (BTreeMap::new(), Vec::new());
+        let mut values = BTreeMap::new();
+        let mut missing = Vec::new();
         for (name, response) in self.objects.iter().zip(&responses) {
             match response.get("value") {
                 Some(Value::Object(beans)) if name.contains(['*', '?']) => {

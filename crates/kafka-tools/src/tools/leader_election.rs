@@ -96,7 +96,9 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
     sort_in_hash_map_order_by(&mut outcomes, 16, |(topic_partition, _)| {
         partition_hash(&topic_partition.topic, topic_partition.partition)
     });
-    let (mut succeeded, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut succeeded = Vec::new();
+    let mut not_needed = Vec::new();
+    let mut failed = Vec::new();
     for (topic_partition, result) in outcomes {
         match result {
             Ok(()) => succeeded.push(topic_partition.to_string()),

@@ -23,8 +23,9 @@ Without a command, commands are read from stdin. Paths may contain *, ? and {a,b
   tree PATH...  print a subtree         exit        exit the shell";
 
 pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
-    let (mut args, mut path, mut command) =
-        (arguments.iter().map(String::as_str), None, Vec::new());
+    let mut args = arguments.iter().map(String::as_str);
+    let mut path = None;
+    let mut command = Vec::new();
     while let Some(arg) = args.next() {
         match arg {
             "-h" | "--help" => return Err(EarlyExit::success(format!("{USAGE}\n\n{HELP}"))),

@@ -138,10 +138,8 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
     if setup.throughput == 0.0 {
         return Err(usage_error("--throughput 0 would never send a record; use -1 for no limit."));
     }
-    let (interval, mut source) = (
-        parse_positive_argument(&args, "reporting-interval")?.unwrap_or(5000),
-        RecordSource::new(&args)?,
-    );
+    let interval = parse_positive_argument(&args, "reporting-interval")?.unwrap_or(5000);
+    let mut source = RecordSource::new(&args)?;
     let (client, mut settings) =
         client_and_settings(&producer_properties(&args)?, "perf-producer-client")?;
     let id = &mut settings.producer.transactional_id;
@@ -156,7 +154,7 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
             shared_report.lock().record_receipt(it)
         });
     producer.prepare(&setup.topic).await?;
-    if 0 < setup.warmup {
+    if setup.warmup > 0 {
         print_line(&format!(
             "Warmup first {} records. Steady state results will print after the complete test summary.",
             setup.warmup
@@ -222,10 +220,11 @@ async fn send_records(
     producer: &mut Producer,
     started: Instant,
 ) -> ToolResult<()> {
-    let (start, mut transaction_start) = (crate::java_time::now(), None);
+    let start = crate::java_time::now();
+    let mut transaction_start = None;
     for number in 0..setup.records {
         let mut now = started.elapsed();
-        if 0.0 < setup.throughput
+        if setup.throughput > 0.0
             && let Some(due) = Duration::try_from_secs_f64(number as f64 / setup.throughput)
                 .ok()
                 .filter(|due| now < *due)

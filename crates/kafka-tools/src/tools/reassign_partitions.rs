@@ -210,7 +210,8 @@ async fn verify(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
         lines.push(if replicas == *target {
             format!("Reassignment of partition {partition} is completed.")
         } else {
-            let (actual, target) = (join_ids(replicas), join_ids(target.iter().copied()));
+            let actual = join_ids(replicas);
+let target = join_ids(target.iter().copied());
             format!(
                 "There is no active reassignment of partition {partition}, but replica set is {actual} \
                  rather than {target}."
@@ -520,8 +521,8 @@ async fn print_reassignments(admin: &Admin) -> ToolResult<()> {
             ids => format!(" {name}: {}.", join_ids(ids.iter().map(|id| id.to_wire()))),
         };
         let replicas = join_ids(reassignment.replicas.iter().map(|id| id.to_wire()));
-        let (adding, removing) =
-            (part("adding", &reassignment.adding), part("removing", &reassignment.removing));
+        let adding = part("adding", &reassignment.adding);
+        let removing = part("removing", &reassignment.removing);
         format!("{}: replicas: {replicas}.{adding}{removing}", reassignment.partition)
     });
     let lines: Vec<String> = lines.collect();

@@ -5,7 +5,8 @@ use crate::{PerfTool, Tool};
 
 /// Returns the tool for the class on the command line, and the tool's arguments.
 pub(super) fn resolve(arguments: &[String]) -> ToolResult<(Tool, Vec<String>)> {
-    let (mut remaining, mut is_daemon) = (arguments.iter(), false);
+    let mut remaining = arguments.iter();
+    let mut is_daemon = false;
     let class = loop {
         match remaining.next().map(String::as_str) {
             None => return Err(EarlyExit::fail_with_stdout(USAGE)),

@@ -182,7 +182,8 @@ impl Benchmark {
 impl Worker {
     async fn consume(mut self, benchmark: Arc<Benchmark>) -> ToolResult<Self> {
         self.totals.time = now();
-        let (mut reported, mut last_read) = (self.totals, self.totals.time);
+        let mut reported = self.totals;
+        let mut last_read = self.totals.time;
         while benchmark.consumed.load(Ordering::Relaxed) < benchmark.num_records
             && self.totals.time - last_read <= benchmark.timeout_ms
         {

@@ -90,11 +90,13 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 fn check_options(options: &Options) -> Result<(), String> {
     options.require(&["bootstrap-server"])?;
-    let (has, count) = (|name| options.has(name), |names: &[&str]| options.count(names));
+    let has = |name| options.has(name);
+    let count = |names: &[&str]| options.count(names);
     if has("describe") {
         check_describe(options)?;
     }
-    let (is_delete, is_reset) = (has("delete"), has("reset-offsets"));
+    let is_delete = has("delete");
+    let is_reset = has("reset-offsets");
     let violations = [
         (
             is_delete && count(&["group", "all-groups"]) == 0,
@@ -154,7 +156,8 @@ async fn execute(options: &Options) -> ToolResult<()> {
 }
 
 async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let (mut groups, verbose) = (BTreeMap::new(), options.has("verbose"));
+    let mut groups = BTreeMap::new();
+    let verbose = options.has("verbose");
     for id in GROUP_TYPE.selected_groups(admin, options).await? {
         let Some(group) =
             admin.describe_share_group(&id).await.map_err(EarlyExit::execution_exception)?
@@ -267,10 +270,8 @@ fn print_members(group: &GroupDescription, verbose: bool) {
                     .join(",")
             )
         });
-        let (count, epoch) = (
-            it.assigned.values().map(Vec::len).sum::<usize>(),
-            it.consumer.as_ref().map(|it| it.epoch),
-        );
+        let count = it.assigned.values().map(Vec::len).sum::<usize>();
+        let epoch = it.consumer.as_ref().map(|it| it.epoch);
         let names = [&group.id, &it.id, &it.host, &it.client_id].map(String::clone);
         rows.push(
             [
@@ -301,8 +302,8 @@ async fn reset_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
 }
 
 async fn delete_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let (id, mut rows) =
-        (options.value("group")?.unwrap_or_default(), vec![header_row("TOPIC,STATUS")]);
+    let id = options.value("group")?.unwrap_or_default();
+    let mut rows = vec![header_row("TOPIC,STATUS")];
     let mut group_error = None;
     for topic in BTreeSet::from_iter(options.values("topic")) {
         let status = admin.delete_share_group_offsets(id, topic).await.err().map(|failure| {

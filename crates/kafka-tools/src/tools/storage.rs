@@ -202,7 +202,8 @@ fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
                  'group.version=1')"
             ))
         })?;
-        let (name, level) = (name.trim(), level.trim());
+        let name = name.trim();
+        let level = level.trim();
         let level: i16 = level.parse().map_err(|_| {
             EarlyExit::fail_with_stderr(format!(
                 "Invalid version format: {level} for feature {name}"
@@ -342,7 +343,7 @@ fn bootstrap_metadata_to_string(bootstrap: &Bootstrap) -> String {
     let mut records = vec![record(METADATA_VERSION, version)];
     let others = bootstrap.levels().iter().filter(|(name, level)| {
         // kraft.version is not stored as a feature record.
-        0 < **level && ![METADATA_VERSION, "kraft.version"].contains(&name.as_str())
+        **level > 0 && ![METADATA_VERSION, "kraft.version"].contains(&name.as_str())
     });
     records.extend(others.map(|(name, level)| record(name, *level)));
     // Kafka also prints the salt and the keys; they are hidden here.

@@ -121,21 +121,23 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 fn check_options(options: &Options) -> Result<(), String> {
     options.require(&["bootstrap-server"])?;
-    let (has, count) = (|name| options.has(name), |names: &[&str]| options.count(names));
+    let has = |name| options.has(name);
+    let count = |names: &[&str]| options.count(names);
     if has("describe") {
         check_describe(options)?;
     }
-    let (is_delete, is_reset, modes) =
-        (has("delete"), has("reset-offsets"), count(&["execute", "dry-run"]));
-    let (groups, inputs) =
-        (count(&["group", "all-groups"]), count(&["input-topic", "all-input-topics"]));
+    let is_delete = has("delete");
+    let is_reset = has("reset-offsets");
+    let modes = count(&["execute", "dry-run"]);
+    let groups = count(&["group", "all-groups"]);
+    let inputs = count(&["input-topic", "all-input-topics"]);
     let violations = [
         (
             is_delete && groups == 0,
             "Option [delete] takes one of these options: [all-groups], [group]",
         ),
         (
-            is_delete && 0 < inputs,
+            is_delete && inputs > 0,
             "Kafka Streams does not support topic-specific offset deletion from a streams group.",
         ),
         (
@@ -143,7 +145,7 @@ fn check_options(options: &Options) -> Result<(), String> {
             "Option [delete-offsets] takes the [group] and one of these options: [all-input-topics], [input-topic]",
         ),
         (
-            has("delete-offsets") && 1 < options.values("group").len(),
+            has("delete-offsets") && options.values("group").len() > 1,
             "Option [delete-offsets] supports only one [group] at a time",
         ),
         (
@@ -167,7 +169,7 @@ fn check_options(options: &Options) -> Result<(), String> {
             has("delete-internal-topic") && !(is_reset && has("execute")),
             "Option [delete-internal-topic] takes [reset-offsets] when [execute] is used.",
         ),
-        (0 < modes && !is_reset, "Only Option [reset-offsets] accepts [execute] or [dry-run]"),
+        (modes > 0 && !is_reset, "Only Option [reset-offsets] accepts [execute] or [dry-run]"),
     ];
     if let Some((_, text)) = violations.iter().find(|(applies, _)| *applies) {
         return Err((*text).to_owned());
@@ -236,7 +238,8 @@ async fn input_partitions(admin: &Admin, id: &str) -> ToolResult<Partitions> {
 /// The repartition and changelog topics that are safe to delete with the group. Excludes source topics reused as
 /// changelogs. Also excludes, with an error message, topics not named after the application, since they may be shared.
 fn internal_topics(group: &StreamsGroup) -> Vec<&str> {
-    let (id, subtopologies) = (&group.group.id, group.subtopologies.values());
+    let id = &group.group.id;
+    let subtopologies = group.subtopologies.values();
     let all = BTreeSet::from_iter(
         subtopologies.clone().flat_map(|it| it.repartitions.iter().chain(&it.changelogs)),
     );
@@ -270,9 +273,11 @@ async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResul
         );
     }
     let deleted = GROUP_TYPE.delete(admin, ids, ".").await?;
-    let (mut cleaned, mut failed) = (Vec::new(), Vec::new());
+    let mut cleaned = Vec::new();
+    let mut failed = Vec::new();
     for group in groups.iter().filter(|it| deleted.contains(&it.group.id)) {
-        let (id, topics) = (&group.group.id, internal_topics(group));
+        let id = &group.group.id;
+        let topics = internal_topics(group);
         if topics.is_empty() {
             continue;
         }

@@ -413,7 +413,9 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         let resource = ConfigResource::new(ResourceType::Topic, name.as_str());
         let mut configs = admin.describe_configs(&resource, None, false).await?;
         sort_in_hash_map_order(&mut configs, 16, |entry| &entry.name);
-        let (topic, configs, by_id) = (&topic, &configs, id.is_some());
+        let topic = &topic;
+        let configs = &configs;
+        let by_id = id.is_some();
         TopicPrinter { options, topic, configs, live: &live, reassignments: &reassignments, by_id }
             .print();
     }
@@ -554,7 +556,8 @@ impl TopicPrinter<'_> {
         };
         let ids = |ids: &[NodeId]| list(&ids.iter().map(|id| id.to_wire()).collect::<Vec<_>>());
         let reassignment = self.reassignment(partition).map(|reassignment| {
-            let (adding, removing) = (ids(&reassignment.adding), ids(&reassignment.removing));
+            let adding = ids(&reassignment.adding);
+            let removing = ids(&reassignment.removing);
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
         print_line(&format!(

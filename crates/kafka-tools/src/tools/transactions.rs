@@ -197,8 +197,8 @@ async fn describe(admin: &Admin, id: &str) -> ToolResult<()> {
 }
 
 async fn describe_producers(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
-    let (partition, broker) =
-        (parse_topic_partition(args)?, parse_number(args, "broker-id")?.map(NodeId));
+    let partition = parse_topic_partition(args)?;
+    let broker = parse_number(args, "broker-id")?.map(NodeId);
     let target = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
     let action = format!("describe producers for partition {partition} on {target}");
     let producers =
@@ -266,7 +266,8 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
 }
 
 async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
-    let (topic, broker) = (args.value("topic"), parse_number(args, "broker-id")?.map(NodeId));
+    let topic = args.value("topic");
+    let broker = parse_number(args, "broker-id")?.map(NodeId);
     if topic.is_none() && broker.is_none() {
         let text = "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search";
         return Err(EarlyExit::fail_with_stderr(text));

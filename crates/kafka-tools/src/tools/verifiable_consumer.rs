@@ -170,7 +170,7 @@ impl<'a> VerifiableConsumer<'a> {
         self.client.metadata(Some(&[self.topic()]), self.may_create_topic).await?;
         self.check_reset_policy().await?;
         let mut outage = Outage::default();
-        while 0 < self.remaining {
+        while self.remaining > 0 {
             // With a backlog the poll never waits, and a signal would not be seen.
             tokio::task::yield_now().await;
             match self.member.poll(POLL_TIMEOUT).await {
@@ -192,7 +192,8 @@ impl<'a> VerifiableConsumer<'a> {
         if !self.args.value("reset-policy").is_some_and(|it| it.eq_ignore_ascii_case("none")) {
             return Ok(());
         }
-        let (topic, group) = (self.topic(), self.args.value("group-id").unwrap_or_default());
+        let topic = self.topic();
+        let group = self.args.value("group-id").unwrap_or_default();
         let committed = Admin::new(self.client.clone()).group_offsets(group).await?;
         let mut missing = self.client.topic(topic, self.may_create_topic).await?.partitions;
         missing.retain(|it| !committed.contains_key(&(topic.to_owned(), it.index)));
@@ -214,7 +215,8 @@ impl<'a> VerifiableConsumer<'a> {
         records.sort_by_key(|record| record.partition);
         let (consumed, excess) = records.split_at(self.remaining.min(records.len()));
         self.remaining -= consumed.len();
-        let (topic, mut summaries) = (self.topic(), Vec::new());
+        let topic = self.topic();
+        let mut summaries = Vec::new();
         for run in consumed.chunk_by(|one, other| one.partition == other.partition) {
             let Some((first, last)) = run.first().zip(run.last()) else { continue };
             run.iter().filter(|_| self.args.has("verbose")).for_each(print_record_data);
@@ -249,7 +251,8 @@ impl<'a> VerifiableConsumer<'a> {
             return Ok(());
         }
         let result = self.member.commit().await;
-        let (topic, offsets) = (self.topic(), std::mem::take(&mut self.uncommitted));
+        let topic = self.topic();
+        let offsets = std::mem::take(&mut self.uncommitted);
         // `commit` also succeeds if a rebalance has made the commit impossible.
         let is_committed = offsets
             .iter()

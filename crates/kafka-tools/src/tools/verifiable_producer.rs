@@ -71,10 +71,12 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse_or_help(arguments)?;
     let workload = Arc::new(Workload::new(&args)?);
     let (client, options) = client_and_options(&args)?;
-    let (acks, shared) = (options.acks, Arc::clone(&workload));
+    let acks = options.acks;
+    let shared = Arc::clone(&workload);
     let mut producer =
         Producer::with_receipts(client.clone(), options, move |it| shared.print_receipt(it));
-    let (mut signals, start) = (EnforcedSignals::new()?, Instant::now());
+    let mut signals = EnforcedSignals::new()?;
+    let start = Instant::now();
     print_event("startup_complete", &[]);
     let result = tokio::select! {
         result = workload.send_all(&mut producer) => result,
@@ -93,7 +95,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     };
     print_event("shutdown_complete", &[]);
     let [sent, acked] = [&workload.sent, &workload.acked].map(|it| it.load(Ordering::Relaxed));
-    let (target, average) = (workload.throughput, acked as f64 / start.elapsed().as_secs_f64());
+    let target = workload.throughput;
+    let average = acked as f64 / start.elapsed().as_secs_f64();
     let summary = json!({"sent": sent, "acked": acked, "target_throughput": target, "avg_throughput": average});
     print_event("tool_data", &[&summary]);
     result?;
@@ -186,7 +189,7 @@ impl Workload {
                     "Unable to write to standard out, closing producer.",
                 ));
             }
-            if 0 < self.throughput {
+            if self.throughput > 0 {
                 let due = Duration::from_secs_f64(number as f64 / f64::from(self.throughput));
                 tokio::time::sleep_until(start + due).await;
             }
@@ -199,7 +202,8 @@ impl Workload {
                 self.create_time.map_or_else(now, |first| first.saturating_add(elapsed_ms)),
             );
             let (key, value) = self.key_and_value(number);
-            let (key, value) = (key.as_deref().map(str::as_bytes), Some(value.as_bytes()));
+            let key = key.as_deref().map(str::as_bytes);
+            let value = Some(value.as_bytes());
             let record = NewRecord { timestamp, key, value, headers: &[] };
             let pushed = producer.push(&self.topic, None, &record, number).await;
             self.sent.fetch_add(1, Ordering::Relaxed);

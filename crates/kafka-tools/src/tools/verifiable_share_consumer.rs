@@ -87,7 +87,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 async fn consume(member: &mut ShareConsumer, args: &ParsedArgs) -> ToolResult<()> {
     let mut remaining =
         args.number("max-messages").and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
-    while 0 < remaining {
+    while remaining > 0 {
         // With a backlog the poll never waits, and a signal would not be seen.
         tokio::task::yield_now().await;
         let records = member.poll(POLL_TIMEOUT).await?;

@@ -80,7 +80,7 @@ impl Reader {
     }
 
     pub(super) fn has_joined(&self) -> bool {
-        0 < self.rebalances || matches!(self.source, ConsumerKind::Standalone(_))
+        self.rebalances > 0 || matches!(self.source, ConsumerKind::Standalone(_))
     }
 
     /// Whether the scenario is ending and this consumer has nothing left to read.
@@ -110,7 +110,8 @@ impl Reader {
     pub(super) async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         let records = either!(&mut self.source, it => it.poll(POLL_INTERVAL).await)?;
         let rebalances = self.group_consumer().map_or(0, |member| member.rebalances());
-        let (runner, now) = (&*self.runner, self.runner.now());
+        let runner = &*self.runner;
+        let now = self.runner.now();
         let (stats, lag) = either!(&self.source, it => (it.stats(), it.lag().cast_signed()));
         let before = std::mem::replace(&mut self.stats, stats);
         runner.lag.fetch_add(lag - std::mem::replace(&mut self.lag, lag), Relaxed);
@@ -207,7 +208,8 @@ pub(super) fn record_received<'a>(
     subscription: Option<usize>,
 ) {
     let ScenarioRunner { scenario, shared, settings, .. } = runner;
-    let (now, count) = (runner.now(), records.len() as u64);
+    let now = runner.now();
+    let count = records.len() as u64;
     let start = shared.clock.to_unix_time(Duration::ZERO);
     // Skip records sent before this run started. Always keep this run's own records: their send time is truncated to
     // microseconds, so it can appear to precede the start.
@@ -263,7 +265,8 @@ pub(crate) async fn start_readers(
     runner: &Arc<ScenarioRunner>,
 ) -> Result<JoinSet<()>, ClientError> {
     let ScenarioRunner { scenario, shared, .. } = &**runner;
-    let (mut tasks, mut assigned_counts) = (JoinSet::new(), Vec::new());
+    let mut tasks = JoinSet::new();
+    let mut assigned_counts = Vec::new();
     let Some(settings @ ReaderSettings { subscriptions, backlog, .. }) = scenario.readers() else {
         return Ok(tasks);
     };
@@ -320,8 +323,8 @@ async fn group_readers(
     } else {
         vec![(name.to_owned(), &topics[..])]
     };
-    let (admin, mut readers) =
-        (Admin::new(Client::new(runner.settings.client.clone())), Vec::new());
+    let admin = Admin::new(Client::new(runner.settings.client.clone()));
+    let mut readers = Vec::new();
     for (group, topics) in groups {
         // Fail early if this client is not authorized for the group.
         admin.group_offsets(&group).await?;

@@ -66,7 +66,7 @@ impl ShareWorker {
             }
             // The first assignment takes a heartbeat interval, which may be longer than the scenario.
             let is_progressing = has_records || received_before_end < received;
-            if is_progressing || (0 < received && self.is_idle().await?) {
+            if is_progressing || (received > 0 && self.is_idle().await?) {
                 break;
             }
         }
@@ -95,13 +95,13 @@ impl ShareWorker {
     async fn process_records(&mut self) -> Result<bool, ClientError> {
         let runner = &*self.runner;
         let member = self.member.get_or_insert_with(|| {
-            let (group, topics) =
-                (runner.shared.group_id(&runner.scenario), runner.scenario.topics.clone());
+            let group = runner.shared.group_id(&runner.scenario);
+            let topics = runner.scenario.topics.clone();
             ShareConsumer::new(self.client.clone(), &group, topics, runner.settings.share.clone())
         });
         let records = member.poll(POLL_INTERVAL).await?;
         record_received(runner, records.iter().map(|it| &it.record), None);
-        let redeliveries = records.iter().filter(|it| 1 < it.deliveries).count() as u64;
+        let redeliveries = records.iter().filter(|it| it.deliveries > 1).count() as u64;
         runner.meter.lock().increment_counter(Metric::Redeliveries, runner.now(), redeliveries);
         let checked = check_not_accepted(
             &runner.accepted.lock().confirmed,
@@ -115,7 +115,7 @@ impl ShareWorker {
             let record = &shared.record;
             let key = (Arc::clone(&record.topic), record.partition, record.offset.0);
             if self.release_accumulator < 1.0 {
-                if 1 < shared.deliveries {
+                if shared.deliveries > 1 {
                     runner.accepted.lock().released.remove(&key);
                 }
                 member.acknowledge(shared, Acknowledgement::Accept);

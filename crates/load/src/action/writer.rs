@@ -96,8 +96,10 @@ impl Writer {
             pending: Mutex::default(),
         });
         let mut options = settings.producer.clone();
-        (options.transactional_id, options.create_topics) = (transactional_id, false);
-        let (client, receiver) = (Client::new(settings.client.clone()), Arc::clone(&tracker));
+        options.transactional_id = transactional_id;
+        options.create_topics = false;
+        let client = Client::new(settings.client.clone());
+        let receiver = Arc::clone(&tracker);
         let shares = runner.shared_producer_count().unwrap_or(1).min(scenario.topics.len());
         Self {
             producer: Producer::with_receipts(client.clone(), options, move |receipt| {
@@ -131,7 +133,7 @@ impl Writer {
     /// Sends the records of each incoming iteration without waiting for acknowledgements.
     pub(super) async fn run(mut self, mut inbox: UnboundedReceiver<Iteration>) {
         let mut iterations = Vec::new();
-        while 0 < inbox.recv_many(&mut iterations, 256).await && !inbox.is_closed() {
+        while inbox.recv_many(&mut iterations, 256).await > 0 && !inbox.is_closed() {
             iterations.reverse();
             let send_all = async {
                 while let Some(iteration) = iterations.pop() {
@@ -226,7 +228,8 @@ impl Writer {
                 .map(|stamp| RecordStamp { is_copy: true, ..stamp }.encode());
             let header =
                 stamp.as_ref().map(|stamp| (RecordStamp::HEADER, Some(stamp.as_flattened())));
-            let (key, value) = (source.key.as_deref(), source.value.as_deref());
+            let key = source.key.as_deref();
+            let value = source.value.as_deref();
             let record =
                 NewRecord { timestamp: source.timestamp, key, value, headers: header.as_slice() };
             let pushed = self.producer.push(topic, None, &record, number).await;
@@ -237,7 +240,8 @@ impl Writer {
 
     fn begin_iteration(&mut self, iteration: Iteration, records: u64) -> Range<u64> {
         let runner = &self.tracker.runner;
-        let (sent, numbers) = (runner.now(), self.next_number..self.next_number + records);
+        let sent = runner.now();
+        let numbers = self.next_number..self.next_number + records;
         runner.meter.lock().record_latency(Metric::SendDelay, sent, iteration.due, 1);
         if let Some(deliveries) = &runner.deliveries {
             deliveries.lock().record_sent(self.tracker.writer, numbers.clone(), iteration.due);
@@ -306,7 +310,7 @@ impl ReceiptTracker {
     /// reaches the journal.
     pub(super) fn abandon(&self) {
         let (mut pending, now) = (self.pending.lock(), self.runner.now());
-        for entry in pending.drain(..).filter(|it| 0 < it.in_flight) {
+        for entry in pending.drain(..).filter(|it| it.in_flight > 0) {
             self.excuse_delivery(entry.numbers.clone(), ProduceResult::NoResponse);
             self.runner.records.lock().failed += entry.in_flight;
             let mut meter = self.runner.meter.lock();
@@ -317,8 +321,11 @@ impl ReceiptTracker {
 
     /// Updates the metrics for completed records. `numbers` must be ascending.
     fn complete_records(&self, numbers: impl Iterator<Item = u64>, result: ProduceResult) {
-        let (runner, mut numbers) = (&self.runner, numbers.peekable());
-        let (now, mut ended, mut total) = (runner.now(), Vec::new(), 0);
+        let runner = &self.runner;
+        let mut numbers = numbers.peekable();
+        let now = runner.now();
+        let mut ended = Vec::new();
+        let mut total = 0;
         let has_failed = !matches!(result, ProduceResult::Acknowledged(_));
         let (mut pending, mut meter) = (self.pending.lock(), runner.meter.lock());
         while let Some(first) = numbers.peek() {
@@ -338,7 +345,7 @@ impl ReceiptTracker {
         while pending.pop_front_if(|it| it.in_flight == 0).is_some() {}
         meter.add((Metric::ProduceFailed, None), now, f64::from(has_failed), total);
         match result {
-            ProduceResult::Acknowledged(bytes) if 0 < total => {
+            ProduceResult::Acknowledged(bytes) if total > 0 => {
                 meter.increment_counter(Metric::Sent, now, total);
                 meter.increment_counter(Metric::DataSent, now, bytes);
                 runner.acknowledged_bytes.fetch_add(bytes, Relaxed);

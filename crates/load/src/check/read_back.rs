@@ -170,13 +170,15 @@ impl TopicReader<'_> {
         ends: &Offsets,
     ) -> Result<(), ClientError> {
         let mut options = ConsumerOptions::default();
-        (options.read_committed, options.reset) = (true, Some(OffsetSpec::Earliest));
+        options.read_committed = true;
+        options.reset = Some(OffsetSpec::Earliest);
         let mut consumer = Consumer::new(self.admin.client().clone(), options);
         ends.keys().for_each(|index| {
             consumer.assign(topic, *index, starts.get(index).copied().unwrap_or_default())
         });
         let sent = self.journal.writers.iter().map(|it| it.entries.len() as u64).sum();
-        let (mut deadline, mut furthest) = (Instant::now() + self.stall_timeout, 0);
+        let mut deadline = Instant::now() + self.stall_timeout;
+        let mut furthest = 0;
         while consumer.positions().filter(|(_, index, next)| ends.get(index) <= Some(next)).count()
             < ends.len()
         {
@@ -197,7 +199,8 @@ impl TopicReader<'_> {
                 .map(|(_, index, next)| ends.get(&index).map_or(0, |end| end.0.min(next.0)))
                 .sum();
             if furthest < reached {
-                (deadline, furthest) = (Instant::now() + self.stall_timeout, reached);
+                deadline = Instant::now() + self.stall_timeout;
+                furthest = reached;
             } else if deadline < Instant::now() {
                 let reason = consumer
                     .fetch_stall()

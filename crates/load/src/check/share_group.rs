@@ -66,7 +66,8 @@ pub(crate) async fn count_skipped(
     admin: &Admin,
     stall_timeout: Duration,
 ) -> Result<u64, ClientError> {
-    let (group, mut skipped) = (runner.shared.group_id(&runner.scenario), 0);
+    let group = runner.shared.group_id(&runner.scenario);
+    let mut skipped = 0;
     for ((topic, index), progress) in admin.share_group_offsets(&group).await? {
         let accepted = accepted_offsets(runner, &topic, index);
         let unaccepted = accepted.next_missing(0)..progress.start.0;
@@ -98,7 +99,8 @@ struct LogReader {
 impl LogReader {
     fn new(client: &Client, topic: &str, index: PartitionIndex, range: Range<u64>) -> Self {
         let mut options = ConsumerOptions::default();
-        (options.read_committed, options.reset) = (false, Some(OffsetSpec::Earliest));
+        options.read_committed = false;
+        options.reset = Some(OffsetSpec::Earliest);
         let mut consumer = Consumer::new(client.clone(), options);
         consumer.assign(topic, index, Offset(range.start));
         Self { consumer, end: range.end }

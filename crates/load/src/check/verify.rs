@@ -58,11 +58,11 @@ impl Journal {
             self.verify_unchanged(writer, verdict);
             self.verify_exactly_once(writer, verdict);
         }
-        if 0 < skipped {
+        if skipped > 0 {
             verdict.warnings.push(format!("{skipped} records were not checked: they could not be read, or retention or compaction may \
                  have removed them"));
         }
-        if 0 < self.untracked {
+        if self.untracked > 0 {
             verdict.warnings.push(format!(
                 "only the first {MAX_TRACKED_RECORDS} records were checked; the remaining {} were skipped",
                 self.untracked
@@ -120,9 +120,11 @@ impl Journal {
             value: read.value,
             offset: Some(read.offset),
         };
-        let (mut acked, mut failed, mut unknown) =
-            (Vec::from_iter(reads.iter().map(sent)), Vec::new(), Vec::new());
-        let (carried, mut read_back) = (acked.len(), 0);
+        let mut acked = Vec::from_iter(reads.iter().map(sent));
+        let mut failed = Vec::new();
+        let mut unknown = Vec::new();
+        let carried = acked.len();
+        let mut read_back = 0;
         for (number, entry) in chunk {
             let read = Read {
                 partition: entry.log,
@@ -265,7 +267,7 @@ impl Journal {
             };
             let expected =
                 u8::from(entry.observation == ReadStatus::ReadBack && entry.offset() < Some(end));
-            if 0 < expected.max(entry.copies) {
+            if expected.max(entry.copies) > 0 {
                 record_result(scenario, entry, entry.copies == expected, &|| {
                     format!("was copied {} times instead of {expected}", entry.copies)
                 });

@@ -36,7 +36,7 @@ pub(super) fn tick_interval(range: f64) -> f64 {
 impl Chart {
     /// Renders the chart. Returns an empty string if no value is above zero.
     pub(super) fn render_html(mut self) -> String {
-        self.lines.retain(|(_, values)| values.iter().flatten().any(|value| 0.0 < *value));
+        self.lines.retain(|(_, values)| values.iter().flatten().any(|value| *value > 0.0));
         if self.lines.is_empty() {
             return String::new();
         }
@@ -91,10 +91,8 @@ impl Chart {
             let values = self.lines.iter().filter_map(|(line, values)| {
                 Some(format!("\n{line}: {}", (self.format_value)((*values.get(at)?)?)))
             });
-            let (left, values) = (
-                (x(*position) - width / 2.0).clamp(0.0, 100.0 - width),
-                values.collect::<String>(),
-            );
+            let left = (x(*position) - width / 2.0).clamp(0.0, 100.0 - width);
+            let values = values.collect::<String>();
             html += &format!(
                 "<rect x={left:.2} width={width:.2} height=100><title>{name}{values}</title></rect>"
             );
@@ -131,7 +129,8 @@ impl Limit {
 
 /// SVG paths through the points, with a gap for each missing one and a dot for each isolated one.
 fn render_line(class: &str, points: &[Option<(f64, f64)>]) -> String {
-    let (mut lines, mut dots) = (String::new(), String::new());
+    let mut lines = String::new();
+    let mut dots = String::new();
     for run in points.split(Option::is_none) {
         let run: Vec<_> = run.iter().flatten().map(|(x, y)| format!("{x:.2} {y:.2}")).collect();
         match &run[..] {

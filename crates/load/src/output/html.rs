@@ -35,12 +35,12 @@ pub(super) fn render_page(summary: &Summary) -> String {
         RunOutcome::Interrupted => ("bad", "Interrupted"),
         RunOutcome::TeardownTimeout | RunOutcome::Failed => ("bad", "Failed"),
     };
-    let (name, brokers) = (escape_html(&summary.plan.name), escape_html(&summary.brokers));
-    let (start_time, length) = (
-        format_date(summary.started, "%Y-%m-%d %H:%M UTC"),
-        format_duration(millis(summary.totals.to)),
-    );
-    let (style, version) = (include_str!("report.css"), env!("CARGO_PKG_VERSION"));
+    let name = escape_html(&summary.plan.name);
+    let brokers = escape_html(&summary.brokers);
+    let start_time = format_date(summary.started, "%Y-%m-%d %H:%M UTC");
+    let length = format_duration(millis(summary.totals.to));
+    let style = include_str!("report.css");
+    let version = env!("CARGO_PKG_VERSION");
     let warnings: String = summary
         .warnings
         .iter()
@@ -52,12 +52,10 @@ pub(super) fn render_page(summary: &Summary) -> String {
         .iter()
         .map(|it| format!("<p class='warning failure'>{}</p>", escape_html(it)))
         .collect();
-    let (tiles, verdicts, charts, tables) = (
-        summary_tiles(summary),
-        threshold_and_check_tables(summary),
-        render_charts(summary),
-        render_metric_tables(summary),
-    );
+    let tiles = summary_tiles(summary);
+    let verdicts = threshold_and_check_tables(summary);
+    let charts = render_charts(summary);
+    let tables = render_metric_tables(summary);
     format!(
         "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=viewport \
          content='width=device-width,initial-scale=1'>\n<meta http-equiv=content-security-policy \
@@ -71,7 +69,8 @@ pub(super) fn render_page(summary: &Summary) -> String {
 }
 
 fn summary_tiles(summary: &Summary) -> String {
-    let (totals, mut html) = (&summary.totals, iterations_tile(summary));
+    let totals = &summary.totals;
+    let mut html = iterations_tile(summary);
     for (name, records, data) in [
         ("Sent", Metric::Sent, Metric::DataSent),
         ("Received", Metric::Received, Metric::DataReceived),
@@ -82,14 +81,14 @@ fn summary_tiles(summary: &Summary) -> String {
             format_count(count),
             summary.format_cell(&totals.total(data), Stat::Rate)
         );
-        html.extend((0.0 < count).then(|| {
+        html.extend((count > 0.0).then(|| {
             tile(name, &format!("{}/s", format_count(count / totals.seconds())), &note, false)
         }));
     }
     let first = LATENCIES
         .iter()
         .map(|(metric, name)| (totals.total(*metric), *metric, name))
-        .find(|(values, ..)| 0 < values.count);
+        .find(|(values, ..)| values.count > 0);
     if let Some((values, metric, name)) = first {
         let [p99, median, max_latency] = [Stat::Percentile(99.0), Stat::Med, Stat::Max]
             .map(|stat| summary.format_cell(&values, stat));
@@ -109,7 +108,7 @@ fn summary_tiles(summary: &Summary) -> String {
         "Failed records",
         &format_count(failed),
         &note,
-        0.0 < errors + failed + undelivered,
+        errors + failed + undelivered > 0.0,
     )
 }
 
@@ -120,7 +119,7 @@ fn iterations_tile(summary: &Summary) -> String {
     }
     let scheduled = counts.values().sum::<u64>().max(1) as f64;
     let succeeded = counts.remove("succeeded").unwrap_or_default() as f64;
-    counts.retain(|_, count| 0 < *count);
+    counts.retain(|_, count| *count > 0);
     let problems = counts
         .iter()
         .rev()
@@ -141,10 +140,10 @@ fn limits(summary: &Summary, metric: Metric) -> Vec<Limit> {
     for threshold in summary.plan.thresholds.iter().filter(|it| it.metric == metric) {
         let tags =
             threshold.name.find('{').and_then(|at| threshold.name.get(at..)).unwrap_or_default();
-        for (condition, value) in threshold.evaluate(&summary.totals).filter(|it| 0.0 < it.0.limit)
+        for (condition, value) in threshold.evaluate(&summary.totals).filter(|it| it.0.limit > 0.0)
         {
-            let (label, is_crossed) =
-                (format!("{} {tags}", condition.text), !condition.is_met_by(value));
+            let label = format!("{} {tags}", condition.text);
+            let is_crossed = !condition.is_met_by(value);
             match limits.iter_mut().find(|it| it.value == condition.limit) {
                 Some(same) => {
                     (same.label, same.is_crossed) = (
@@ -269,7 +268,7 @@ fn time_chart(
             .collect(),
         width,
         ticks: ticks.map(labeled).collect(),
-        spans: faults.chain((0.0 < warmup).then(|| (0.0, warmup, "warm-up".to_owned()))).collect(),
+        spans: faults.chain((warmup > 0.0).then(|| (0.0, warmup, "warm-up".to_owned()))).collect(),
         lines: lines.iter().map(line).collect(),
         limits: Vec::new(),
         format_value,
@@ -292,11 +291,9 @@ fn percentile_chart(summary: &Summary) -> Chart {
                 .collect(),
         )
     };
-    let (title, lines, ticks) = (
-        "Percentiles".to_owned(),
-        LATENCIES.map(line).into(),
-        [0.0, 1.0, 2.0, 3.0, 4.0].map(labeled).into(),
-    );
+    let title = "Percentiles".to_owned();
+    let lines = LATENCIES.map(line).into();
+    let ticks = [0.0, 1.0, 2.0, 3.0, 4.0].map(labeled).into();
     Chart {
         title,
         positions,
@@ -333,12 +330,10 @@ fn render_metric_tables(summary: &Summary) -> String {
                 .chain(counts)
                 .collect()
         });
-    let (others, scenarios) = (
-        render_table(&["Other metrics", "", ""], others),
-        render_table(
-            &["Scenarios", "succeeded", "failed", "unfinished", "cancelled", "dropped"],
-            scenarios,
-        ),
+    let others = render_table(&["Other metrics", "", ""], others);
+    let scenarios = render_table(
+        &["Scenarios", "succeeded", "failed", "unfinished", "cancelled", "dropped"],
+        scenarios,
     );
     format!("{scenarios}{}{others}", render_table(&header, times))
 }

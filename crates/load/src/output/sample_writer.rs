@@ -83,7 +83,8 @@ impl SampleWriter {
     ) -> Self {
         let (stop_sender, stop_receiver) = channel();
         let thread = tokio::task::spawn_blocking(move || {
-            let (mut failures, mut is_last) = (Vec::new(), false);
+            let mut failures = Vec::new();
+            let mut is_last = false;
             let mut succeeded = |written: Result<(), String>| {
                 written.map_err(|reason| failures.push(reason)).is_ok()
             };
@@ -103,7 +104,7 @@ impl SampleWriter {
                 outputs.retain_mut(|lines| succeeded(lines.flush(is_last)));
             }
             let dropped: u64 = scenarios.iter().map(|it| it.meter.lock().dropped_samples).sum();
-            failures.extend((0 < dropped).then(|| format!("dropped {dropped} samples because the outputs could not keep up; the summary still includes them")));
+            failures.extend((dropped > 0).then(|| format!("dropped {dropped} samples because the outputs could not keep up; the summary still includes them")));
             failures
         });
         Self { stop_sender, thread }
@@ -125,7 +126,8 @@ impl LineOutput {
     ) -> Self {
         let header = (format == OutputFormat::Csv)
             .then(|| format!("metric_name,timestamp,metric_value,{COLUMNS},extra_tags,metadata\n"));
-        let (thresholds, buffer) = (plan.thresholds.clone(), header.unwrap_or_default());
+        let thresholds = plan.thresholds.clone();
+        let buffer = header.unwrap_or_default();
         Self {
             format,
             time_format,
@@ -161,8 +163,9 @@ impl LineOutput {
                     csv_tag_columns(tags)
                 }
             });
-            let ((_, timestamp), nanos, from) =
-                (&self.second, time.subsec_nanos(), self.buffer.len());
+            let (_, timestamp) = &self.second;
+            let nanos = time.subsec_nanos();
+            let from = self.buffer.len();
             // Writing to a String cannot fail.
             let _ = match (self.format, self.time_format) {
                 (OutputFormat::Json, _) => writeln!(
@@ -176,7 +179,7 @@ impl LineOutput {
                     writeln!(self.buffer, "{name},{},{value:.6},{tags},", format_date(time, format))
                 }
             };
-            if 1 < times {
+            if times > 1 {
                 let line = self.buffer.split_off(from);
                 for _ in 0..times {
                     self.buffer += &line;
@@ -188,7 +191,7 @@ impl LineOutput {
     }
 
     fn flush_if_full(&mut self) -> Result<(), String> {
-        if FLUSH_BYTES <= self.buffer.len() { self.flush(false) } else { Ok(()) }
+        if self.buffer.len() >= FLUSH_BYTES { self.flush(false) } else { Ok(()) }
     }
 
     fn flush(&mut self, is_last: bool) -> Result<(), String> {
@@ -213,8 +216,8 @@ impl LineOutput {
         };
         let submetrics =
             (!tagged.is_empty()).then(|| tagged.iter().map(submetric).collect::<Value>());
-        let ((kind, contains), thresholds) =
-            (metric.kind().k6_type(), thresholds.collect::<Value>());
+        let (kind, contains) = metric.kind().k6_type();
+        let thresholds = thresholds.collect::<Value>();
         let data = json!({"name": name, "type": kind, "contains": contains, "thresholds": thresholds, "submetrics": submetrics});
         json!({"type": "Metric", "data": data, "metric": name})
     }

@@ -83,10 +83,12 @@ impl SeriesExporter {
             ottla_cli_support::is_revocation_check_enabled(),
         )
         .map_err(|error| error.to_string())?;
-        (endpoint.connect_timeout, endpoint.answer_timeout) = (PUSH_INTERVAL, PUSH_INTERVAL);
+        endpoint.connect_timeout = PUSH_INTERVAL;
+        endpoint.answer_timeout = PUSH_INTERVAL;
         self.has_otlp |= format != OutputFormat::RemoteWrite;
         self.warnings.lock().extend(unsupported_variables(format));
-        let (mut latest, warnings) = (self.latest.subscribe(), Arc::clone(&self.warnings));
+        let mut latest = self.latest.subscribe();
+        let warnings = Arc::clone(&self.warnings);
         self.pushers.spawn(async move {
             let mut has_warned = false;
             loop {

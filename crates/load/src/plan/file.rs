@@ -35,7 +35,8 @@ pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseR
         is_checked,
         dir: path.parent().unwrap_or(path),
     };
-    let (mut scenarios, mut faults) = (Vec::<Scenario>::new(), Vec::new());
+    let mut scenarios = Vec::<Scenario>::new();
+    let mut faults = Vec::new();
     for (name, node) in root.child("scenarios").entries()? {
         if node.child("action").text().is_ok_and(|action| action.eq_ignore_ascii_case("fault")) {
             faults.push(scenario::parse_fault(name, &node)?);
@@ -92,7 +93,7 @@ fn mark_shared_groups(scenarios: &mut [Scenario]) {
     let groups: Vec<_> = scenarios.iter().filter_map(|it| it.group.clone()).collect();
     for scenario in scenarios {
         scenario.shares_group =
-            1 < groups.iter().filter(|it| scenario.group.as_ref() == Some(it)).count();
+            groups.iter().filter(|it| scenario.group.as_ref() == Some(it)).count() > 1;
     }
 }
 

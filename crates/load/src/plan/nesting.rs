@@ -13,7 +13,8 @@ struct Scanner {
 }
 
 pub(super) fn check_depth(text: &str) -> Result<(), String> {
-    let (mut scanner, mut block_scalar_indent) = (Scanner::default(), None);
+    let mut scanner = Scanner::default();
+    let mut block_scalar_indent = None;
     for (line, number) in text.lines().zip(1..) {
         let indent = line.len() - line.trim_start().len();
         if block_scalar_indent.is_some_and(|parent| parent < indent || indent == line.len()) {
@@ -30,11 +31,13 @@ pub(super) fn check_depth(text: &str) -> Result<(), String> {
 impl Scanner {
     /// Returns whether the line starts a block scalar, or `None` if it exceeds the limit.
     fn scan_line(&mut self, line: &[u8]) -> Option<bool> {
-        self.is_in_scalar &= 0 < self.depth;
-        let (mut bytes, mut previous) = (line.iter().copied().peekable(), b' ');
+        self.is_in_scalar &= self.depth > 0;
+        let mut bytes = line.iter().copied().peekable();
+        let mut previous = b' ';
         while let Some(byte) = bytes.next() {
             let is_before_space = bytes.peek().is_none_or(u8::is_ascii_whitespace);
-            let (is_flow, is_token_start) = (0 < self.depth, !self.is_in_scalar);
+            let is_flow = self.depth > 0;
+            let is_token_start = !self.is_in_scalar;
             match (self.quote, byte) {
                 (Some(b'"'), b'\\') => drop(bytes.next()),
                 (Some(quote), _) => self.quote = (byte != quote).then_some(quote),

@@ -101,7 +101,8 @@ impl Driver {
 }
 
 fn parse_backlog_cycle(root: &Node<'_>, warmup: f64) -> ParseResult<Option<BacklogCycle>> {
-    let (size, ratio) = (root.child("consumerBacklogSizeGB"), root.child("backlogDrainRatio"));
+    let size = root.child("consumerBacklogSizeGB");
+    let ratio = root.child("backlogDrainRatio");
     let bytes = size.parse_or(0.0, |it| it.number(1e6))? * f64::from(1 << 30);
     let ratio = ratio.parse_or(1.0, |it| it.number(1.0))?;
     if bytes == 0.0 {
@@ -135,13 +136,11 @@ fn translate_workload(
             .integer(0..=100_000)
             .map(|per_topic| (per_topic * topics.len() as u64).min(10_000))
     };
-    let (producers, consumers) =
-        (total_for_topics("producersPerTopic")?, total_for_topics("consumerPerSubscription")?);
+    let producers = total_for_topics("producersPerTopic")?;
+    let consumers = total_for_topics("consumerPerSubscription")?;
     let subscriptions = root.child("subscriptionsPerTopic").integer(0..=10_000)?;
-    let (rate, size) = (
-        root.child("producerRate").number(1e12)?,
-        root.child("messageSize").integer(1..=100 << 20)?,
-    );
+    let rate = root.child("producerRate").number(1e12)?;
+    let size = root.child("messageSize").integer(1..=100 << 20)?;
     let backlog_fill_seconds = cycle.map_or(0.0, |it| it.full as f64 / subscriptions as f64 / rate);
     let seconds =
         warmup + backlog_fill_seconds + root.child("testDurationMinutes").number(1e5)? * 60.0;
@@ -159,11 +158,11 @@ fn translate_workload(
         "value": translate_payload(root, path, size)?,
         "key": keys.map(|distribution| json!({"count": 10_000, "distribution": distribution})),
     })];
-    parts.push(match rate == 0.0 || UNLIMITED_RATE <= rate {
+    parts.push(match rate == 0.0 || rate >= UNLIMITED_RATE {
         true => json!({"vus": producers * 64, "records": (64_u64 << 10).div_ceil(size)}),
         false => json!({"rate": rate, "maxVUs": 1_000_000}),
     });
-    if 0 < subscriptions * consumers {
+    if subscriptions * consumers > 0 {
         // Paused members would be removed from their groups, so a backlog test assigns the partitions manually.
         parts.push(match cycle {
             Some(_) => json!({"consumers": consumers}),

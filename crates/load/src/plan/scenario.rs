@@ -129,7 +129,7 @@ fn check_has_iterations(executor: &Executor, node: &Node<'_>) -> ParseResult<()>
     let (Executor::Vus { ramps, .. } | Executor::Arrivals { ramps, .. }) = executor else {
         return Ok(());
     };
-    match (ramps.iter().any(|it| 0.0 < it.from.max(it.to)), node.child("rate")) {
+    match (ramps.iter().any(|it| it.from.max(it.to) > 0.0), node.child("rate")) {
         (true, _) => Ok(()),
         (false, rate) if rate.is_set() => {
             Err(rate.error("must be greater than 0; for an unthrottled load, set `vus` instead"))
@@ -188,7 +188,7 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
                 if has_group_per_topic { node.child("topic").items().len().max(1) } else { 1 };
             let subscriptions = count("subscriptions", CLIENTS_MAX)?;
             let consumers = count("consumers", CLIENTS_MAX)?;
-            if CLIENTS_MAX < (subscriptions * groups * consumers) as u64 {
+            if (subscriptions * groups * consumers) as u64 > CLIENTS_MAX {
                 return Err(
                     node.error(format!("a scenario can have at most {CLIENTS_MAX} consumers"))
                 );
@@ -199,7 +199,7 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
                 has_group_per_topic,
                 backlog: node.child("backlog").parse_or(0, Node::size)?,
             };
-            if 0 < readers.backlog && node.child("group").is_set() {
+            if readers.backlog > 0 && node.child("group").is_set() {
                 return Err(node.error(
                     "`backlog` cannot be combined with `group`: consumers would be removed from the group while \
                      they wait for the backlog to build up",
@@ -308,7 +308,7 @@ fn parse_value_source(node: &Node<'_>, dir: &Path) -> ParseResult<ValueSource> {
             compressibility: node.child("compressibility").parse_or(0.0, |it| it.number(1.0))?,
         });
     };
-    if 1 < node.entries()?.len() {
+    if node.entries()?.len() > 1 {
         return Err(node.error(format!("`{source}` cannot be combined with other keys")));
     }
     let (node, text) = (node.child(source), node.child(source).text()?);
@@ -349,8 +349,8 @@ fn parse_size_distribution(node: &Node<'_>) -> ParseResult<SizeDistribution> {
             deviation: bytes(&node.child("stddev"))? as f64,
         });
     }
-    let (min, max) =
-        (bytes(&node.reject_unknown_keys("min max")?.child("min"))?, bytes(&node.child("max"))?);
+    let min = bytes(&node.reject_unknown_keys("min max")?.child("min"))?;
+    let max = bytes(&node.child("max"))?;
     if min <= max {
         Ok(SizeDistribution::Between(min, max))
     } else {
@@ -376,10 +376,8 @@ fn parse_key_space(node: &Node<'_>) -> ParseResult<KeySpace> {
 }
 
 fn describe(action: &str, records: u64, executor: &Executor, start: Duration) -> String {
-    let (length, vus) = (
-        format_duration(millis(executor.duration())),
-        ottla_cli_support::pluralize(executor.vu_limits(Segment::default()).1, "VU"),
-    );
+    let length = format_duration(millis(executor.duration()));
+    let vus = ottla_cli_support::pluralize(executor.vu_limits(Segment::default()).1, "VU");
     let up_to =
         |ramps: &[Ramp]| if ramps.iter().all(|it| it.from == it.to) { "" } else { "up to " };
     let pace = match executor {
@@ -396,7 +394,7 @@ fn describe(action: &str, records: u64, executor: &Executor, start: Duration) ->
         }
     };
     let records_suffix =
-        if 1 < records { format!(", {records} records each") } else { String::new() };
+        if records > 1 { format!(", {records} records each") } else { String::new() };
     let start_suffix = if start.is_zero() {
         String::new()
     } else {

@@ -64,7 +64,8 @@ fn arbitrary_file_content(input: &mut Input<'_>) -> Vec<u8> {
         }
     }
     for _ in 0..input.byte() % 3 {
-        let (at, byte) = (input.byte(), input.byte());
+        let at = input.byte();
+let byte = input.byte();
         if let Some(place) = content.get_mut(usize::from(at)) {
             *place = byte;
         }
@@ -82,7 +83,9 @@ fn batch(records: u8, offset: u8) -> Vec<u8> {
 
 fuzz_target!(|input: &[u8]| {
     let mut input = Input(input);
-    let (flags, point, start) = (input.byte(), input.byte(), input.byte());
+    let flags = input.byte();
+let point = input.byte();
+let start = input.byte();
     let storage = Arc::new(SimStorage::new());
     storage.create_dir(Path::new("disk")).expect("creates");
     storage.create_dir(Path::new(DIR)).expect("creates");
@@ -104,7 +107,8 @@ fuzz_target!(|input: &[u8]| {
     };
     let opened = UnrecoveredLog::open(storage, Path::new(DIR).to_path_buf(), info);
     let Ok((mut log, _)) = opened.and_then(UnrecoveredLog::recover) else { return };
-    let (mut from, end) = (log.log_start_offset(), log.end_offset());
+    let mut from = log.log_start_offset();
+let end = log.end_offset();
     assert!(from <= end);
     while from < end {
         match log.read(from, 1 << 16, end, true) {

@@ -162,7 +162,8 @@ impl BatchFilter {
         let body = raw_body(header, bytes, &params.limits, &mut scratch);
         let body = body.map_err(FilterError::Batch)?;
         self.keep.clear();
-        let (mut kept, mut tombstones) = (0_u64, false);
+        let mut kept = 0_u64;
+        let mut tombstones = false;
         for record in RawRecords::new(header, body) {
             let record = record.map_err(FilterError::Batch)?;
             let keep = !retention.discard

@@ -262,7 +262,8 @@ impl<S: Storage> CompactionJob<S> {
             return Err(CompactionError::NoRoom);
         }
         self.with_lease(remove_leftover_cleaned_files)?;
-        let (first, until) = (self.cleanable.first_dirty, self.cleanable.until);
+        let first = self.cleanable.first_dirty;
+        let until = self.cleanable.until;
         let bases: Vec<_> = self.segments.iter().map(|segment| segment.sizes.base).collect();
         let mut transactions = OngoingTransactions::default();
         transactions.add_aborted(aborted_in_range(&self.aborted, first, until));
@@ -434,7 +435,8 @@ fn index_batch(
     }
     let mut scratch = Bytes::new();
     let body = raw_body(header, batch, &params.limits, &mut scratch)?;
-    let (mut keys, mut count) = ([([0; 2], Offset::ZERO); PREFETCH_KEYS], 0);
+    let mut keys = [([0; 2], Offset::ZERO); PREFETCH_KEYS];
+    let mut count = 0;
     let mut unused_offsets = header.base_offset..header.next_offset();
     let mut full_after = None;
     for (records, record) in (1..).zip(RawRecords::new(header, body)) {
@@ -454,7 +456,7 @@ fn index_batch(
         }
         if count == PREFETCH_KEYS || records == u64::from(header.record_count) {
             let not_stored = count - map.put_all(&keys[..count]);
-            full_after = (0 < not_stored).then(|| records - not_stored as u64);
+            full_after = (not_stored > 0).then(|| records - not_stored as u64);
             count = 0;
         }
     }

@@ -78,7 +78,7 @@ impl<F: StorageFile> SegmentWriter<F> {
         }
         self.flush()?;
         // The disk works while the next batches are filtered, so that the final sync has less to wait for.
-        if WRITEBACK_BYTES <= self.position - self.writeback_end {
+        if self.position - self.writeback_end >= WRITEBACK_BYTES {
             self.file.start_writeback(self.writeback_end..self.position);
             self.writeback_end = self.position;
         }
@@ -115,7 +115,8 @@ impl<F: StorageFile> SegmentWriter<F> {
         for path in self.segment.index_paths(location) {
             sync_if_exists(&*location.storage, &path)?;
         }
-        let (base, size) = (self.segment.base(), self.segment.size());
+        let base = self.segment.base();
+        let size = self.segment.size();
         Ok(CleanedSegment { base, size, index_bytes: self.segment.index_bytes(), modified })
     }
 }

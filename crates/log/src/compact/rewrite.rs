@@ -67,12 +67,14 @@ impl<S: Storage> CompactionJob<S> {
         self.filter.transactions.add_aborted(aborted_in_range(&self.aborted, base, next_base));
         let file = self.open_segment(base)?;
         let mut walk = VerifyingScanner::new(&file, base, bytes).with_chunk_size(self.buffer_bytes);
-        let (mut position, mut next_offset) = (0, base);
+        let mut position = 0;
+        let mut next_offset = base;
         while let Some(skipped) = self.spans.pop_superseded(map, base..next_base) {
             walk.seek(position..skipped.bytes.start, next_offset);
             self.clean_batches(map, base, &mut walk, output, pace)?;
             self.filter.counts.read += skipped.offsets.end.since(skipped.offsets.start);
-            (position, next_offset) = (skipped.bytes.end, skipped.offsets.end);
+            position = skipped.bytes.end;
+            next_offset = skipped.offsets.end;
         }
         walk.seek(position..bytes, next_offset);
         self.clean_batches(map, base, &mut walk, output, pace)?;

@@ -50,7 +50,7 @@ fn skipping_spans_does_not_change_the_result() {
         assert_eq!((&small.0, small.1.stats), (&large.0, large.1.stats), "seed {seed}");
         saved_bytes += large.1.io_bytes - small.1.io_bytes;
     }
-    assert!(100_000 < saved_bytes, "{saved_bytes}");
+    assert!(saved_bytes > 100_000, "{saved_bytes}");
 }
 
 #[test]
@@ -116,7 +116,8 @@ impl TestLog {
     fn new() -> Self {
         let storage = Arc::new(SimStorage::new());
         let config = Arc::new(LogConfig { segment_bytes: 4000, ..LogConfig::default() });
-        let (parent, partition) = (Path::new("/data"), TopicPartition::parse("t-0").unwrap());
+        let parent = Path::new("/data");
+        let partition = TopicPartition::parse("t-0").unwrap();
         storage.create_dir(parent).unwrap();
         let log = PartitionLog::create(
             Arc::clone(&storage),
@@ -212,7 +213,8 @@ fn random_log(seed: u64) -> TestLog {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) % end
     };
-    let (mut log, mut sequences) = (TestLog::new(), [0; 2]);
+    let mut log = TestLog::new();
+    let mut sequences = [0; 2];
     let producer = |id: u8| ProducerId::from_wire(id.into()).unwrap();
     for number in 0..200 {
         let base = log.log.end_offset().plus(u64::from(below(20) == 0));
@@ -220,7 +222,8 @@ fn random_log(seed: u64) -> TestLog {
             |codec| BatchBuilder::new(codec).base_offset(base).leader_epoch(LeaderEpoch(0));
         let mut batch =
             builder(if below(8) == 0 { Compression::Snappy } else { Compression::None });
-        let (kind, records) = (below(12), 1 + u32::try_from(below(3)).unwrap());
+        let kind = below(12);
+        let records = 1 + u32::try_from(below(3)).unwrap();
         if kind == 2 || number == 199 {
             let outcome = if below(2) == 0 { ControlType::Commit } else { ControlType::Abort };
             batch = builder(Compression::None).marker_producer(producer(1), ProducerEpoch(0));

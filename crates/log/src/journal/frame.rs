@@ -183,8 +183,9 @@ pub(super) struct FrameBuilder {
 
 impl FrameBuilder {
     pub(super) fn start_frame(&mut self) {
-        if RETAINED_BUFFER_MAX < self.bytes.len() {
-            (self.bytes, self.start) = (Vec::new(), 0);
+        if self.bytes.len() > RETAINED_BUFFER_MAX {
+            self.bytes = Vec::new();
+            self.start = 0;
         }
         self.len = 0;
         self.has_tails = false;
@@ -193,12 +194,14 @@ impl FrameBuilder {
 
     /// Reserves the next bytes of the frame, for the caller to overwrite.
     fn reserve(&mut self, len: usize) -> &mut [u8] {
-        let (from, to) = (self.len, self.len + len);
+        let from = self.len;
+        let to = self.len + len;
         if self.bytes.len() < self.start + to {
             let mut bytes = vec![0; to.next_power_of_two() + ALIGNMENT_USIZE];
             let start = bytes.as_ptr().align_offset(ALIGNMENT_USIZE);
             bytes[start..start + from].copy_from_slice(&self.bytes[self.start..self.start + from]);
-            (self.bytes, self.start) = (bytes, start);
+            self.bytes = bytes;
+            self.start = start;
         }
         self.len = to;
         &mut self.bytes[self.start + from..self.start + to]

@@ -337,7 +337,7 @@ impl<S: Storage> Journal<S> {
     /// Switches to the next file; returns false if all files are full.
     fn roll_file(&self, state: &mut State<S::File>, len: u64) -> io::Result<bool> {
         let files = state.full.len() + state.spare.len() + usize::from(state.open.is_some());
-        if self.file_bytes < len || (state.spare.is_empty() && FILE_COUNT <= files as u64) {
+        if self.file_bytes < len || (state.spare.is_empty() && files as u64 >= FILE_COUNT) {
             return Ok(false);
         }
         if files == 0 {
@@ -346,7 +346,8 @@ impl<S: Storage> Journal<S> {
             sync_dir_entries(&*self.storage, &self.root)?;
         }
         // File numbers are never reused, because after a crash the old name may or may not exist.
-        let (number, path) = (state.next, self.file_path(state.next));
+        let number = state.next;
+        let path = self.file_path(state.next);
         state.next += 1;
         match state.spare.last() {
             Some(spare) => self.storage.rename(spare, &path)?,
@@ -470,7 +471,8 @@ impl<S: Storage> Journal<S> {
         state.open = None;
         remove_journal(&*self.storage, &self.root)?;
         self.guard.set_journal_in_use(&*self.storage, &self.root, false)?;
-        (state.full, state.spare) = (VecDeque::new(), Vec::new());
+        state.full = VecDeque::new();
+        state.spare = Vec::new();
         Ok(())
     }
 }

@@ -90,7 +90,7 @@ impl<F: StorageFile> FrameReader<'_, F> {
 
     fn check_frame_origin(&self, header: &Header) -> Result<(), DirectoryError> {
         let Header { version, directory, .. } = *header;
-        if VERSION < version {
+        if version > VERSION {
             let reason = format!(
                 "unsupported journal version {version}: start the newer release that wrote it"
             );

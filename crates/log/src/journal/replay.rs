@@ -185,7 +185,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         if let Some(file) = self.open.get(key) {
             return Ok(Arc::clone(file));
         }
-        if OPEN_MAX <= self.open.len() {
+        if self.open.len() >= OPEN_MAX {
             self.open.clear();
         }
         let file = Arc::new(self.storage.open(&segment_path(self.dir, &key.0, key.1))?);
@@ -229,11 +229,12 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         file_system: &FileSystem<S>,
     ) -> Result<(ReplayResult, BTreeSet<PathBuf>), DirectoryError> {
         self.open.clear();
-        let (storage, dir) = (self.storage, self.dir);
+        let storage = self.storage;
+        let dir = self.dir;
         let quarantined: Vec<_> = self.rejected.values().map(|(path, _)| path.clone()).collect();
         let segments = self.targets.keys().map(|(name, base)| segment_path(dir, name, *base));
         // After an error, the sync of each file finds out whether it is affected.
-        let is_synced = BULK_SYNC_MIN <= self.targets.len() && file_system.sync().unwrap_or(false);
+        let is_synced = self.targets.len() >= BULK_SYNC_MIN && file_system.sync().unwrap_or(false);
         for path in segments.chain(quarantined.iter().cloned()) {
             let synced =
                 storage.open(&path).and_then(|file| match is_synced && file_system.covers(&path) {

@@ -82,7 +82,8 @@ impl ReplayTarget {
         bytes: &Bytes,
         found: &[u8],
     ) -> io::Result<RestoreOutcome> {
-        let (len, end) = (file.len()?, position.saturating_add(bytes.len() as u64));
+        let len = file.len()?;
+        let end = position.saturating_add(bytes.len() as u64);
         self.verify_up_to(file, len, end)?;
         let intact_prefix = self
             .verified_len
@@ -93,8 +94,8 @@ impl ReplayTarget {
                 && found.get(..*intact_prefix) == bytes.get(..*intact_prefix)
         });
         let Some(intact_prefix) = intact_prefix else { return Ok(RestoreOutcome::Rejected) };
-        let (missing, found) =
-            (bytes.slice(intact_prefix..), found.get(intact_prefix..).unwrap_or_default());
+        let missing = bytes.slice(intact_prefix..);
+        let found = found.get(intact_prefix..).unwrap_or_default();
         let Some(next) = self.next_offset_after(&missing) else {
             return Ok(RestoreOutcome::Rejected);
         };
@@ -108,7 +109,8 @@ impl ReplayTarget {
         let written = missing.get(skipped..).unwrap_or_default();
 
         file.write_at(&[written], write_from)?;
-        (self.verified_len, self.next) = (end, next);
+        self.verified_len = end;
+        self.next = next;
         Ok(RestoreOutcome::Restored(written.len() as u64))
     }
 
@@ -119,14 +121,16 @@ impl ReplayTarget {
             .with_chunk_size(ahead.min(READ_MAX))
             .starting_at(self.verified_len, self.next);
         while walk.position() < end && matches!(walk.next()?, Some(Ok(_))) {}
-        (self.verified_len, self.next) = (walk.position(), walk.next_offset());
+        self.verified_len = walk.position();
+        self.next = walk.next_offset();
         Ok(())
     }
 
     /// The offset after `batches`. `None` unless they are complete and valid, and their offsets lie between the
     /// segment's intact batches and the next segment.
     fn next_offset_after(&self, batches: &Bytes) -> Option<Offset> {
-        let (mut next, mut len) = (self.next, 0);
+        let mut next = self.next;
+        let mut len = 0;
         for batch in Batches::new(batches.clone()) {
             let batch = Batch::parse_checked(batch.ok()?.into_bytes()).ok()?;
             if batch.header().base_offset < next {
@@ -151,7 +155,8 @@ impl ReplayTarget {
             usize::try_from(position - self.verified_len)
                 .map_or(found.len(), |at| at.min(found.len()))
         };
-        let (mut from, end) = (self.verified_len, self.verified_len + found.len() as u64);
+        let mut from = self.verified_len;
+        let end = self.verified_len + found.len() as u64;
         while let Some(batch) = find_batch_within(file, from..end, len, self.next)? {
             let overlap = index(batch.start)..index(batch.end);
             // The entry ends on a batch boundary, so an intact batch that extends beyond the entry's end is a conflict.

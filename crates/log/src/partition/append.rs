@@ -106,7 +106,7 @@ impl<S: Storage> PartitionLog<S> {
         let together = run.get(..count).unwrap_or_default();
         match self.append_in_one_write(together, epoch, now) {
             // Retry with only the first batch, for which the disk may still have space.
-            Err(AppendError::NoSpace { .. }) if 1 < count => {
+            Err(AppendError::NoSpace { .. }) if count > 1 => {
                 self.append_in_one_write(run.get(..1).unwrap_or_default(), epoch, now)
             }
             other => other,
@@ -124,7 +124,8 @@ impl<S: Storage> PartitionLog<S> {
         if active.size() == 0 {
             return 1;
         }
-        let (mut bytes, mut records) = (0, 0);
+        let mut bytes = 0;
+        let mut records = 0;
         for (count, prepared) in run.iter().enumerate() {
             let header = prepared.batch.header();
             bytes += prepared.size() as u64;
@@ -248,7 +249,7 @@ impl<S: Storage> PartitionLog<S> {
         let Self { segments, location, producers, .. } = self;
         let mut budget = 2 * PRODUCER_SCAN_BYTES;
         let newest = segments.iter().rev().take(PRODUCER_SCAN_SEGMENTS).take_while(|segment| {
-            let has_budget = 0 < budget;
+            let has_budget = budget > 0;
             budget = budget.saturating_sub(segment.size().min(PRODUCER_SCAN_BYTES));
             has_budget
         });
@@ -363,7 +364,8 @@ impl<S: Storage> PartitionLog<S> {
             // relative offsets would overflow. Recovery treats a gap between segments as a lost write.
             let base = if last.since(at) <= i32::MAX.unsigned_abs().into() { at } else { first };
             self.roll_at(base, now).map_err(|source| self.handle_write_error(at, source))?;
-            (self.end, self.closed_at) = (base, None);
+            self.end = base;
+            self.closed_at = None;
         }
         let interval = self.config.index_interval_bytes;
         let Self { segments, location, .. } = self;
@@ -498,7 +500,8 @@ impl<S: Storage> PartitionLog<S> {
 /// Whether `next` needs no validation after `before`: neither is transactional, and either both have no producer id or
 /// `next` continues the same producer's sequence.
 fn is_continuation(before: &PreparedAppend, next: &PreparedAppend) -> bool {
-    let (before, next) = (before.batch.header(), next.batch.header());
+    let before = before.batch.header();
+    let next = next.batch.header();
     let plain = |header: &BatchHeader| {
         !header.attributes.is_control() && !header.attributes.is_transactional()
     };

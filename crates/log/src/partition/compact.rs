@@ -126,7 +126,8 @@ impl<S: Storage> PartitionLog<S> {
         let sources = self.segments.iter().zip(bases.iter().skip(1)).take(count);
         let source = |(segment, &next_base): (&Segment<S::File>, &Offset)| {
             let [index_bytes, time_index_bytes, _] = segment.index_bytes();
-            let (base, bytes) = (segment.base(), segment.size());
+            let base = segment.base();
+            let bytes = segment.size();
             let sizes = SegmentSizes { base, bytes, index_bytes, time_index_bytes };
             SourceSegment { sizes, modified: segment.modified(), next_base }
         };
@@ -274,7 +275,8 @@ fn rename_segment<S: Storage>(
 ) -> std::io::Result<()> {
     for suffix in SEGMENT_SUFFIXES {
         let name = file_name(base, suffix);
-        let (from, to) = (dir.join(format!("{name}{from}")), dir.join(format!("{name}{to}")));
+        let from = dir.join(format!("{name}{from}"));
+        let to = dir.join(format!("{name}{to}"));
         if_exists(storage.rename(&from, &to))?;
     }
     Ok(())

@@ -142,7 +142,7 @@ fn check_no_existing_log<S: Storage>(
 pub(crate) fn shows_prior_use(entry: &DirEntry, start: Offset) -> bool {
     let DirEntry { name, len, .. } = entry;
     if name.ends_with(LOG_SUFFIX) {
-        return 0 < *len || *name != file_name(start, LOG_SUFFIX);
+        return *len > 0 || *name != file_name(start, LOG_SUFFIX);
     }
     name.ends_with(SWAP_SUFFIX) || name.ends_with(SNAPSHOT_SUFFIX) || name == EPOCHS_FILE
 }

@@ -97,12 +97,15 @@ impl<S: Storage> ExportJob<S> {
             aborted,
             mut indexes,
         } = self;
-        let (mut transactions, mut entries) =
-            (TransactionTracker::default(), aborted.iter().peekable());
+        let mut transactions = TransactionTracker::default();
+        let mut entries = aborted.iter().peekable();
         let mut is_index_intact = true;
         let mut scanner = VerifyingScanner::new(&*file, offsets.start, bytes);
-        let (mut offset_index, mut time_index) = (Vec::new(), Vec::<TimeEntry>::new());
-        let (mut newest, mut indexed_at, mut is_compressed) = (None, 0, false);
+        let mut offset_index = Vec::new();
+        let mut time_index = Vec::<TimeEntry>::new();
+        let mut newest = None;
+        let mut indexed_at = 0;
+        let mut is_compressed = false;
         let mut hasher = XxHash3_64::new();
         loop {
             let position = scanner.position();
@@ -138,7 +141,7 @@ impl<S: Storage> ExportJob<S> {
         }
         indexes.transactions = encode_index(offsets.start, &aborted);
         time_index.extend(newest.filter(|newest| time_index.last() != Some(newest)));
-        time_index.retain(|entry| 0 <= entry.timestamp.0);
+        time_index.retain(|entry| entry.timestamp.0 >= 0);
         indexes.offsets = encode_index(offsets.start, &offset_index);
         indexes.timestamps = encode_index(offsets.start, &time_index);
         epochs.truncate_from_start(offsets.start);
@@ -220,7 +223,8 @@ impl<S: Storage> PartitionLog<S> {
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end);
         let producers = self.snapshot_at_segment(index + 1)?;
-        let (segment, location) = (&mut self.segments[index], &self.location);
+        let segment = &mut self.segments[index];
+        let location = &self.location;
         let indexes = SegmentIndexes {
             producers,
             leader_epochs: epochs.render().into(),

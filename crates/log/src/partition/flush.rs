@@ -154,7 +154,9 @@ impl<S: Storage> PartitionLog<S> {
         let first = self.segment_index_of(self.unsynced_from);
         debug_assert!(self.segments.iter().take(first).all(|segment| !segment.is_unsynced()));
         let Self { segments, location, snapshots, health: condition, .. } = self;
-        let (mut bases, mut files, mut trusted_paths) = (Vec::new(), Vec::new(), Vec::new());
+        let mut bases = Vec::new();
+        let mut files = Vec::new();
+        let mut trusted_paths = Vec::new();
         for index in first..segments.len() {
             let after = segments.get(index + 1).map(|next| next.base());
             let segment = &mut segments[index];
@@ -206,7 +208,8 @@ impl<S: Storage> PartitionLog<S> {
             .storage
             .replace_small(&self.epochs_path(), self.epochs.render().as_bytes())?;
         self.epochs.set_checkpoint_stale(false);
-        (self.checkpointed_epoch, self.epochs_valid_to) = (self.epochs.latest(), None);
+        self.checkpointed_epoch = self.epochs.latest();
+        self.epochs_valid_to = None;
         Ok(())
     }
 
@@ -324,7 +327,8 @@ impl<S: Storage> PartitionLog<S> {
             self.epochs.set_checkpoint_stale(true);
             self.epochs_valid_to.get_or_insert(self.flushed);
         } else if job.work.epochs {
-            (self.checkpointed_epoch, self.epochs_valid_to) = (job.latest_epoch, None);
+            self.checkpointed_epoch = job.latest_epoch;
+            self.epochs_valid_to = None;
         }
         self.flushed = self.flushed.max(job.end);
         if job.end_position.0 == self.active_segment_base() {

@@ -103,7 +103,8 @@ impl<S: Storage> PartitionLog<S> {
         {
             return SyncPlan::Nothing;
         }
-        let (base, size) = (self.active_segment_base(), self.active_segment().size());
+        let base = self.active_segment_base();
+        let size = self.active_segment().size();
         let position =
             if self.journal_state.durable.0 == base { self.journal_state.durable.1 } else { 0 };
         let len = size.checked_sub(position).and_then(|len| usize::try_from(len).ok());
@@ -124,7 +125,8 @@ impl<S: Storage> PartitionLog<S> {
         let active = segments.last_mut().expect("a log has a segment");
         // If the file cannot be opened, the flush reports the error.
         let Ok(file) = active.file(location) else { return SyncPlan::Files };
-        let (topic, end) = (self.topic_id.unwrap_or_default(), self.end);
+        let topic = self.topic_id.unwrap_or_default();
+        let end = self.end;
         let outcome = OnceLock::new();
         SyncPlan::Share(JournalAppend {
             incarnation,
@@ -163,8 +165,8 @@ impl<S: Storage> PartitionLog<S> {
     /// The number of bytes that were appended since the last sync or journal commit. `None` if they span several
     /// segments.
     pub fn unsynced_bytes(&self) -> Option<u64> {
-        let (base, (durable_base, position)) =
-            (self.active_segment_base(), self.journal_state.durable);
+        let base = self.active_segment_base();
+        let (durable_base, position) = self.journal_state.durable;
         let durable = if durable_base == base { position } else { 0 };
         self.segments.last()?.size().checked_sub(durable).filter(|_| base <= self.flushed)
     }

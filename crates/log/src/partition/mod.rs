@@ -375,7 +375,8 @@ impl<S: Storage> PartitionLog<S> {
             accept_damage: false,
             now,
         };
-        let (storage, dir) = (Arc::clone(&self.location.storage), self.location.dir.clone());
+        let storage = Arc::clone(&self.location.storage);
+        let dir = self.location.dir.clone();
         Ok(UnrecoveredLog::open(storage, dir, info)?.tiered(self.is_tiered()))
     }
 

@@ -186,7 +186,8 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         let needed = max_bytes.saturating_add(HEADER_SLACK_BYTES).min(rest);
-        let (base, len) = (segment.base(), needed.max(COLD_RANGE_MIN_BYTES).min(rest));
+        let base = segment.base();
+        let len = needed.max(COLD_RANGE_MIN_BYTES).min(rest);
         let cold_ranges = &mut self.cursors.0.get_or_insert_default().cold_ranges;
         let covers = |(segment, range): &(Offset, std::ops::Range<u64>)| {
             *segment == base && range.start <= position && position + needed as u64 <= range.end
@@ -250,7 +251,8 @@ impl<S: Storage> PartitionLog<S> {
         }
         let next_base = self.segments.get(index + 1).map(Segment::base);
         let segment_end = next_base.unwrap_or(self.end);
-        let (segment, location) = (&mut self.segments[index], &self.location);
+        let segment = &mut self.segments[index];
+        let location = &self.location;
         // Find the end of the last batch below the bound; a batch that extends beyond it is excluded.
         let beyond = match segment_end <= upper_bound {
             true => None,
@@ -275,7 +277,8 @@ impl<S: Storage> PartitionLog<S> {
             Cursor { offset: next_offset, segment: segment.base(), position: end, next_batch };
         self.cursors.put(cursor);
         let len = usize::try_from(end - start.position).unwrap_or(usize::MAX);
-        let (position, first_offset) = (start.position, start.header.base_offset);
+        let position = start.position;
+        let first_offset = start.header.base_offset;
         Ok(Some(SegmentRange { file, segment: index, position, len, first_offset, next_offset }))
     }
 

@@ -109,11 +109,13 @@ impl<S: Storage> Relocation<S> {
         }
         let start = source.first_batch_offset().map_err(source_read_error)?;
         let dir = parent.join(future_dir_name(&source.partition, unique));
-        let (partition, id) = (source.partition.clone(), source.topic_id);
+        let partition = source.partition.clone();
+        let id = source.topic_id;
         let config = Arc::clone(&source.config);
         let future = PartitionLog::create_in(storage, dir, partition, id, start, config, now);
         let future = future.map_err(|error| RelocateError::Target(error.into_io().into()))?;
-        let (future, truncations) = (Box::new(future), source.truncations);
+        let future = Box::new(future);
+        let truncations = source.truncations;
         Ok(Self {
             future,
             truncations,
@@ -265,7 +267,8 @@ impl<S: Storage> Relocation<S> {
             }
         }
         self.inherit_remote_state(source, now)?;
-        let (from, mut window) = (self.future.end.max(source.log_start), ReadWindow::default());
+        let from = self.future.end.max(source.log_start);
+        let mut window = ReadWindow::default();
         let range = source.find_range(from, max_bytes, source.end, true, &mut window);
         let range = range.map_err(source_read_error)?;
         source.ensure_no_segment_is_skipped(from, range.as_ref()).map_err(source_read_error)?;
@@ -274,7 +277,8 @@ impl<S: Storage> Relocation<S> {
             None => source.ensure_no_batch_remains(from).map_err(RelocateError::Source)?,
         };
         let reaches_end = range.as_ref().is_none_or(|range| source.end <= range.next_offset);
-        let (truncations, start) = (source.truncations, source.log_start_offset());
+        let truncations = source.truncations;
+        let start = source.log_start_offset();
         Ok(CopyJob { range, limit, truncations, start, reaches_end })
     }
 
@@ -420,7 +424,8 @@ impl<S: Storage> Relocation<S> {
         unique: Uuid,
     ) -> Result<PathBuf, RelocateError> {
         let target_disk_error = |error| RelocateError::Target(LogError::Disk(error));
-        let (current, future) = (source.location.dir.clone(), self.future.location.dir.clone());
+        let current = source.location.dir.clone();
+        let future = self.future.location.dir.clone();
         let target = future.with_file_name(source.partition.to_string());
         if if_exists(self.future.location.storage.list(&target))
             .map_err(target_disk_error)?
@@ -475,7 +480,8 @@ impl<S: Storage> PartitionLog<S> {
     /// Renames the directory. No further record is reported as durable until the rename has been synced.
     fn rename_dir(&mut self, to: PathBuf) -> io::Result<()> {
         self.location.storage.rename(&self.location.dir, &to)?;
-        (self.location.dir, self.is_new_dir) = (to, true);
+        self.location.dir = to;
+        self.is_new_dir = true;
         Ok(())
     }
 
@@ -525,7 +531,7 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<(), ReadError> {
         let first = self.segments.partition_point(|segment| segment.base() < from);
         let passed =
-            range.map_or(self.segments.len(), |it| it.segment + usize::from(0 < it.position));
+            range.map_or(self.segments.len(), |it| it.segment + usize::from(it.position > 0));
         for segment in self.segments.iter_mut().take(passed).skip(first) {
             if let Some(batch) = segment.batch_at(&self.location, 0, &mut ReadWindow::default())? {
                 let source = BatchError::BaseOffset(batch.header.base_offset.to_wire());

@@ -122,7 +122,9 @@ impl<S: Storage> PartitionLog<S> {
         self.truncations += 1;
         self.last_full_truncation = self.truncations;
         self.cursors.clear();
-        (self.closed_at, self.epochs_valid_to, self.end_unverified) = (None, None, false);
+        self.closed_at = None;
+        self.epochs_valid_to = None;
+        self.end_unverified = false;
         let installed = self.install(log_start, state, now);
         self.end_installation(installed)
     }
@@ -169,12 +171,16 @@ impl<S: Storage> PartitionLog<S> {
         sync_dir_entries(storage, dir)?;
         remove_segment(&self.location, empty)?;
         self.segments = vec![Segment::create(&self.location, offset, now)?];
-        (self.log_start, self.end, self.flushed, self.requested_start) =
-            (offset, offset, offset, log_start);
+        self.log_start = offset;
+        self.end = offset;
+        self.flushed = offset;
+        self.requested_start = log_start;
         self.remove_snapshots(|at| at != offset)?;
         epochs.set_checkpoint_stale(false);
         self.checkpointed_epoch = epochs.latest();
-        (self.epochs, self.producers, self.snapshots) = (epochs, producers, vec![offset]);
+        self.epochs = epochs;
+        self.producers = producers;
+        self.snapshots = vec![offset];
         self.journal_state.reset(offset);
         self.dir_unsynced = true;
         Ok(())

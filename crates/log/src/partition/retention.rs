@@ -111,7 +111,8 @@ impl<S: Storage> PartitionLog<S> {
         for index in 0..self.segments.len().min(limit) {
             let next_base = self.segments.get(index + 1).map(Segment::base);
             let upper = next_base.unwrap_or(self.end);
-            let (segment, location) = (&mut self.segments[index], &self.location);
+            let segment = &mut self.segments[index];
+            let location = &self.location;
             // An empty active segment does not expire.
             if upper > high_watermark || (next_base.is_none() && segment.size() == 0) {
                 break;
@@ -238,9 +239,10 @@ impl<S: Storage> PartitionLog<S> {
         }
         // Also purge the active segment if DeleteRecords has deleted all its records. Normally it stays until it rolls,
         // as in Kafka, but on a full disk it never rolls.
-        let (base_offset, bytes) = (self.active_segment_base(), self.active_segment().size());
+        let base_offset = self.active_segment_base();
+        let bytes = self.active_segment().size();
         let active_is_next = expired.len() < limit && expired.len() + 1 == self.segments.len();
-        if active_is_next && self.log_start == self.end && 0 < bytes {
+        if active_is_next && self.log_start == self.end && bytes > 0 {
             expired.push(Expired { base_offset, bytes, reason: ExpiryReason::BeforeStart });
         }
         if !expired.is_empty() {
@@ -282,9 +284,11 @@ impl<S: Storage> PartitionLog<S> {
     /// is durably deleted first. Otherwise a power loss could bring it back without the index, which recovery would not
     /// rebuild, and aborted records would become visible.
     pub(super) fn remove_flushed_segment(&self, segment: &Segment<S::File>) -> io::Result<()> {
-        let (base, [_, _, txn_index_bytes]) = (segment.base(), segment.index_bytes());
-        if 0 < txn_index_bytes {
-            let (storage, dir) = (&*self.location.storage, &self.location.dir);
+        let base = segment.base();
+        let [_, _, txn_index_bytes] = segment.index_bytes();
+        if txn_index_bytes > 0 {
+            let storage = &*self.location.storage;
+            let dir = &self.location.dir;
             if_exists(storage.remove_file(&dir.join(file_name(base, LOG_SUFFIX))))?;
             ignore_shortage(sync_dir_entries(storage, dir))?;
         }
@@ -339,7 +343,8 @@ impl<S: Storage> PartitionLog<S> {
     fn mark_file_deleted(&self, base: Offset, suffix: &str) -> io::Result<Option<PathBuf>> {
         let name = file_name(base, suffix);
         let target = self.location.dir.join(format!("{name}{DELETED_SUFFIX}"));
-        let (storage, path) = (&self.location.storage, self.location.dir.join(name));
+        let storage = &self.location.storage;
+        let path = self.location.dir.join(name);
         match if_exists(storage.rename(&path, &target)) {
             // On a full disk there may be no space for the longer name, so delete the file now. Reads in progress are
             // unaffected, because they have it open.
@@ -362,7 +367,8 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Offset, LogError> {
         self.reject_if_failed()?;
         if before > high_watermark.min(self.end) {
-            let (start, limit) = (self.log_start_offset(), high_watermark);
+            let start = self.log_start_offset();
+            let limit = high_watermark;
             return Err(LogError::OutOfRange { offset: before, start, limit });
         }
         if before > self.log_start_offset() {
@@ -375,7 +381,8 @@ impl<S: Storage> PartitionLog<S> {
     pub(super) fn set_log_start(&mut self, start: Offset) {
         assert!(self.log_start_offset() <= start, "the log start offset must not decrease");
         if start > self.log_start_offset() {
-            (self.log_start, self.requested_start) = (self.log_start.max(start), start);
+            self.log_start = self.log_start.max(start);
+            self.requested_start = start;
             self.epochs.truncate_from_start(start);
         }
     }

@@ -44,7 +44,8 @@ impl<S: Storage> ScrubJob<S> {
     /// The disk failed.
     pub fn run(&self, pace: ThrottleFn<'_>) -> io::Result<VerificationReport> {
         let mut verified = VerificationReport::default();
-        let (next_base, epochs) = (Some(self.next_base), Some(&self.epochs));
+        let next_base = Some(self.next_base);
+        let epochs = Some(&self.epochs);
         let all = SegmentList { files: &self.segments, next_base, epochs, recovery_point: None };
         verify_segments(&*self.storage, &self.dir, &all, &mut verified, pace)?;
         Ok(verified)
@@ -58,9 +59,11 @@ impl<S: Storage> PartitionLog<S> {
         if !self.health.is_writable() || segments.is_empty() {
             return None;
         }
-        let (storage, dir) = (Arc::clone(&self.location.storage), self.location.dir.clone());
+        let storage = Arc::clone(&self.location.storage);
+        let dir = self.location.dir.clone();
         let next_base = self.active_segment_base();
-        let (epochs, truncations) = (self.epochs.clone(), self.truncations);
+        let epochs = self.epochs.clone();
+        let truncations = self.truncations;
         Some(ScrubJob {
             storage,
             dir,
@@ -78,7 +81,8 @@ impl<S: Storage> PartitionLog<S> {
         job: ScrubJob<S>,
         mut verified: VerificationReport,
     ) -> VerificationReport {
-        let (current, bases) = (self.scrubbable_segments(), self.segment_bases());
+        let current = self.scrubbable_segments();
+        let bases = self.segment_bases();
         let next =
             |bases: &[Offset], base| bases.get(bases.partition_point(|it| *it <= base)).copied();
         let is_unchanged = |base: Offset| {
@@ -206,10 +210,13 @@ impl<S: Storage> PartitionLog<S> {
         self.abort_compaction();
         let initial = self.replace_lost_start_snapshot()?;
         let Self { segments, location, snapshots, config, .. } = self;
-        let (old, end) = (&segments[at], segments[at + 1].base());
-        let (base, mut index_bytes) = (old.base(), old.index_bytes());
+        let old = &segments[at];
+        let end = segments[at + 1].base();
+        let base = old.base();
+        let mut index_bytes = old.index_bytes();
         // The replay works on a copy, so that a failure leaves the segment unchanged.
-        let (size, modified) = (old.size(), old.modified());
+        let size = old.size();
+        let modified = old.modified();
         let original = std::mem::replace(
             &mut segments[at],
             Segment::from_existing_files(base, size, index_bytes, modified),

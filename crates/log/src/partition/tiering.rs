@@ -207,7 +207,8 @@ impl<S: Storage> PartitionLog<S> {
         let Some(&Tiering { retention, copied_to, .. }) = self.tiering.as_deref() else {
             return Ok(None);
         };
-        let (base, bytes) = (self.segments[0].base(), self.segments[0].size());
+        let base = self.segments[0].base();
+        let bytes = self.segments[0].size();
         let end = self.segments.get(1).map_or(self.end, |next| next.base());
         if high_watermark < end || base == end || self.is_compacting() {
             return Ok(None);
@@ -253,7 +254,8 @@ impl<S: Storage> PartitionLog<S> {
             true => (self.config.retention, self.config.retention_bytes),
             false => (local.age, local.bytes),
         };
-        let (size, interval) = (self.size(), self.config.index_interval_bytes);
+        let size = self.size();
+        let interval = self.config.index_interval_bytes;
         let first = &mut self.segments[0];
         if let Some(oldest) = age_max.map(|age| now.minus(age).as_millis())
             && first.largest_timestamp(&self.location, oldest, interval)? < oldest

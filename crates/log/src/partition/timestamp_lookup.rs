@@ -38,7 +38,8 @@ impl<S: Storage> PartitionLog<S> {
         &mut self,
         target: Timestamp,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let (start, interval) = (self.log_start, self.config.index_interval_bytes);
+        let start = self.log_start;
+        let interval = self.config.index_interval_bytes;
         let from = self.skip_older_segments(target);
         for index in self.segment_index_of(from)..self.segments.len() {
             let newest =
@@ -88,7 +89,8 @@ impl<S: Storage> PartitionLog<S> {
         }
         let found = self.locate_with_cursor(offset, &mut ReadWindow::default())?;
         let Some((index, batch)) = found else { return Ok(None) };
-        let (segment, location) = (&mut self.segments[index], &self.location);
+        let segment = &mut self.segments[index];
+        let location = &self.location;
         let header = read_corrected_header(&*segment.file(location)?, segment.base(), &batch)?;
         Ok(Some(header.max_timestamp))
     }
@@ -153,8 +155,10 @@ impl<S: Storage> PartitionLog<S> {
         matches: impl Fn(Timestamp, Offset) -> bool,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let limits = self.config.decompress_limits;
-        let (segment, location) = (&mut self.segments[index], &self.location);
-        let (base, position) = (segment.base(), located.position);
+        let segment = &mut self.segments[index];
+        let location = &self.location;
+        let base = segment.base();
+        let position = located.position;
         let corrupt = |source| ReadError::Corrupt { segment: base, position, source };
         let batch = read_batch(&*segment.file(location)?, base, located)?;
         for record in batch.records(&limits).map_err(corrupt)? {

@@ -84,7 +84,8 @@ impl<S: Storage> PartitionLog<S> {
     // Chooses the quarantine paths for the segments from `first_segment` on. Call it before the truncation begins: it
     // needs file descriptors, and an error during the truncation would fail the log.
     fn quarantine_paths(&self, first_segment: usize) -> io::Result<QuarantinePaths> {
-        let (storage, dir) = (&*self.location.storage, &self.location.dir);
+        let storage = &*self.location.storage;
+        let dir = &self.location.dir;
         let segments = self.segments.iter().skip(first_segment).filter(|it| !it.is_empty());
         segments.map(|it| Ok((it.base(), quarantine_path(storage, dir, it.base(), "0")?))).collect()
     }
@@ -252,7 +253,9 @@ impl<S: Storage> PartitionLog<S> {
             self.segments = vec![Segment::create(&self.location, start, now)?];
         }
         self.journal_state.reset(start);
-        (self.log_start, self.end, self.flushed) = (start, start, start);
+        self.log_start = start;
+        self.end = start;
+        self.flushed = start;
         self.requested_start = if self.is_tiered() { start } else { Offset::ZERO };
         self.epochs_valid_to = None;
         self.forget_copies_from(Offset::ZERO);
@@ -266,7 +269,8 @@ impl<S: Storage> PartitionLog<S> {
     /// Removes the files of all segments, newest first. Whatever a crash leaves of a tiered log must still have the
     /// leader epochs and the producer snapshot that describe its remote records.
     fn remove_segments_durably(&mut self, kept: &QuarantinePaths) -> io::Result<()> {
-        let (storage, dir) = (&*self.location.storage, &self.location.dir);
+        let storage = &*self.location.storage;
+        let dir = &self.location.dir;
         for segment in self.segments.iter().rev() {
             let path = dir.join(file_name(segment.base(), LOG_SUFFIX));
             match kept.get(&segment.base()) {

@@ -322,7 +322,8 @@ impl ProducerStateManager {
             return Err(AppendError::ProducerFenced { producer_id, epoch, current });
         }
         if marker.coordinator_epoch < entry.coordinator_epoch {
-            let (epoch, current) = (marker.coordinator_epoch, entry.coordinator_epoch);
+            let epoch = marker.coordinator_epoch;
+            let current = entry.coordinator_epoch;
             return Err(AppendError::CoordinatorFenced { producer_id, epoch, current });
         }
         Ok(())

@@ -26,7 +26,8 @@ pub struct TransactionalWrite {
 impl TransactionalWrite {
     /// Extracts the write from a batch header; `None` if the batch is not transactional.
     pub fn of(header: &BatchHeader) -> Option<Self> {
-        let (producer, epoch) = (header.producer_id?, header.producer_epoch?);
+        let producer = header.producer_id?;
+        let epoch = header.producer_epoch?;
         let write = Self { producer, epoch, first: header.base_sequence? };
         header.attributes.is_transactional().then_some(write)
     }
@@ -72,7 +73,8 @@ impl PendingVerifications {
             }
         });
         if entry.epoch < epoch {
-            (entry.epoch, entry.first) = (epoch, first);
+            entry.epoch = epoch;
+            entry.first = first;
         } else if entry.epoch == epoch {
             entry.first = entry.first.min(first);
         }

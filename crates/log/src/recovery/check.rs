@@ -145,7 +145,7 @@ impl<S: Storage> SegmentCheck<S> {
         let mut first_unsynced = None;
         let corruption = loop {
             let position = walk.position();
-            let previous_end = (0 < position).then(|| walk.next_offset());
+            let previous_end = (position > 0).then(|| walk.next_offset());
             match walk.next()? {
                 None => break None,
                 Some(Ok(header)) => {
@@ -169,7 +169,8 @@ impl<S: Storage> SegmentCheck<S> {
                 Some(Err(error)) => break Some(error),
             }
         };
-        let (position, next) = (walk.position(), walk.next_offset());
+        let position = walk.position();
+        let next = walk.next_offset();
         let written = match corruption {
             Some(_) => end_without_trailing_zeros(file, position, len)?,
             None => len,

@@ -47,8 +47,11 @@ pub(super) fn classify_files<S: Storage>(
 
     let (mut files, mut leftovers) = group_by_suffix(&entries);
     let mut take = |suffix: &str| files.remove(suffix).unwrap_or_default();
-    let (logs, indexes, times) = (take(LOG_SUFFIX), take(INDEX_SUFFIX), take(TIME_INDEX_SUFFIX));
-    let (txns, snapshots) = (take(TXN_INDEX_SUFFIX), take(SNAPSHOT_SUFFIX));
+    let logs = take(LOG_SUFFIX);
+    let indexes = take(INDEX_SUFFIX);
+    let times = take(TIME_INDEX_SUFFIX);
+    let txns = take(TXN_INDEX_SUFFIX);
+    let snapshots = take(SNAPSHOT_SUFFIX);
     // An index without a log file belongs to a segment that was being removed.
     for orphans in [&indexes, &times, &txns] {
         for (_, entry) in orphans.iter().filter(|(base, _)| !logs.contains_key(base)) {
@@ -66,7 +69,8 @@ pub(super) fn classify_files<S: Storage>(
     let mut rebuild_txn_index_from = None;
     let mut segments = Vec::with_capacity(logs.len());
     for (base, log) in &logs {
-        let (index, time) = (indexes.get(base), times.get(base));
+        let index = indexes.get(base);
+        let time = times.get(base);
         let has_valid_len = |entry: Option<&&DirEntry>, len: usize| {
             entry.is_some_and(|entry| entry.len % len as u64 == 0)
         };

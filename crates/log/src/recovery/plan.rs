@@ -106,7 +106,7 @@ impl RecoveryStep {
             Self::QuarantineSegment(base) => {
                 let path = dir.join(file_name(*base, LOG_SUFFIX));
                 let len = storage.open(&path)?.len()?;
-                if 0 < len {
+                if len > 0 {
                     let quarantined = quarantine_path(&**storage, dir, *base, "0")?;
                     storage.rename(&path, &quarantined)?;
                     report.truncated_bytes += len;

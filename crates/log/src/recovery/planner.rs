@@ -213,7 +213,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         let segment = &mut segments[index];
         let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
         // Record epochs only for unflushed segments: for an older one, `assign` would drop the valid later epochs.
-        if unsynced && 0 < checked.position {
+        if unsynced && checked.position > 0 {
             for boundary in &checked.epochs {
                 boundary.assign(epochs, self.stored_epochs.as_ref(), self.epochs_end);
             }
@@ -551,7 +551,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         if self.info.accept_damage || self.info.recovery_point <= end {
             return Ok(());
         }
-        let (segment, position) = (active.base(), active.size());
+        let segment = active.base();
+        let position = active.size();
         let source = BatchError::Truncated { needed: 1, remaining: 0 };
         let detail = CorruptDetail::BeforeRecoveryPoint;
         Err(OpenError::Corrupt { segment, position, detail, source })
@@ -571,7 +572,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         if let Some((_, end)) = self.last_checked.filter(|(base, _)| *base == active.base()) {
             return Ok(end);
         }
-        let (segment, last) = (active.base(), active.last_batch(&self.location)?);
+        let segment = active.base();
+        let last = active.last_batch(&self.location)?;
         match last {
             None => Ok(segment),
             Some(last) if last.header.base_offset < segment => {

@@ -306,7 +306,8 @@ pub(crate) fn replay_segment<S: Storage>(
     let mut window = ReadWindow::default();
     let start = segment.locate(location, offsets.start.max(segment.base()), &mut window)?;
     let Some(start) = start else { return Ok(()) };
-    let (base, size) = (segment.base(), segment.size());
+    let base = segment.base();
+    let size = segment.size();
     let mut walk = HeaderScanner::new(Arc::clone(&file), base, start.position, size, &mut window);
     while let Some(located) = walk.next()? {
         let header = located.header;

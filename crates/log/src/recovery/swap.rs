@@ -67,7 +67,8 @@ pub(super) fn finish_swaps<S: Storage>(
     for mut entry in valid {
         entry.name.truncate(entry.name.len() - SWAP_SUFFIX.len());
         entries.retain(|other| other.name != entry.name);
-        let (from, to) = (entry.path.clone(), location.dir.join(&entry.name));
+        let from = entry.path.clone();
+        let to = location.dir.join(&entry.name);
         steps.push(RecoveryStep::Rename { from, to });
         entries.push(entry);
     }

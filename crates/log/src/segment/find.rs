@@ -143,7 +143,8 @@ impl<F: StorageFile> Segment<F> {
         window: &mut ReadWindow,
     ) -> Result<Option<LocatedBatch>, ReadError> {
         let file = self.file(location)?;
-        let (base, size) = (self.base, self.size);
+        let base = self.base;
+        let size = self.size;
         let mut walk = HeaderScanner::new(Arc::clone(&file), base, hint, size, window);
         let mut first = true;
         loop {
@@ -158,7 +159,8 @@ impl<F: StorageFile> Segment<F> {
                 Ok(None) => return Ok(None),
                 Err(error) => return Err(error),
             }
-            (walk, first) = (walk.restart_at(0), false);
+            walk = walk.restart_at(0);
+            first = false;
         }
     }
 

@@ -58,7 +58,8 @@ impl<F: StorageFile> Segment<F> {
         if self.times_verified || self.size == 0 {
             return Ok(cached);
         }
-        let (cached, written) = (cached.unwrap_or_default().timestamp.0, self.modified.as_millis());
+        let cached = cached.unwrap_or_default().timestamp.0;
+        let written = self.modified.as_millis();
         let tolerance = if self.size <= SMALL_SEGMENT_BYTES { 0 } else { WRITE_DELAY_TOLERANCE_MS };
         // Some `Storage` implementations have no modification time.
         let written_since = since.0 <= written || written <= 0;
@@ -91,7 +92,7 @@ impl<F: StorageFile> Segment<F> {
         let written = Timestamp(self.modified.as_millis());
         match self.times_verified {
             true => Some(indexed),
-            false => (0 < written.0).then(|| indexed.max(written)),
+            false => (written.0 > 0).then(|| indexed.max(written)),
         }
     }
 
@@ -116,7 +117,8 @@ impl<F: StorageFile> Segment<F> {
         if let Some(cached) = self.first_timestamp {
             return Ok(cached);
         }
-        let (file, base) = (self.file(location)?, self.base);
+        let file = self.file(location)?;
+        let base = self.base;
         let mut window = ReadWindow::default();
         let first =
             HeaderScanner::new(Arc::clone(&file), base, 0, self.size, &mut window).next()?;
@@ -135,7 +137,8 @@ impl<F: StorageFile> Segment<F> {
         let mut max = self.time_index.last(&*location.storage, &location.dir)?;
         let hint = self.index.last(&*location.storage, &location.dir)?;
         let hint = hint.map_or(0, |entry| u64::from(entry.position)).min(self.size);
-        let (file, base) = (self.file(location)?, self.base);
+        let file = self.file(location)?;
+        let base = self.base;
         let mut window = ReadWindow::default();
         let mut walk = HeaderScanner::new(Arc::clone(&file), base, hint, self.size, &mut window);
         while let Some(located) = walk.next()? {
@@ -153,10 +156,13 @@ impl<F: StorageFile> Segment<F> {
         location: &LogLocation<S>,
         index_interval: u32,
     ) -> io::Result<()> {
-        let (file, base) = (self.file(location)?, self.base);
+        let file = self.file(location)?;
+        let base = self.base;
         let mut window = ReadWindow::default();
         let mut walk = HeaderScanner::new(Arc::clone(&file), base, 0, self.size, &mut window);
-        let (mut entries, mut max, mut since_index) = (Vec::new(), None, 0);
+        let mut entries = Vec::new();
+        let mut max = None;
+        let mut since_index = 0;
         let mut has_wrong_header = false;
         loop {
             let located = match walk.next() {

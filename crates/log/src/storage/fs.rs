@@ -47,7 +47,7 @@ pub fn delay_syncs(by: Duration) {
 
 fn apply_sync_delay() {
     let delay = SYNC_DELAY.load(Ordering::Relaxed);
-    if 0 < delay {
+    if delay > 0 {
         std::thread::sleep(Duration::from_nanos(delay));
     }
 }
@@ -62,7 +62,8 @@ impl FsStorage {
     /// A storage that keeps this many closed segments open for reads, and this many indexes mapped. The most recently
     /// opened ones are kept.
     pub fn with_cache_sizes(files: usize, indexes: usize) -> Self {
-        let (indexes, read_files) = (PathCache::new(indexes), PathCache::new(files));
+        let indexes = PathCache::new(indexes);
+        let read_files = PathCache::new(files);
         Self { indexes: Arc::new(indexes), read_files: Arc::new(read_files) }
     }
 
@@ -200,7 +201,7 @@ impl Storage for FsStorage {
     fn space(&self, path: &Path) -> io::Result<Option<DiskSpace>> {
         // Some network and user-space file systems report no size.
         let space = disk_call(|| ottla_sys::writable_space(path))?;
-        Ok((0 < space.total).then_some(space))
+        Ok((space.total > 0).then_some(space))
     }
 
     fn open_index(&self, path: &Path) -> io::Result<Arc<IndexFile>> {

@@ -15,7 +15,8 @@ use super::{BACKOFF_MAX, supports_directories};
 
 /// Reports assignments until the task is aborted. It has its own connection, so that it never delays a heartbeat.
 pub(super) async fn run(replicas: Arc<ReplicaManager>, forwarder: Forwarder) {
-    let (node, directories) = (&replicas.node, &replicas.directories);
+    let node = &replicas.node;
+    let directories = &replicas.directories;
     let mut is_failing = false;
     loop {
         directories.wait_for_assignments().await;

@@ -26,7 +26,8 @@ impl MetadataStall {
     /// Returns whether the metadata has been stalled for a session timeout: either the metadata log is not written, or
     /// the publisher is blocked. A slow publisher without a hung log directory does not count.
     pub(super) fn check(&mut self, replicas: &ReplicaManager, quorum: &QuorumHandle) -> bool {
-        let (node, config) = (&replicas.node, replicas.node.config.load());
+        let node = &replicas.node;
+        let config = replicas.node.config.load();
         let published = *node.published.borrow();
         let has_hung_dir = replicas.directories.hung_paths().next().is_some();
         let progress = match has_hung_dir && published < quorum.status().high_watermark {

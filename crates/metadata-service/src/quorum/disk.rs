@@ -184,7 +184,8 @@ impl MetadataDisk {
     ) -> Result<(Self, DiskContents), MetadataDiskError> {
         let space = Arc::new(MetadataSpace::new(root.path(), root.reserve().clone()));
         space.write_using_reserve(|| finish_pending_replacement(root))?;
-        let (storage, root) = (root.storage().clone(), root.path());
+        let storage = root.storage().clone();
+        let root = root.path();
         check_not_superseded(root)?;
         let directory = log_path(root);
         settle_quorum_files(&storage, root)?;
@@ -227,7 +228,8 @@ impl MetadataDisk {
         let LoadedSnapshot { image, bootstrap, control, last_timestamp } = state;
         // Check only after replay, because a later record may have downgraded a feature.
         bootstrap.check_features(&image)?;
-        (disk.snapshot, disk.control) = (newest, control);
+        disk.snapshot = newest;
+        disk.control = control;
         let wal = match disk.wal {
             None => None,
             Some(_) => Some(open_wal(&storage, &root.join(WAL_FILE))?),
@@ -269,7 +271,8 @@ impl MetadataDisk {
         from: OffsetAndEpoch,
     ) -> Result<Option<FetchOutcome>, MetadataDiskError> {
         let mut log = self.log.shared.lock();
-        let (start, end) = (log.log_start_offset(), log.end_offset());
+        let start = log.log_start_offset();
+        let end = log.end_offset();
         let start_epoch = self.oldest_snapshot.filter(|it| it.end == start).map(|it| it.epoch);
         let is_at_start =
             from.end == start && (start == Offset::ZERO || start_epoch == Some(from.epoch));
@@ -417,7 +420,8 @@ impl MetadataDisk {
             replay(log, &mut state)?;
             Ok(state)
         })?;
-        (self.image, self.last_timestamp) = (replayed.image, replayed.last_timestamp);
+        self.image = replayed.image;
+        self.last_timestamp = replayed.last_timestamp;
         self.bootstrap = replayed.bootstrap;
         Ok(replayed.control)
     }
@@ -428,9 +432,11 @@ impl MetadataDisk {
 
     /// Fully truncates the metadata log and restarts it at the snapshot's end offset.
     pub(super) fn install_snapshot(&mut self, id: SnapshotId) -> Result<(), MetadataDiskError> {
-        let (loaded, now) = (self.load_snapshot(id)?, WallTime::default());
+        let loaded = self.load_snapshot(id)?;
+        let now = WallTime::default();
         self.modify_log(now, |log| Ok(log.truncate_fully(id.end, now)?))?;
-        (self.image, self.bootstrap) = (loaded.image, loaded.bootstrap);
+        self.image = loaded.image;
+        self.bootstrap = loaded.bootstrap;
         self.snapshot = Some(id);
         self.last_timestamp = loaded.last_timestamp;
         self.delete_snapshots_before_log()

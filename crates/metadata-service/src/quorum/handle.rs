@@ -295,7 +295,7 @@ impl QuorumHandle {
     /// brokers ask the other voters.
     pub fn status(&self) -> Arc<QuorumStatus> {
         let mut status = self.status.load_full();
-        if 1 < status.voters.len() && self.status_lifetime < self.busy.elapsed() {
+        if status.voters.len() > 1 && self.status_lifetime < self.busy.elapsed() {
             let expired = Arc::make_mut(&mut status);
             expired.active = false;
             expired.controller.active = false;

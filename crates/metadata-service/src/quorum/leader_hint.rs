@@ -29,7 +29,8 @@ impl QuorumHandle {
         listener: &str,
     ) -> Option<LeaderHint> {
         let leader = status.leader?;
-        let (config, image) = (node.config.load(), node.image.load());
+        let config = node.config.load();
+        let image = node.image.load();
         let is_first = config.listeners.controller_names.first().is_some_and(|it| it == listener);
         let configured = config.quorum.voters.iter().find(|it| is_first && it.id == leader);
         let registration = image.controllers().get(&leader);

@@ -220,7 +220,7 @@ impl MembershipTask {
                 self.leaderless_checks += 1;
                 let is_voter = status.voters.is_voter(self.local_voter.key);
                 // In a mixed quorum, the quorum thread finds the leader, which may be Kafka.
-                if !status.is_mixed && (!is_voter || ELECTION_WAIT_CHECKS < self.leaderless_checks)
+                if !status.is_mixed && (!is_voter || self.leaderless_checks > ELECTION_WAIT_CHECKS)
                 {
                     self.discover_leader().await;
                 }
@@ -304,7 +304,8 @@ impl MembershipTask {
             }
         };
         // Do not ask the leader on the other side of a forced recovery to replicate to this node.
-        let (status, epoch) = (self.args.quorum.status(), fetched.response.epoch);
+        let status = self.args.quorum.status();
+        let epoch = fetched.response.epoch;
         if is_recovery_between(epoch, status.epoch)
             || is_recovery_between(status.epoch, epoch) && !status.voters.is_empty()
         {

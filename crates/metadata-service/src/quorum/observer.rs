@@ -140,8 +140,10 @@ impl ObserverDriver {
     /// Sends the next Fetch after a delay; the response arrives as a command.
     fn send_fetch(&self, delay: Duration) {
         let address = self.controller_address();
-        let (position, replica_key) = (self.observer.fetch_position(), self.args.replica_key);
-        let (fetcher, commands) = (self.fetcher.clone(), self.command_sender.clone());
+        let position = self.observer.fetch_position();
+        let replica_key = self.args.replica_key;
+        let fetcher = self.fetcher.clone();
+        let commands = self.command_sender.clone();
         self.runtime.spawn(essential::task("metadata fetch", async move {
             tokio::time::sleep(delay).await;
             let outcome = match address {
@@ -264,8 +266,10 @@ impl ObserverDriver {
         if let Err(reason) = self.args.prepare_for_snapshot(id) {
             return self.fail_fatally(reason);
         }
-        let (node, controllers) = (self.args.node.clone(), self.args.controllers.clone());
-        let (commands, epoch) = (self.command_sender.clone(), self.observer.epoch());
+        let node = self.args.node.clone();
+        let controllers = self.args.controllers.clone();
+        let commands = self.command_sender.clone();
+        let epoch = self.observer.epoch();
         let space = fetch_snapshot::prepare(&mut self.args.disk, node.clock.wall());
         self.runtime.spawn(essential::task("snapshot fetch", async move {
             let fetched = fetch_snapshot::fetch(&node, &controllers, from, id, epoch, space).await;

@@ -38,12 +38,14 @@ pub async fn probe_controllers(
 ) -> (Vec<ControllerReport>, Vec<String>) {
     let mut probes = JoinSet::new();
     for address in addresses {
-        let (cluster_id, security) = (Str::from(cluster_id), security.clone());
+        let cluster_id = Str::from(cluster_id);
+        let security = security.clone();
         probes.spawn(async move { (probe(&address, cluster_id, &security).await, address) });
     }
     let mut outcomes = probes.join_all().await;
     outcomes.sort_by_cached_key(|(_, address)| address.to_string());
-    let (mut reports, mut failures) = (Vec::new(), Vec::new());
+    let mut reports = Vec::new();
+    let mut failures = Vec::new();
     for (outcome, address) in outcomes {
         match outcome {
             Ok(report) => reports.push(report),
@@ -97,7 +99,8 @@ async fn probe(
         Link::new("quorum-probe".to_owned()).connect(address, timeouts, security).await?;
     let FetchResult { response, endpoints } =
         parse_response(send_downgraded(&connection, &request).await?)?;
-    let (epoch, leader) = (response.epoch, response.leader);
+    let epoch = response.epoch;
+    let leader = response.leader;
     let leader_address = endpoints.into_iter().find(|it| Some(it.0) == leader).map(|it| it.1);
     Ok(ControllerReport { address: address.clone(), epoch, leader, leader_address })
 }

@@ -86,8 +86,10 @@ impl QuorumDriver {
     }
 
     fn probe_voters(&mut self) {
-        let (quorum, is_leaderless) = (&self.quorum, self.quorum.leader().is_none());
-        let (own, voters) = (self.config.own, quorum.voters());
+        let quorum = &self.quorum;
+        let is_leaderless = self.quorum.leader().is_none();
+        let own = self.config.own;
+        let voters = quorum.voters();
         if voters.is_empty() || voters.is_only_voter(own) {
             return self.survey.poll(
                 voters,
@@ -198,7 +200,8 @@ impl QuorumDriver {
             controller.resign();
             self.propose_decisions();
         }
-        let (mut control, is_stopping) = (self.quorum.control().clone(), self.stopping);
+        let mut control = self.quorum.control().clone();
+        let is_stopping = self.stopping;
         let is_mixed = self.has_kafka_guard;
         let needs_write_ahead_log = self.needs_write_ahead_log();
         let mut parts = self.into_parts();

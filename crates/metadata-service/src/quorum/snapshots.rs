@@ -34,7 +34,8 @@ impl QuorumDriver {
     }
 
     fn spawn_snapshot_thread(&self, job: SnapshotJob) -> Result<SnapshotThread, MetadataDiskError> {
-        let (id, commands) = (job.id, self.command_sender.clone());
+        let id = job.id;
+        let commands = self.command_sender.clone();
         let spawned = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
             // The quorum thread must also learn of a panic, or it would never start another snapshot.
             let written = catch_unwind(AssertUnwindSafe(|| job.write()));

@@ -126,7 +126,8 @@ impl StandbyDriver {
     }
 
     fn inquiry(&self, kind: InquiryKind) -> Inquiry {
-        let (own, state) = (self.parts.config.own, PeerState::Standby(self.parts.disk.end()));
+        let own = self.parts.config.own;
+        let state = PeerState::Standby(self.parts.disk.end());
         let mut inquiry = Inquiry::new(own, state, self.standby.election().epoch);
         inquiry.kind = kind;
         inquiry
@@ -134,7 +135,8 @@ impl StandbyDriver {
 
     /// Decides on the next step, and starts its request.
     fn advance(&mut self) {
-        let (voters, end) = (self.voters().clone(), self.parts.disk.end());
+        let voters = self.voters().clone();
+        let end = self.parts.disk.end();
         self.parts.controllers.set_leader_and_voters(self.standby.leader(), &voters);
         let inquiry = self.inquiry(InquiryKind::State);
         self.parts.survey.poll(&voters, &inquiry, true);
@@ -144,7 +146,9 @@ impl StandbyDriver {
         let step = self.parts.survey.peers(&voters).standby_step(end);
         if std::mem::replace(&mut self.step, step) != step {
             tracing::debug!(?step, "the standby controller takes its next step");
-            (self.in_flight, self.is_caught_up, self.retry_at) = (None, false, MonoTime::ZERO);
+            self.in_flight = None;
+            self.is_caught_up = false;
+            self.retry_at = MonoTime::ZERO;
         }
         if self.in_flight.is_some() || self.parts.node.clock.now() < self.retry_at {
             return;
@@ -172,7 +176,8 @@ impl StandbyDriver {
         &mut self,
         request: impl Future<Output = Result<Replicated, FetchError>> + Send + 'static,
     ) {
-        let (sent, commands) = (self.parts.node.clock.now(), self.parts.commands.clone());
+        let sent = self.parts.node.clock.now();
+        let commands = self.parts.commands.clone();
         self.in_flight = Some(sent);
         self.parts.runtime.spawn(essential::task("standby fetch", async move {
             // Fails only if the quorum thread has exited.
@@ -199,7 +204,8 @@ impl StandbyDriver {
     }
 
     fn inquire(&mut self, to: NodeId, kind: InquiryKind) {
-        let (client, inquiry) = (self.parts.survey.client.clone(), self.inquiry(kind));
+        let client = self.parts.survey.client.clone();
+        let inquiry = self.inquiry(kind);
         self.spawn(
             async move { Ok(Replicated::Inquired(to, client.inquire(to, &inquiry).await?)) },
         );
@@ -227,8 +233,9 @@ impl StandbyDriver {
                 let _ = responder.send(self.handle_kraft_request(&request));
             }
             HandoverCommand::Replicated(sent, result) if self.in_flight == Some(sent) => {
-                (self.in_flight, self.is_caught_up, self.is_fetching_snapshot) =
-                    (None, false, false);
+                self.in_flight = None;
+                self.is_caught_up = false;
+                self.is_fetching_snapshot = false;
                 match result {
                     Ok(Replicated::Fetched(fetched)) => self.on_fetched(fetched),
                     Ok(Replicated::Inquired(source, response)) => {
@@ -243,8 +250,8 @@ impl StandbyDriver {
     }
 
     fn handle_kraft_request(&mut self, request: &KraftRequest) -> KraftResponse {
-        let ((sender, epoch), previous) =
-            (request.sender_and_epoch(), self.standby.election().epoch);
+        let (sender, epoch) = request.sender_and_epoch();
+        let previous = self.standby.election().epoch;
         self.parts.survey.record(sender, PeerState::Kafka);
         match request {
             KraftRequest::Vote(..) => {}
@@ -278,7 +285,8 @@ impl StandbyDriver {
 
     fn on_inquired(&mut self, source: NodeId, response: InquiryResponse) {
         self.parts.survey.record(source, response.state);
-        let (end, epoch) = (self.parts.disk.end(), self.standby.election().epoch);
+        let end = self.parts.disk.end();
+        let epoch = self.standby.election().epoch;
         if let Some(state) = response.join.filter(|state| u64::from(epoch.0) <= state.term) {
             tracing::info!(leader = %source, "caught up with an Ottla leader; joining its quorum");
             self.raft_state = Some(state);
@@ -299,7 +307,8 @@ impl StandbyDriver {
     }
 
     fn apply(&mut self, action: Result<ObserverAction, ObserverError>) {
-        let (disk, now) = (&mut self.parts.disk, self.parts.node.clock.mono_and_wall());
+        let disk = &mut self.parts.disk;
+        let now = self.parts.node.clock.mono_and_wall();
         match action {
             Ok(ObserverAction::Append(batches)) if batches.is_empty() => {}
             Ok(ObserverAction::Append(batches)) => {
@@ -342,7 +351,8 @@ impl StandbyDriver {
     }
 
     fn publish_committed(&mut self) {
-        let (committed, parts) = (self.standby.committed(), &mut self.parts);
+        let committed = self.standby.committed();
+        let parts = &mut self.parts;
         let count = self.uncommitted.iter().take_while(|image| image.end() <= committed).count();
         let Some(image) = self.uncommitted.drain(..count).next_back() else { return };
         parts.publisher.publish(Arc::new(image.stable().clone()));
@@ -355,7 +365,8 @@ impl StandbyDriver {
     }
 
     fn fetch_snapshot(&mut self, from: NodeId, id: SnapshotId) {
-        let (node, controllers) = (self.parts.node.clone(), self.parts.controllers.clone());
+        let node = self.parts.node.clone();
+        let controllers = self.parts.controllers.clone();
         let epoch = self.standby.election().epoch;
         let space = fetch_snapshot::prepare(&mut self.parts.disk, node.clock.wall());
         self.is_fetching_snapshot = true;
@@ -411,7 +422,7 @@ impl StandbyDriver {
 
     fn retry_elsewhere(&mut self, error: &dyn std::error::Error) {
         let now = self.parts.node.clock.now();
-        if self.last_warning.is_none_or(|at| WARNING_INTERVAL <= now.since(at)) {
+        if self.last_warning.is_none_or(|at| now.since(at) >= WARNING_INTERVAL) {
             self.last_warning = Some(now);
             let source = std::error::Error::source(error);
             tracing::warn!(%error, source, "the standby controller failed to replicate the metadata; retrying");
@@ -421,8 +432,8 @@ impl StandbyDriver {
     }
 
     fn persist_election(&mut self) {
-        let (election, ControllerParts { disk, config, .. }) =
-            (self.standby.election(), &self.parts);
+        let election = self.standby.election();
+        let ControllerParts { disk, config, .. } = &self.parts;
         if self.stored != *election {
             let written = disk.write_election(election, &self.control, &config.static_voters);
             exit_on_error("writing quorum-state", written);
@@ -434,7 +445,8 @@ impl StandbyDriver {
     }
 
     fn open_raft(&mut self, state: &StateFile) -> Quorum {
-        let (now, parts) = (self.parts.node.clock.mono_and_wall(), &mut self.parts);
+        let now = self.parts.node.clock.mono_and_wall();
+        let parts = &mut self.parts;
         let opened = parts.disk.sync_log(now.wall).and_then(|()| {
             parts.disk.set_kafka_guard(true)?;
             let mut contents = parts.disk.contents(&self.control)?;
@@ -466,10 +478,12 @@ pub(super) fn standby_status(
     disk: &super::MetadataDisk,
 ) -> QuorumStatus {
     // `ottla migrate` waits for this, which shows that the standby can replicate.
-    let (epoch, leader) = (standby.election().epoch, standby.confirmed_leader());
+    let epoch = standby.election().epoch;
+    let leader = standby.confirmed_leader();
     let mut stats = ottla_quorum::Observer::new(disk.end(), epoch).stats(voters.len());
     stats.role = if leader.is_some() { Role::Follower } else { Role::Unattached };
-    (stats.leader, stats.vote) = (leader, standby.election().voted);
+    stats.leader = leader;
+    stats.vote = standby.election().voted;
     stats.high_watermark = standby.committed();
     QuorumStatus {
         epoch,

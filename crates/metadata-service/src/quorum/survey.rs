@@ -118,7 +118,9 @@ impl Survey {
         let last_end = self.client.node.clock.now();
         self.record(node, state);
         if let Some(probes) = self.probes.get_mut(&node) {
-            (probes.is_running, probes.last_end, probes.link) = (false, last_end, Some(link));
+            probes.is_running = false;
+            probes.last_end = last_end;
+            probes.link = Some(link);
         }
     }
 
@@ -131,8 +133,8 @@ impl Survey {
             _ => true,
         };
         let is_mixed = self.has_kafka_voter() || self.states.values().any(is_other);
-        let (now, interval) =
-            (self.client.node.clock.now(), if is_mixed { MIXED_INTERVAL } else { INTERVAL });
+        let now = self.client.node.clock.now();
+        let interval = if is_mixed { MIXED_INTERVAL } else { INTERVAL };
         self.deadline = None;
         for voter in voters.keys().filter(|key| key.node != inquiry.sender.node) {
             let new = || Probes { is_requested: true, ..Probes::default() };
@@ -152,13 +154,15 @@ impl Survey {
     }
 
     fn start_probe(&self, voter: ReplicaKey, link: Option<Link>, inquiry: Inquiry) {
-        let (client, commands) = (self.client.clone(), self.commands.clone());
+        let client = self.client.clone();
+        let commands = self.commands.clone();
         let announcement = match inquiry.state {
             PeerState::Raft(_, Some(epoch)) => Some(announcement(&self.config, voter, epoch)),
             _ => None,
         };
         self.runtime.spawn(async move {
-            let (node, mut link) = (voter.node, link.unwrap_or_else(|| client.new_link()));
+            let node = voter.node;
+            let mut link = link.unwrap_or_else(|| client.new_link());
             let probed = client.probe(&mut link, node, &inquiry, announcement).await;
             let (state, later_epoch) = probed.unwrap_or_else(|error| {
                 tracing::debug!(%node, %error, "failed to probe a voter");

@@ -58,8 +58,9 @@ impl VoterChanges {
 
     /// Starts tracking a change that the quorum has accepted; its outcome is sent to `responder`.
     fn track_change(&mut self, responder: VoterChangeResponder, until_committed: bool) {
-        (self.pending, self.until_committed, self.in_progress) =
-            (Some(responder), until_committed, true);
+        self.pending = Some(responder);
+        self.until_committed = until_committed;
+        self.in_progress = true;
     }
 
     /// Called when the change has been appended to this leader's log.

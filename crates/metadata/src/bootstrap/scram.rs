@@ -99,7 +99,8 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
         None => ScramMechanism::MIN_ITERATIONS,
         Some(text) => text.parse().map_err(|_| E::Iterations(text.to_owned()))?,
     };
-    let (password, salted) = (parts.remove("password"), parts.remove("saltedpassword"));
+    let password = parts.remove("password");
+    let salted = parts.remove("saltedpassword");
     if password.is_none() && salted.is_none() {
         return Err(E::Missing("one of 'password' or 'saltedpassword'"));
     }

@@ -113,8 +113,9 @@ impl WatchedBroker {
         self.has_open_port = false;
         if self.distrusted_until <= now {
             let deadline = now.after(grace);
-            (self.contact, self.next_probe, self.backoff) =
-                (Contact::Lost(deadline), deadline, PROBE_BACKOFF);
+            self.contact = Contact::Lost(deadline);
+            self.next_probe = deadline;
+            self.backoff = PROBE_BACKOFF;
         }
     }
 
@@ -161,8 +162,10 @@ impl CrashDetector {
             });
             watched.registration = registration.clone();
             if watched.endpoint != endpoint {
-                (watched.endpoint, watched.known_address) = (endpoint, None);
-                (watched.next_probe, watched.backoff) = (now, PROBE_BACKOFF);
+                watched.endpoint = endpoint;
+                watched.known_address = None;
+                watched.next_probe = now;
+                watched.backoff = PROBE_BACKOFF;
             }
         }
     }
@@ -299,7 +302,7 @@ impl CrashDetector {
         };
         let lost = unfenced.clone().filter(is_unreachable).count();
 
-        1 < lost && unfenced.count() < 2 * lost
+        lost > 1 && unfenced.count() < 2 * lost
     }
 
     fn watched(&mut self, node: NodeId, epoch: BrokerEpoch) -> Option<&mut WatchedBroker> {

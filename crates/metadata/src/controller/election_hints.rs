@@ -158,7 +158,7 @@ impl ControllerOperation<'_> {
             })
         };
         let is_candidate = |node: &&NodeId| Some(**node) != leaving && is_live(**node);
-        let has_choice = 1 < state.replicas.iter().filter(is_candidate).count();
+        let has_choice = state.replicas.iter().filter(is_candidate).count() > 1;
         let reports_due = has_choice.then(|| self.now.after(LIVE_REPLICAS_TIMEOUT));
 
         let earlier = self.hints.deferred.get(&key).copied().filter(|it| self.now < *it);

@@ -84,7 +84,9 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Makes `node` the only ISR member of a leaderless partition, and clears the ELR.
     pub(super) fn reset_isr_to(&mut self, node: NodeId, recovery: LeaderRecovery) {
-        (self.isr, self.recovery, self.resets_isr) = (vec![node], recovery, true);
+        self.isr = vec![node];
+        self.recovery = recovery;
+        self.resets_isr = true;
     }
 
     /// Builds the change record; `None` if nothing changes.
@@ -181,7 +183,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         if shrinks && !replicas.iter().all(|node| isr.contains(node)) {
             return;
         }
-        (self.isr, self.replicas) = (isr, replicas);
+        self.isr = isr;
+        self.replicas = replicas;
         self.removing.clear();
         self.adding.clear();
     }

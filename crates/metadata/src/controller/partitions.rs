@@ -79,7 +79,8 @@ impl ControllerOperation<'_> {
         state: &PartitionState,
         requested: &IsrChange,
     ) -> Result<Vec<NodeId>, ErrorCode> {
-        let (leader_epoch, epoch) = (state.leader_epoch.to_wire(), state.partition_epoch.to_wire());
+        let leader_epoch = state.leader_epoch.to_wire();
+        let epoch = state.partition_epoch.to_wire();
         if requested.leader_epoch > leader_epoch || requested.partition_epoch > epoch {
             // The partition leader has a newer epoch than this controller knows, so another controller has taken over.
             return Err(ErrorCode::NotController);
@@ -167,7 +168,8 @@ impl ControllerOperation<'_> {
         let Some((index, state)) = found else {
             return Err(unknown(format!("No such partition as {name}-{partition}")));
         };
-        let (id, state) = (topic.id, Arc::clone(state));
+        let id = topic.id;
+        let state = Arc::clone(state);
         let not_needed = match election {
             Election::Preferred => state.has_preferred_leader(),
             Election::Online | Election::Unclean => state.leader.is_some(),

@@ -127,7 +127,8 @@ impl ControllerOperation<'_> {
             }
         }
 
-        (change.isr, change.replicas) = (isr, replicas);
+        change.isr = isr;
+        change.replicas = replicas;
         change.removing.clear();
         change.adding.clear();
         Ok(change)

@@ -57,7 +57,9 @@ impl ReplicaLog {
         leader_epoch: LeaderEpoch,
         directory: DirectoryId,
     ) -> Self {
-        let (condition, end, epochs) = (LogCondition::Intact, Offset::ZERO, Vec::new());
+        let condition = LogCondition::Intact;
+        let end = Offset::ZERO;
+        let epochs = Vec::new();
         Self { topic, partition, leader_epoch, directory, condition, end, epochs }
     }
 
@@ -119,7 +121,8 @@ impl UncleanRecoveries {
             return;
         }
         for log in logs {
-            let (key, leader_epoch) = ((log.topic, log.partition), log.leader_epoch);
+            let key = (log.topic, log.partition);
+            let leader_epoch = log.leader_epoch;
             let state =
                 leaderless_state(image, key, leader_epoch).filter(|it| it.replicas.contains(&node));
             let Some(state) = state else { continue };
@@ -215,7 +218,7 @@ impl ControllerOperation<'_> {
             let broker = self.image.broker(*node);
             broker.is_some_and(|broker| self.sessions.is_valid(*node, broker.epoch, self.now))
         };
-        let live_wait_over = LIVE_REPLICAS_TIMEOUT <= waited
+        let live_wait_over = waited >= LIVE_REPLICAS_TIMEOUT
             || state.replicas.iter().all(|node| is_ready(node) || !is_live(node));
         let unclean = self.allows_unclean_election(&self.image.topic_by_id(key.0)?.name, state)
             && self.crash_unconfirmed_until(state).is_none();

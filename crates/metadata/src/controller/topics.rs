@@ -121,7 +121,8 @@ impl ControllerOperation<'_> {
     }
 
     fn push_partition(&mut self, id: TopicId, partition: PartitionIndex, state: &PartitionState) {
-        let (elr_enabled, mut state) = (self.image.elr_enabled(), state.clone());
+        let elr_enabled = self.image.elr_enabled();
+        let mut state = state.clone();
         let topic = self.image.topic_by_id(id).map(|it| ConfigResource::topic(it.name.as_str()));
         if topic
             .and_then(|it| self.image.config(&it))

@@ -118,9 +118,11 @@ impl ClusterImage {
     fn abort_transaction(&mut self) -> Result<(), ApplyError> {
         let before = self.before_transaction.take();
         let before = before.ok_or(ApplyError::NoTransaction { record: "AbortTransaction" })?;
-        let (end, epoch) = (self.end, self.epoch);
+        let end = self.end;
+        let epoch = self.epoch;
         *self = Self::clone(&before);
-        (self.end, self.epoch) = (end, epoch);
+        self.end = end;
+        self.epoch = epoch;
         Ok(())
     }
 

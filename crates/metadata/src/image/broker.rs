@@ -109,7 +109,8 @@ impl BrokerRegistration {
         });
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
         let features = record.features.iter().map(|feature| {
-            let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+            let min = feature.min_supported_version;
+            let max = feature.max_supported_version;
             (feature.name.to_string(), VersionRange { min, max })
         });
         let mut directories = directory_ids(&record.log_dirs);
@@ -267,7 +268,8 @@ impl ControllerRegistration {
         });
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
         let features = record.features.iter().map(|feature| {
-            let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+            let min = feature.min_supported_version;
+            let max = feature.max_supported_version;
             (feature.name.to_string(), VersionRange { min, max })
         });
         Ok(Self {

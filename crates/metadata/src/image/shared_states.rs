@@ -18,7 +18,8 @@ impl SharedStates {
         if let Some(equal) = self.0.iter().find(|recent| ***recent == state) {
             return Arc::clone(equal);
         }
-        let (state, recent) = (Arc::new(state), Arc::make_mut(&mut self.0));
+        let state = Arc::new(state);
+        let recent = Arc::make_mut(&mut self.0);
         recent.truncate(STATES_MAX - 1);
         recent.push_front(Arc::clone(&state));
         state

@@ -50,7 +50,7 @@ impl Counter {
     #[cold]
     fn add_after_collision(&self, amount: u64) {
         self.base.fetch_add(amount, Relaxed);
-        if CONTENTION_MAX <= self.contention.fetch_add(COLLISION_WEIGHT, Relaxed) {
+        if self.contention.fetch_add(COLLISION_WEIGHT, Relaxed) >= CONTENTION_MAX {
             self.shards.get_or_init(shard::new_shards);
         }
     }

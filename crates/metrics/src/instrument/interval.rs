@@ -36,7 +36,7 @@ impl IntervalReader {
             }
             *previous = current;
         }
-        let has_values = added.iter().any(|count| 0 < *count);
+        let has_values = added.iter().any(|count| *count > 0);
         has_values.then(|| quantiles.map(|quantile| value_at_quantile(&added, quantile)))
     }
 }

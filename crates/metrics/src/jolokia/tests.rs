@@ -215,7 +215,8 @@ fn parameters_apply_from_query_and_request_config() {
 
 #[test]
 fn partition_gauges_are_computed_only_for_requests_that_select_them() {
-    let (registry, reads) = (registry(), std::sync::Arc::new(crate::Counter::small()));
+    let registry = registry();
+    let reads = std::sync::Arc::new(crate::Counter::small());
     let counted = reads.clone();
     registry.register_gauge_table(&[&table::LOG_SIZE], move || {
         counted.add(1);

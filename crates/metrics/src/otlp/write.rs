@@ -56,7 +56,8 @@ pub fn write_otlp_parts(
         {
             let definition = series.definition;
             if !last.is_some_and(|last| std::ptr::eq(last, definition)) {
-                let (name, description) = (definition.prometheus_name(), definition.doc.to_owned());
+                let name = definition.prometheus_name();
+                let description = definition.doc.to_owned();
                 size += name.len() + description.len() + POINT_OVERHEAD;
                 metrics.push(Metric { name, description, data: None });
                 last = Some(definition);
@@ -82,7 +83,8 @@ pub fn write_points(
         value: Some(Number::Double(point.value)),
     };
     let metrics = points.chunk_by(|one, next| one.name == next.name).filter_map(|all| {
-        let (first, data_points) = (all.first()?, all.iter().map(number).collect());
+        let first = all.first()?;
+        let data_points = all.iter().map(number).collect();
         let data = match first.is_counter {
             true => Data::Sum(Sum { data_points, temporality: CUMULATIVE, is_monotonic: true }),
             false => Data::Gauge(Gauge { data_points }),
@@ -96,7 +98,8 @@ pub fn write_points(
 }
 
 fn encode_body(attributes: Vec<KeyValue>, metrics: Vec<Metric>) -> Vec<u8> {
-    let (resource, scope_metrics) = (Some(Resource { attributes }), vec![ScopeMetrics { metrics }]);
+    let resource = Some(Resource { attributes });
+    let scope_metrics = vec![ScopeMetrics { metrics }];
     MetricsData { resource_metrics: vec![ResourceMetrics { resource, scope_metrics }] }
         .encode_to_vec()
 }

@@ -211,7 +211,8 @@ const ATTRIBUTE_SEPARATOR: &str = "><>";
 
 /// Whether part of a regex is valid on its own: its brackets are balanced, and it has no top-level alternation.
 fn is_self_contained(part: &str) -> bool {
-    let (mut depth, mut escaped) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut escaped = false;
     for char in part.chars() {
         match char {
             _ if escaped => {}

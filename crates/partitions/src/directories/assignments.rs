@@ -134,7 +134,8 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Calls [`LogDirectories::reconcile_directory_with_image`] with the current metadata image.
     pub(super) fn reconcile_directory(&self, partition: &Partition<S>) {
-        let (image, (topic, index)) = (self.node.image.load_full(), partition.id());
+        let image = self.node.image.load_full();
+        let (topic, index) = partition.id();
         if let Some(state) = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index))
         {
             self.reconcile_directory_with_image(partition, state, &image);
@@ -149,7 +150,8 @@ impl<S: Storage> LogDirectories<S> {
         state: &PartitionState,
         image: &ClusterImage,
     ) {
-        let ((topic, index), node) = (partition.id(), self.node.id());
+        let (topic, index) = partition.id();
+        let node = self.node.id();
         let Some(dir) = self.dirs.get(partition.dir_index()).filter(|dir| !dir.is_offline()) else {
             return;
         };
@@ -197,7 +199,7 @@ impl<S: Storage> LogDirectories<S> {
         let node = self.node.id();
         state.directory(node) == Some(DirectoryId::LOST)
             && state.elr.contains(&node)
-            && 1 < state.replicas.len()
+            && state.replicas.len() > 1
             && !self.assignments.restored.lock().contains(&id)
     }
 
@@ -218,8 +220,8 @@ impl<S: Storage> LogDirectories<S> {
     /// first given time to fetch the current high watermark.
     fn may_hand_over_leadership(&self, partition: &Partition<S>, state: &PartitionState) -> bool {
         let Some(end) = partition.end_if_fully_replicated() else { return false };
-        let (now, fetch_wait) =
-            (self.node.clock.now(), self.node.config.load().replication.fetch_wait_max);
+        let now = self.node.clock.now();
+        let fetch_wait = self.node.config.load().replication.fetch_wait_max;
         let mut replicated_since = self.assignments.replicated_since.lock();
         let recorded =
             replicated_since.get(&partition.id()).filter(|(recorded, _)| *recorded == end);

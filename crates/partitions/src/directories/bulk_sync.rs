@@ -18,7 +18,7 @@ impl<S: Storage> LogDirectories<S> {
         logs: impl Iterator<Item = (usize, &'a mut PartitionLog<S>)>,
     ) {
         let mut by_dir: Vec<Vec<_>> = self.dirs.iter().map(|_| Vec::new()).collect();
-        for (dir_index, log) in logs.filter(|(_, log)| 0 < log.end_offset().0) {
+        for (dir_index, log) in logs.filter(|(_, log)| log.end_offset().0 > 0) {
             if let Some(logs) = by_dir.get_mut(dir_index) {
                 logs.push(log);
             }
@@ -43,7 +43,8 @@ impl<S: Storage> LogDirectories<S> {
     /// Closes all partitions, with `num.recovery.threads.per.data.dir` threads per directory, as Kafka does. Returns
     /// the indexes of the directories in which a partition failed to close.
     pub(super) fn close_partitions(&self) -> Vec<usize> {
-        let (all, failed) = (self.partitions.all(), Mutex::new(Vec::new()));
+        let all = self.partitions.all();
+        let failed = Mutex::new(Vec::new());
         let dirs = Vec::from_iter(self.dirs.iter().enumerate());
         let progress = Progress::start("closing logs", all.len());
         for_each_in_parallel(&dirs, dirs.len(), |(dir_index, dir)| {

@@ -170,7 +170,8 @@ impl<S: Storage> LogDirectories<S> {
     /// Checkpoints a partition's log start offset in the directory that it is about to move to, so that a crash after
     /// the move does not resurrect deleted records. Returns whether that succeeded.
     pub(super) fn checkpoint_log_start(&self, partition: &Partition<S>, target: usize) -> bool {
-        let (which, name) = (Checkpoint::LogStarts, partition.topic_partition());
+        let which = Checkpoint::LogStarts;
+        let name = partition.topic_partition();
         let start = partition.checkpoint_offset(which);
         let is_stored = || {
             self.dirs.get(target).is_some_and(|dir| {

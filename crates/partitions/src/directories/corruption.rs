@@ -33,7 +33,8 @@ impl<S: Storage> LogDirectories<S> {
     /// Starts repairing a partition that is corrupt from offset `from` onward, if another replica is in sync. A repair
     /// requires directory assignments (metadata.version 3.7-IV2).
     pub fn start_repair(&self, partition: &Partition<S>, from: Offset) {
-        let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
+        let topic = partition.topic_id();
+        let index = partition.topic_partition().partition;
         let image = self.node.image.load();
         let found = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
         let Some(state) = found else { return };
@@ -74,7 +75,8 @@ impl<S: Storage> LogDirectories<S> {
     /// Whether a log directory move must wait for a repair. Completing the move would report the replica as online and
     /// delete its `.quarantine` files, which may hold the only copy of some records until the replica is in sync.
     pub(super) fn repair_blocks_move(&self, partition: &Partition<S>) -> bool {
-        let (image, id) = (self.node.image.load(), partition.id());
+        let image = self.node.image.load();
+        let id = partition.id();
         let state = image.topic_by_id(id.0).and_then(|topic| topic.partitions.get(&id.1));
         let may_have_quarantine = || {
             let log_dir = self.dirs.get(partition.dir_index())?.if_online()?;
@@ -91,7 +93,8 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Continues the repair after the controller has changed the partition's state, or on a retry.
     pub(crate) fn continue_repair(&self, partition: &Arc<Partition<S>>, state: &PartitionState) {
-        let (id, node) = (partition.id(), self.node.id());
+        let id = partition.id();
+        let node = self.node.id();
         let Some(repair) = self.corrupt.lock().get(&id).copied() else { return };
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
         let is_in_isr = state.isr.contains(&node);

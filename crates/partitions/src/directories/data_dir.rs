@@ -366,7 +366,7 @@ impl<S: Storage> DataDir<S> {
     /// Whether an operator removed a partition directory's segments, in which case the log is treated as missing. The
     /// checkpoints alone cannot reveal this: they may predate the first record or belong to a deleted topic.
     pub(super) fn was_emptied(&self, found: &FoundLog) -> bool {
-        let has_start = Offset::ZERO < found.info.log_start;
+        let has_start = found.info.log_start > Offset::ZERO;
         let log = self.if_online().filter(|_| !self.clean || has_start);
         // On an error, recovery will hit the same error and report it.
         let Some(Ok(entries)) = log.map(|log| log.storage().list(&found.path)) else {
@@ -394,7 +394,8 @@ impl<S: Storage> DataDir<S> {
         let mut opened = self.recover(&found, threads);
         if matches!(opened, Err(OpenError::Corrupt { .. })) {
             // After a clean shutdown the corrupt part would not be checked, so force a full recovery.
-            (found.info.clean, found.info.recovery_point) = (false, Offset::ZERO);
+            found.info.clean = false;
+            found.info.recovery_point = Offset::ZERO;
             opened = self.recover(&found, threads);
         }
         let partition = &found.info.partition;
@@ -434,7 +435,8 @@ impl<S: Storage> DataDir<S> {
         let Some(log) = self.if_online() else { return Some(found) };
         let is_gone = |path: &Path| matches!(if_exists(log.storage().list(path)), Ok(None));
         if found.future && is_gone(&found.path) {
-            (found.path, found.future) = (log.partition_path(&found.info.partition), false);
+            found.path = log.partition_path(&found.info.partition);
+            found.future = false;
         }
         (!is_gone(&found.path)).then_some(found)
     }

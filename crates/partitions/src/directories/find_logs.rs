@@ -47,7 +47,7 @@ impl<S: Storage> LogDirectories<S> {
             let path = Path::new(&dir.path).join(request.name.to_string());
             return LogOnDisk::Failed(OpenError::Exists { path }, None);
         }
-        let is_replicated = 1 < request.state.replicas.len();
+        let is_replicated = request.state.replicas.len() > 1;
         let candidate = |future: bool, (dir_index, dir): (usize, &DataDir<S>)| {
             let path = dir.unclaimed.lock().logs(future).get(&request.name)?.clone();
             let info = dir.build_open_info(
@@ -72,7 +72,7 @@ impl<S: Storage> LogDirectories<S> {
         let mut candidates: Vec<_> =
             candidates.filter_map(|(future, dir)| candidate(future, dir)).collect();
         // Prefer a log with records. The others, left by a deleted topic or failed creation, become `-stray` later.
-        if 1 < candidates.len()
+        if candidates.len() > 1
             && let Some(best) = candidates.iter().position(|it| self.may_have_records(it))
         {
             candidates.swap(0, best);
@@ -214,7 +214,8 @@ impl<S: Storage> LogDirectories<S> {
                  the change was intended and the partition stays offline, stop the broker and run `ottla log \
                  repair --accept-damage` on its directory"
             );
-            (found.has_changed, found.info.clean) = (true, false);
+            found.has_changed = true;
+            found.info.clean = false;
             found.has_shrunk = found.is_replicated && size.has_shrunk_from(stored);
             if found.has_shrunk {
                 found.info.recovery_point = Offset::ZERO;

@@ -85,7 +85,7 @@ impl<S: Storage> LogDirectories<S> {
     pub(crate) fn delete_expired(&self, dir_index: usize) {
         let now = self.node.clock.wall();
         let all = self.partitions_in(dir_index);
-        if MANY_PRODUCERS <= all.iter().map(|it| it.expire_producers(now)).sum() {
+        if all.iter().map(|it| it.expire_producers(now)).sum::<usize>() >= MANY_PRODUCERS {
             self.should_release_memory.store(true, Ordering::Release);
         }
         all.iter().for_each(|partition| self.delete_local_segments(partition, now));
@@ -125,7 +125,7 @@ impl<S: Storage> LogDirectories<S> {
             count += deleted.segments.len();
             self.schedule_file_removal(partition, deleted);
         }
-        if 0 < count {
+        if count > 0 {
             tracing::info!(partition = %partition.topic_partition(), count, "deleted local segments due to local retention");
             // With `remote.log.copy.disable`, the log start offset may have advanced.
             self.write_checkpoints_soon();
@@ -135,7 +135,7 @@ impl<S: Storage> LogDirectories<S> {
     /// Removes a partition's expired segments immediately: slower, but needs neither free space nor a checkpoint.
     pub(super) fn purge_expired(&self, partition: &Partition<S>, now: WallTime) {
         let (count, bytes) = partition.purge_expired(now);
-        if 0 < count {
+        if count > 0 {
             tracing::info!(partition = %partition.topic_partition(), count, bytes, "deleted segments due to retention and removed their files immediately");
             self.write_checkpoints_soon();
         }

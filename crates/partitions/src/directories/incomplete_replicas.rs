@@ -27,7 +27,8 @@ impl<S: Storage> LogDirectories<S> {
         if !request.log_expected {
             return false;
         }
-        let (state, node) = (request.state, self.node.id());
+        let state = request.state;
+        let node = self.node.id();
         let end = log.map_or(Offset::ZERO, |(_, log)| log.end_offset());
         let checkpointed = self.checkpointed_end(request, log.map(|(dir_index, _)| dir_index));
         let is_short = end < checkpointed;
@@ -42,7 +43,7 @@ impl<S: Storage> LogDirectories<S> {
         // Kafka's controller leaves it in the ELR, so no further metadata change would trigger a retry.
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
         let is_replaced = is_lost && can_refetch_from_leader(state, node);
-        if incomplete && 1 < state.replicas.len() && !request.accepts_loss && !is_replaced {
+        if incomplete && state.replicas.len() > 1 && !request.accepts_loss && !is_replaced {
             tracing::error!(
                 partition = %request.name, missing = log.is_none(), %end, %checkpointed,
                 "the replica has lost records; it stays offline until another replica becomes leader or, with \
@@ -59,7 +60,7 @@ impl<S: Storage> LogDirectories<S> {
         let dir = log.and_then(|(dir_index, _)| self.dirs.get(dir_index));
         let lost_unsynced_data = dir.is_some_and(|dir| dir.lost_power || dir.has_failed_writes());
         let has_gap = dir.is_some_and(|dir| dir.truncated_at_gap.lock().remove(&request.name));
-        if log.is_none() && Offset::ZERO < checkpointed && !request.accepts_loss {
+        if log.is_none() && checkpointed > Offset::ZERO && !request.accepts_loss {
             tracing::error!(partition = %request.name, %checkpointed, "the replica's log is missing; creating an empty log");
         }
 
@@ -109,7 +110,7 @@ impl<S: Storage> LogDirectories<S> {
 
     pub(crate) fn update_leaderless(&self, id: PartitionId, state: Option<&PartitionState>) {
         let mut leaderless = self.leaderless.lock();
-        if state.is_some_and(|state| state.leader.is_none() && 1 < state.replicas.len()) {
+        if state.is_some_and(|state| state.leader.is_none() && state.replicas.len() > 1) {
             leaderless.insert(id);
         } else {
             leaderless.remove(&id);
@@ -228,7 +229,8 @@ impl<S: Storage> LogDirectories<S> {
         let mut count: u64 = 0;
         for changed in &delta.partitions {
             let key = (changed.topic.id, changed.partition);
-            let (old, new) = (changed.state.old.as_deref(), changed.state.new.as_deref());
+            let old = changed.state.old.as_deref();
+            let new = changed.state.new.as_deref();
             let leader = new.map(|new| new.leader);
             if leader == Some(None) || self.is_offline(key) {
                 continue;
@@ -272,7 +274,7 @@ fn others_may_have_more_records(
         old.is_leader_or_in_isr_or_elr(node) || old.leader.is_none() && old.last_known_elr == [node]
     };
     elected
-        && 1 < new.replicas.len()
+        && new.replicas.len() > 1
         && new.recovery == LeaderRecovery::Recovering
         && !old.is_some_and(had_all_records)
 }

@@ -55,7 +55,8 @@ impl<S: Storage> LogDirectories<S> {
         name: &TopicPartition,
         state: &PartitionState,
     ) -> Option<Offset> {
-        let (checks, epoch) = (&self.leader_checks, state.leader_epoch);
+        let checks = &self.leader_checks;
+        let epoch = state.leader_epoch;
         let confirmed = checks.confirmed.lock().remove(&id).filter(|(it, _)| *it == epoch);
         let leader = state.leader.filter(|_| can_refetch_from_leader(state, self.node.id()))?;
         if confirmed.is_none() {
@@ -99,7 +100,7 @@ impl<S: Storage> LogDirectories<S> {
                 let failures = self.finish_leader_checks(same_leader, response.as_ref());
                 let Some((partition, error)) = failures.first() else { continue };
                 let now = self.node.clock.now();
-                if warned_at.get(&leader).is_none_or(|at| WARNING_INTERVAL <= now.since(*at)) {
+                if warned_at.get(&leader).is_none_or(|at| now.since(*at) >= WARNING_INTERVAL) {
                     warned_at.insert(leader, now);
                     tracing::warn!(
                         %leader, %partition, partitions = failures.len(), %error,

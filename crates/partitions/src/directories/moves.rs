@@ -247,7 +247,8 @@ impl<S: Storage> LogDirectories<S> {
         }
         let dir = self.dirs.get(target).ok_or(MoveError::NoSuchDirectory)?;
         let log = dir.if_online().ok_or(MoveError::Offline)?;
-        let (unique_id, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
+        let unique_id = Uuid(ottla_sys::random_bytes());
+        let now = self.node.clock.wall();
         let storage = log.storage().clone();
         // Recovery must find at most one future log, and no checkpoint entry of an earlier log with this name.
         let vacated = self
@@ -443,7 +444,8 @@ impl<S: Storage> LogDirectories<S> {
     ) -> Result<MoveProgress, RelocateError> {
         let Some(relocation) = state.relocation.take() else { return Ok(MoveProgress::Finished) };
         let Some(dir) = self.dirs.get(entry.target) else { return Ok(MoveProgress::Finished) };
-        let (unique_id, now) = (Uuid(ottla_sys::random_bytes()), self.node.clock.wall());
+        let unique_id = Uuid(ottla_sys::random_bytes());
+        let now = self.node.clock.wall();
         let source_index = entry.partition.dir_index();
         match entry.partition.relocate(relocation, &dir.handle, unique_id, now) {
             Ok(deleted) => {

@@ -105,7 +105,7 @@ impl<S: Storage> LogDirectories<S> {
                 let id = dir.and_then(|dir| dir.id).or_else(|| self.online_directories().pop());
                 // A lost replica stays marked as lost until its log has been checked.
                 let may_report_write_blocked =
-                    1 < request.state.replicas.len() && assigned != Some(DirectoryId::LOST);
+                    request.state.replicas.len() > 1 && assigned != Some(DirectoryId::LOST);
                 id.map(write_blocked_directory_id).filter(|_| may_report_write_blocked)
             }
             _ => Some(DirectoryId::LOST),
@@ -148,14 +148,16 @@ impl<S: Storage> LogDirectories<S> {
             // directory; otherwise the broker would stay fenced.
             let must_be_lost =
                 matches!(offline.reason, OfflineReason::Corrupt | OfflineReason::Unreachable);
-            let (directory, (topic, partition)) = (DirectoryId::LOST, request.id);
+            let directory = DirectoryId::LOST;
+            let (topic, partition) = request.id;
             if must_be_lost && request.state.directory(self.node.id()) != Some(directory) {
                 self.queue_assignment(Assignment { directory, topic, partition });
             }
             return None;
         }
         // The entry stays until the partition is served, so that clients get the same error meanwhile.
-        (request.log_expected, request.is_retry) = (offline.log_expected, true);
+        request.log_expected = offline.log_expected;
+        request.is_retry = true;
         let mut found = offline.found.clone();
         match &mut offline.reason {
             OfflineReason::Incomplete { log, .. } => {
@@ -171,7 +173,8 @@ impl<S: Storage> LogDirectories<S> {
         let found =
             found.and_then(|found| self.dirs.get(found.dir_index)?.find_after_failed_open(found));
         let Some(mut found) = found else { return Some(self.find_log(request)) };
-        (found.info.config, found.info.now) = (request.config.log.clone(), self.node.clock.wall());
+        found.info.config = request.config.log.clone();
+        found.info.now = self.node.clock.wall();
         Some(LogOnDisk::Unrecovered(found))
     }
 

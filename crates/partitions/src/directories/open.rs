@@ -55,7 +55,8 @@ impl<S: Storage> LogDirectories<S> {
         }
         let previously_waiting = self.count_awaiting_resources();
         let mut configs = PartitionConfigCache::default();
-        let (mut requests, mut on_disk) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut on_disk = Vec::new();
         for (changed, state) in changes {
             let mut request = OpenRequest {
                 id: (changed.topic.id, changed.partition),
@@ -118,7 +119,7 @@ impl<S: Storage> LogDirectories<S> {
                     "replicas are offline until disk space or file descriptors become available"
                 );
             }
-            0 if 0 < previously_waiting => {
+            0 if previously_waiting > 0 => {
                 tracing::info!("replicas are no longer waiting for disk space or file descriptors")
             }
             _ => {}
@@ -178,7 +179,8 @@ impl<S: Storage> LogDirectories<S> {
         error: &OpenError,
         found: Option<Box<FoundLog>>,
     ) {
-        let (partition, source) = (&request.name, std::error::Error::source(error));
+        let partition = &request.name;
+        let source = std::error::Error::source(error);
         let remedy = match OfflineReason::<S>::from_error(error) {
             // Log nothing here: opening is retried every second, and `open_partitions` logs one line for all such
             // partitions.
@@ -258,8 +260,9 @@ impl<S: Storage> LogDirectories<S> {
         drop(checkpoints);
         let cleaned = cleaned.map(|cleaned| cleaned.min(log.end_offset()));
         let replication = to_replication(request.state, self.node.id());
-        let (handle, config, now) =
-            (dir.handle.clone(), request.config.clone(), self.node.clock.now());
+        let handle = dir.handle.clone();
+        let config = request.config.clone();
+        let now = self.node.clock.now();
         let partition = Arc::new(Partition::new(log, handle, config, &replication, committed, now));
         cleaned.into_iter().for_each(|offset| partition.set_cleaned_offset(offset));
         partition.sync_soon();
@@ -394,8 +397,10 @@ impl<S: Storage> LogDirectories<S> {
         }
         self.lower_checkpoints(dir_index, name, |_| None).map_err(to_open_error)?;
         let create = || {
-            let (storage, config) = (opened.storage().clone(), request.config.log.clone());
-            let (id, now) = (Some(request.id.0), self.node.clock.wall());
+            let storage = opened.storage().clone();
+            let config = request.config.log.clone();
+            let id = Some(request.id.0);
+            let now = self.node.clock.wall();
             PartitionLog::create(
                 storage,
                 opened.path(),

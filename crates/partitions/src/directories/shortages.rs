@@ -52,7 +52,7 @@ impl<S: Storage> LogDirectories<S> {
             }
         }
         self.reconcile_write_blocked_replicas();
-        if 0 < self.count_awaiting_resources() || !self.retry.lock().is_empty() {
+        if self.count_awaiting_resources() > 0 || !self.retry.lock().is_empty() {
             self.retry_due.notify_one();
         }
     }
@@ -82,7 +82,7 @@ impl<S: Storage> LogDirectories<S> {
 
         // An operator raises this delay to read a restored backup, whose records may all have expired.
         let delay = self.node.config.load().logs.initial_task_delay;
-        if DEFAULT_INITIAL_TASK_DELAY < delay && self.node.clock.now() < MonoTime::ZERO.after(delay)
+        if delay > DEFAULT_INITIAL_TASK_DELAY && self.node.clock.now() < MonoTime::ZERO.after(delay)
         {
             return;
         }

@@ -61,7 +61,8 @@ impl Queues {
 impl OpenFiles {
     /// Allows `soft_limit` partitions, but at least one, to keep files open.
     pub(super) fn new(soft_limit: usize) -> Self {
-        let (soft_limit, hard_limit) = (soft_limit.max(1), usize::MAX.into());
+        let soft_limit = soft_limit.max(1);
+        let hard_limit = usize::MAX.into();
         Self { soft_limit, hard_limit, queues: Mutex::default() }
     }
 
@@ -86,8 +87,9 @@ impl OpenFiles {
         if let Some(oldest) = oldest.front().filter(|_| is_over).and_then(Weak::upgrade) {
             oldest.sync_files();
         }
-        let (taken, still_open) = (oldest.len(), close_each(oldest, FileOwner::close_files));
-        if 0 < taken {
+        let taken = oldest.len();
+        let still_open = close_each(oldest, FileOwner::close_files);
+        if taken > 0 {
             let mut queues = self.queues.lock();
             queues.closing -= taken;
             queues.evicted.extend(still_open);

@@ -203,7 +203,8 @@ impl<S: Storage> DirectoryHandle<S> {
     /// Logs a line when the disk becomes full or has space again.
     fn log_space_change(&self) {
         let Some(reserve) = self.disk_reserve() else { return };
-        let (dir, full) = (&self.path, reserve.is_disk_full());
+        let dir = &self.path;
+        let full = reserve.is_disk_full();
         match (self.shortages.full_logged.swap(full, Ordering::AcqRel), full) {
             (false, true) => tracing::error!(
                 dir,

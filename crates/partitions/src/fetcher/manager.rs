@@ -83,7 +83,8 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         stats: Arc<BrokerTopicStats>,
     ) -> Self {
         let state = ManagerState { tasks: BTreeMap::new(), sources: HashMap::new(), closed: false };
-        let (runtime, state) = (Handle::current(), Mutex::new(state));
+        let runtime = Handle::current();
+        let state = Mutex::new(state);
         let read_ahead_fetches = node.metrics.counter(&table::READ_AHEAD_FETCHES, &[]);
         Self { node, directories, throttles, stats, read_ahead_fetches, runtime, state }
     }

@@ -30,7 +30,7 @@ impl<S: Storage> FetcherTask<S> {
             return false;
         }
         // No producer waits for the acknowledgement of records that are already committed.
-        let is_catching_up = all().filter(|data| 0 < bytes(data)).all(starts_below_high_watermark);
+        let is_catching_up = all().filter(|data| bytes(data) > 0).all(starts_below_high_watermark);
         let sync_time = self.partitions.values().next().map(|partition| partition.sync_time());
         is_catching_up || fetch_time <= sync_time.unwrap_or_default() * MAX_SYNCS_PER_FETCH
     }
@@ -49,7 +49,8 @@ impl<S: Storage> FetcherTask<S> {
             self.core.mark_position_changed(key);
         }
         loop {
-            let (leader, partitions) = (self.leader, &self.partitions);
+            let leader = self.leader;
+            let partitions = &self.partitions;
             let pending =
                 self.read_ahead.update(|key| partitions.get(&key)?.fetch_progress(leader));
             if pending.is_empty() {

@@ -117,7 +117,7 @@ fn encode(
     let mut frame = Writer::with_capacity(field.len() + request.encoded_len(version)?);
     // The flexible header is the previous version followed by the tagged fields.
     header.encode(FLEXIBLE_HEADER_VERSION - 1, &mut frame)?;
-    if FLEXIBLE_HEADER_VERSION <= ApiKey::Fetch.request_header_version(version) {
+    if ApiKey::Fetch.request_header_version(version) >= FLEXIBLE_HEADER_VERSION {
         frame.put_uvarint(1);
         frame.put_uvarint(TAG);
         frame.put_base128(field.len() as u64);

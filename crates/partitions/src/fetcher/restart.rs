@@ -70,7 +70,7 @@ impl<S: Storage> FetcherTask<S> {
                 }));
             }
         }
-        if 0 < pending {
+        if pending > 0 {
             return Ok(None);
         }
 

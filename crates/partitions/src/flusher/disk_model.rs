@@ -41,7 +41,7 @@ impl DiskModel {
         if bytes <= SMALL_COMMIT_BYTES || time < self.latency {
             self.latency = moving_average(self.latency, time);
         }
-        if LARGE_COMMIT_BYTES <= bytes {
+        if bytes >= LARGE_COMMIT_BYTES {
             // If the latency dominates, the difference is mostly noise.
             let transfer = time.saturating_sub(self.latency).max(time / 4);
             let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX);

@@ -14,10 +14,10 @@ pub(super) struct SyncRate(Option<(Instant, u32)>);
 impl SyncRate {
     /// Counts a sync, and returns whether the rate is high.
     pub(super) fn record(&mut self, now: Instant) -> bool {
-        self.0.take_if(|(start, _)| WINDOW < now - *start);
+        self.0.take_if(|(start, _)| now - *start > WINDOW);
         let (_, count) = self.0.get_or_insert((now, 0));
         *count += 1;
-        SYNCS <= *count
+        *count >= SYNCS
     }
 }
 

@@ -246,8 +246,9 @@ impl<S: Storage> Partition<S> {
             return reject_all(batches, ErrorCode::UnknownTopicOrPartition);
         };
         let min_isr = replica.check_min_isr();
-        let (mut admitted, mut is_awaited, mut acks_early) =
-            (InlineVec::with_capacity(batches.len()), false, false);
+        let mut admitted = InlineVec::with_capacity(batches.len());
+        let mut is_awaited = false;
+        let mut acks_early = false;
         let checks: InlineVec<Result<(), Rejection>> = batches
             .into_iter()
             .map(|batch| {
@@ -268,8 +269,8 @@ impl<S: Storage> Partition<S> {
         else {
             return reject_all(checks, ErrorCode::NotLeaderOrFollower);
         };
-        let (log_start, flush) =
-            (replica.log().log_start_offset(), replica.must_sync_immediately());
+        let log_start = replica.log().log_start_offset();
+        let flush = replica.must_sync_immediately();
         let end = replica.log().end_offset();
         let mut outcomes = outcomes.into_iter();
         let results = checks.into_iter().map(|check| {
@@ -336,7 +337,8 @@ impl<S: Storage> Partition<S> {
 
     fn not_enough_replicas_error(&self, found: NotEnoughReplicas) -> Rejection {
         let NotEnoughReplicas { in_sync, needed } = found;
-        let (topic, partition) = (&self.topic_partition.topic, self.topic_partition.partition);
+        let topic = &self.topic_partition.topic;
+        let partition = self.topic_partition.partition;
         let text = format!(
             "{in_sync} replicas of {topic}-{partition} are in sync, min.insync.replicas is {needed}"
         );

@@ -47,7 +47,7 @@ impl<S: Storage> Partition<S> {
             .truncating_to
             .as_ref()
             .map_or(offset, |limits| offset.min(limits.for_checkpoint(which)));
-        (which != Checkpoint::LogStarts || Offset::ZERO < offset).then_some(offset)
+        (which != Checkpoint::LogStarts || offset > Offset::ZERO).then_some(offset)
     }
 
     /// Prepares a truncation to `to`; `empties` means that the entire log will be removed. From now on,

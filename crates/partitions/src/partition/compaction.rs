@@ -158,7 +158,8 @@ impl<S: Storage> Partition<S> {
             self.request_flush(false);
         }
         if let Ok(Cleanable { restarts: true, first_dirty, .. }) = &cleanable {
-            let (partition, cleaned_to) = (&self.topic_partition, self.cleaned_offset());
+            let partition = &self.topic_partition;
+            let cleaned_to = self.cleaned_offset();
             if !self.config.load().log.delete {
                 tracing::warn!(%partition, ?cleaned_to, %first_dirty, "resetting the first dirty offset, because the checkpointed offset is invalid");
             }

@@ -44,7 +44,8 @@ impl<S: Storage> Partition<S> {
 
     /// Reports a write error to the log directory. If the log has failed, waiting requests complete with an error.
     pub(super) fn handle_disk_error(&self, state: &mut PartitionInner<S>, error: &io::Error) {
-        let (partition, directory) = (&self.topic_partition, self.directory.load());
+        let partition = &self.topic_partition;
+        let directory = self.directory.load();
         let failed = state.log().is_some_and(|log| log.is_failed());
         match (Shortage::of(error), failed) {
             (None, _) => tracing::error!(%partition, %error, "the log failed"),

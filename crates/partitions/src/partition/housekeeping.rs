@@ -118,7 +118,8 @@ impl<S: Storage> Partition<S> {
 
     /// Removes expired segments immediately, which needs no free space. Returns their count and total size.
     pub(crate) fn purge_expired(&self, now: WallTime) -> (usize, u64) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         loop {
             // Each segment requires a sync, so release the lock in between.
             let mut state = self.state.lock();
@@ -179,7 +180,8 @@ impl<S: Storage> Partition<S> {
         };
         let (waiting_produce, waiting_fetch) = state.waiting.waiter_counts();
         let Some(replica) = &mut state.replica else { return PartitionStats::default() };
-        let (is_leader, high_watermark) = (replica.leader().is_some(), replica.high_watermark());
+        let is_leader = replica.leader().is_some();
+        let high_watermark = replica.high_watermark();
         let lag = replica.role().lag();
         let log = replica.log_mut();
         let unstable = log.first_unstable_offset(high_watermark).filter(|_| is_leader);

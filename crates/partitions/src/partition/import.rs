@@ -80,7 +80,8 @@ impl<S: Storage> Partition<S> {
     /// On the leader of a writable partition, aborts the transactions that were open at the end of the imported records.
     /// Their outcome was not in the bucket, and a new producer with the same id must not continue them.
     pub fn abort_ownerless_transactions(self: &Arc<Self>, now: WallTime) -> Result<(), ErrorCode> {
-        let (mut state, config) = (self.lock_unless_hung()?, self.config.load());
+        let mut state = self.lock_unless_hung()?;
+        let config = self.config.load();
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
         let abort = |producer| {
             let marker = TransactionMarker {

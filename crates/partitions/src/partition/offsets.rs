@@ -77,7 +77,8 @@ impl<S: Storage> Partition<S> {
             isolation != FetchIsolation::LogEnd && !replica.knows_high_watermark();
         let upper = isolation.visible_end_offset(replica);
         let log = replica.log_mut();
-        let (start, local_start) = (log.log_start_offset(), log.local_log_start_offset());
+        let start = log.log_start_offset();
+        let local_start = log.local_log_start_offset();
         let at = |offset, epoch| Poll::Ready(Ok(Some(result_without_timestamp(offset, epoch))));
         let labeled = |timestamp, offset: Offset| {
             let found = result_without_timestamp(offset.min(upper), None);

@@ -40,8 +40,8 @@ impl<S: Storage> Partition<S> {
     pub fn read_committed_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
         let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
-        let (upper, log) =
-            (FetchIsolation::HighWatermark.visible_end_offset(replica), replica.log_mut());
+        let upper = FetchIsolation::HighWatermark.visible_end_offset(replica);
+        let log = replica.log_mut();
         if !(log.log_start_offset()..upper).contains(&from) {
             return Ok(Bytes::new());
         }
@@ -69,7 +69,8 @@ impl<S: Storage> Partition<S> {
     ) -> Result<RangeRead, ErrorCode> {
         let mut state = self.lock_for_read()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
-        let (upper, log) = (isolation.visible_end_offset(replica), replica.log_mut());
+        let upper = isolation.visible_end_offset(replica);
+        let log = replica.log_mut();
         let mut result = RangeRead {
             log_start: log.log_start_offset(),
             end: offsets.start,
@@ -97,7 +98,9 @@ fn read_range_from_log<S: Storage>(
     buffers: &Arc<ReadBuffers>,
     result: &mut RangeRead,
 ) -> Result<(), ReadError> {
-    let (from, mut bound, mut gap_end) = (offsets.start, upper, None);
+    let from = offsets.start;
+    let mut bound = upper;
+    let mut gap_end = None;
     if offsets.end < upper {
         let last = log.read(Offset(offsets.end.0.saturating_sub(1)), 0, upper, true)?;
         if last.records.is_some() {
@@ -148,9 +151,10 @@ fn aborted_batches(
 fn add_remote_records(found: &RemoteRecords, result: &mut RangeRead) {
     let records = found.to_bytes();
     let first = Batches::new(records.clone()).flatten().next();
-    let (from, first) =
-        (result.end, first.map_or(found.next_offset, |batch| batch.header().base_offset));
+    let from = result.end;
+    let first = first.map_or(found.next_offset, |batch| batch.header().base_offset);
     result.absent.extend((from < first).then_some(from..first));
     result.absent.extend(aborted_batches(&records, &found.aborted));
-    (result.end, result.records) = (found.next_offset, RecordData::Bytes(records));
+    result.end = found.next_offset;
+    result.records = RecordData::Bytes(records);
 }

@@ -215,7 +215,7 @@ impl<S: Storage> Partition<S> {
         buffers: &Arc<ReadBuffers>,
         mut outcome: ReadOutcome,
     ) -> Result<ReadOutcome, ErrorCode> {
-        let has_space = 0 < spec.max_bytes || spec.at_least_one;
+        let has_space = spec.max_bytes > 0 || spec.at_least_one;
         let Some(found) = has_space.then(|| read.run()).transpose()?.flatten() else {
             return Ok(outcome);
         };
@@ -239,7 +239,7 @@ impl<S: Storage> Partition<S> {
         Range { start: offset, end: upper }: Range<Offset>,
         outcome: &mut ReadOutcome,
     ) -> Result<(), ErrorCode> {
-        if spec.avoids_disk && (0 < spec.max_bytes || spec.at_least_one) {
+        if spec.avoids_disk && (spec.max_bytes > 0 || spec.at_least_one) {
             let range = log.range_to_prefetch(offset, spec.max_bytes);
             let range = range.map_err(|error| self.handle_read_error(&error))?;
             outcome.uncached_range =

@@ -107,8 +107,10 @@ impl<S: Storage> Partition<S> {
     ) -> Result<RemoteRead, ErrorCode> {
         let (storage, log) = state.remote()?;
         let mut request = ReadRequest::default();
-        (request.offset, request.until) = (offsets.start, offsets.end);
-        (request.max_bytes, request.at_least_one) = (max_bytes, at_least_one);
+        request.offset = offsets.start;
+        request.until = offsets.end;
+        request.max_bytes = max_bytes;
+        request.at_least_one = at_least_one;
         if isolation == FetchIsolation::LastStable {
             let aborted = usable_replica(&mut state.replica)?
                 .log_mut()

@@ -78,7 +78,8 @@ impl Layout {
     /// Swaps replicas until one bin reaches the mean, or both meet. With `only_copied`, the light bin returns only
     /// replicas that the plan copies anyway. Returns whether any replica moved.
     fn exchange(&mut self, heavy: usize, light: usize, mean: u64, only_copied: bool) -> bool {
-        let (high, low) = (self.bins[heavy].bytes, self.bins[light].bytes);
+        let high = self.bins[heavy].bytes;
+        let low = self.bins[light].bytes;
         let to_mean = high.saturating_sub(mean).min(mean.saturating_sub(low));
         let wanted_bytes = if to_mean < (high - low) / 8 { (high - low) / 2 } else { to_mean };
         let gain_min = self.gain_min(heavy, light);
@@ -134,7 +135,7 @@ impl Layout {
         let bytes = self.items[item].bytes;
         let ideal_bytes = bytes.saturating_sub(wanted_bytes);
         // A swap within a group never changes the group's spread.
-        let may_leave_group = 0 < self.group_surplus(self.items[item].group, heavy, light);
+        let may_leave_group = self.group_surplus(self.items[item].group, heavy, light) > 0;
         let same_group = self.nearest_returns(exchange, self.items[item].group, ideal_bytes);
         let any_group =
             may_leave_group.then(|| self.nearest_returns(exchange, ANY_GROUP, ideal_bytes));
@@ -182,7 +183,7 @@ impl Layout {
                 let Exchange { heavy, light, .. } = *exchange;
                 if self.may_move(item, light, heavy)
                     && (group != ANY_GROUP
-                        || 0 < self.group_surplus(self.items[item].group, light, heavy))
+                        || self.group_surplus(self.items[item].group, light, heavy) > 0)
                 {
                     return Some(entry.2);
                 }

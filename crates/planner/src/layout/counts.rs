@@ -27,7 +27,7 @@ impl Layout {
         let mut moves = 0;
         loop {
             let Some(from) = self.balanced_bins().rfind(|bin| !is_exhausted[*bin]) else {
-                return 0 < moves;
+                return moves > 0;
             };
             let is_emptier = |to: &usize| self.bins[*to].replicas + 1 < self.bins[from].replicas;
             let found = self.balanced_bins().take_while(is_emptier).find_map(|to| {
@@ -53,7 +53,8 @@ impl Layout {
     }
 
     fn find_replica(&self, from: usize, to: usize, turn: usize) -> Search {
-        let (source, destination) = (&self.bins[from], &self.bins[to]);
+        let source = &self.bins[from];
+        let destination = &self.bins[to];
         if self.find_disk(0, to, Fill::Normal).is_none() {
             return Search::NothingForBin;
         }
@@ -72,7 +73,7 @@ impl Layout {
             let rank = drawbacks.into_iter().fold(0, |rank, it| 2 * rank + u8::from(it));
             // Copying has a cost too, so a huge replica does not move if a small one evens out the bytes as well.
             let bytes_cost = replica.bytes.abs_diff(ideal_bytes) + replica.bytes / COPY_RATIO_MAX;
-            (0 < surplus).then_some((rank, bytes_cost, replica.slot))
+            (surplus > 0).then_some((rank, bytes_cost, replica.slot))
         };
         let may_leave = |at: usize| self.may_change_rack(&source.movable[at], from, to);
         if !scattered(source.movable.len(), turn).any(may_leave) {

@@ -20,7 +20,7 @@ impl Layout {
         for (index, slot) in self.slots.iter().enumerate() {
             if let Some(location) = slot
                 .location
-                .filter(|it| it.disk().is_some() && 1 < self.bins[it.bin()].disks.len())
+                .filter(|it| it.disk().is_some() && self.bins[it.bin()].disks.len() > 1)
             {
                 slots_by_bin[location.bin()].push(self.disk_item(index, location, leaders));
             }
@@ -43,7 +43,7 @@ impl Layout {
     /// A broker rejects moves between its log directories while one of them is offline.
     pub(super) fn can_move_between_disks(&self, bin: usize) -> bool {
         let disks = &self.bins[bin].disks;
-        1 < disks.len() && !disks.iter().any(|disk| disk.is_offline)
+        disks.len() > 1 && !disks.iter().any(|disk| disk.is_offline)
     }
 
     fn disk_layout(&self, bin: usize, replicas: &[DiskItem]) -> Self {

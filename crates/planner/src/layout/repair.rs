@@ -27,8 +27,8 @@ impl Layout {
             let priority = |slot: &usize| {
                 let index = self.slots[*slot].location?.bin();
                 let bin = &self.bins[index];
-                let (in_rack, is_follower) =
-                    (self.replicas_in_rack(item, bin.rack), *slot != slots.start);
+                let in_rack = self.replicas_in_rack(item, bin.rack);
+                let is_follower = *slot != slots.start;
                 Some(((rule.is_undesirable)(index), is_follower, in_rack, bin.replicas))
             };
             let surplus = slots.clone().max_by_key(priority).expect("the item has replicas");

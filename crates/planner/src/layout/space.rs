@@ -57,9 +57,11 @@ impl Space {
         if disk.total_bytes == 0 {
             return space;
         }
-        let (used, free) = (disk.used_bytes(), disk.free_bytes.min(disk.total_bytes));
-        (space.used_bytes, space.peak_bytes) = (used, used);
-        space.is_open &= 0 < free;
+        let used = disk.used_bytes();
+        let free = disk.free_bytes.min(disk.total_bytes);
+        space.used_bytes = used;
+        space.peak_bytes = used;
+        space.is_open &= free > 0;
         space.maximum_limit_bytes =
             disk.total_bytes - disk.share_bytes(RESERVED_PERCENT).min(free / 2);
         if is_scarce {

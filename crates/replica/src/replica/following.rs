@@ -76,7 +76,8 @@ impl<S: Storage> Replica<S> {
         fetched: LeaderFetchResponse,
         now: WallTime,
     ) -> Result<Changes, FollowError> {
-        let (start, before) = (self.log.log_start_offset(), self.log.end_offset());
+        let start = self.log.log_start_offset();
+        let before = self.log.end_offset();
         if !self.role.is_fetch_current(sent, before) {
             return Err(FollowError::Moved);
         }
@@ -242,9 +243,11 @@ impl<S: Storage> Replica<S> {
         &mut self,
         truncate: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
     ) -> Result<TruncationOutcome, LogError> {
-        let (old_start, before) = (self.log.log_start_offset(), self.log.end_offset());
+        let old_start = self.log.log_start_offset();
+        let before = self.log.end_offset();
         truncate(&mut self.log)?;
-        let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
+        let start = self.log.log_start_offset();
+        let end = self.log.end_offset();
         let lost = self.high_watermark.0.saturating_sub(end.0);
         self.high_watermark = self.high_watermark.clamp(super::known_committed_to(&self.log), end);
         self.assert_invariants();

@@ -85,7 +85,7 @@ fn status_line(
     let problems = [(failed, "failed"), (dropped, "dropped"), (interrupted, "interrupted")];
     let problems: String = problems
         .iter()
-        .filter(|it| 0 < *it.0)
+        .filter(|it| *it.0 > 0)
         .map(|(count, label)| format!(", {count} {label}"))
         .collect();
     format!(

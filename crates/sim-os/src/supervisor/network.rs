@@ -220,7 +220,7 @@ impl Kernel {
     }
 
     fn retransmit_syn(&mut self, id: ObjectId, retries: u32) {
-        if SYN_RETRIES < retries {
+        if retries > SYN_RETRIES {
             return self.abort(id, libc::ETIMEDOUT);
         }
         self.scheduler

@@ -96,7 +96,8 @@ impl AcknowledgedMetadataDurability {
             }
         }
         if view.next_producer_id < self.producer_ids_end {
-            let (end, next) = (self.producer_ids_end, view.next_producer_id);
+            let end = self.producer_ids_end;
+            let next = view.next_producer_id;
             return Err(format!(
                 "producer ids up to {end} are allocated, but the next free id is {next}"
             ));

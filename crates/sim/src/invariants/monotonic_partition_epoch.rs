@@ -38,8 +38,8 @@ impl Invariant for MonotonicPartitionEpoch {
         };
         let seen = self.seen.entry(*disk).or_default();
         let Some(before) = seen.insert((*topic, *partition), *epochs) else { return Ok(()) };
-        let ([old_leader_epoch, old_partition_epoch], [new_leader_epoch, new_partition_epoch]) =
-            (before, *epochs);
+        let [old_leader_epoch, old_partition_epoch] = before;
+        let [new_leader_epoch, new_partition_epoch] = *epochs;
         let is_monotonic =
             old_leader_epoch <= new_leader_epoch && old_partition_epoch <= new_partition_epoch;
         if !is_monotonic

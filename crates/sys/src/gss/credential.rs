@@ -151,7 +151,8 @@ impl GssCredential {
         let store = if count == 0 { null() } else { &raw const store };
         let mut mechanism = oid(KERBEROS);
         let mut mechanisms = OidSet { count: 1, elements: &raw mut mechanism };
-        let (mut raw, mut minor) = (null_mut(), 0);
+        let mut raw = null_mut();
+        let mut minor = 0;
         let name = name.as_ref().map_or(null_mut(), |name| name.raw);
         // SAFETY: every pointer is either null where the API allows it, or points to a local that outlives the call.
         // The library copies whatever it retains.

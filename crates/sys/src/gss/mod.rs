@@ -101,8 +101,10 @@ impl GssContext {
         message: &[u8],
     ) -> Result<GssStep, GssError> {
         let library = Library::get()?;
-        let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
-        let (mut client, mut minor) = (Name { raw: null_mut() }, 0);
+        let mut input = Buffer::from_slice(message);
+        let mut output = Buffer::EMPTY;
+        let mut client = Name { raw: null_mut() };
+        let mut minor = 0;
         // SAFETY: every pointer is either null where the API allows it, or points to a value that outlives the call.
         // The context is null or was created by the library, and the message is only read.
         let status = unsafe {
@@ -210,7 +212,8 @@ impl GssContext {
     pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = Library::get()?;
         self.ensure_established()?;
-        let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
+        let mut input = Buffer::from_slice(message);
+        let mut output = Buffer::EMPTY;
         let mut minor = 0;
         // SAFETY: the library created the context; otherwise as in `accept`.
         let status = unsafe {
@@ -235,7 +238,8 @@ impl GssContext {
     pub fn unwrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = Library::get()?;
         self.ensure_established()?;
-        let (mut input, mut output) = (Buffer::from_slice(message), Buffer::EMPTY);
+        let mut input = Buffer::from_slice(message);
+        let mut output = Buffer::EMPTY;
         let mut minor = 0;
         // SAFETY: as in `wrap`.
         let status = unsafe {
@@ -394,8 +398,10 @@ impl Library {
     }
 
     fn import_bytes(self, bytes: &[u8], kind: &'static [u8]) -> Result<Name, GssError> {
-        let (mut name, mut minor) = (Name { raw: null_mut() }, 0);
-        let (mut input, mut kind) = (Buffer::from_slice(bytes), oid(kind));
+        let mut name = Name { raw: null_mut() };
+        let mut minor = 0;
+        let mut input = Buffer::from_slice(bytes);
+        let mut kind = oid(kind);
         // SAFETY: the name and its type are only read, and outlive the call.
         let status = unsafe {
             (self.0.import_name)(&raw mut minor, &raw mut input, &raw mut kind, &raw mut name.raw)
@@ -405,7 +411,8 @@ impl Library {
 
     /// Formats a name as a Kerberos principal, including the realm.
     fn principal_name(self, name: &Name) -> Result<String, GssError> {
-        let (mut canonical, mut minor) = (Name { raw: null_mut() }, 0);
+        let mut canonical = Name { raw: null_mut() };
+        let mut minor = 0;
         let mut mechanism = oid(KERBEROS);
         // SAFETY: the library created the name, and the other arguments outlive the calls.
         let status = unsafe {
@@ -466,7 +473,9 @@ impl Library {
         if status == 0 {
             return None;
         }
-        let (mut message_context, mut minor, mut output) = (0, 0, Buffer::EMPTY);
+        let mut message_context = 0;
+        let mut minor = 0;
+        let mut output = Buffer::EMPTY;
         let mut mechanism = oid(KERBEROS);
         // SAFETY: all arguments outlive the call.
         let result = unsafe {

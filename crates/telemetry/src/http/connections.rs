@@ -57,7 +57,7 @@ impl axum::serve::Listener for HttpAcceptor {
                 (Ok((stream, peer)), None) => return (Box::new(stream), peer),
                 (Ok((stream, peer)), Some(tls)) => {
                     self.handshake_order.retain(|task| !task.is_finished());
-                    if MAX_HANDSHAKES <= self.handshake_order.len() {
+                    if self.handshake_order.len() >= MAX_HANDSHAKES {
                         self.handshake_order.pop_front().inspect(AbortHandle::abort);
                     }
                     let tls = tls.clone();

@@ -26,7 +26,9 @@ pub(super) type TextChunks = Box<dyn Iterator<Item = String> + Send>;
 
 /// Whether an `Accept-Encoding` header accepts gzip, and does not prefer uncompressed text.
 pub(super) fn prefers_gzip(accept_encoding: &str) -> bool {
-    let (mut gzip, mut identity, mut others) = (None, None, None);
+    let mut gzip = None;
+    let mut identity = None;
+    let mut others = None;
     for entry in accept_encoding.to_ascii_lowercase().split(',') {
         let (coding, weight) = entry.split_once(';').unwrap_or((entry, "q=1"));
         let quality = weight.trim().strip_prefix("q=").and_then(|text| text.parse::<f32>().ok());
@@ -39,7 +41,7 @@ pub(super) fn prefers_gzip(accept_encoding: &str) -> bool {
         }
     }
     let gzip = gzip.or(others).unwrap_or(0.0);
-    0.0 < gzip && identity.or(others).unwrap_or(0.0) <= gzip
+    gzip > 0.0 && identity.or(others).unwrap_or(0.0) <= gzip
 }
 
 /// The text of a response that has not been sent yet.

@@ -67,7 +67,8 @@ impl Collector {
     ) -> PushOutcome {
         let mut outcome = PushOutcome::Accepted;
         for part in parts {
-            let (uri, body) = (format!("{}/{}", self.uri, part.signal), Bytes::from(part.body));
+            let uri = format!("{}/{}", self.uri, part.signal);
+            let body = Bytes::from(part.body);
             let mut backoff = INITIAL_BACKOFF;
             let error_message = loop {
                 let (wait, reason) = match self.send(&uri, body.clone(), part.is_compressed).await {

@@ -45,8 +45,10 @@ impl Checksums {
     fn parse(object: &Bytes) -> Result<Option<(Bytes, Self)>, DecodeError> {
         let Some(fixed_at) = object.len().checked_sub(FIXED_BYTES) else { return Ok(None) };
         let mut fixed = Reader::new(object.slice(fixed_at..));
-        let (block_bytes, manifest) = (fixed.u32("block size")?, fixed.u32("manifest checksum")?);
-        let (count, expected) = (fixed.u32("block count")?, fixed.u32("checksum")?);
+        let block_bytes = fixed.u32("block size")?;
+        let manifest = fixed.u32("manifest checksum")?;
+        let count = fixed.u32("block count")?;
+        let expected = fixed.u32("checksum")?;
         let start = fixed_at.checked_sub((count as usize).saturating_mul(4));
         let Some(start) = start.filter(|_| crc32c(&object.slice(..fixed_at + 12)) == expected)
         else {

@@ -62,7 +62,8 @@ impl Cipher {
         let mut chunk = Vec::with_capacity(plain.len() + OVERHEAD_BYTES as usize);
         chunk.extend(nonce);
         chunk.extend_from_slice(plain);
-        let (nonce, text) = (Nonce::assume_unique_for_key(nonce), chunk.split_at_mut(NONCE_LEN).1);
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let text = chunk.split_at_mut(NONCE_LEN).1;
         let tag = self.key.seal_in_place_separate_tag(nonce, Aad::from(&self.aad), text);
         chunk.extend_from_slice(tag.expect("a chunk has less than 2^31 bytes").as_ref());
         chunk.into()

@@ -43,7 +43,7 @@ impl SegmentEncoder {
             description: describe_segment(partition, segment, author),
             segment_bytes: segment.bytes,
             chunk_bytes: layout.chunk_bytes.max(1),
-            compressed_sizes: (compresses && 0 < segment.bytes).then(Vec::new),
+            compressed_sizes: (compresses && segment.bytes > 0).then(Vec::new),
             checksums: Vec::new(),
         })
     }

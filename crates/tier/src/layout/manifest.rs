@@ -132,9 +132,11 @@ fn encode_sizes(sizes: &[u32]) -> Vec<u8> {
 fn decode_ends(text: &str, count: u32) -> Option<Vec<u64>> {
     let capacity = usize::try_from(count.min(CHUNKS_MAX)).ok()? * 4 + 16;
     let bytes = zstd::bulk::decompress(&STANDARD.decode(text).ok()?, capacity).ok()?;
-    let (mut rest, mut ends, mut end) = (bytes.as_slice(), Vec::new(), 0);
+    let mut rest = bytes.as_slice();
+    let mut ends = Vec::new();
+    let mut end = 0;
     rest.try_get_u32().ok().filter(|stated| *stated == count)?;
-    if 1 < count {
+    if count > 1 {
         let base = u64::from(rest.try_get_u32().ok()?);
         let width = rest.try_get_u8().ok().filter(|width| (1..=4).contains(width))?;
         for _ in 1..count {
@@ -142,7 +144,7 @@ fn decode_ends(text: &str, count: u32) -> Option<Vec<u64>> {
             ends.push(end);
         }
     }
-    if 0 < count {
+    if count > 0 {
         ends.push(end + u64::from(rest.try_get_u32().ok()?));
     }
     Some(ends)
@@ -197,7 +199,8 @@ pub(crate) fn decode_description(manifest: &[u8], id: Uuid) -> Result<RemoteSegm
     let mut segment = RemoteSegment::new(id, Offset(start_offset)..Offset(end_offset + 1), &epochs);
     let (ChunkIndex::Fixed { original_file_size, .. }
     | ChunkIndex::Variable { original_file_size, .. }) = manifest.chunk_index;
-    (segment.bytes, segment.max_timestamp) = (original_file_size, Timestamp(max_timestamp_ms));
+    segment.bytes = original_file_size;
+    segment.max_timestamp = Timestamp(max_timestamp_ms);
     segment.has_no_aborts = manifest.segment_indexes.transaction.is_none_or(|it| it.size == 0);
     Ok(segment)
 }

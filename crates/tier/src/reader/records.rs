@@ -62,10 +62,8 @@ impl RemoteReader {
                 ))?;
             }
             reader.release_passed_blocks();
-            let (position, served) = (
-                Some((extent.segment.id, reader.position)),
-                cursor.served + found.size_bytes() as u64,
-            );
+            let position = Some((extent.segment.id, reader.position));
+            let served = cursor.served + found.size_bytes() as u64;
             let mut state = self.state.lock();
             let cursors = &mut state.reads_of(&log, now).cursors;
             cursors.retain(|it| it.offset != found.next_offset);
@@ -90,12 +88,14 @@ impl RemoteReader {
         let share = (cache.read_ahead_budget() / partitions.len().max(1))
             .min(cache.limits.read_ahead_bytes);
         let mut remaining = (share as u64).min(INITIAL_READ_AHEAD_BYTES + 2 * served);
-        let (partition, mut position) = (&log.view.partition, Some(position));
+        let partition = &log.view.partition;
+        let mut position = Some(position);
         let is_remote = |end: &Offset| *end < log.view.local_start;
         let next = |it: &Extent<'_>| log.locate(Some(it.offsets.end).filter(is_remote)?).ok();
         let first = log.locate(extent.offsets.start).ok();
         for extent in std::iter::successors(first, next).take(READ_AHEAD_SEGMENTS_MAX) {
-            let (segment, key) = (extent.segment, CacheKey::Info(extent.segment.id));
+            let segment = extent.segment;
+            let key = CacheKey::Info(extent.segment.id);
             let download = || self.download(partition, segment, key, Target::Info(segment.clone()));
             let Ok(info) = cache.prefetch(key, now, download) else { return };
             let mut len = u64::from(segment.bytes);
@@ -111,12 +111,13 @@ impl RemoteReader {
                         break;
                     };
                     let download = || self.download(partition, segment, key, Target::Block(block));
-                    if 0 < len && cache.prefetch(key, now, download).is_err() {
+                    if len > 0 && cache.prefetch(key, now, download).is_err() {
                         return;
                     }
                 }
             }
-            (position, remaining) = (None, remaining.saturating_sub(len));
+            position = None;
+            remaining = remaining.saturating_sub(len);
             if remaining == 0 {
                 return;
             }
@@ -136,7 +137,8 @@ fn read_segment(
         Some((_, position)) => reader.position = position,
         None => ready!(reader.seek(cursor.offset))?,
     }
-    let (start, mut next_offset) = (reader.position, cursor.offset);
+    let start = reader.position;
+    let mut next_offset = cursor.offset;
     let mut load_next = |reader: &mut SegmentReader<'_>| -> Poll<Result<Option<bool>, ReadError>> {
         let Some(header) = ready!(reader.peek())?.filter(|header| header.base_offset < end) else {
             return Poll::Ready(Ok(None));

@@ -69,7 +69,7 @@ impl<'a> SegmentReader<'a> {
         self.position = self.info.summary.position_of_offset(offset);
         let hint = self.position;
         while let Some(header) = ready!(self.peek())? {
-            if 0 < hint && self.position == hint && offset < header.base_offset {
+            if hint > 0 && self.position == hint && offset < header.base_offset {
                 let reason = format!("the offset index skips offset {offset}");
                 return Poll::Ready(Err(self.reject(CacheKey::Info(self.segment.id), reason)));
             }
@@ -83,7 +83,8 @@ impl<'a> SegmentReader<'a> {
 
     /// The header of the next batch; `None` at the end of the segment.
     pub(super) fn peek(&mut self) -> Poll<Result<Option<BatchHeader>, ReadError>> {
-        let (position, size) = (self.position, self.info.blocks.segment_bytes);
+        let position = self.position;
+        let size = self.info.blocks.segment_bytes;
         if position == size {
             return Poll::Ready(Ok(None));
         }
@@ -134,7 +135,8 @@ impl<'a> SegmentReader<'a> {
         if !self.is_imported {
             return Poll::Ready(Ok(stored));
         }
-        let (mut batches, mut at) = (BytesMut::from(join(&stored)), 0);
+        let mut batches = BytesMut::from(join(&stored));
+        let mut at = 0;
         while let Some(fields) = batches.get_mut(at + LENGTH_AT..at + LEADER_EPOCH_AT + 4) {
             let (length, epoch) = fields.split_at_mut(LEADER_EPOCH_AT - LENGTH_AT);
             epoch.copy_from_slice(&IMPORTED_EPOCH.to_wire().to_be_bytes());
@@ -168,7 +170,8 @@ impl<'a> SegmentReader<'a> {
 
     /// Takes the blocks of a range from the cache, and returns their indexes. Requests all missing ones at once.
     fn hold(&mut self, range: Range<u64>) -> Poll<Result<Range<u64>, ReadError>> {
-        let (indexes, partition) = (self.block_indexes(&range), &self.log.view.partition);
+        let indexes = self.block_indexes(&range);
+        let partition = &self.log.view.partition;
         let mut is_complete = true;
         for index in indexes.clone() {
             let Err(at) = self.blocks.binary_search_by_key(&index, |(index, _)| *index) else {

@@ -159,7 +159,8 @@ fn search_segment(
         let from = search.searched.end;
         let may_match = search.accepts(header.max_timestamp) || !header.is_time_plausible();
         if may_match && from < header.next_offset() {
-            let (position, len) = (reader.position, header.total_len());
+            let position = reader.position;
+            let len = header.total_len();
             let bytes = ready!(reader.bytes(position..position + len as u64))?;
             let corrupt = |error| reader.reject_batch(len, &error);
             let batch = Batch::parse_checked(bytes).map_err(corrupt)?;

@@ -18,7 +18,8 @@ impl RemoteReader {
         local: &[AbortedTransaction],
         now: MonoTime,
     ) -> Poll<Result<Vec<AbortedTransaction>, ReadError>> {
-        let (mut found, local_start) = (Vec::new(), log.view.local_start);
+        let mut found = Vec::new();
+        let local_start = log.view.local_start;
         for visited in 0.. {
             // A transaction that is open at the end of a segment usually ends in the next one, whose snapshot then
             // ends the search. Further segments are worth a download only if they have aborts.

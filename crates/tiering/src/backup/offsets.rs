@@ -25,8 +25,8 @@ pub(super) async fn collect(
     let endpoint =
         image.endpoint(context.node.id(), &listener).ok_or("this broker is not registered")?;
     let mut options = ClientOptions::new(vec![HostPort::new(endpoint.host.clone(), endpoint.port)]);
-    (options.api_timeout, options.connection.client_id) =
-        (TIMEOUT, format!("broker-{}-tier-backup", context.node.id()));
+    options.api_timeout = TIMEOUT;
+    options.connection.client_id = format!("broker-{}-tier-backup", context.node.id());
     context.node.outgoing.load().brokers.apply(&mut options.connection);
     let admin = Admin::new(Client::new(options));
     let log_starts = collect_log_starts(&admin, image, backup).await;
@@ -74,7 +74,7 @@ impl Failures {
     /// Fails once the remaining lookups would probably time out too.
     fn add(&mut self, error: ClientError) -> Result<(), ClientError> {
         self.timeouts += u32::from(matches!(error, ClientError::TimedOut { .. }));
-        if TIMEOUTS_MAX <= self.timeouts {
+        if self.timeouts >= TIMEOUTS_MAX {
             return Err(error);
         }
         self.last = Some(error);
@@ -114,7 +114,8 @@ async fn collect_groups(
                 .into(),
         );
     }
-    let (listed, mut failures) = (admin.list_groups().await?, Failures::default());
+    let listed = admin.list_groups().await?;
+    let mut failures = Failures::default();
     if before.iter().all(|(leader, _)| leader.is_some()) && coordinators() == Some(before) {
         let ids: std::collections::BTreeSet<_> = listed.iter().map(|group| &group.id).collect();
         backup.groups.retain(|id, _| ids.contains(id));

@@ -165,7 +165,7 @@ async fn consume_from(context: Arc<Context>, leader: NodeId) {
         };
         // Errors are normal while leadership moves.
         let now = context.node.clock.now();
-        if super::STALE_AFTER <= now.since(*failing_since.get_or_insert(now)) {
+        if now.since(*failing_since.get_or_insert(now)) >= super::STALE_AFTER {
             context.warn(
                 "failed to read the metadata of remote segments",
                 &METADATA_TOPIC,
@@ -204,8 +204,8 @@ async fn fetch(context: &Context, link: &mut BrokerLink, leader: NodeId) -> Resu
         topics: topics.into_iter().collect(),
         ..Default::default()
     };
-    let (connection, sent) =
-        (link.connect(&context.node, FETCH_TIMEOUT).await?, context.node.clock.now());
+    let connection = link.connect(&context.node, FETCH_TIMEOUT).await?;
+    let sent = context.node.clock.now();
     let response = send_downgraded(&connection, &request).await?;
     let mut result = check_code(response.error_code);
     for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
@@ -302,7 +302,8 @@ fn decode(
     records: Bytes,
     from: Offset,
 ) -> Result<(Vec<(TopicIdPartition, Event)>, Offset), Error> {
-    let (mut events, mut next) = (Vec::new(), from);
+    let mut events = Vec::new();
+    let mut next = from;
     let report = |offset: Offset, error: Error| {
         context.node.metrics.counter(&table::TIER_INVALID_RECORDS, &[]).add(1);
         let subject = format!("{METADATA_TOPIC}-{index} at offset {offset}");

@@ -38,7 +38,8 @@ impl MetadataTopic {
         let index = metadata_partition(partition.id(), topic.partitions.len());
         let leader = topic.partitions.get(&index).and_then(|state| state.leader);
         let leader = leader.ok_or_else(|| format!("partition {index} has no leader"))?;
-        let (mut batch, (broker, now)) = (BatchBuilder::new(Compression::None), self.author());
+        let mut batch = BatchBuilder::new(Compression::None);
+        let (broker, now) = self.author();
         for event in events {
             batch.push_pair(now.timestamp(), None, Some(&event.encode(partition, broker, now)));
         }

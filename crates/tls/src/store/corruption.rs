@@ -68,7 +68,8 @@ fn assert_no_leak(found: Result<Vec<Entry>, StoreError>, key: &[u8]) {
         }
         texts.extend(entry.chain.iter().map(|certificate| subject(certificate)));
     }
-    let (hex_key, list) = (hex(key), format!("{key:?}"));
+    let hex_key = hex(key);
+    let list = format!("{key:?}");
     let list = list.trim_matches(['[', ']']);
     for text in texts {
         let is_leaked = text.contains(&hex_key) || text.contains(list) || text.contains(PASSWORD);
@@ -197,7 +198,8 @@ fn encryption_corruption_never_panics_or_leaks() {
             OID,
             &[&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 1, *random.choose(&[3, 5, 6])]],
         );
-        let (salt, count) = (random.bytes(8), encode(INTEGER, &[&[1]]));
+        let salt = random.bytes(8);
+        let count = encode(INTEGER, &[&[1]]);
         let parameters = encode(SEQUENCE, &[&encode(OCTET_STRING, &[&salt]), &count]);
         let len = random.index(40);
         let data = encode(OCTET_STRING, &[&random.bytes(len)]);
@@ -210,7 +212,10 @@ fn encryption_corruption_never_panics_or_leaks() {
 #[test]
 fn pbes2_accepts_parameter_variants() {
     use openssl::symm::{Cipher, encrypt};
-    let (plain, salt, iv, mut key) = (broker_key_and_chain().0, [7; 64], [9; 16], [0; 32]);
+    let plain = broker_key_and_chain().0;
+    let salt = [7; 64];
+    let iv = [9; 16];
+    let mut key = [0; 32];
     let digest = openssl::hash::MessageDigest::sha256();
     openssl::pkcs5::pbkdf2_hmac(PASSWORD.as_bytes(), &salt, 2, digest, &mut key).unwrap();
     let data =
@@ -263,7 +268,9 @@ fn trust_stores_open_only_with_their_password() {
             let len = random.index(40);
             (0..len).map(|_| *random.choose(&['a', ' ', '"', '\\', 'ü', '😀'])).collect()
         };
-        let (alias, password, other) = (text(), text(), text());
+        let alias = text();
+        let password = text();
+        let other = text();
         let store = pkcs12::build_trust_store(&chain[0], &alias, &password, &random.bytes(20));
         let open = |password| {
             parse_binary_store(&store, Passwords { store: Some(password), ..TRUST_STORE_PASSWORDS })

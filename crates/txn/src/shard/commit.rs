@@ -36,7 +36,8 @@ impl TxnShard {
         entry.has_pending_change = true;
         let stages = intermediate.map(Some).into_iter().chain([next.as_ref()]);
         let records = stages.map(|stage| records::encode(id, stage, self.config.version)).collect();
-        let (change, target) = (Change { id: id.clone(), next }, self.config.append_bytes_target);
+        let change = Change { id: id.clone(), next };
+        let target = self.config.append_bytes_target;
         self.journal.push(Writer::Coordinator, records, [change], reply, target);
     }
 

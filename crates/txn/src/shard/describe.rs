@@ -25,7 +25,8 @@ impl TxnShard {
 
     pub(super) fn list(&self, now: Now, filter: &ListFilter) -> RequestOutcome {
         let matches_filter = |stage: &TransactionMetadata| {
-            let (producer, status) = (stage.producer().id, stage.status());
+            let producer = stage.producer().id;
+            let status = stage.status();
             let is_older_than = |longer_than| {
                 // As in Kafka, an id with no transaction start time passes any duration filter.
                 stage.started().is_none_or(|started| started.plus(longer_than) < now.wall)

@@ -13,7 +13,8 @@ impl TxnShard {
     ) -> Result<RequestOutcome, TxnError> {
         let stage = self.find_entry(&request.id)?.stable_stage()?;
         check_producer(stage, request.producer)?;
-        let (partitions, version) = (request.partitions.clone(), request.version);
+        let partitions = request.partitions.clone();
+        let version = request.version;
         let next = match stage {
             TransactionMetadata::Open(open) if partitions.is_subset(&open.state.partitions) => {
                 return Ok(RequestOutcome::Respond(Response::AddPartitions(Ok(()))));

@@ -25,8 +25,8 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
         name: "a renewal does not extend the lock",
         switches: &[SwitchableMutation {
             file: "share/src/partition.rs",
-            find: "span.lock = Some((member.clone(), until));",
-            replace: "if !$on { $found }",
+            find: "Ack::Renew => {\n                        span.lock = Some((member.clone(), until));",
+            replace: "Ack::Renew => { if !$on { span.lock = Some((member.clone(), until)); }",
         }],
         detector: Detector::Scenario("each_acquisition_lock_has_its_own_holder_and_expiry"),
     },

@@ -28,7 +28,7 @@ pub(crate) enum Detector {
 
 const REPLAY_WITHOUT_VERIFYING: SwitchableMutation = SwitchableMutation {
     file: "log/src/journal/restore.rs",
-    find: "        let (len, end) = (file.len()?, position.saturating_add(bytes.len() as u64));",
+    find: "let end = position.saturating_add(bytes.len() as u64);",
     replace: "if $on { file.write_at(&[bytes], position)?; return Ok(RestoreOutcome::Restored(bytes.len() as u64)); } $found",
 };
 

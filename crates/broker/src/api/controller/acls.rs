@@ -27,8 +27,9 @@ pub(crate) fn create(
     let checks: Vec<Outcome> = request.creations.iter().map(check_name).collect();
     let valid = request.creations.iter().zip(&checks).filter(|(_, check)| check.is_ok());
     let acls: Vec<Acl> = valid.map(|(creation, _)| to_acl(creation)).collect();
-    let (authorized, permissions, requested) =
-        (authorize(parts, ctx), ctx.permissions.clone(), acls.clone());
+    let authorized = authorize(parts, ctx);
+    let permissions = ctx.permissions.clone();
+    let requested = acls.clone();
     send_audited(
         authorized,
         parts.controller.as_ref(),
@@ -107,7 +108,8 @@ pub(crate) fn delete(
 ) -> Reply<DeleteAclsResponse> {
     let filters: Vec<AclFilter> = request.filters.iter().map(to_acl_filter).collect();
     let filter_count = filters.len();
-    let (authorized, permissions) = (authorize(parts, ctx), ctx.permissions.clone());
+    let authorized = authorize(parts, ctx);
+    let permissions = ctx.permissions.clone();
     send_audited(
         authorized,
         parts.controller.as_ref(),

@@ -34,7 +34,8 @@ pub(crate) fn incremental_alter(
     ctx: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> Reply<IncrementalAlterConfigsResponse> {
-    let (mut resources, controller) = (Vec::new(), parts.controller.as_ref());
+    let mut resources = Vec::new();
+    let controller = parts.controller.as_ref();
     if request.resources.iter().any(is_malformed) {
         return Reply::Now(malformed_response(&request));
     }
@@ -224,7 +225,9 @@ fn resource_results(
         for (resource, names) in
             requested.iter().filter(|(resource, _)| succeeded.contains(resource))
         {
-            let (kind, name, names) = (resource.kind, &resource.name, names.join(", "));
+            let kind = resource.kind;
+            let name = &resource.name;
+            let names = names.join(", ");
             subject.log_change(format_args!("changed configs of {kind:?} {name:?} ({names})"));
         }
     }

@@ -162,12 +162,14 @@ impl ObserverFetch {
                 return FetchAttempt::Ready(data);
             }
             PositionStatus::Snapshot(id) => {
-                let (end_offset, epoch) = (id.end.to_wire(), id.epoch.to_wire());
+                let end_offset = id.end.to_wire();
+                let epoch = id.epoch.to_wire();
                 data.snapshot_id = WireSnapshotId { end_offset, epoch };
                 return FetchAttempt::Ready(data);
             }
             PositionStatus::Diverging { epoch, end } => {
-                let (epoch, end_offset) = (epoch.to_wire(), end.to_wire());
+                let epoch = epoch.to_wire();
+                let end_offset = end.to_wire();
                 data.diverging_epoch = EpochEndOffset { epoch, end_offset };
                 return FetchAttempt::Ready(data);
             }

@@ -62,8 +62,8 @@ pub(crate) fn vote(
     request: VoteRequest,
 ) -> Reply<VoteResponse> {
     let parsed = metadata_partition!(request).and_then(|it| {
-        let (candidate, epoch) =
-            (NodeId::from_wire(it.replica_id)?, LeaderEpoch::from_wire(it.replica_epoch)?);
+        let candidate = NodeId::from_wire(it.replica_id)?;
+        let epoch = LeaderEpoch::from_wire(it.replica_epoch)?;
         Some((
             KraftRequest::Vote(candidate, epoch),
             replica_key(request.voter_id, it.voter_directory_id),
@@ -83,8 +83,8 @@ pub(crate) fn begin_epoch(
     request: BeginQuorumEpochRequest,
 ) -> Reply<BeginQuorumEpochResponse> {
     let parsed = metadata_partition!(request).and_then(|it| {
-        let (leader, epoch) =
-            (NodeId::from_wire(it.leader_id)?, LeaderEpoch::from_wire(it.leader_epoch)?);
+        let leader = NodeId::from_wire(it.leader_id)?;
+        let epoch = LeaderEpoch::from_wire(it.leader_epoch)?;
         Some((
             KraftRequest::Begin(leader, epoch),
             replica_key(request.voter_id, it.voter_directory_id),
@@ -100,8 +100,8 @@ pub(crate) fn end_epoch(
     request: EndQuorumEpochRequest,
 ) -> Reply<EndQuorumEpochResponse> {
     let parsed = metadata_partition!(request).and_then(|it| {
-        let (leader, epoch) =
-            (NodeId::from_wire(it.leader_id)?, LeaderEpoch::from_wire(it.leader_epoch)?);
+        let leader = NodeId::from_wire(it.leader_id)?;
+        let epoch = LeaderEpoch::from_wire(it.leader_epoch)?;
         Some((KraftRequest::End(leader, epoch), None))
     });
     let outcome = handle(parts, ctx, request.cluster_id, parsed);
@@ -132,7 +132,8 @@ fn handle(
     async move {
         let (request, voter) = checked?;
         let mut response = if voter.is_some_and(|voter| !voter.matches(quorum.replica_key())) {
-            let (error, epoch) = (ErrorCode::InvalidVoterKey, quorum.status().epoch);
+            let error = ErrorCode::InvalidVoterKey;
+            let epoch = quorum.status().epoch;
             KraftResponse { error, epoch, leader: None }
         } else {
             quorum.handle_kraft_request(request).await.ok_or(ErrorCode::BrokerNotAvailable)?

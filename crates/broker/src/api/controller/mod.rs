@@ -94,7 +94,8 @@ pub(super) fn send_within_quota<R: Message + Send + 'static>(
     request: Request,
     respond: impl FnOnce(Result<Response, ApiError>) -> R + Send + 'static,
 ) -> Reply<R> {
-    let (config, clock) = (node.config.load(), node.clock);
+    let config = node.config.load();
+    let clock = node.clock;
     let quota = quotas.mutation_quota(ctx, strict_since, &config.quotas, clock.now());
     let wait = call_controller_within_quota(controller, request, quota.clone());
     Reply::later(async move {

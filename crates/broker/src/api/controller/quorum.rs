@@ -37,7 +37,9 @@ pub(crate) fn describe(
     if !is_metadata_partition {
         return Reply::Now(unknown_partitions_response(&request));
     }
-    let (node, quorum, version) = (node.clone(), quorum.clone(), ctx.version);
+    let node = node.clone();
+    let quorum = quorum.clone();
+    let version = ctx.version;
     Reply::later(async move {
         match quorum.describe().await {
             Some(view) => quorum_response(&node, &quorum, &view, version),

@@ -51,7 +51,8 @@ pub(crate) fn register_broker(
             .features
             .iter()
             .map(|f| {
-                let (min, max) = (f.min_supported_version, f.max_supported_version);
+                let min = f.min_supported_version;
+                let max = f.max_supported_version;
                 (f.name.to_string(), VersionRange { min, max })
             })
             .collect(),
@@ -113,8 +114,9 @@ pub(crate) fn heartbeat(
         offline_dirs: dirs(&request.offline_log_dirs),
         cordoned_dirs: cordoned.map(dirs),
     });
-    let (clock, telemetry, balancer) =
-        (parts.node.clock, parts.telemetry.clone(), parts.balancer.clone());
+    let clock = parts.node.clock;
+    let telemetry = parts.telemetry.clone();
+    let balancer = parts.balancer.clone();
     send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::Heartbeat(reply)) => {
             telemetry.record_heartbeat(broker, clock.now());
@@ -163,7 +165,8 @@ pub(crate) fn register_controller(
             .features
             .iter()
             .map(|f| {
-                let (min, max) = (f.min_supported_version, f.max_supported_version);
+                let min = f.min_supported_version;
+                let max = f.max_supported_version;
                 (f.name.to_string(), VersionRange { min, max })
             })
             .collect(),

@@ -29,7 +29,8 @@ pub(crate) fn alter(
         salted_password: entry.salted_password.clone(),
     });
     let changes = AlterScram { deletions: deletions.collect(), upsertions: upsertions.collect() };
-    let (controller_request, permissions) = (Request::AlterScram(changes), ctx.permissions.clone());
+    let controller_request = Request::AlterScram(changes);
+    let permissions = ctx.permissions.clone();
     send_audited(authorize_cluster(ctx), controller, controller_request, move |response| {
         let results: Vec<(String, Outcome)> = match response {
             Ok(Response::ScramAltered(results)) => results,

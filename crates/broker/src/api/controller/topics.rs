@@ -197,7 +197,8 @@ pub(crate) fn delete(
         deleted.extend(denied);
         let responses = deleted.into_iter().map(|topic| {
             let (error_code, error_message) = outcome_fields(&topic.result);
-            let (name, topic_id) = (topic.name.map(Str::from), topic.id.0);
+            let name = topic.name.map(Str::from);
+            let topic_id = topic.id.0;
             DeletableTopicResult { name, topic_id, error_code, error_message }
         });
         let responses = responses.collect();
@@ -240,7 +241,8 @@ fn split_by_authorization(
         // The controller rejects entries that have neither a name nor an id, or both.
         _ => None,
     };
-    let (mut permitted, mut denied) = (Vec::new(), Vec::new());
+    let mut permitted = Vec::new();
+    let mut denied = Vec::new();
     for topic in topics {
         match error(&topic) {
             None => permitted.push(topic),

@@ -33,7 +33,8 @@ pub(crate) fn add(
     request: AddRaftVoterRequest,
 ) -> Reply<AddRaftVoterResponse> {
     let authorized = authorize_cluster(ctx);
-    let (node, quorum) = (node.clone(), quorum.clone());
+    let node = node.clone();
+    let quorum = quorum.clone();
     Reply::later(async move {
         let outcome = match authorized {
             Ok(()) => add_voter(&node, &quorum, &request).await,
@@ -90,7 +91,8 @@ pub(crate) fn remove(
     request: RemoveRaftVoterRequest,
 ) -> Reply<RemoveRaftVoterResponse> {
     let authorized = authorize_cluster(ctx);
-    let (node, quorum) = (node.clone(), quorum.clone());
+    let node = node.clone();
+    let quorum = quorum.clone();
     Reply::later(async move {
         let outcome = match authorized {
             Ok(()) => remove_voter(&node, &quorum, &request).await,
@@ -166,7 +168,9 @@ pub(crate) fn update(
         let error_code = error.code.code();
         return Reply::Now(UpdateRaftVoterResponse { error_code, ..Default::default() });
     }
-    let (node, quorum, listener) = (node.clone(), quorum.clone(), ctx.listener.clone());
+    let node = node.clone();
+    let quorum = quorum.clone();
+    let listener = ctx.listener.clone();
     Reply::later(async move {
         let outcome = update_voter(&node, &quorum, &request).await;
         let mut current_leader = CurrentLeader::default();
@@ -175,7 +179,8 @@ pub(crate) fn update(
         let (leader_id, endpoint) = leader_fields(quorum.leader_hint(&node, &status, &listener));
         current_leader.leader_id = leader_id;
         if let Some((host, port)) = endpoint {
-            (current_leader.host, current_leader.port) = (host, port.into());
+            current_leader.host = host;
+            current_leader.port = port.into();
         }
         let error_code = outcome.err().unwrap_or(ErrorCode::None).code();
         UpdateRaftVoterResponse { error_code, current_leader, ..Default::default() }

@@ -28,7 +28,8 @@ impl PendingFetch {
             return FetchResponse { throttle_time_ms, session_id, ..FetchResponse::default() };
         }
         if read.throttled > 0 {
-            let (config, now) = (self.parts.node.config.load(), self.parts.node.clock.now());
+            let config = self.parts.node.config.load();
+            let now = self.parts.node.clock.now();
             self.parts.replicas.throttles.record(
                 QuotaSide::Leader,
                 read.throttled,
@@ -71,7 +72,7 @@ impl PendingFetch {
             self.changed.as_ref(),
             random_id,
         );
-        if LEADER_HINTS_VERSION <= self.ctx.version {
+        if self.ctx.version >= LEADER_HINTS_VERSION {
             response.node_endpoints = self.node_endpoints(&leaders);
         }
         response
@@ -142,7 +143,7 @@ impl PendingFetch {
                         | ErrorCode::TopicAuthorizationFailed
                 );
                 data.aborted_transactions = failed_before_read.then(Vec::new);
-                if LEADER_HINTS_VERSION <= self.ctx.version
+                if self.ctx.version >= LEADER_HINTS_VERSION
                     && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
                 {
                     let (id, name) = match &key.0 {

@@ -118,7 +118,8 @@ impl PendingFetch {
 
     /// Partitions do not report changes of the preferred read replica, or of a follower replica's log start offset.
     fn is_notified_of_changes(&self, partition: &Partition) -> bool {
-        let (image, (topic, index)) = (self.parts.node.image.load(), partition.id());
+        let image = self.parts.node.image.load();
+        let (topic, index) = partition.id();
         let state = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
         self.rack.is_none() && state.is_some_and(|it| it.leader == Some(self.parts.node.id()))
     }

@@ -70,7 +70,7 @@ pub(super) fn begin_verification(
         let Some(write) = transactional_write(append) else { return true };
         let checked = append.partition.start_transaction_verification(
             write,
-            IMPLICIT_ADD_VERSION <= version,
+            version >= IMPLICIT_ADD_VERSION,
             node.clock.wall(),
         );
         // Errors are not reported here: the append itself fails with the same error.
@@ -145,10 +145,11 @@ impl PendingVerification {
         coordinators: &Coordinators,
         producer: ProducerIdAndEpoch,
     ) -> (InlineVec<PendingAppend>, InlineVec<(PendingAppend, Rejection)>) {
-        let (mut ready, mut rejected, mut unverified) =
-            (InlineVec::new(), InlineVec::new(), InlineVec::new());
+        let mut ready = InlineVec::new();
+        let mut rejected = InlineVec::new();
+        let mut unverified = InlineVec::new();
         for mut append in std::mem::take(&mut self.appends) {
-            let adds_partitions = IMPLICIT_ADD_VERSION <= self.version;
+            let adds_partitions = self.version >= IMPLICIT_ADD_VERSION;
             let guard = transactional_write(&append).map_or(Ok(None), |write| {
                 append.partition.start_transaction_verification(
                     write,
@@ -173,8 +174,8 @@ impl PendingVerification {
             id: self.id.clone(),
             producer,
             partitions: partitions.collect(),
-            adds_partitions: IMPLICIT_ADD_VERSION <= self.version,
-            supports_abortable: ABORTABLE_VERSION <= self.version,
+            adds_partitions: self.version >= IMPLICIT_ADD_VERSION,
+            supports_abortable: self.version >= ABORTABLE_VERSION,
         };
         let outcomes = match entry.adds_partitions {
             true => entry.verify_with_retry(&coordinators.verifier).await,

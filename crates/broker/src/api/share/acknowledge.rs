@@ -56,12 +56,15 @@ pub(crate) fn handle(
         }
     }
     acks.end_session_if_final(parts, &id, request.share_session_epoch);
-    let (parts, listener) = (parts.clone(), ctx.listener.clone());
+    let parts = parts.clone();
+    let listener = ctx.listener.clone();
     let acquisition_lock_timeout_ms = to_wire_millis(share_partitions.config(&id.0).lock);
     Reply::later(async move {
-        let (mut topics, mut leaders) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        let mut leaders = Vec::new();
         for (key, result) in acks.wait_until_persisted(&parts).await {
-            let ((error_code, error_message), partition_index) = (error_fields(&result), key.1);
+            let (error_code, error_message) = error_fields(&result);
+            let partition_index = key.1;
             let (leader_id, leader_epoch) = leader_hint(&parts, key, error_code, &mut leaders);
             let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
             topics.entry(key.0).or_default().push(PartitionData {
@@ -131,9 +134,11 @@ pub(super) fn parse_acks<'a>(
     batches: impl Iterator<Item = (i64, i64, &'a [i8])>,
     allows_renew: bool,
 ) -> Option<AckRanges> {
-    let (mut acks, mut next) = (Vec::new(), Offset::ZERO);
+    let mut acks = Vec::new();
+    let mut next = Offset::ZERO;
     for (first, last, types) in batches {
-        let (first, end) = (Offset::from_wire(first)?, Offset::from_wire(last.checked_add(1)?)?);
+        let first = Offset::from_wire(first)?;
+        let end = Offset::from_wire(last.checked_add(1)?)?;
         if first < next
             || end <= first
             || (types.len() != 1 && types.len() as u64 != end.since(first))

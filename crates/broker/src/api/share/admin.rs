@@ -40,8 +40,8 @@ impl AdminSession {
         group: Option<&Str>,
     ) -> Result<Self, Rejection> {
         let member = Str::from(crate::api::join_group::random_uuid().to_string());
-        let (id, config) =
-            (validate_member(parts, ctx, group, Some(&member))?, parts.node.config.load());
+        let id = validate_member(parts, ctx, group, Some(&member))?;
+        let config = parts.node.config.load();
         // Admin requests must work even when the broker has reached its session limit.
         parts.coordinators.shares.partitions.sessions.open(&id, ctx.connection.id, usize::MAX)?;
         let deadline = Instant::now() + config.shares.write_timeout * 3;
@@ -80,7 +80,8 @@ pub(super) fn list_in_flight(
         Err(rejection) => return Reply::Now(error_response!(ShareFetchResponse, rejection)),
     };
     Reply::later(async move {
-        let (mut responses, mut seen) = (Vec::new(), std::collections::HashSet::new());
+        let mut responses = Vec::new();
+        let mut seen = std::collections::HashSet::new();
         for topic in request.topics {
             let mut partitions = Vec::new();
             for partition_index in topic.partitions.into_iter().map(|it| it.partition_index) {
@@ -93,8 +94,8 @@ pub(super) fn list_in_flight(
                         share_partition.pending_records()
                     })
                     .await;
-                let ((error_code, message), (records, holder)) =
-                    (error_fields(&found), found.unwrap_or_default());
+                let (error_code, message) = error_fields(&found);
+                let (records, holder) = found.unwrap_or_default();
                 partitions.push(fetched::PartitionData {
                     partition_index,
                     error_code,
@@ -131,7 +132,8 @@ pub(super) fn force_acknowledge(
         Err(rejection) => return Reply::Now(error_response!(ShareAcknowledgeResponse, rejection)),
     };
     Reply::later(async move {
-        let (group, first) = (&session.id.0, offsets.start);
+        let group = &session.id.0;
+        let first = offsets.start;
         let config = session.parts.coordinators.shares.partitions.config(group);
         let result = session.with_share_partition(key, async move |share_partition| {
             share_partition

@@ -41,10 +41,8 @@ pub(crate) fn handle(
     let timeout = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     match PendingShareFetch::validate_and_acknowledge(parts, ctx, &request) {
         Ok((mut fetch, acks)) => {
-            let (config, deadline) = (
-                parts.coordinators.shares.partitions.config(&fetch.id.0),
-                Instant::now() + timeout,
-            );
+            let config = parts.coordinators.shares.partitions.config(&fetch.id.0);
+            let deadline = Instant::now() + timeout;
             let uncached = fetch
                 .share_partitions
                 .iter()
@@ -165,7 +163,8 @@ impl PendingShareFetch {
     ) -> Result<(Self, PendingAcks), Rejection> {
         let id =
             validate_member(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
-        let (keys, config) = (update_session(parts, ctx, &id, request)?, parts.node.config.load());
+        let keys = update_session(parts, ctx, &id, request)?;
+        let config = parts.node.config.load();
         let limit = parts.quotas.max_fetch_bytes(ctx, &config.quotas).unwrap_or(usize::MAX);
         let limit = limit.min(usize::try_from(config.fetch.bytes_max).unwrap_or(usize::MAX));
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(limit);
@@ -187,7 +186,8 @@ impl PendingShareFetch {
             is_done: keys.is_empty(),
             id,
         };
-        let (share_partitions, mut unknown) = (&parts.coordinators.shares.partitions, 0);
+        let share_partitions = &parts.coordinators.shares.partitions;
+        let mut unknown = 0;
         for (key, is_new) in keys {
             let authorized = ctx
                 .check_topic_by_id_or_name(&parts.node, Some(key.0), "")
@@ -202,7 +202,7 @@ impl PendingShareFetch {
                     fetch.record_result(key, Err(rejection));
                 }
             }
-            if MAX_UNKNOWN_PARTITIONS < unknown {
+            if unknown > MAX_UNKNOWN_PARTITIONS {
                 share_partitions.end_session(&fetch.id);
                 let text =
                     "the share session has more than 1,000 unknown or unauthorized partitions";
@@ -251,7 +251,7 @@ impl PendingShareFetch {
         let Some(since) = self.waiting_since else { return };
         let all = &self.share_partitions;
         let acquirable = all.iter().filter(|(_, it)| it.is_acquirable(config)).count();
-        if (0 < acquirable || !may_wait)
+        if (acquirable > 0 || !may_wait)
             && let Some(meters) = all.iter().find_map(|(_, it)| it.group_meters())
         {
             meters.record_fetch(acquirable, all.len(), since.elapsed());
@@ -262,14 +262,17 @@ impl PendingShareFetch {
     /// Acquires records from the share-partitions, up to the request's limits.
     fn acquire_records(&mut self, may_wait: bool) {
         let parts = self.parts.clone();
-        let (config, now) =
-            (parts.coordinators.shares.partitions.config(&self.id.0), parts.node.clock.now());
+        let config = parts.coordinators.shares.partitions.config(&self.id.0);
+        let now = parts.node.clock.now();
         self.record_acquirable_partitions(&config, may_wait);
-        let (mut min_bytes, mut results) = (if may_wait { self.min_bytes } else { 0 }, Vec::new());
+        let mut min_bytes = if may_wait { self.min_bytes } else { 0 };
+        let mut results = Vec::new();
         let mut bytes_read = 0;
         for (key, share_partition) in &self.share_partitions {
-            let (member, mode, records, max_bytes) =
-                (&self.id.1, self.mode, self.max_records, self.max_bytes);
+            let member = &self.id.1;
+            let mode = self.mode;
+            let records = self.max_records;
+            let max_bytes = self.max_bytes;
             let acquire = AcquireRequest {
                 member,
                 config: &config,
@@ -287,7 +290,8 @@ impl PendingShareFetch {
                     acquired.iter().map(|it| it.offsets.end.since(it.offsets.start)).sum();
                 self.max_records =
                     self.max_records.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
-                (self.max_bytes, min_bytes) = (self.max_bytes.saturating_sub(records.len()), 0);
+                self.max_bytes = self.max_bytes.saturating_sub(records.len());
+                min_bytes = 0;
                 if release_acquired_if_scarce(records, bytes_read) {
                     self.max_bytes = 0;
                 }
@@ -313,8 +317,8 @@ impl PendingShareFetch {
         let entry = self.responses.entry(key).or_default();
         (entry.error_code, entry.error_message) = error_fields(&result);
         let Delivery { records, acquired } = result.unwrap_or_default();
-        (entry.records, entry.acquired_records) =
-            (records, acquired.into_iter().map(acquired_to_wire).collect());
+        entry.records = records;
+        entry.acquired_records = acquired.into_iter().map(acquired_to_wire).collect();
     }
 
     /// Authorizes again, because the member chooses how long to wait and may have lost its permissions meanwhile.
@@ -381,7 +385,9 @@ impl PendingShareFetch {
 
     fn build_response(self) -> ShareFetchResponse {
         let Self { parts, ctx, id, responses, .. } = self;
-        let (mut topics, mut leaders, mut bytes) = (BTreeMap::<_, Vec<_>>::new(), Vec::new(), 0);
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        let mut leaders = Vec::new();
+        let mut bytes = 0;
         for (key, entry) in responses {
             let (leader_id, leader_epoch) =
                 leader_hint(&parts, key, entry.error_code, &mut leaders);

@@ -38,7 +38,8 @@ pub(crate) fn heartbeat(
         client_id: ctx.client_id_or_empty().to_owned(),
         client_host: format!("/{}", ottla_net::format_like_java(ctx.peer)),
     };
-    let (parts, group) = (parts.clone(), GroupId::from(&*request.group_id));
+    let parts = parts.clone();
+    let group = GroupId::from(&*request.group_id);
     let pending = parts
         .coordinators
         .groups
@@ -96,7 +97,8 @@ async fn initialize_share_state(parts: Arc<NodeParts>, group: GroupId, work: Sha
     ensure_state_topic(&parts);
     let failed = parts.coordinators.shares.initialize_group_state(&group, work, |_, _| None).await;
     if let Some((.., rejection)) = failed.iter().flatten().next() {
-        let (code, reason) = (rejection.code, rejection.message());
+        let code = rejection.code;
+        let reason = rejection.message();
         tracing::warn!(%group, %code, why = reason, "failed to initialize share-partition state; the affected partitions are not assigned yet");
     }
 }
@@ -106,7 +108,8 @@ pub(crate) fn describe(
     ctx: &RequestContext,
     request: ShareGroupDescribeRequest,
 ) -> Reply<ShareGroupDescribeResponse> {
-    let (parts, ctx) = (parts.clone(), ctx.clone());
+    let parts = parts.clone();
+    let ctx = ctx.clone();
     Reply::later(async move {
         let mut groups = Vec::new();
         for group_id in request.group_ids {

@@ -38,7 +38,8 @@ fn find_partition(
     topic: &Result<TopicId, Rejection>,
     index: i32,
 ) -> Result<TopicIdPartition, Rejection> {
-    let (topic, image) = (topic.clone()?, parts.node.image.load());
+    let topic = topic.clone()?;
+    let image = parts.node.image.load();
     let exists =
         |index: &_| image.topic_by_id(topic).is_some_and(|it| it.partitions.contains_key(index));
     Ok((
@@ -73,12 +74,14 @@ pub(crate) fn describe(
     ctx: &RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> Reply<DescribeShareGroupOffsetsResponse> {
-    let (parts, ctx) = (parts.clone(), ctx.clone());
+    let parts = parts.clone();
+    let ctx = ctx.clone();
     Reply::later(async move {
         let mut groups = Vec::new();
         for group in request.groups {
             let topics = describe_group(&parts, &ctx, &group).await;
-            let ((error_code, error_message), group_id) = (error_fields(&topics), group.group_id);
+            let (error_code, error_message) = error_fields(&topics);
+            let group_id = group.group_id;
             groups.push(DescribeShareGroupOffsetsResponseGroup {
                 group_id,
                 topics: topics.unwrap_or_default(),
@@ -175,7 +178,8 @@ fn partition_response(
     state: Result<PersistedState, Rejection>,
     end: Option<Offset>,
 ) -> DescribeShareGroupOffsetsResponsePartition {
-    let ((error_code, error_message), state) = (error_fields(&state), state.unwrap_or_default());
+    let (error_code, error_message) = error_fields(&state);
+    let state = state.unwrap_or_default();
     let delivered = state
         .records
         .start
@@ -231,7 +235,8 @@ pub(crate) fn alter(
     ctx: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> Reply<AlterShareGroupOffsetsResponse> {
-    let (parts, ctx) = (parts.clone(), ctx.clone());
+    let parts = parts.clone();
+    let ctx = ctx.clone();
     Reply::later(async move {
         match reset_offsets(&parts, &ctx, request).await {
             Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
@@ -308,7 +313,8 @@ pub(crate) fn delete(
             .into_iter()
             .map(|it| (find_topic(parts, ctx, &it.topic_name), it.topic_name)),
     );
-    let (shares, group) = (parts.coordinators.shares.clone(), GroupId::from(&*request.group_id));
+    let shares = parts.coordinators.shares.clone();
+    let group = GroupId::from(&*request.group_id);
     if parts.coordinators.groups.is_share_group(&group) {
         ensure_state_topic(parts);
     }

@@ -182,7 +182,8 @@ impl AccessQuery {
                 authorizer.authorize(self.client(), action)
             }
             (Operation::IdempotentWrite, _) => {
-                let (write, topic) = (Operation::Write, ResourceType::Topic);
+                let write = Operation::Write;
+                let topic = ResourceType::Topic;
                 authorizer.authorize_by_resource_type(self.client(), write, topic)
             }
             _ => direct,
@@ -270,7 +271,8 @@ fn operation_name(operation: Operation) -> String {
 
 /// The command line that grants or revokes an ACL.
 fn format_acl_command(verb: &str, acl: &Acl) -> String {
-    let (kind, name) = (acl.principal.kind(), acl.principal.name());
+    let kind = acl.principal.kind();
+    let name = acl.principal.name();
     let is_plain = kind == Principal::USER_TYPE && !name.contains(':') && !name.starts_with('-');
     let user = shell_quote(if is_plain { name } else { acl.principal.as_str() });
     let resource = match acl.resource_type {

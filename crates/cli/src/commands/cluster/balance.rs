@@ -71,7 +71,7 @@ fn find_omissions(cluster: &Cluster, plan: &Plan) -> Vec<String> {
             omissions.push(format!("broker {id} has a disk that is over {percent}% full"));
         }
     }
-    if 0 < plan.skipped {
+    if plan.skipped > 0 {
         let count = pluralize(plan.skipped, "partition");
         let has_cordons =
             !cluster.keeps_cordoned_replicas && cluster.brokers.values().any(|it| it.is_cordoned);
@@ -82,8 +82,8 @@ fn find_omissions(cluster: &Cluster, plan: &Plan) -> Vec<String> {
 }
 
 fn summarize(cluster: &Cluster, plan: &Plan, rate: Option<u64>) -> String {
-    let (mut text, mut table) =
-        (Text::default(), Table::new(&["broker", "replicas", "leaders", "size"]));
+    let mut text = Text::default();
+    let mut table = Table::new(&["broker", "replicas", "leaders", "size"]);
     let after = plan.loads(cluster);
     for (id, old) in Plan::default().loads(cluster) {
         let new = after.get(&id).copied().unwrap_or_default();

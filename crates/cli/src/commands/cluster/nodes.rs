@@ -37,7 +37,9 @@ pub(crate) async fn list_nodes(admin: &Admin) -> Result<Vec<ClusterNode>, Client
     }
     for broker in admin.describe_cluster().await?.brokers {
         let node: &mut ClusterNode = all.entry(broker.id).or_default();
-        (node.id, node.is_broker, node.address) = (broker.id, true, Some(broker.address));
+        node.id = broker.id;
+        node.is_broker = true;
+        node.address = Some(broker.address);
     }
     Ok(all.into_values().collect())
 }

@@ -23,7 +23,8 @@ impl Waiter {
         &self,
         mut check: impl AsyncFnMut() -> Result<(), String>,
     ) -> Result<(), Failure> {
-        let (started, mut last_report) = (Instant::now(), Instant::now());
+        let started = Instant::now();
+        let mut last_report = Instant::now();
         while let Err(reason) = check().await {
             if self.timeout_secs <= started.elapsed().as_secs() {
                 return Err(Failure::new(

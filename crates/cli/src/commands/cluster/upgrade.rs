@@ -52,7 +52,8 @@ pub(crate) struct ConfirmArgs {
 }
 
 pub(crate) fn parse_release(text: &str) -> Result<MetadataVersion, String> {
-    let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::MAXIMUM);
+    let oldest = MetadataVersion::MINIMUM;
+    let newest = MetadataVersion::MAXIMUM;
     let found = MetadataVersion::parse(text).filter(|version| *version <= newest);
     found.ok_or_else(|| {
         format!("supported releases are {} to {}", oldest.release(), newest.release())
@@ -272,8 +273,8 @@ fn plan_level_changes(
                 continue;
             }
             Feature::Share
-                if levels.get(feature.name()).is_some_and(|level| 0 < *level)
-                    && 0 < feature.default_level(release) =>
+                if levels.get(feature.name()).is_some_and(|level| *level > 0)
+                    && feature.default_level(release) > 0 =>
             {
                 "dead-letter queues (KIP-1191)"
             }
@@ -305,7 +306,8 @@ fn differing_capabilities(one: MetadataVersion, other: MetadataVersion) -> Strin
 
 impl LevelChange {
     fn check(&self) -> Result<(), Failure> {
-        let (feature, to) = (self.feature, format_level(self.feature, self.to));
+        let feature = self.feature;
+        let to = format_level(self.feature, self.to);
         if let Some(current) = MetadataVersion::from_level(self.from)
             .filter(|_| self.irreversible && self.to < self.from)
         {

@@ -77,7 +77,7 @@ impl ShareRun<'_> {
         };
         let mut remaining = self.args.record_limit();
         let mut idle = IdleTimer::new();
-        while 0 < remaining {
+        while remaining > 0 {
             // With a backlog the poll never waits, and a signal would not be seen.
             tokio::task::yield_now().await;
             let mut records = consumer.poll(POLL_TIMEOUT).await?;

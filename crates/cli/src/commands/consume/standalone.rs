@@ -194,8 +194,8 @@ impl Lookup<'_> {
         for (key, wanted, start, end) in self.resolve(position).await? {
             let offset = wanted.min(end).max(start);
             if offset != wanted {
-                let ((topic, index), side) =
-                    (&key, if offset == start && wanted < start { "starts" } else { "ends" });
+                let (topic, index) = &key;
+                let side = if offset == start && wanted < start { "starts" } else { "ends" };
                 self.terminal.warn(format!(
                     "{topic}-{index} has no offset {wanted}: it {side} at {offset}, so consuming starts there"
                 ));
@@ -229,8 +229,8 @@ impl Lookup<'_> {
     ) -> Result<Vec<(Partition, Offset, Offset, Offset)>, ClientError> {
         let lookup =
             |spec| lookup_offsets(self.admin, self.partitions, spec, LeaderlessPolicy::Fail);
-        let (starts, ends) =
-            (lookup(OffsetSpec::Earliest).await?, lookup(OffsetSpec::Latest).await?);
+        let starts = lookup(OffsetSpec::Earliest).await?;
+        let ends = lookup(OffsetSpec::Latest).await?;
         let by_time = match position {
             Position::Time(time) => lookup(OffsetSpec::At(time.timestamp(self.terminal))).await?,
             _ => PartitionOffsets::new(),

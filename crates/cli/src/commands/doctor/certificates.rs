@@ -97,7 +97,8 @@ impl TlsListener<'_> {
             report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
         }
         let Some(certificate) = tls.certificate() else { return };
-        let (listener, days) = (self.listener, certificate.days_left(now));
+        let listener = self.listener;
+        let days = certificate.days_left(now);
         let subject = format!("{listener}: the certificate of {}", certificate.name);
         if days < 0 {
             let detail = format!("{subject} expired {} ago", pluralize(-days - 1, "day"));
@@ -140,7 +141,7 @@ impl TlsListener<'_> {
             report.add_with_advice(CHECK, verdict, detail, advice);
         }
         if self.is_inter_node
-            && 0 <= days
+            && days >= 0
             && let Err(error) = settings.check_own_certificate(now)
         {
             let advice = match error.to_string().contains("UnknownIssuer") {

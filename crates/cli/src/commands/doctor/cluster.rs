@@ -75,7 +75,8 @@ fn check_cluster_id(
     report: &mut Report,
 ) {
     let id = metadata.cluster_id.as_deref().unwrap_or("unknown");
-    let (brokers, topics) = (metadata.brokers.len(), metadata.topics.len());
+    let brokers = metadata.brokers.len();
+    let topics = metadata.topics.len();
     let detail =
         format!("cluster {id}, {}, {}", pluralize(brokers, "broker"), pluralize(topics, "topic"));
     report.add("metadata", Verdict::Ok, detail);

@@ -28,7 +28,7 @@ pub(super) fn check_clock(
         report.add("clock", Verdict::Ok, detail);
         return;
     }
-    let direction = if 0 < ahead_ms { "ahead of" } else { "behind" };
+    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let skew = ahead_ms.unsigned_abs() / 1000;
     let detail = format!("node {id} is {skew} s {direction} this machine");
     report.add_with_advice(
@@ -45,8 +45,8 @@ pub(super) fn check_clock(
 fn clock_skew_verdict(sent_at: i64, remote_time: i64, received_at: i64) -> (Verdict, i64) {
     let ahead = remote_time.saturating_sub(remote_time.clamp(sent_at, received_at.max(sent_at)));
     let verdict = match ahead.unsigned_abs() {
-        skew if CLOCK_SKEW_FAIL_MS < skew => Verdict::Failed,
-        skew if CLOCK_SKEW_WARN_MS < skew => Verdict::Warning,
+        skew if skew > CLOCK_SKEW_FAIL_MS => Verdict::Failed,
+        skew if skew > CLOCK_SKEW_WARN_MS => Verdict::Warning,
         _ => Verdict::Ok,
     };
     (verdict, ahead)

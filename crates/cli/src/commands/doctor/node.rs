@@ -258,7 +258,7 @@ fn check_future_mtimes(dir: &Path, now: SystemTime, report: &mut Report) {
         let modified = entry.metadata().ok()?.modified().ok()?;
         Some((modified.duration_since(now).ok()?, entry.path()))
     });
-    let Some((ahead, path)) = future_mtimes.max().filter(|(ahead, _)| MTIME_TOLERANCE < *ahead)
+    let Some((ahead, path)) = future_mtimes.max().filter(|(ahead, _)| *ahead > MTIME_TOLERANCE)
     else {
         return;
     };

@@ -31,7 +31,8 @@ pub(super) async fn check(admin: &Admin, report: &mut Report) {
             .filter(|it| it.topic_authorized_operations & (1 << operation.code()) != 0)
             .count()
     };
-    let (writable, readable) = (count(Operation::Write), count(Operation::Read));
+    let writable = count(Operation::Write);
+    let readable = count(Operation::Read);
     let detail =
         format!("this user may write to {} and read {readable}", pluralize(writable, "topic"));
 

@@ -155,7 +155,8 @@ fn panel(panel: &Panel, id: usize, grid_pos: &Json) -> Json {
 
 /// Colour thresholds, in ascending order.
 fn threshold_steps(range: HealthyRange) -> Json {
-    let (green, red) = ("green", "red");
+    let green = "green";
+    let red = "red";
     match range {
         HealthyRange::Any => json!([{"color": green, "value": null}]),
         HealthyRange::Below(limit) => {

@@ -43,7 +43,8 @@ fn alert_list_in_docs_is_up_to_date() {
     let mut expected =
         format!("{head}| alert | severity | meaning | fires when |\n|---|---|---|---|\n");
     for alert in all_alerts() {
-        let (name, severity) = (alert.name, rules::severity_label(alert.severity));
+        let name = alert.name;
+        let severity = rules::severity_label(alert.severity);
         let text = alert.description;
         let expression = alert.expression.render().replace('|', "\\|");
         let condition = match alert.pending_for {

@@ -98,7 +98,7 @@ pub(super) fn repair(args: &RepairArgs, terminal: Terminal) -> Result<Exit, Fail
             offline.close(&mut log)?;
         }
     }
-    if args.accept_damage && has_open_transactions && 0 < report.truncated_bytes {
+    if args.accept_damage && has_open_transactions && report.truncated_bytes > 0 {
         terminal.warn(
             "the log now has open transactions, whose markers may have been truncated. Before their producers \
              write again, list them with `ottla txn open` and end them with `ottla txn abort`; otherwise the next \
@@ -190,7 +190,8 @@ fn run_compaction_passes(
     committed: Offset,
     (memory, terminal): (usize, Terminal),
 ) -> Result<(Option<Offset>, u64), Failure> {
-    let (mut cleaned_up_to, mut invalid) = (None, 0);
+    let mut cleaned_up_to = None;
+    let mut invalid = 0;
     // Each segment is read twice: once to build the offset map, and once to clean it.
     let bar = terminal.byte_progress_bar(2 * log.size_bytes() as u64);
     let mut on_progress = |bytes| {
@@ -216,7 +217,8 @@ fn run_compaction_passes(
         if reached == from {
             break;
         }
-        (from, cleaned_up_to) = (reached, reached);
+        from = reached;
+        cleaned_up_to = reached;
     }
     bar.finish_and_clear();
     Ok((cleaned_up_to, invalid))
@@ -321,7 +323,8 @@ impl Render for CompactionReport {
             ));
             return;
         };
-        let (before, after) = (format_bytes(*bytes_before), format_bytes(*bytes_after));
+        let before = format_bytes(*bytes_before);
+        let after = format_bytes(*bytes_after);
         text.line(format!(
             "{partition}: compacted from {before} to {after}, up to offset {cleaned_to}"
         ));

@@ -51,7 +51,8 @@ pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure
 
     let total = partitions.iter().map(|(_, bytes)| bytes).sum();
     let bar = terminal.byte_progress_bar(total);
-    let (mut corrupt, mut reports) = (0, Vec::new());
+    let mut corrupt = 0;
+    let mut reports = Vec::new();
     let mut checkpoints = BTreeMap::new();
     for (dir, _) in &partitions {
         let mut on_progress = |read| {
@@ -272,7 +273,8 @@ impl Render for PartitionReport {
         if self.preallocated > 0 {
             size.push_str(&format!(" and {} preallocated", format_bytes(self.preallocated)));
         }
-        let (segments, batches) = (pluralize(segments, "segment"), pluralize(batches, "batch"));
+        let segments = pluralize(segments, "segment");
+        let batches = pluralize(batches, "batch");
         text.line(format!("{partition}: {segments}, {batches}, {size}: {verdict}"));
         for FindingRow { file, position, problem, remedy } in &self.findings {
             text.line(format!("  {file}, at byte {position}: {problem} ({remedy})"));

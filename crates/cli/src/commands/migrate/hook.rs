@@ -50,7 +50,8 @@ impl Hook {
         let mut shell = build_command(node, &self.command);
         // In its own process group, Ctrl-C does not end the command between stopping and starting the node.
         shell.env("OTTLA_TARGET", target.name()).stdin(self.lock.try_clone()?).process_group(0);
-        let (mut command, started) = (std::pin::pin!(run_command(node, shell)), Instant::now());
+        let mut command = std::pin::pin!(run_command(node, shell));
+        let started = Instant::now();
         loop {
             if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut command).await {
                 return result;

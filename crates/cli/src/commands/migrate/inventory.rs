@@ -383,7 +383,8 @@ async fn check_no_topic_is_hidden(
 }
 
 fn config_resource(kind: ResourceType, name: &str) -> DescribeConfigsResource {
-    let (resource_type, resource_name) = (kind.code(), name.into());
+    let resource_type = kind.code();
+    let resource_name = name.into();
     DescribeConfigsResource { resource_type, resource_name, configuration_keys: None }
 }
 

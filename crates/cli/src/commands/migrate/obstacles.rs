@@ -193,7 +193,8 @@ pub(super) fn to_kafka(inventory: &Inventory, kafka: Option<&FeatureRanges>) -> 
             for (feature, level) in inventory.finalized() {
                 let (min, max) = kafka.get(feature).copied().unwrap_or_default();
                 if !(min..=max).contains(&level) {
-                    let (level, max) = (format_level(feature, level), format_level(feature, max));
+                    let level = format_level(feature, level);
+                    let max = format_level(feature, max);
                     let detail = format!("{feature} is {level}, but Kafka supports at most {max}");
                     found.add(FEATURE_NOT_IN_KAFKA, detail, None);
                 }

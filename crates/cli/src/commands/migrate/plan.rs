@@ -55,7 +55,8 @@ struct Plan {
 /// The steps from `inventory` until every node runs `target`.
 pub(super) fn steps(inventory: &Inventory, target: Software) -> Vec<Step> {
     let voters = || inventory.nodes.iter().filter(|it| it.node.is_voter);
-    let (total, mut replaced) = (voters().count(), voters().filter(|it| it.runs(target)).count());
+    let total = voters().count();
+    let mut replaced = voters().filter(|it| it.runs(target)).count();
     let mut steps = Vec::new();
     for node in inventory.steps(target) {
         let mut effects = Vec::from_iter(
@@ -166,7 +167,7 @@ async fn measure_writes(admin: &Admin, broker: NodeId) -> Result<WriteLoad, Clie
     tokio::time::sleep(SAMPLE_TIME).await;
     let (after, log_dirs, ended) = sample().await?;
     let growth = after.iter().filter_map(|(key, size)| size.checked_sub(*before.get(key)?));
-    let growth = Vec::from_iter(growth.filter(|bytes| 0 < *bytes));
+    let growth = Vec::from_iter(growth.filter(|bytes| *bytes > 0));
     let millis = u64::try_from((ended - started).as_millis()).unwrap_or(u64::MAX).max(1);
     let bytes_per_second = growth.iter().sum::<u64>().saturating_mul(1000) / millis;
     Ok(WriteLoad { broker: broker.0, bytes_per_second, written_partitions: growth.len(), log_dirs })

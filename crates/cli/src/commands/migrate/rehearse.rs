@@ -62,7 +62,8 @@ impl Render for Rehearsal {
 }
 
 pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, Failure> {
-    let (mut rehearsal, mut partitions) = (Rehearsal::default(), Vec::new());
+    let mut rehearsal = Rehearsal::default();
+    let mut partitions = Vec::new();
     for directory in directories {
         let entries = std::fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let failed =

@@ -43,7 +43,8 @@ pub(super) async fn run(
     surveyor: Surveyor,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let (path, waiter) = (&args.state.state, Waiter { timeout_secs: args.wait, terminal });
+    let path = &args.state.state;
+    let waiter = Waiter { timeout_secs: args.wait, terminal };
     let hook = Hook::lock(&args.command, path, waiter).await?;
     let state = State::read(path, surveyor.admin.describe_cluster().await?.id)?;
     let mut migration = Migration { args, target, surveyor, state, hook, waiter, terminal };
@@ -87,16 +88,18 @@ impl Migration<'_> {
                     next
                 }
             };
-            let (id, roles, target) = (node.id, node.roles(), self.target);
+            let id = node.id;
+            let roles = node.roles();
+            let target = self.target;
             self.terminal
                 .info(format!("[{number}/{total}] starting {target} on node {id} ({roles})"));
             self.replace(&node).await?;
         }
         let is_also_down = |it: &&SurveyedNode| it.report.is_err() && Some(it.node.id.0) != down;
-        if let Some(other) = inventory.nodes.iter().find(is_also_down).filter(|_| 0 < total) {
+        if let Some(other) = inventory.nodes.iter().find(is_also_down).filter(|_| total > 0) {
             return self.finish_without_settling(&nodes, other.node.id).await;
         }
-        if 0 < total || self.state.pending.is_some() {
+        if total > 0 || self.state.pending.is_some() {
             self.wait_until_settled(&nodes).await?;
             if let Err(error) = self.surveyor.admin.elect_leaders(Election::Preferred, None).await {
                 let retry = "run `ottla partition elect` to retry";
@@ -138,7 +141,8 @@ impl Migration<'_> {
     /// of an interrupted step or of `--node`, if it is down, or if it is a voter and the quorum has no leader.
     async fn list_nodes(&self) -> Result<(Vec<ClusterNode>, Option<u32>), Failure> {
         let pending = self.state.pending.map(|step| step.node);
-        let (chosen, stored) = (self.args.node.or(pending), self.state.nodes());
+        let chosen = self.args.node.or(pending);
+        let stored = self.state.nodes();
         let find = |nodes: &[ClusterNode]| nodes.iter().find(|it| Some(it.id.0) == chosen).cloned();
         if let Some(node) = find(&stored).filter(|_| chosen == pending)
             && self.surveyor.connect(&node).await.is_err()
@@ -284,7 +288,8 @@ impl Migration<'_> {
     }
 
     async fn replace(&mut self, node: &ClusterNode) -> Result<(), Failure> {
-        let (id, target) = (node.id, self.target);
+        let id = node.id;
+        let target = self.target;
         self.state.pending = Some(PendingStep { node: id.0, target });
         self.state.write(&self.args.state.state)?;
         self.hook.run(node, target, self.terminal).await?;
@@ -316,10 +321,12 @@ impl Migration<'_> {
         let restarted = nodes.iter().find(|it| it.is_broker && Some(it.id.0) == pending);
         let restarted =
             restarted.map(|it| admin_for_brokers(&self.surveyor.admin, std::slice::from_ref(it)));
-        let (mut since, mut inventory) = (None, Inventory::default());
+        let mut since = None;
+        let mut inventory = Inventory::default();
         let mut have_voters_changed = false;
         let is_settled = async || {
-            let (admin, surveyor) = (&self.surveyor.admin, &self.surveyor);
+            let admin = &self.surveyor.admin;
+            let surveyor = &self.surveyor;
             let mut quorum = admin.describe_quorum().await.map_err(|error| error.to_string())?;
             have_voters_changed = !has_same_voters(&quorum, nodes);
             if have_voters_changed {

@@ -62,7 +62,7 @@ impl State {
             ottla_cli_support::decode_text(&bytes).map_err(|error| state_error(path, error))?;
         let header: Header =
             serde_json::from_str(&text).map_err(|error| state_error(path, error))?;
-        if VERSION < header.version {
+        if header.version > VERSION {
             return Err(state_error(path, "it was written by a newer release"));
         }
         let state: Self = serde_json::from_str(&text).map_err(|error| state_error(path, error))?;

@@ -176,7 +176,7 @@ impl Splitter {
             ranges.push(start..self.buffer.len());
             start = self.buffer.len();
         }
-        if 0 < start {
+        if start > 0 {
             let rest = self.buffer.split_off(start);
             let lines = Bytes::from(std::mem::replace(&mut self.buffer, rest));
             for range in ranges {

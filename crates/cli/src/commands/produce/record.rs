@@ -41,8 +41,8 @@ impl<'a> RecordParser<'a> {
             }
             (_, InputFormat::Json) => record = parse_json_record(line, args.keep_partition)?,
             (None, _) => {
-                (record.key, record.value) =
-                    (args.key.clone().map(Bytes::from), Some(line.clone()));
+                record.key = args.key.clone().map(Bytes::from);
+                record.value = Some(line.clone());
             }
             (Some(separator), _) => match find(line, separator) {
                 Some(at) => {
@@ -87,7 +87,8 @@ impl<'a> RecordParser<'a> {
 
 fn missing_separator(line: &[u8], separator: &[u8]) -> Failure {
     let (start, rest) = line.split_at(line.len().min(MAX_QUOTED_BYTES));
-    let (separator, start) = (String::from_utf8_lossy(separator), String::from_utf8_lossy(start));
+    let separator = String::from_utf8_lossy(separator);
+    let start = String::from_utf8_lossy(start);
     let more = if rest.is_empty() { "" } else { "..." };
     Failure::usage(format!("key separator {separator:?} not found in line {start:?}{more}"))
 }

@@ -47,7 +47,9 @@ impl<'a> Executor<'a> {
         let total = self.scheduler.moves().count();
         let bar = terminal.progress_bar(total as u64, "{bar:20} {elapsed} {wide_msg}");
         let start = Instant::now();
-        let (mut failing_since, mut last_report, mut pause) = (None, start, POLL_INTERVALS.0);
+        let mut failing_since = None;
+        let mut last_report = start;
+        let mut pause = POLL_INTERVALS.0;
         loop {
             let before = self.scheduler.progress();
             let note = match self.step(MonoTime::ZERO.after(start.elapsed())).await {
@@ -81,15 +83,16 @@ impl<'a> Executor<'a> {
                 bar.finish_and_clear();
                 return Ok(());
             }
-            let (done, running, left) =
-                (progress.done, progress.running, format_bytes(progress.remaining_bytes));
+            let done = progress.done;
+            let running = progress.running;
+            let left = format_bytes(progress.remaining_bytes);
             let status = format!(
                 "{done} of {total} partitions done, {running} in progress, at most {left} to copy{note}"
             );
             if terminal.is_embedded() {
                 let progress = (done + progress.failed, total, status.clone());
                 write_output(|output| output.progress = Some(progress));
-            } else if !terminal.shows_progress() && REPORT_INTERVAL <= last_report.elapsed() {
+            } else if !terminal.shows_progress() && last_report.elapsed() >= REPORT_INTERVAL {
                 last_report = Instant::now();
                 terminal.info(&status);
             }

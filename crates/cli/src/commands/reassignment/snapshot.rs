@@ -66,7 +66,8 @@ pub(crate) async fn fetch_settled(admin: &Admin) -> Result<Cluster, ClientError>
 
 /// Fetches the brokers and partitions, without disks and sizes.
 pub(crate) async fn fetch_assignments(admin: &Admin) -> Result<Cluster, ClientError> {
-    let (mut cluster, defaults) = (Cluster::default(), fetch_defaults(admin).await?);
+    let mut cluster = Cluster::default();
+    let defaults = fetch_defaults(admin).await?;
     cluster.disk_threshold_percent = balancer_config(&defaults).disk_threshold_percent;
     for node in admin.describe_cluster().await?.brokers {
         let mut broker = Broker::default();
@@ -84,15 +85,17 @@ pub(crate) async fn fetch_assignments(admin: &Admin) -> Result<Cluster, ClientEr
         for state in topic.partitions {
             let mut partition = Partition::default();
             partition.topic_id = ottla_types::TopicId(topic.id);
-            (partition.replicas, partition.isr, partition.leader) =
-                (state.replicas, state.isr, state.leader);
+            partition.replicas = state.replicas;
+            partition.isr = state.isr;
+            partition.leader = state.leader;
             cluster.partitions.insert(TopicPartition::new(name.clone(), state.index), partition);
         }
     }
     for (name, moving) in running {
         if let Some(it) = from_client(&name).and_then(|name| cluster.partitions.get_mut(&name)) {
-            (it.replicas, it.adding, it.removing) =
-                (moving.replicas, moving.adding, moving.removing);
+            it.replicas = moving.replicas;
+            it.adding = moving.adding;
+            it.removing = moving.removing;
         }
     }
     Ok(cluster)
@@ -131,7 +134,8 @@ pub(crate) async fn add_disks(
     cluster: &mut Cluster,
     brokers: BTreeSet<NodeId>,
 ) -> Vec<String> {
-    let (mut warnings, mut hidden_topics) = (Vec::new(), BTreeSet::new());
+    let mut warnings = Vec::new();
+    let mut hidden_topics = BTreeSet::new();
     let live = Vec::from_iter(brokers.into_iter().filter(|id| cluster.is_up(*id)));
     for (id, response) in describe_log_dirs(admin, live, true).await {
         let Some(broker) = cluster.brokers.get_mut(&id) else { continue };
@@ -169,7 +173,8 @@ pub(crate) async fn add_disks(
             }
             let mut disk =
                 Disk::new(dir.log_dir.as_str(), size(dir.total_bytes), size(dir.usable_bytes));
-            (disk.is_cordoned, disk.is_offline) = (dir.is_cordoned, dir.error_code != 0);
+            disk.is_cordoned = dir.is_cordoned;
+            disk.is_offline = dir.error_code != 0;
             broker.disks.push(disk);
         }
     }
@@ -187,10 +192,8 @@ pub(crate) async fn describe_log_dirs(
     with_replicas: bool,
 ) -> BTreeMap<NodeId, Result<DescribeLogDirsResponse, String>> {
     let describe = |id| {
-        let (client, request) = (
-            admin.client().clone(),
-            DescribeLogDirsRequest { topics: (!with_replicas).then(Vec::new) },
-        );
+        let client = admin.client().clone();
+        let request = DescribeLogDirsRequest { topics: (!with_replicas).then(Vec::new) };
         async move {
             let response = async { client.connect_to_broker(id).await?.send(&request).await };
             let result = match tokio::time::timeout(BROKER_TIMEOUT, response).await {

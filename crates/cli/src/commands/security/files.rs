@@ -169,7 +169,8 @@ impl SecurityPlan {
             "{PLAIN_LOGIN_MODULE} username=\"{NODE_USER}\" password=\"{secret}\" user_{NODE_USER}=\"{secret}\";"
         );
         let file = |name: &str| self.node_file_path(node, name);
-        let (key_store, ca) = (file("node.pem"), file("ca.pem"));
+        let key_store = file("node.pem");
+        let ca = file("ca.pem");
         let admin =
             self.users.first().map(|user| format!(";User:{}", user.name)).unwrap_or_default();
         let replication_factor = self.nodes.len().min(3);
@@ -239,7 +240,8 @@ sasl.jaas.config={SCRAM_LOGIN_MODULE} username=\"{}\" password=\"{}\";
     }
 
     fn pkcs12_trust_properties(&self, user: &User) -> String {
-        let (path, password) = (self.user_file_path(user, "ca.p12"), user.store_password.expose());
+        let path = self.user_file_path(user, "ca.p12");
+        let password = user.store_password.expose();
         format!(
             "ssl.truststore.type=PKCS12\nssl.truststore.location={path}\nssl.truststore.password={password}\n"
         )

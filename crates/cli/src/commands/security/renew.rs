@@ -89,7 +89,8 @@ fn read_certificate(path: &Path) -> Result<CertificateInfo, Failure> {
 /// Atomically replaces a secret file, preserving its owner and permissions, since the node may run as a different user.
 fn replace_secret_file(path: &Path, content: &str) -> Result<(), Failure> {
     let write = || -> io::Result<()> {
-        let (temp_path, old) = (path.with_extension("new"), fs::metadata(path)?);
+        let temp_path = path.with_extension("new");
+        let old = fs::metadata(path)?;
         let mut options = fs::OpenOptions::new();
         let mut file =
             options.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;

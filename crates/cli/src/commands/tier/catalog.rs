@@ -35,7 +35,8 @@ impl CatalogReader {
             self.consumer = create_consumer(admin).await?;
         }
         let Some(consumer) = &mut self.consumer else { return Ok(()) };
-        let (ends, mut progressed) = (consumer.fetch_end_offsets().await?, Instant::now());
+        let ends = consumer.fetch_end_offsets().await?;
+        let mut progressed = Instant::now();
         while !consumer.has_read_up_to(&ends) {
             if admin.client().options().api_timeout < progressed.elapsed() {
                 return Err(Failure::new(
@@ -65,7 +66,8 @@ async fn create_consumer(admin: &Admin) -> Result<Option<Consumer>, Failure> {
         found => found?,
     };
     let mut options = ConsumerOptions::default();
-    (options.reset, options.max_wait) = (Some(OffsetSpec::Earliest), POLL_TIMEOUT);
+    options.reset = Some(OffsetSpec::Earliest);
+    options.max_wait = POLL_TIMEOUT;
     let mut consumer = Consumer::new(admin.client().clone(), options);
     for partition in &topic.partitions {
         consumer.assign_at(METADATA_TOPIC, partition.index, OffsetSpec::Earliest).await?;
@@ -79,7 +81,8 @@ pub(super) fn is_finished(segment: &RemoteSegment) -> bool {
 
 /// The offsets in `remote` that no finished segment has, in any lineage.
 pub(super) fn gaps(remote: Range<Offset>, segments: &PartitionSegments) -> Vec<Range<Offset>> {
-    let (mut covered_to, mut gaps) = (remote.start, Vec::new());
+    let mut covered_to = remote.start;
+    let mut gaps = Vec::new();
     let ranges = segments.iter().filter(|it| is_finished(it)).map(|it| it.offsets.clone());
     for range in ranges.chain(std::iter::once(remote.end..remote.end)) {
         gaps.extend(Some(covered_to..range.start.min(remote.end)).filter(|gap| !gap.is_empty()));

@@ -154,8 +154,8 @@ impl Render for Report {
             text.table(&table);
             text.blank_line();
         }
-        let (segments, problems) =
-            (pluralize(self.segments, "segment"), pluralize(self.problems.len(), "problem"));
+        let segments = pluralize(self.segments, "segment");
+        let problems = pluralize(self.problems.len(), "problem");
         let depth = if self.checksums_verified { "with" } else { "without" };
         text.line(format!(
             "Checked {segments} ({}) {depth} checksums: {problems}.",
@@ -164,11 +164,9 @@ impl Render for Report {
         text.line(self.backup.as_ref().map_or_else(
             || "The bucket has no backup of the topic configs, ACLs and offsets.".to_owned(),
             |it| {
-                let (topics, acls, groups) = (
-                    pluralize(it.topics, "topic"),
-                    pluralize(it.acls, "ACL"),
-                    pluralize(it.groups, "group"),
-                );
+                let topics = pluralize(it.topics, "topic");
+                let acls = pluralize(it.acls, "ACL");
+                let groups = pluralize(it.groups, "group");
                 format!(
                     "The backup has {topics}, {acls} and the offsets of {groups}; last change: {}",
                     format_time(it.time_ms)
@@ -191,7 +189,8 @@ pub(super) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let mut reader = CatalogReader::read(admin, terminal).await?;
-    let (before, mut listed) = (reader.catalog.clone(), BTreeSet::new());
+    let before = reader.catalog.clone();
+    let mut listed = BTreeSet::new();
     // All topics, because one whose metadata is lost is not in the catalog.
     let topics = admin.client().metadata(None, false).await?.topics;
     let local_starts = Offsets::look_up(admin, &topics, EARLIEST_LOCAL).await;
@@ -199,7 +198,8 @@ pub(super) async fn run(
     listing.await.map_err(|error| store_failure(&error))?;
 
     let finished = || all_segments(&before).filter(|(_, segment)| is_finished(segment));
-    let (bytes, mut suspects) = (finished().map(|(_, it)| u64::from(it.bytes)).sum(), Vec::new());
+    let bytes = finished().map(|(_, it)| u64::from(it.bytes)).sum();
+    let mut suspects = Vec::new();
     let progress = terminal.byte_progress_bar(bytes);
     let mut seen = BTreeSet::new();
     for (partition, segment) in finished() {
@@ -216,7 +216,8 @@ pub(super) async fn run(
     progress.finish_and_clear();
 
     reader.catch_up(admin, terminal).await?;
-    let (after, mut problems) = (&reader.catalog, Vec::new());
+    let after = &reader.catalog;
+    let mut problems = Vec::new();
     for (partition, segment, (kind, detail)) in suspects {
         if after.segments(partition.id()).get(segment.id).is_some_and(is_finished) {
             let detail = format!(
@@ -229,8 +230,8 @@ pub(super) async fn run(
     }
     let starts = Offsets::look_up(admin, &topics, OffsetSpec::Earliest).await;
     let exit = find_gaps(&topics, [&starts, &local_starts], after, &mut problems, terminal);
-    let (backup, objects) =
-        (store.examine_backup(&topics, &listed, &mut problems).await?, listed.len());
+    let backup = store.examine_backup(&topics, &listed, &mut problems).await?;
+    let objects = listed.len();
     problems.extend(find_orphans(store, after, listed).await?);
     let report = Report {
         segments: finished().count(),

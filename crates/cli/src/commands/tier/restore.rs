@@ -99,7 +99,8 @@ impl Report {
 
     fn summary(&self) -> String {
         let topics = self.topics.iter().filter(|it| it.action != Action::Skip).count();
-        let (topics, acls) = (pluralize(topics, "topic"), pluralize(self.acls, "ACL"));
+        let topics = pluralize(topics, "topic");
+        let acls = pluralize(self.acls, "ACL");
         format!("{topics}, {acls} and the offsets of {}", pluralize(self.groups, "group"))
     }
 }
@@ -154,19 +155,21 @@ pub(super) async fn run(
     }
 
     let superseded = source.listing.count_superseded();
-    if 0 < superseded {
+    if superseded > 0 {
         terminal.warn(format!("ignoring {} that a rollback has discarded; if it was undone, delete the *.superseded objects", pluralize(superseded, "segment")));
     }
 
     let plan = Plan::new(admin, (&store, &source), args, (&existing, &catalog), terminal).await?;
-    let (report, mut exit) = (Report::new(&plan, args.dry_run), Exit::Ok);
+    let report = Report::new(&plan, args.dry_run);
+    let mut exit = Exit::Ok;
     for topic in plan.topics.iter().filter(|it| it.is_imported()) {
         for key in source.missing_objects(&topic.new.name) {
             terminal.warn(format!("object {key} is missing; consumers stop at its segment until `ottla topic trim` skips it"));
             exit = Exit::PartialFailure;
         }
         for (index, gap) in topic.gaps() {
-            let (name, last) = (&topic.new.name, gap.end.0 - 1);
+            let name = &topic.new.name;
+            let last = gap.end.0 - 1;
             terminal.warn(format!("{name}-{index}: no segment has offsets {} to {last}; consumers stop there until `ottla topic trim` skips them", gap.start));
             exit = Exit::PartialFailure;
         }

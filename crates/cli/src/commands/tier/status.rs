@@ -80,7 +80,8 @@ pub(super) async fn run(
         look_up(LATEST_TIERED).await,
         look_up(OffsetSpec::Latest).await,
     ];
-    let (mut rows, mut exit) = (Vec::new(), Exit::Ok);
+    let mut rows = Vec::new();
+    let mut exit = Exit::Ok;
     for (topic, index) in
         topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it.index)))
     {

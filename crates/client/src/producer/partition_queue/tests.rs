@@ -25,12 +25,13 @@ impl ModelLeader {
     fn append(&mut self, bytes: Bytes) -> BatchResult {
         let batch = Batch::parse_checked(bytes).unwrap();
         let header = *batch.header();
-        let (epoch, first) = (header.producer_epoch.unwrap().0, header.base_sequence.unwrap().0);
+        let epoch = header.producer_epoch.unwrap().0;
+        let first = header.base_sequence.unwrap().0;
         let records = batch.records(&DecompressLimits::default()).unwrap();
         let values: Vec<_> = records
             .map(|it| u64::from_be_bytes(it.unwrap().value.unwrap()[..].try_into().unwrap()))
             .collect();
-        if 5 < values.len() || values.iter().any(|value| value % 97 == 96) {
+        if values.len() > 5 || values.iter().any(|value| value % 97 == 96) {
             return rejected(ErrorCode::MessageTooLarge);
         }
         let duplicate = self
@@ -64,9 +65,11 @@ fn simulate(seed: u64) -> (ModelLeader, SendState) {
     let mut now = Instant::now();
     let mut queue = PartitionQueue::new("t".into(), PartitionIndex(0), Arc::new(options), now);
     let identity = Some(ProducerIdentity { id: ProducerId(1), epoch: ProducerEpoch(0) });
-    let (mut leader, mut send_state) =
-        (ModelLeader::default(), SendState { identity, ..SendState::default() });
-    let (mut in_flight, mut delayed, mut values) = (VecDeque::new(), Vec::new(), 0..RECORDS);
+    let mut leader = ModelLeader::default();
+    let mut send_state = SendState { identity, ..SendState::default() };
+    let mut in_flight = VecDeque::new();
+    let mut delayed = Vec::new();
+    let mut values = 0..RECORDS;
     for step in 0..100_000 {
         now += Duration::from_millis(if rng.u32(..300) == 0 { 119_500 } else { 20 });
         queue.expire(now, &mut send_state);
@@ -128,7 +131,7 @@ fn records_are_written_once_in_order_with_accurate_results() {
         totals.failed += send_state.stats.failed;
         totals.splits += send_state.stats.splits;
     }
-    assert!(0 < totals.splits && 0 < totals.failed && totals.failed < totals.records, "{totals:?}");
+    assert!(totals.splits > 0 && totals.failed > 0 && totals.failed < totals.records, "{totals:?}");
 }
 
 const RECORDS: u64 = 200;
@@ -138,7 +141,8 @@ fn batch_fails_once_its_retries_are_used_up() {
     for retries in [0, 2] {
         let options =
             ProducerOptions { retries: Some(retries), idempotent: false, ..Default::default() };
-        let (now, mut send_state) = (Instant::now(), SendState::default());
+        let now = Instant::now();
+        let mut send_state = SendState::default();
         let mut queue = PartitionQueue::new("t".into(), PartitionIndex(0), Arc::new(options), now);
         queue.open_batch(now);
         let timestamp = ottla_types::Timestamp(1);

@@ -77,7 +77,8 @@ impl<'a> AssignmentBuilder<'a> {
         };
         let mut topics: Vec<TopicId> = topics.collect();
         topics.sort_by(|one, other| {
-            let ((p1, s1), (p2, s2)) = (shape(one), shape(other));
+            let (p1, s1) = shape(one);
+            let (p2, s2) = shape(other);
             // Compares p2 / s2 with p1 / s1 by cross-multiplying.
             let ratio: Ordering = (p2 * s1).cmp(&(p1 * s2));
             ratio.then(s1.cmp(&s2)).then(java_sort_key(*one).cmp(&java_sort_key(*other)))
@@ -100,7 +101,7 @@ impl<'a> AssignmentBuilder<'a> {
     }
 
     fn balance(&mut self) {
-        let shared = self.subscribers.iter().filter(|(_, members)| 2 <= members.len());
+        let shared = self.subscribers.iter().filter(|(_, members)| members.len() >= 2);
         let topics = self.sort_topics(shared.map(|(topic, _)| *topic));
         // `last` is the position of the last topic in which a partition moved. Stop when the loop comes back to that
         // topic without another move.
@@ -164,7 +165,7 @@ impl<'a> AssignmentBuilder<'a> {
         if let Some(before) = self.owner(topic, slot)
             && let Some(size) = self.sizes.get_mut(before)
         {
-            assert!(0 < *size, "an owner must have at least one partition");
+            assert!(*size > 0, "an owner must have at least one partition");
             *size -= 1;
         }
         increment_size(&mut self.sizes, member);
@@ -224,7 +225,8 @@ impl LoadBalancer {
     fn new(members: &[usize], sizes: &[usize]) -> Option<Self> {
         let mut sorted = members.to_vec();
         sorted.sort_by_key(|member| (load_of(sizes, *member), *member));
-        let (first, last) = (*sorted.first()?, *sorted.last()?);
+        let first = *sorted.first()?;
+        let last = *sorted.last()?;
         let low = LoadRange { size: load_of(sizes, first) - 1, start: 0, end: 0, next: Some(0) };
         let high = LoadRange {
             size: load_of(sizes, last) + 1,

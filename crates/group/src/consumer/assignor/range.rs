@@ -26,7 +26,8 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     let mut topics: BTreeMap<TopicId, TopicRanges> = BTreeMap::new();
     for (id, subscribers) in subscribers {
         let partitions = group.partitions.get(&id).copied().unwrap_or(0);
-        let (quota, extra) = (partitions / subscribers, partitions % subscribers);
+        let quota = partitions / subscribers;
+        let extra = partitions % subscribers;
         topics.insert(id, TopicRanges { partitions, quota, extra, next: 0 });
     }
     let mut assignment = BTreeMap::new();
@@ -35,7 +36,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
         for topic_id in &member.topics {
             let Some(topic) = topics.get_mut(topic_id) else { continue };
             let start = topic.next;
-            let one_more = u32::from(0 < topic.extra);
+            let one_more = u32::from(topic.extra > 0);
             topic.extra -= one_more;
             topic.next = (start + topic.quota + one_more).min(topic.partitions);
             if start < topic.next {

@@ -18,12 +18,13 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     }
     let (mut free, total) = unassigned_partitions(group);
     let count = group.members.len();
-    let (min_quota, mut extra) = (total / count, total % count);
+    let min_quota = total / count;
+    let mut extra = total % count;
     let mut assignment: BTreeMap<MemberId, Partitions> = BTreeMap::new();
     let mut unfilled: Vec<(&MemberId, usize)> = Vec::new();
     for (position, (id, member)) in group.members.iter().enumerate() {
         let mut member_partitions = Partitions::new();
-        let may_have_extra = 0 < extra;
+        let may_have_extra = extra > 0;
         let mut quota = min_quota + usize::from(may_have_extra);
         for (topic, partitions) in &member.previous_target {
             if !subscribed.contains(topic) {
@@ -32,7 +33,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
             let partition_count = group.partitions.get(topic).copied().unwrap_or(0);
             let mut retained = PartitionSet::default();
             for index in partitions.iter().filter(|index| index.0 < partition_count) {
-                if 0 < quota {
+                if quota > 0 {
                     quota -= 1;
                     retained.insert(index);
                 } else {
@@ -46,11 +47,11 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
         let mut takes_extra = may_have_extra;
         // The member has not filled its extra slot (one partition above `min_quota`). If enough members remain to take
         // all extra slots, leave it to them: one of them may be able to keep a partition that it already owns.
-        if 0 < quota && may_have_extra && extra < count - position {
+        if quota > 0 && may_have_extra && extra < count - position {
             quota -= 1;
             takes_extra = false;
         }
-        if 0 < quota {
+        if quota > 0 {
             unfilled.push((id, quota));
         }
         extra -= usize::from(takes_extra);
@@ -73,7 +74,8 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
 
 /// Returns the unassigned partitions and the total partition count.
 fn unassigned_partitions(group: &GroupSpec) -> (Vec<(TopicId, PartitionIndex)>, usize) {
-    let (mut free, mut total) = (Vec::new(), 0);
+    let mut free = Vec::new();
+    let mut total = 0;
     for (topic, count) in &group.partitions {
         let count = usize::try_from(*count).unwrap_or(usize::MAX);
         total += count;

@@ -39,7 +39,9 @@ impl PartialOrd for ResourcePattern {
 
 impl fmt::Display for ResourcePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, name, filter) = (self.kind, &self.name, filter_name(self.filter));
+        let kind = self.kind;
+        let name = &self.name;
+        let filter = filter_name(self.filter);
         write!(f, "ResourcePattern(resourceType={kind}, name={name}, patternType={filter})")
     }
 }
@@ -140,7 +142,8 @@ pub(super) fn principals(options: &Options, option: &str) -> ToolResult<BTreeSet
 
 /// The ACLs to add or remove.
 pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
-    let (is_producer, is_consumer) = (options.has("producer"), options.has("consumer"));
+    let is_producer = options.has("producer");
+    let is_consumer = options.has("consumer");
     let mut requested_acls = AclsByResource::new();
     if !is_producer && !is_consumer {
         let operations = operations(options);

@@ -149,9 +149,11 @@ fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
         Some((before, _)) => before.contains('['),
         None => true,
     };
-    let (mut parts, mut from) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut from = 0;
     for (at, _) in text.match_indices(separator) {
-        let (part, after) = (text.get(from..at), text.get(at + 1..).unwrap_or_default());
+        let part = text.get(from..at);
+        let after = text.get(at + 1..).unwrap_or_default();
         if is_outside(after) {
             parts.extend(part);
             from = at + 1;
@@ -343,7 +345,7 @@ fn parse_credential(mechanism: ScramMechanism, text: &str) -> ToolResult<(u32, &
     let failed = |_| EarlyExit::illegal_argument(format!("For input string: \"{number}\""));
     let iterations: i32 = number.parse().map_err(failed)?;
     match u32::try_from(iterations) {
-        Ok(count) if MIN_ITERATIONS <= count => Ok((count, password)),
+        Ok(count) if count >= MIN_ITERATIONS => Ok((count, password)),
         _ => Err(EarlyExit::illegal_argument(format!(
             "Iterations {iterations} is less than the minimum {MIN_ITERATIONS} required for {}",
             mechanism.name()

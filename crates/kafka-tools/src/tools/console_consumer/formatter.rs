@@ -120,7 +120,7 @@ impl Formatter {
         if self.headers {
             let mut column = Vec::new();
             for (index, (name, value)) in record.headers.iter().enumerate() {
-                if 0 < index {
+                if index > 0 {
                     column.extend(&self.headers_separator);
                 }
                 column.extend_from_slice(name);
@@ -160,7 +160,7 @@ impl Formatter {
                 if bytes.len() != size {
                     return Err(size_error(size));
                 }
-                let is_negative = bytes.first().is_some_and(|first| 0x80 <= *first);
+                let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
                 let start = if is_negative { -1 } else { 0 };
                 let number = bytes.iter().fold(start, |n: i64, b| (n << 8) | i64::from(*b));
                 Ok(number.to_string().into_bytes())

@@ -97,7 +97,7 @@ impl LineReader {
     fn parse_headers(&self, headers: &str) -> ToolResult<Vec<(Bytes, Option<Bytes>)>> {
         let mut pairs: Vec<&str> = self.headers_separator.split(headers).collect();
         // Like Java's `split`: trailing empty strings are dropped, but empty input yields one empty string.
-        while 1 < pairs.len() && pairs.last() == Some(&"") {
+        while pairs.len() > 1 && pairs.last() == Some(&"") {
             pairs.pop();
         }
         let header = |pair: &str| match pair.split_once(self.headers_key_separator.as_str()) {

@@ -51,7 +51,7 @@ fn print_state_notice(group: &GroupDescription, rows: usize) -> bool {
         }
         _ => {}
     }
-    group.state != "Dead" && 0 < rows
+    group.state != "Dead" && rows > 0
 }
 
 /// One row of the offsets table: a partition consumed by the group.
@@ -302,7 +302,8 @@ fn print_state(group: &GroupDescription, verbose: bool) {
     }
     let broker = &group.coordinator;
     let coordinator = format!("{}:{}  ({})", broker.address.host, broker.address.port, broker.id);
-    let (group_width, width) = (group.id.len().max(15), coordinator.len().max(25));
+    let group_width = group.id.len().max(15);
+    let width = coordinator.len().max(25);
     let line = |cells: [&str; 7]| {
         let [id, coordinator, assignor, state, epoch, target, members] = cells;
         let verbose_cells =

@@ -245,7 +245,8 @@ pub(in crate::tools) async fn ensure_partitions_have_leaders(
     admin: &Admin,
     partitions: &Partitions,
 ) -> ToolResult<()> {
-    let (mut missing, mut leaderless) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut leaderless = Vec::new();
     let mut topics = BTreeMap::new();
     for (topic, index) in partitions {
         if !topics.contains_key(topic) {

@@ -144,7 +144,8 @@ pub(super) fn dump(
         print_line("KRaft bootstrap snapshot");
     } else {
         let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
-        let (offset, epoch) = (number(name.get(..20)), number(name.get(21..31)));
+        let offset = number(name.get(..20));
+        let epoch = number(name.get(21..31));
         let (Some(offset), Some(epoch)) = (offset, epoch) else {
             return Err(uncaught_exception(
                 "java.lang.RuntimeException",
@@ -166,7 +167,7 @@ pub(super) fn dump(
     result?;
     let rest = data.get(valid..).unwrap_or_default();
     if let Some(size) =
-        rest.get(8..12).and_then(|size| size.first_chunk()).filter(|_| 17 <= rest.len())
+        rest.get(8..12).and_then(|size| size.first_chunk()).filter(|_| rest.len() >= 17)
     {
         let size = i32::from_be_bytes(*size);
         if size < RECORD_OVERHEAD {

@@ -43,8 +43,9 @@ fn directory<N: ToString>(entries: impl IntoIterator<Item = (N, Node)>) -> Node 
 
 pub(super) fn build_tree(files: &MetadataFiles) -> Node {
     let image = files.image.stable();
-    let (last_offset, epoch, time) =
-        (image.end().to_wire() - 1, image.epoch(), format_utc(files.last_timestamp.0));
+    let last_offset = image.end().to_wire() - 1;
+    let epoch = image.epoch();
+    let time = format_utc(files.last_timestamp.0);
     let topics = || image.topics().values();
     let quotas = image.quotas().iter().map(|(entity, all)| {
         (
@@ -168,8 +169,8 @@ fn partition_node(state: &PartitionState) -> Node {
         &state.last_known_elr,
     ]
     .map(format_list);
-    let (directories, leader) =
-        (format_list(&state.directories), NodeId::option_to_wire(state.leader));
+    let directories = format_list(&state.directories);
+    let leader = NodeId::option_to_wire(state.leader);
     let recovery =
         if state.recovery == LeaderRecovery::Recovered { "RECOVERED" } else { "RECOVERING" };
     file(format!(
@@ -190,10 +191,9 @@ fn broker_node(registration: &BrokerRegistration) -> Node {
         migrating_zk,
         ..
     } = registration;
-    let (listeners_and_features, rack) = (
-        format_listeners_and_features(&registration.listeners, &registration.features),
-        format_optional(registration.rack.as_ref()),
-    );
+    let listeners_and_features =
+        format_listeners_and_features(&registration.listeners, &registration.features);
+    let rack = format_optional(registration.rack.as_ref());
     let cordoned = registration.cordoned.as_ref().map_or_else(|| "null".to_owned(), format_list);
     file(format!(
         "BrokerRegistration(id={id}, epoch={epoch}, incarnationId={incarnation}, {listeners_and_features}, rack={rack}, fenced={fenced}, \

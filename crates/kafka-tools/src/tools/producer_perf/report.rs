@@ -75,13 +75,11 @@ impl PerfReport {
         }
         let now = millis(self.started.elapsed());
         for run in receipt.tags.chunk_by(u64::eq) {
-            let (sent, count) =
-                (SendInfo::from_tag(run.first().copied().unwrap_or_default()), run.len() as u64);
+            let sent = SendInfo::from_tag(run.first().copied().unwrap_or_default());
+            let count = run.len() as u64;
             if sent.is_steady && self.steady.is_none() {
-                (self.window, self.steady) = (
-                    WindowStats::starting_at(sent.millis),
-                    Some(WindowStats::starting_at(sent.millis)),
-                );
+                self.window = WindowStats::starting_at(sent.millis);
+                self.steady = Some(WindowStats::starting_at(sent.millis));
             }
             for stats in [&mut self.window, &mut self.total]
                 .into_iter()
@@ -122,9 +120,12 @@ impl WindowStats {
     }
 
     fn format_line(&self, now: u64, name: &str, (rate_digits, digits): (usize, usize)) -> String {
-        let (count, seconds) = (self.latencies.count(), (now - self.start_ms).max(1) as f64 / 1e3);
-        let (rate, megabytes) = (count as f64 / seconds, self.bytes as f64 / seconds / 1_048_576.0);
-        let (mean, max) = (self.latencies.mean(), self.latencies.max() as f64);
+        let count = self.latencies.count();
+        let seconds = (now - self.start_ms).max(1) as f64 / 1e3;
+        let rate = count as f64 / seconds;
+        let megabytes = self.bytes as f64 / seconds / 1_048_576.0;
+        let mean = self.latencies.mean();
+        let max = self.latencies.max() as f64;
         format!(
             "{count}{name} records sent, {rate:.rate_digits$} records/sec ({megabytes:.2} MB/sec), \
              {mean:.digits$} ms avg latency, {max:.digits$} ms max latency"

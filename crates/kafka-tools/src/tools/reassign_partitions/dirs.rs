@@ -76,7 +76,8 @@ pub(super) async fn print_move_statuses(
 }
 
 fn move_status(replica: &Replica, target: &str, location: &ReplicaLocation) -> String {
-    let (partition, broker) = (&replica.partition, replica.broker);
+    let partition = &replica.partition;
+    let broker = replica.broker;
     match (&location.current, &location.future) {
         (None, _) => format!(
             "Partition {partition} is not found in any live log dir on broker {broker}. There is likely \
@@ -122,7 +123,8 @@ pub(super) async fn start_moves(
         let started = request_moves(admin, &targets).await?;
         for replica in &started {
             if let Some(dir) = targets.remove(replica) {
-                let (partition, broker) = (&replica.partition, replica.broker);
+                let partition = &replica.partition;
+                let broker = replica.broker;
                 print_line(&format!(
                     "Successfully started moving log directory to {dir} for replica {partition} with \
                      broker {broker} "

@@ -51,7 +51,8 @@ impl MetaProperties {
         if version == 1 && node_id.is_none() {
             return Err(format!("Failed to find {key}"));
         }
-        let (cluster_id, directory_id) = (get("cluster.id"), get("directory.id"));
+        let cluster_id = get("cluster.id");
+        let directory_id = get("directory.id");
         if let Some(id) = directory_id.as_ref().filter(|id| id.parse::<Uuid>().is_err()) {
             return Err(format!("Unable to read directory.id as a Uuid: {id}"));
         }

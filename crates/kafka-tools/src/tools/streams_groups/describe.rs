@@ -51,8 +51,8 @@ fn print_state(group: &GroupDescription, verbose: bool) {
 
 fn print_members(streams: &StreamsGroup, verbose: bool) {
     let group = &streams.group;
-    let (id_width, member_width) =
-        (column_width([&group.id]), column_width(group.members.iter().map(|it| &it.id)));
+    let id_width = column_width([&group.id]);
+    let member_width = column_width(group.members.iter().map(|it| &it.id));
     let trailing_widths = [
         column_width(streams.members.iter().map(|it| &it.process)),
         column_width(group.members.iter().map(|it| &it.client_id)),
@@ -111,10 +111,8 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -
         .flat_map(|(topic, indexes)| indexes.iter().map(|index| (topic.clone(), *index)))
         .collect();
     reset::sort_in_hash_order(&mut partitions, |it| it);
-    let (start_offsets, end_offsets) = (
-        lookup_offsets(admin, &partitions, OffsetSpec::Earliest).await?,
-        lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?,
-    );
+    let start_offsets = lookup_offsets(admin, &partitions, OffsetSpec::Earliest).await?;
+    let end_offsets = lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?;
     let committed = admin.group_offsets(&group.id).await.map_err(runtime_exception)?;
     let widths = [column_width([&group.id]), column_width(partitions.iter().map(|it| &it.0)), 10];
     let row = |first: [&str; 3], offset_cells: [&str; 4]| {
@@ -127,13 +125,12 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -
         ["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"],
     );
     for key in &partitions {
-        let (commit, end) = (committed.get(key), end_offsets.get(key).copied());
+        let commit = committed.get(key);
+        let end = end_offsets.get(key).copied();
         let from = commit.map(|it| it.offset).or_else(|| start_offsets.get(key).copied());
         let lag = end.map(Offset::to_wire).zip(from).map(|(end, from)| end - from.to_wire());
-        let (offset, epoch) = (
-            format_or_dash(commit.map(|it| it.offset)),
-            format_or_dash(commit.and_then(|it| it.leader_epoch)),
-        );
+        let offset = format_or_dash(commit.map(|it| it.offset));
+        let epoch = format_or_dash(commit.and_then(|it| it.leader_epoch));
         row(
             [&group.id, &key.0, &key.1.to_string()],
             [&offset, &epoch, &format_or_dash(end), &format_or_dash(lag)],

@@ -41,7 +41,8 @@ impl SimStorage {
         let mut random = Random::new(seed);
         let mut content = file.content.clone();
         let len = content.len();
-        let (at, from) = (random.below(len), random.below(len));
+        let at = random.below(len);
+        let from = random.below(len);
         let run_len = random.below(MAX_RUN_LEN).min(len.saturating_sub(at.max(from)));
         match rot {
             CorruptionKind::Flip if len > 0 => content[at] ^= 1 << random.below(8),

@@ -283,7 +283,8 @@ impl Disk {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.find(from)?;
-        let ((parent, old), (target, new)) = (parent_and_name(from)?, parent_and_name(to)?);
+        let (parent, old) = parent_and_name(from)?;
+        let (target, new) = parent_and_name(to)?;
         if parent != target {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
@@ -294,7 +295,8 @@ impl Disk {
             Ok(_) => {}
             Err(_) => self.check_entry_fits(parent, new.len().saturating_sub(old.len()), 0)?,
         }
-        let (old, new) = (old.to_owned(), new.to_owned());
+        let old = old.to_owned();
+        let new = new.to_owned();
         self.dir(parent)?.apply_change(DirChange::Rename(old, new, node));
         Ok(())
     }
@@ -328,7 +330,7 @@ impl Disk {
         }
         let before = entry_bytes(self.dir(dir)?);
         let needed = self.occupied_bytes(before + bytes) - self.occupied_bytes(before) + extra;
-        if 0 < needed && self.free_space().is_some_and(|free_space| free_space < needed) {
+        if needed > 0 && self.free_space().is_some_and(|free_space| free_space < needed) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         Ok(())

@@ -75,10 +75,12 @@ impl Driver {
 
     /// Returns the requests for the controller. May take a second in a large cluster.
     pub(super) fn step(&mut self) -> Vec<Request> {
-        let (now, image) = (self.node.clock.now(), self.node.image.load_full());
+        let now = self.node.clock.now();
+        let image = self.node.image.load_full();
         self.reload_config();
         self.receive_reports(now, &image);
-        let (mut requests, mut to_brokers) = (Vec::new(), BTreeMap::new());
+        let mut requests = Vec::new();
+        let mut to_brokers = BTreeMap::new();
         if self.next_sweep <= now {
             self.next_sweep = now.after(SWEEP_INTERVAL);
             requests.extend(self.sweep_throttles(now, &image, &mut to_brokers));
@@ -154,7 +156,8 @@ impl Driver {
             );
             (self.balancer, self.brokers) = Default::default();
         }
-        (self.config, self.next_check) = (config, MonoTime::ZERO);
+        self.config = config;
+        self.next_check = MonoTime::ZERO;
     }
 
     fn receive_reports(&mut self, now: MonoTime, image: &ClusterImage) {
@@ -205,7 +208,8 @@ impl Driver {
         }
         let stats = self.balancer.stats();
         let mut mailbox = self.handle.0.lock();
-        (mailbox.requests, mailbox.stats) = (encoded, stats);
+        mailbox.requests = encoded;
+        mailbox.stats = stats;
     }
 
     fn sweep_throttles(
@@ -249,7 +253,8 @@ impl Driver {
             snapshot::cluster(image, |id| Some(&self.brokers.get(&id)?.report.as_ref()?.1));
         cluster.disk_threshold_percent = self.config.disk_threshold_percent;
         let mut rules = BalancerRules::default();
-        (rules.delay, rules.dead_timeout) = (self.config.delay, self.config.dead_timeout);
+        rules.delay = self.config.delay;
+        rules.dead_timeout = self.config.dead_timeout;
         rules.dead_brokers_max = self.config.dead_brokers_max as usize;
         rules.moves_per_broker = self.config.moves_per_broker as usize;
         let known =
@@ -311,7 +316,7 @@ impl Driver {
 
 impl BrokerUsage {
     fn is_overdue(&self, now: MonoTime) -> bool {
-        self.requested_at.is_some_and(|at| REPORT_TIMEOUT < now.since(at))
+        self.requested_at.is_some_and(|at| now.since(at) > REPORT_TIMEOUT)
     }
 
     fn recent_report(&self, now: MonoTime, age_max: Duration) -> Option<&UsageReport> {

@@ -33,7 +33,8 @@ impl UsageReporter {
         if self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return;
         }
-        let (replicas, report) = (replicas.clone(), self.report.clone());
+        let replicas = replicas.clone();
+        let report = self.report.clone();
         let spawned = std::thread::Builder::new().name("disk-usage".to_owned()).spawn(move || {
             match UsageRequest::decode(&mut Reader::new(request), 0) {
                 Ok(request) => place_replicas(&replicas, request),
@@ -54,7 +55,8 @@ impl UsageReporter {
 }
 
 fn place_replicas(replicas: &ReplicaManager, request: UsageRequest) {
-    let (image, directories) = (replicas.node.image.load_full(), &replicas.directories);
+    let image = replicas.node.image.load_full();
+    let directories = &replicas.directories;
     for (id, path) in request.0 {
         let Some(topic) = image.topic_by_id(id.0) else { continue };
         let partition = TopicPartition::new(topic.name.clone(), id.1);
@@ -82,7 +84,8 @@ fn collect_usage(replicas: &ReplicaManager) -> UsageReport {
         let [total, free] =
             [view.total_bytes, view.usable_bytes].map(|it| u64::try_from(it).unwrap_or(0));
         let mut disk = Disk::new(view.path, total, free);
-        (disk.is_cordoned, disk.is_offline) = (view.cordoned, view.offline);
+        disk.is_cordoned = view.cordoned;
+        disk.is_offline = view.offline;
         (disk, Vec::new())
     };
     let mut disks = Vec::from_iter(replicas.directories.directory_views().into_iter().map(disk));

@@ -14,10 +14,12 @@ pub(super) fn cluster<'a>(
     image: &ClusterImage,
     report_of: impl Fn(NodeId) -> Option<&'a UsageReport>,
 ) -> Cluster {
-    let (mut cluster, mut logs) = (Cluster::default(), BTreeMap::<_, Vec<_>>::new());
+    let mut cluster = Cluster::default();
+    let mut logs = BTreeMap::<_, Vec<_>>::new();
     cluster.keeps_cordoned_replicas = true;
     for (&id, registration) in image.brokers() {
-        let (mut broker, report) = (Broker::default(), report_of(id));
+        let mut broker = Broker::default();
+        let report = report_of(id);
         broker.rack.clone_from(&registration.rack);
         broker.liveness = match (registration.is_active(), report) {
             (false, _) => Liveness::Down,
@@ -40,8 +42,10 @@ pub(super) fn cluster<'a>(
     for topic in image.topics().values() {
         for (&index, state) in &topic.partitions {
             let mut partition = Partition::new(state.replicas.clone());
-            (partition.leader, partition.isr) = (state.leader, state.isr.clone());
-            (partition.adding, partition.removing) = (state.adding.clone(), state.removing.clone());
+            partition.leader = state.leader;
+            partition.isr = state.isr.clone();
+            partition.adding = state.adding.clone();
+            partition.removing = state.removing.clone();
             partition.topic_id = topic.id;
             partition.logs = logs.remove(&(topic.id, index)).unwrap_or_default();
             cluster.partitions.insert(TopicPartition::new(topic.name.clone(), index), partition);
@@ -52,7 +56,8 @@ pub(super) fn cluster<'a>(
 
 /// The throttle configs, and the partitions being reassigned in the topics that have any.
 pub(super) fn throttles(image: &ClusterImage) -> (Throttles, BTreeSet<TopicPartition>) {
-    let (mut throttles, mut reassigning) = (Throttles::default(), BTreeSet::new());
+    let mut throttles = Throttles::default();
+    let mut reassigning = BTreeSet::new();
     for (resource, configs) in image.configs() {
         let copy =
             || configs.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();

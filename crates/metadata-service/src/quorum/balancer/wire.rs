@@ -45,7 +45,8 @@ impl Message for HeartbeatResponse {
     const VERSIONS: (i16, i16) = BrokerHeartbeatResponse::VERSIONS;
 
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
-        let (mut tags, mut usage_request) = (reader.clone(), None);
+        let mut tags = reader.clone();
+        let mut usage_request = None;
         let heartbeat = BrokerHeartbeatResponse::decode(reader, version)?;
         tags.skip("heartbeat", TAG_COUNT_POSITION)?;
         tags.tags("tags", |tag, field| {

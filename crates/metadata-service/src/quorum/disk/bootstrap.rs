@@ -36,7 +36,8 @@ impl BootstrapImage {
             )
         });
         if is_first && skips_bootstrap && self.image.metadata_version().is_some() {
-            let (end, epoch) = (image.end(), image.epoch());
+            let end = image.end();
+            let epoch = image.epoch();
             *image = self.image.clone();
             image.advance(end, epoch);
             self.is_applied = true;

@@ -36,7 +36,8 @@ impl MetadataCopy {
     /// # Errors
     /// Fails on an I/O error, a corrupt snapshot, an invalid record or an unsupported feature level.
     pub fn read(root: &Path) -> Result<Self, MetadataDiskError> {
-        let (storage, directory) = (FsStorage::default(), log_path(root));
+        let storage = FsStorage::default();
+        let directory = log_path(root);
         let mut copy = Self {
             contents: DiskContents::default(),
             image: ClusterImage::new(),
@@ -47,8 +48,10 @@ impl MetadataCopy {
         };
         if let Some((id, _)) = snapshot::list(&storage, &directory)?.pop() {
             let loaded = snapshot::load(&storage, &directory, id)?;
-            (copy.image, copy.last_timestamp) = (loaded.image, loaded.last_timestamp);
-            (copy.contents.snapshot, copy.contents.control) = (Some(id), loaded.control);
+            copy.image = loaded.image;
+            copy.last_timestamp = loaded.last_timestamp;
+            copy.contents.snapshot = Some(id);
+            copy.contents.control = loaded.control;
             copy.bootstrap = loaded.bootstrap;
         }
         copy.replay_segments(&storage, &directory)?;

@@ -36,11 +36,13 @@ pub fn install_recovered_metadata(
     voter: Voter,
     now: WallTime,
 ) -> Result<PathBuf, MetadataDiskError> {
-    let (storage, root) = (root.storage(), root.path());
+    let storage = root.storage();
+    let root = root.path();
     let log = prepare(root)?.join(NEW_LOG);
     create_dir(&log)?;
     let id = SnapshotId { end: image.end(), epoch: image.epoch() };
-    let (kraft_version, voters) = (KRaftVersion::Dynamic, Some(VoterSet::new([voter])));
+    let kraft_version = KRaftVersion::Dynamic;
+    let voters = Some(VoterSet::new([voter]));
     let control = ControlState { kraft_version, voters, in_log: true };
     snapshot::write(
         storage,
@@ -126,7 +128,8 @@ impl MetadataDisk {
 
 /// Creates the `partial` directory with a copy of `meta.properties`, which identifies the backup's cluster and node.
 fn prepare(root: &Path) -> Result<PathBuf, MetadataDiskError> {
-    let (storage, partial) = (FsStorage::default(), stray_path(root, "partial"));
+    let storage = FsStorage::default();
+    let partial = stray_path(root, "partial");
     if_exists(storage.remove_dir_all(&partial)).map_err(|source| io_error(&partial, source))?;
     create_dir(&partial)?;
     if let Some(meta) = read_small_file(&storage, &root.join(META_PROPERTIES))? {
@@ -154,7 +157,8 @@ fn finish(root: &Path) -> Result<PathBuf, MetadataDiskError> {
 
 /// The new log is moved last, so the files in `root` are old ones for as long as it is in the `pending` directory.
 fn remaining_renames(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, MetadataDiskError> {
-    let (pending, mut renames) = (stray_path(root, "pending"), Vec::new());
+    let pending = stray_path(root, "pending");
+    let mut renames = Vec::new();
     if exists(&pending.join(NEW_LOG))? {
         for name in [STATE_FILE, WAL_FILE, &format!("{METADATA_TOPIC}-0")] {
             if exists(&root.join(name))? {

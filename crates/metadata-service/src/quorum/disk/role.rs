@@ -107,7 +107,7 @@ impl MetadataDisk {
             .space
             .retry_until_shortage_ends(|| read_quorum_files(&self.storage, &self.root))?;
         let end = self.image.end();
-        let log = LogEnds { end, last_epoch: (Offset::ZERO < end).then(|| self.image.epoch()) };
+        let log = LogEnds { end, last_epoch: (end > Offset::ZERO).then(|| self.image.epoch()) };
         Ok(DiskContents { log, snapshot: self.snapshot, control: control.clone(), ..files })
     }
 

@@ -135,7 +135,8 @@ pub(super) fn for_each_batch(
     let wrap_error = |source| io_error(path, source);
     let file = storage.open(path).map_err(wrap_error)?;
     let len = StorageFile::len(&file).map_err(wrap_error)?;
-    let (mut position, mut rest) = (0, Bytes::new());
+    let mut position = 0;
+    let mut rest = Bytes::new();
     while position < len {
         // Read at least the remainder of a partially buffered batch.
         let missing = batch_len(&rest).unwrap_or_default().saturating_sub(rest.len());

@@ -25,7 +25,8 @@ pub(super) fn open(root: &Path, retention: Retention) -> MetadataDisk {
 
 /// Appends a single-record batch in epoch 1.
 pub(super) fn append(disk: &mut MetadataDisk, record: &Record, wall_ms: i64) {
-    let (base, epoch) = (disk.image.end(), LeaderEpoch(1));
+    let base = disk.image.end();
+    let epoch = LeaderEpoch(1);
     let mut batch = BatchBuilder::new(Compression::None).base_offset(base).leader_epoch(epoch);
     batch.push_pair(Timestamp(wall_ms), None, Some(&record.encode().unwrap()));
     let batch = batch.build().unwrap();

@@ -86,7 +86,8 @@ impl QuorumDriver {
         if self.controllers.remote_address(&self.node, controller).as_ref() == Some(&address) {
             return;
         }
-        let (node, controllers) = (self.node.clone(), self.controllers.clone());
+        let node = self.node.clone();
+        let controllers = self.controllers.clone();
         self.peers.spawn(async move {
             match check_controller_address(&node, &address).await {
                 Ok(()) => {

@@ -20,9 +20,11 @@ const PROBES_PER_LOG_LINE: u64 = 12;
 
 pub(super) async fn watch_for_other_quorums(args: &MembershipArgs) {
     let MembershipArgs { node, quorum, .. } = args;
-    let (mut interval, mut suspects) = (INTERVAL_MIN, Vec::new());
+    let mut interval = INTERVAL_MIN;
+    let mut suspects = Vec::new();
     for round in 0_u64.. {
-        let (addresses, outgoing) = (addresses_to_probe(args).await, node.outgoing.load_full());
+        let addresses = addresses_to_probe(args).await;
+        let outgoing = node.outgoing.load_full();
         let (mut reports, _) =
             probe_controllers(addresses, node.cluster_id(), &outgoing.controllers).await;
         let status = quorum.status();
@@ -45,7 +47,8 @@ pub(super) async fn watch_for_other_quorums(args: &MembershipArgs) {
         }
         tokio::time::sleep(if confirmed.len() < reports.len() { INTERVAL_MIN } else { interval })
             .await;
-        (interval, suspects) = ((interval * 2).min(INTERVAL_MAX), reports);
+        interval = (interval * 2).min(INTERVAL_MAX);
+        suspects = reports;
     }
 }
 

@@ -81,7 +81,8 @@ impl TestBroker {
             partitions: partitions.collect(),
             ..Default::default()
         };
-        let (max_wait_ms, topics) = (i32::MAX, [topic].into());
+        let max_wait_ms = i32::MAX;
+        let topics = [topic].into();
         FetchRequest { max_wait_ms, min_bytes: 1, session_epoch: -1, topics, ..Default::default() }
     }
 
@@ -164,7 +165,8 @@ impl TestBroker {
         }
         random.shuffle(&mut request.topics[0].partitions);
         let context = FetchContext::Sessionless(parse_targets(&request, false).0);
-        let (parts, ctx) = (self.node.parts(), request_context(ApiKey::Fetch, 12, None));
+        let parts = self.node.parts();
+        let ctx = request_context(ApiKey::Fetch, 12, None);
         PendingFetch::new(parts, &ctx, &request, context, parts.node.clock.now())
     }
 }
@@ -240,11 +242,13 @@ async fn shutdown_completes_a_delayed_fetch() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn results_and_wake_ups_match_a_read_of_all_partitions() {
-    let (seed, cases) = (seed(1), case_count(300));
+    let seed = seed(1);
+    let cases = case_count(300);
     let _replay = ReplayHint::new(format!(
         "OTTLA_SEED={seed} OTTLA_CASES={cases} cargo test -p ottla-broker --lib fetch::watch"
     ));
-    let (broker, mut random) = (TestBroker::start(6).await, Random::new(seed));
+    let broker = TestBroker::start(6).await;
+    let mut random = Random::new(seed);
     let mut open_transactions = [None; 6];
     let describe = |read: &ReadResult| {
         let outcomes = read.outcomes.iter().map(|(key, outcome)| {
@@ -267,7 +271,8 @@ async fn results_and_wake_ups_match_a_read_of_all_partitions() {
             for _ in 0..=random.below(2) {
                 wakes &= broker.change(&mut random, &mut open_transactions);
             }
-            let (all, was_woken) = (fetch.read(false), is_ready(pin!(watch.wait_for_change())));
+            let all = fetch.read(false);
+            let was_woken = is_ready(pin!(watch.wait_for_change()));
             let expected = describe(&all);
             assert!(was_woken || !wakes || expected == last, "missed a wake-up");
             let active = watch.read_active(&fetch, false);

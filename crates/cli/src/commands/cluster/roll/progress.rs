@@ -31,7 +31,7 @@ impl Progress {
             .map_err(|error| state_file_error(path, error))?;
         let progress: Self =
             serde_json::from_str(&text).map_err(|error| state_file_error(path, error))?;
-        if VERSION < progress.version {
+        if progress.version > VERSION {
             return Err(state_file_error(
                 path,
                 "it was written by a newer release; finish the roll with that release",

@@ -69,7 +69,7 @@ pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Resul
             failure.with_hint(format!("Stop the members of group {id}, and repeat the command."))
         })?);
     }
-    if 0 < lowered {
+    if lowered > 0 {
         terminal.warn(format!(
             "{} had read records that are lost, and will continue at the end of the restored ones",
             pluralize(lowered, "group")
@@ -81,10 +81,11 @@ pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Resul
 
 /// Moves the log start offsets to the source's. On a read-only topic, DeleteRecords also moves the end if necessary.
 async fn move_log_starts(admin: &Admin, topic: &TopicPlan, ends: &Offsets) -> Result<(), Failure> {
-    let (name, mut starts) = (&topic.new.name, BTreeMap::new());
+    let name = &topic.new.name;
+    let mut starts = BTreeMap::new();
     for index in topic.partitions() {
-        let (source, end) =
-            (topic.offsets(index), ends.get(name, index).ok().flatten().unwrap_or_default());
+        let source = topic.offsets(index);
+        let end = ends.get(name, index).ok().flatten().unwrap_or_default();
         let start = match (
             topic.action == Action::Restore && source.end < end,
             topic.imports.contains_key(&index),
@@ -101,7 +102,7 @@ async fn move_log_starts(admin: &Admin, topic: &TopicPlan, ends: &Offsets) -> Re
                 return Err(Failure::new(Exit::Conflict, text).with_hint(hint));
             }
         };
-        starts.extend((Offset::ZERO < start).then_some((index, Some(start))));
+        starts.extend((start > Offset::ZERO).then_some((index, Some(start))));
     }
     if starts.is_empty() {
         return Ok(());
@@ -153,7 +154,8 @@ pub(super) async fn create_topics(
     plan: &Plan,
     validate_only: bool,
 ) -> Result<(), Failure> {
-    let (mut batches, mut partitions) = (Vec::<Vec<NewTopic>>::new(), 0);
+    let mut batches = Vec::<Vec<NewTopic>>::new();
+    let mut partitions = 0;
     for topic in plan.topics.iter().filter(|it| it.action != Action::Skip) {
         let count = topic.new.partitions.unwrap_or_default();
         match (&topic.unfinished, batches.last_mut()) {
@@ -196,7 +198,8 @@ async fn wait_for_imports(
     let total = partitions().count();
     let progress =
         terminal.progress_bar(total as u64, "importing {wide_bar} {pos}/{len} partitions");
-    let (mut fewest, mut progressed) = (total, Instant::now());
+    let mut fewest = total;
+    let mut progressed = Instant::now();
     loop {
         let mut topics = admin.client().metadata(None, false).await?.topics;
         topics.retain(|topic| {
@@ -215,7 +218,8 @@ async fn wait_for_imports(
             return Ok((topics, ends));
         };
         if pending.len() < fewest {
-            (fewest, progressed) = (pending.len(), Instant::now());
+            fewest = pending.len();
+            progressed = Instant::now();
         }
         if admin.client().options().api_timeout.max(Duration::from_secs(60)) < progressed.elapsed()
         {
@@ -249,7 +253,8 @@ async fn restore_group(
             Err(error)
         }
     })?;
-    let (mut offsets, mut is_lowered) = (BTreeMap::new(), false);
+    let mut offsets = BTreeMap::new();
+    let mut is_lowered = false;
     for (topic, partitions) in &group.offsets {
         for (index, offset) in
             partitions.iter().map(|(index, offset)| (PartitionIndex(*index), Offset(*offset)))
@@ -266,7 +271,8 @@ async fn restore_group(
                     .map(Option::unwrap_or_default)
                     .map_err(|text| Failure::new(Exit::Failed, text))
             };
-            let (start, end) = (look_up(starts)?, look_up(ends)?);
+            let start = look_up(starts)?;
+            let end = look_up(ends)?;
             is_lowered |= end < offset;
             offsets.insert((topic.clone(), index), offset.min(end).max(start));
         }
@@ -302,10 +308,8 @@ async fn make_writable<'a>(
         resource_name: Str::from(*last),
         configuration_keys,
     };
-    let (request, started) = (
-        DescribeConfigsRequest { resources: vec![resource], ..Default::default() },
-        Instant::now(),
-    );
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let started = Instant::now();
     for broker in admin.client().metadata(Some(&[]), false).await?.brokers {
         // A broker that is down or stuck has the change before it leads a partition again.
         while started.elapsed() < admin.client().options().api_timeout

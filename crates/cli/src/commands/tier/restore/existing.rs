@@ -29,8 +29,9 @@ pub(super) async fn find_unfinished(
     (planned, directories): (&TopicPlan, &[String]),
     (store, catalog): (&Store, &Catalog),
 ) -> Result<Option<Unfinished>, Failure> {
-    let (name, id, configs) =
-        (&topic.name, TopicId(topic.id), overrides(admin, &topic.name).await?);
+    let name = &topic.name;
+    let id = TopicId(topic.id);
+    let configs = overrides(admin, &topic.name).await?;
     if let Some(source) = TopicTieringConfig::sources(&configs).last() {
         reject_own_records(admin, topic, catalog).await?;
         if Some(source) == directories.last() {

@@ -95,8 +95,8 @@ impl Plan {
                 (false, true) => Action::ReadOnly,
                 (false, false) => Action::Restore,
             };
-            let (imports, log_starts) =
-                (imports.remove(name.as_str()).unwrap_or_default(), saved.log_starts.clone());
+            let imports = imports.remove(name.as_str()).unwrap_or_default();
+            let log_starts = saved.log_starts.clone();
             let mut topic = TopicPlan {
                 new: new_topic(name, saved, &inherited, args)?,
                 action,
@@ -183,7 +183,7 @@ fn new_topic(
         replication_factor: args
             .replication_factor
             .or(Some(saved.replication_factor))
-            .filter(|factor| 0 < *factor),
+            .filter(|factor| *factor > 0),
         assignment: Vec::new(),
         configs: configs.into_iter().collect(),
     })

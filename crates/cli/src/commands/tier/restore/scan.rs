@@ -46,10 +46,8 @@ pub(super) async fn scan<'a>(
     }
     let progress = terminal
         .progress_bar(scans.len() as u64, "reading manifests {wide_bar} {pos}/{len} partitions");
-    let (mut scans, mut imports) = (
-        stream::iter(scans).buffer_unordered(CONCURRENT_SCANS),
-        BTreeMap::<_, BTreeMap<_, _>>::new(),
-    );
+    let mut scans = stream::iter(scans).buffer_unordered(CONCURRENT_SCANS);
+    let mut imports = BTreeMap::<_, BTreeMap<_, _>>::new();
     while let Some((name, index, scanned)) = scans.next().await {
         let import = scanned.map_err(|error| {
             let hint = match &error {

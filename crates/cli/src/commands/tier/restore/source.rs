@@ -72,7 +72,8 @@ impl Source {
             let hint = "For s3://BUCKET/production, use --from production. The bucket must be the one in the file.";
             return Err(Failure::usage("--from takes a path inside the bucket").with_hint(hint));
         }
-        let (mut listing, listed) = (Listing::default(), prefix.clone());
+        let mut listing = Listing::default();
+        let listed = prefix.clone();
         listing.add(store, &prefix).await?;
         let Listing { manifests, others: keys } = &listing;
         // As in ottla.tier.url, the slash after a prefix is optional.
@@ -196,7 +197,8 @@ async fn choose_backup(
     backups: &[(TopicId, &String)],
     wanted: Option<&str>,
 ) -> Result<Option<Backup>, Failure> {
-    let (mut found, is_wanted) = (Vec::new(), |id: &TopicId| wanted == Some(&id.to_string()));
+    let mut found = Vec::new();
+    let is_wanted = |id: &TopicId| wanted == Some(&id.to_string());
     let has_wanted = backups.iter().any(|(id, _)| is_wanted(id));
     for (id, key) in backups.iter().filter(|(id, _)| !has_wanted || is_wanted(id)) {
         let object = store.bucket.get(key, None).await.map_err(|error| store_failure(&error))?;
