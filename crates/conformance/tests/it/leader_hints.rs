@@ -91,6 +91,26 @@ fn move_leader(cluster: &Cluster, topic: &str) -> Result<u64> {
     Ok(replicas[0])
 }
 
+/// Changes the leader of a partition with two replicas, so that the new leader learns of it before the old one. A
+/// producer that reaches the new leader before the metadata does would back off in spite of the hint.
+fn move_leader_while_paused(cluster: &Cluster, topic: &str) -> Result<()> {
+    let replicas = cluster.partitions(topic)?[0].replicas.clone();
+    let old_leader = replicas[0];
+    let new_leader = replicas[1];
+    let address = cluster.bootstrap_of(new_leader);
+    let id = topic_id(cluster, topic)?;
+
+    let to = format!("{new_leader},{old_leader}");
+    cluster.run_ottla(&["partition", "move", topic, "--to", &to], "")?;
+
+    cluster.pause(old_leader)?;
+    run_ottla_at(address, &["partition", "elect", topic], "")?;
+    wait_until("the new leader to serve", TIMEOUT, || {
+        fetch(address, 16, id, -1).is_ok_and(|hint| hint.error.is_none())
+    })?;
+    cluster.resume(old_leader)
+}
+
 fn start_cluster() -> Result<Cluster> {
     let overrides = [
         "auto.leader.rebalance.enable=false",
@@ -183,20 +203,14 @@ fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
     };
     wait_for_more(&mut driver)?;
 
-    // A producer that reaches the new leader before the metadata does backs off in spite of the hint. So one of three
-    // attempts suffices. Without hints, at least one of any two consecutive changes would take a minute.
-    for attempt in 1.. {
-        let started = Instant::now();
-        for _ in 0..2 {
-            move_leader(&cluster, "moves")?;
-            wait_for_more(&mut driver)?;
-        }
-        let elapsed = started.elapsed();
-        if elapsed < Duration::from_secs(40) {
-            break;
-        }
-        ensure!(attempt < 3, "the leader changes took {elapsed:?}");
+    // Without hints, at least one of any two consecutive changes would take a minute.
+    let started = Instant::now();
+    for _ in 0..2 {
+        move_leader_while_paused(&cluster, "moves")?;
+        wait_for_more(&mut driver)?;
     }
+    let elapsed = started.elapsed();
+    ensure!(elapsed < Duration::from_secs(50), "the leader changes took {elapsed:?}");
 
     driver.call(&json!({"do": "load.stop", "load": "l"}))?;
     let report = driver.call(&json!({"do": "load.verify", "load": "l"}))?;

@@ -10,7 +10,7 @@ import { after, before } from "node:test";
 import type { Payload } from "../src/lib/types";
 import { browserTest, click, closeAll, downloaded, inspect, see, submit } from "./support/browser";
 import { createProduceAndFind } from "./support/main_views";
-import { api, type Cluster, directory, startDev, stop } from "./support/processes";
+import { api, type Cluster, directory, startDev, stop, until } from "./support/processes";
 
 const SCHEMAS: Record<string, object> = {
   "/schemas/ids/1": {
@@ -157,21 +157,27 @@ browserTest("a deep schema is decoded, and a record that exhausts the decoder's 
     return (await response.json()).value;
   };
 
-  // A decoder that hangs fails one record. One that has died is replaced.
-  for (const [signal, error] of [
-    ["SIGSTOP", /took too long/],
-    ["SIGKILL", /^$/],
-  ] as const) {
+  const signalDecoder = async (signal: NodeJS.Signals): Promise<void> => {
     assert.equal((await decode()).format, "avro");
     const tasks = `/proc/${node.process.pid}/task`;
-    const children = readdirSync(tasks).flatMap(
-      (it) => readFileSync(`${tasks}/${it}/children`, "utf8").match(/\d+/g) ?? [],
+    const children = await until("the node's children", () =>
+      readdirSync(tasks).flatMap((it) => readFileSync(`${tasks}/${it}/children`, "utf8").match(/\d+/g) ?? []),
     );
 
     assert.equal(children.length, 1);
     process.kill(Number(children[0]), signal);
-    assert.match((await decode()).error ?? "", error);
-  }
+  };
+
+  // A decoder that hangs fails one record. It may respond before it stops, or crash on a last request of the page.
+  await until("a timeout", async () => {
+    await signalDecoder("SIGSTOP");
+    const results = [await decode(), await decode()];
+    return results.some((it) => /took too long/.test(it.error ?? ""));
+  });
+
+  // One that has died is replaced.
+  await signalDecoder("SIGKILL");
+  assert.equal((await decode()).format, "avro");
 });
 
 browserTest("a record that would be too large when escaped is left out of an export, with a warning", async (page) => {

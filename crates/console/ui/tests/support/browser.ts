@@ -66,9 +66,8 @@ export function browserTest(name: string, body: (page: Page) => Promise<void>): 
       await body(page);
       assert.deepEqual(problems, []);
     } catch (error) {
-      console.error(
-        `${page.url()}\n${problems.join("\n")}\n${(await page.locator("body").innerText()).slice(0, 2500)}`,
-      );
+      const text = page.isClosed() ? "" : await page.locator("body").innerText();
+      console.error(`${page.url()}\n${problems.join("\n")}\n${text.slice(0, 2500)}`);
       throw error;
     } finally {
       await context.close();
