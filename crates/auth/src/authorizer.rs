@@ -244,6 +244,7 @@ impl Authorizer {
         if self.super_users.contains(client.principal) {
             return Decision::SuperUser;
         }
+
         let mut allowed = None;
         for table in self.tables(client.principal, action.resource_type) {
             let Action { operation, name, .. } = action;
@@ -253,6 +254,7 @@ impl Authorizer {
                 return Decision::Denied(acl);
             }
         }
+
         let all = self.patterns.as_ref().and_then(|all| all.rules.table(action.resource_type));
         match allowed {
             Some(acl) => Decision::Allowed(acl),
@@ -279,6 +281,7 @@ impl Authorizer {
         if decision.is_allowed() {
             return decision;
         }
+
         let tables = || self.tables(client.principal, resource_type);
         let explicit_acls =
             || tables().flat_map(|table| table.explicit_acls(operation, client.host));
@@ -288,6 +291,7 @@ impl Authorizer {
         if let Some(acl) = allowing.find(is_not_denied) {
             return Decision::Allowed(acl);
         }
+
         let mut denials = explicit_acls().filter(|acl| acl.permission == Permission::Deny);
         denials
             .find(|acl| acl.is_for_all_names())

@@ -98,6 +98,7 @@ impl JaasModule {
         if !matches!(tokens.next(), Some(Token::Text(flag)) if is_flag(&flag)) {
             return Err(JaasError::Flag { module });
         }
+
         let mut options = BTreeMap::new();
         for option in 1.. {
             let name = match tokens.next() {
@@ -108,6 +109,7 @@ impl JaasModule {
                     return Err(JaasError::Name { module, option });
                 }
             };
+
             let (Some(Token::Symbol('=')), Some(Token::Text(value))) =
                 (tokens.next(), tokens.next())
             else {
@@ -115,6 +117,7 @@ impl JaasModule {
             };
             options.insert(name, value.into());
         }
+
         Err(JaasError::End { module })
     }
 

@@ -17,6 +17,7 @@ pub fn resolve_client_settings(
     lookup: &dyn Lookup,
 ) -> Result<RawConfigs, ConfigError> {
     let java = SystemProperties::read(&lookup.env("KAFKA_OPTS").unwrap_or_default(), lookup);
+
     let providers = Providers::read_with_implicit(&texts)?;
     let resolve = |name: &str, text: &mut String| {
         providers.resolve(name, text, lookup).map(|resolved| {
@@ -24,14 +25,17 @@ pub fn resolve_client_settings(
         })
     };
     texts.iter_mut().try_for_each(|(name, text)| resolve(name, text))?;
+
     if java.checks_revocation() {
         texts.insert(RevocationConfig::FETCH_KEY.to_owned(), "true".to_owned());
     }
+
     let get = |name| texts.get(name).map(|text| text.trim()).filter(|text| !text.is_empty());
     let protocol = get("security.protocol").unwrap_or_default().to_uppercase();
     if !protocol.starts_with("SASL_") {
         return Ok(texts);
     }
+
     let mechanism = get("sasl.mechanism").unwrap_or("GSSAPI").to_owned();
     let mut modules = get("sasl.jaas.config").map(str::to_owned);
     if let (None, Some(path)) = (&modules, java.jaas_file()) {
@@ -41,6 +45,7 @@ pub fn resolve_client_settings(
         };
         resolve(path, modules.insert(module.map_err(error)?))?;
     }
+
     if let Some(modules) = modules {
         // Apply Kafka's default mechanism, GSSAPI, only with a Kerberos login module. With any other module, an error
         // about the missing `sasl.mechanism` is more helpful than a failed GSSAPI login.
@@ -49,6 +54,7 @@ pub fn resolve_client_settings(
         }
         texts.insert("sasl.jaas.config".to_owned(), modules);
     }
+
     Ok(texts)
 }
 

@@ -66,6 +66,7 @@ impl ConsoleConfig {
             _ => ConsoleMode::Off,
         };
         let user_info = non_empty_secret(r.value(REGISTRY_USER_INFO));
+
         Self {
             mode,
             allowed_hosts: r.list("ottla.console.allowed.hosts"),
@@ -83,13 +84,16 @@ impl ConsoleConfig {
     pub(crate) fn warnings(&self, config: &BrokerConfig, texts: &RawConfigs) -> Vec<String> {
         let mut warnings = Vec::new();
         let is_explicit = matches!(self.mode, ConsoleMode::ReadOnly | ConsoleMode::ReadWrite);
-        for host in self.allowed_hosts.iter().filter(|it| it.contains([':', '/', '*'])) {
+        for host in self.allowed_hosts.iter().filter(|host| host.contains([':', '/', '*'])) {
             warnings.push(format!(
                 "ottla.console.allowed.hosts: {host} matches no host; use a host name without a scheme, port or wildcard"
             ));
         }
-        if let Some(name) = self.listener.as_ref().filter(|_| config.roles.broker) {
-            match config.listeners.broker().find(|it| it.name == *name) {
+
+        if let Some(name) = &self.listener
+            && config.roles.broker
+        {
+            match config.listeners.broker().find(|listener| listener.name == *name) {
                 None => warnings.push(format!(
                     "ottla.console.listener.name: this broker has no listener {name}"
                 )),
@@ -105,11 +109,13 @@ impl ConsoleConfig {
                 Some(_) => {}
             }
         }
+
         for key in [REGISTRY_USER_INFO, REGISTRY_CA] {
             if self.schema_registry.is_none() && texts.contains_key(key) {
                 warnings.push(format!("{key} has no effect without {REGISTRY_URL}"));
             }
         }
+
         let has_sasl = config.listeners.broker().any(|it| {
             it.protocol.has_sasl() && self.listener.as_ref().is_none_or(|name| *name == it.name)
         });
@@ -123,7 +129,11 @@ impl ConsoleConfig {
         }
 
         let exposed = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
-        let Some(address) = exposed.filter(|_| is_explicit) else { return warnings };
+        let Some(address) = exposed else { return warnings };
+        if !is_explicit {
+            return warnings;
+        }
+
         if has_sasl && !config.http.has_login() {
             warnings.push(format!(
                 "console users sign in on {address}, but its other routes show topic, group and client names to \

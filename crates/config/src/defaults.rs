@@ -18,9 +18,11 @@ impl Loader {
             self.derive_listeners_from_advertised();
             return;
         }
+
         self.reject_multi_broker_zookeeper_config();
         self.convert_legacy_addresses();
         self.derive_listeners_from_advertised();
+
         for (key, text) in BUILT_IN_DEFAULTS {
             let has_broker_id = *key == "node.id" && self.settings.contains("broker.id");
             let has_log_dir = *key == "log.dirs" && self.settings.contains("log.dir");
@@ -28,14 +30,17 @@ impl Loader {
                 self.settings.set(key, text, Origin::BuiltIn);
             }
         }
+
         let origin = self.settings.get("listeners").map(|setting| setting.origin.clone());
         self.notices.push(match origin {
             Some(Origin::BuiltIn) => Notice::NoFile,
             _ => Notice::Doubtful("no configuration file: running as a combined broker and controller, with replication factor 1 \
                  for internal topics".to_owned()),
         });
+
         self.add_controller_listener();
         self.add_controller_protocol();
+
         let quorum = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
         if quorum.iter().all(|key| !self.settings.contains(key)) {
             let server = self.local_controller_address();
@@ -114,6 +119,7 @@ impl Loader {
         {
             return;
         }
+
         let on_all_interfaces = |entry: &String| match parse_listener_endpoint(entry) {
             Some((name, _, port)) => format!("{name}://:{port}"),
             None => entry.clone(),
@@ -131,9 +137,11 @@ impl Loader {
             let name = entry.split_once("://").map_or("", |(name, _)| name);
             names.iter().any(|other| other.eq_ignore_ascii_case(name))
         };
-        let (Some(name), false) = (names.first(), listeners.iter().any(is_controller)) else {
+        let Some(name) = names.first() else { return };
+        if listeners.iter().any(is_controller) {
             return;
-        };
+        }
+
         let is_taken = |port: &u16| {
             listeners.iter().any(|entry| {
                 parse_listener_endpoint(entry).is_some_and(|(_, _, other)| other == *port)
@@ -149,7 +157,11 @@ impl Loader {
         let key = "listener.security.protocol.map";
         let map = self.raw_value(key);
         let names = split_list(self.raw_value("controller.listener.names"));
-        let Some(name) = names.first().filter(|_| !map.trim().is_empty()) else { return };
+        let Some(name) = names.first() else { return };
+        if map.trim().is_empty() {
+            return;
+        }
+
         let is_mapped = |entry: &String| {
             entry.split(':').next().is_some_and(|other| other.trim().eq_ignore_ascii_case(name))
         };
@@ -177,6 +189,7 @@ impl Loader {
         if self.settings.contains("listeners") {
             return;
         }
+
         let roles = split_list(self.raw_value("process.roles"));
         let has_role = |role: &str| roles.iter().any(|other| other == role);
         let mut listeners = Vec::new();
@@ -189,9 +202,11 @@ impl Loader {
             let name = split_list(self.raw_value("controller.listener.names")).into_iter().next();
             listeners.push(format!("{}://127.0.0.1:9093", name.as_deref().unwrap_or("CONTROLLER")));
         }
+
         if listeners.is_empty() {
             return;
         }
+
         let listeners = listeners.join(",");
         self.settings.set("listeners", &listeners, Origin::BuiltIn);
         self.notices.push(Notice::Loopback { listeners });

@@ -143,11 +143,13 @@ impl Layers {
                 )
             })
             .collect();
+
         for (name, text) in self.texts() {
             if table::broker_key(name).is_none() {
                 all.push(self.describe_unlisted_key(name, text));
             }
         }
+
         all
     }
 
@@ -204,11 +206,13 @@ impl Layers {
             (&self.cluster, Source::DynamicDefaultBroker),
             (&self.static_config, Source::StaticBroker),
         ];
+
         let mut all = Vec::new();
         let mut push = |name: &str, text: &str, source| {
             let value = (!is_sensitive(name)).then(|| text.to_owned());
             all.push(ConfigSynonym { name: name.to_owned(), value, source });
         };
+
         for (texts, source) in layers {
             for name in &names {
                 if let Some(text) = texts.get(name) {
@@ -216,6 +220,7 @@ impl Layers {
                 }
             }
         }
+
         for name in &names {
             if let Some(text) =
                 table::broker_keys().find(|key| key.name == name).and_then(Key::default_text)
@@ -223,6 +228,7 @@ impl Layers {
                 push(name, text, Source::Default);
             }
         }
+
         all.into_iter().skip_while(|item| item.name != name).collect()
     }
 }
@@ -253,7 +259,7 @@ fn build_config_entry(
     let sensitive = key.is_sensitive();
     ConfigEntry {
         name: key.name.to_owned(),
-        value: value.filter(|_| !sensitive),
+        value: if sensitive { None } else { value },
         source: effective_source(&synonyms),
         sensitive,
         read_only,

@@ -79,6 +79,7 @@ impl Layers {
         let mut ignored = Vec::new();
         let cluster = valid_configs(cluster, Target::ClusterDefault, &mut ignored);
         let broker = valid_configs(broker, Target::Broker, &mut ignored);
+
         let empty = RawConfigs::new();
         let without_new_listeners =
             dynamic_listeners::fallback_configs(&self.static_config, &broker);
@@ -91,12 +92,14 @@ impl Layers {
             (&cluster, &only_listeners),
         ];
         candidates.dedup();
+
         let mut valid =
             candidates.into_iter().map(|(cluster, broker)| self.with_layers(cluster, broker));
         let valid = valid.find(|layers| {
             layers.validated_config().map_err(|errors| ignored.extend(errors)).is_ok()
         });
         let mut layers = valid.unwrap_or_else(|| self.with_layers(&empty, &only_listeners));
+
         if dynamic_listeners::LISTENER_KEYS
             .iter()
             .any(|key| layers.broker.get(*key) != broker.get(*key))
@@ -107,14 +110,18 @@ impl Layers {
                  set these two dynamic configs again, or delete them"
             ));
         }
+
         let first_ignored = |stored: &RawConfigs, applied: &RawConfigs| {
             stored
                 .keys()
-                .find(|it| !applied.contains_key(*it) && security_checks::is_security_config(it))
+                .find(|name| {
+                    !applied.contains_key(*name) && security_checks::is_security_config(name)
+                })
                 .cloned()
         };
         layers.ignored_security_config = first_ignored(&cluster, &layers.cluster)
             .or_else(|| first_ignored(&broker, &layers.broker));
+
         (layers, ignored)
     }
 
@@ -193,6 +200,7 @@ impl Layers {
                 "{name} is not applied, because the dynamic configs stored with it are invalid for this node"
             )));
         }
+
         let providers = Providers::read_declared(&self.static_config)?;
         let mut texts = (*self.merged).clone();
         let is_dynamic = |name| self.cluster.contains_key(name) || self.broker.contains_key(name);
@@ -202,8 +210,8 @@ impl Layers {
             .filter(|(name, _)| is_dynamic(*name) && security_checks::is_security_config(name))
         {
             texts.extend(providers.resolve(name, text, lookup)?.map(|text| (name.clone(), text)));
-            if let Some(provider) =
-                providers.find_undeclared_provider(text).filter(|_| is_sensitive(name))
+            if let Some(provider) = providers.find_undeclared_provider(text)
+                && is_sensitive(name)
             {
                 return Err(ConfigError::rule_violation(format!(
                     "{name} refers to config provider {provider}, which is not declared in config.providers in \
@@ -211,6 +219,7 @@ impl Layers {
                 )));
             }
         }
+
         Ok((BrokerConfig::read(&texts).map_err(|mut errors| errors.swap_remove(0))?, texts))
     }
 
@@ -362,6 +371,7 @@ fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigErro
         names => Err(ConfigError::rule_violation(format!("{text}: [{}]", names.join(", ")))),
     };
     let scope = |name: &str| table::broker_key(name).map(|key| key.scope);
+
     reject(
         "Cannot update these configs dynamically",
         select(&|name| scope(name) == Some(Scope::ReadOnly)),
@@ -371,6 +381,7 @@ fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigErro
          prefix",
         select(&|name| SSL_STORE_KEYS.contains(&name)),
     )?;
+
     for (name, text) in configs {
         RevocationConfig::reject_misspelt(name)?;
         let key = table::broker_key(table::listener_base(name).unwrap_or(name));
@@ -378,6 +389,7 @@ fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigErro
             key.parse(text)?;
         }
     }
+
     if target == Target::ClusterDefault {
         reject(
             "Cannot update these configs at default cluster level, broker id must be specified",
@@ -387,6 +399,7 @@ fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigErro
             }),
         )?;
     }
+
     reject(
         "These configs require a Java class or a feature that Ottla does not support",
         select(&|name| {

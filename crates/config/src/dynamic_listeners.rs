@@ -23,11 +23,13 @@ pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs)
     if fallback.len() == dynamic.len() {
         return fallback;
     }
+
     let (Some(static_value), Ok(config)) =
         (static_config.get("listeners"), BrokerConfig::read(static_config))
     else {
         return fallback;
     };
+
     let stored = dynamic.get("listeners").unwrap_or(static_value);
     let name_of = |entry: &String| {
         parse_listener_endpoint(entry).map(|(name, ..)| name.to_uppercase()).unwrap_or_default()
@@ -46,15 +48,19 @@ pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs)
         stored.iter().any(|it| it.eq_ignore_ascii_case(entry))
             && stored_map.as_ref().is_none_or(|map| map.iter().any(has_protocol))
     };
+
     let is_retained = |entry: &String| {
         let name = name_of(entry);
         is_unchanged(entry, &name)
             || static_listeners.is_controller(&name)
             || static_listeners.advertised.iter().any(|it| it.name == name)
     };
+
     let (retained, removed): (Vec<_>, Vec<_>) =
         split_list(static_value).into_iter().partition(is_retained);
-    fallback.extend((!removed.is_empty()).then(|| ("listeners".to_owned(), retained.join(","))));
+    if !removed.is_empty() {
+        fallback.insert("listeners".to_owned(), retained.join(","));
+    }
     fallback
 }
 
@@ -66,15 +72,18 @@ pub(crate) fn check_against_static(
     let old = &static_config.listeners;
     let new = &new.listeners;
     let fail = |text: String| Err(ConfigError::rule_violation(text));
+
     if !old.controller().eq(new.controller()) {
         return fail("Controller listeners cannot be updated dynamically".to_owned());
     }
+
     let outgoing = old.controller_names.iter().chain([&old.inter_broker]);
     if let Some(name) =
         outgoing.into_iter().find(|it| old.protocols.get(*it) != new.protocols.get(*it))
     {
         return fail(format!("Security protocol cannot be updated for existing listener {name}"));
     }
+
     let still_exists = |name: &str| new.all.iter().any(|it| it.name == name);
     if let Some(advertised) = old.advertised.iter().find(|it| !still_exists(&it.name)) {
         return fail(format!(
@@ -83,6 +92,7 @@ pub(crate) fn check_against_static(
             advertised.name
         ));
     }
+
     check_unchanged(old, new, |name| old.advertised.iter().any(|it| it.name == name))
 }
 

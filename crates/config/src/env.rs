@@ -25,7 +25,11 @@ pub(crate) fn variable_for_key(key: &str) -> String {
 /// The config key that a variable sets, if any. Compose files leave unused variables empty, so an empty value is
 /// ignored unless the key has a default and accepts an empty value.
 pub(crate) fn key_for_setting(variable: &str, value: &str) -> Option<String> {
-    let key = key_of(variable).filter(|_| !is_service_link(variable, value))?;
+    let key = key_of(variable)?;
+    if is_service_link(variable, value) {
+        return None;
+    }
+
     let accepts_empty = || {
         let definition = table::broker_key(table::listener_base(&key).unwrap_or(&key));
         definition

@@ -26,6 +26,7 @@ pub fn explain(name: &str, settings: Option<&Settings>) -> Result<String, String
     .into_iter()
     .filter_map(|(resource, key)| Some((resource, key?)))
     .collect();
+
     if found.is_empty() {
         if let Some(text) = explain_unlisted_key(name, settings) {
             return Ok(text);
@@ -35,12 +36,13 @@ pub fn explain(name: &str, settings: Option<&Settings>) -> Result<String, String
         let hint = nearest.map(|key| format!("; did you mean {key}?")).unwrap_or_default();
         return Err(format!("unknown key {name}{hint}"));
     }
+
     let mut out = String::new();
     for (at, (resource, key)) in found.iter().enumerate() {
         if at > 0 {
             out.push('\n');
         }
-        let settings = settings.filter(|_| *resource == "broker");
+        let settings = if *resource == "broker" { settings } else { None };
         out.push_str(&explain_key(resource, key, settings));
     }
     Ok(out)
@@ -90,6 +92,7 @@ fn explain_key(resource: &str, key: &Key, settings: Option<&Settings>) -> String
         format!("{} ({resource} config, {})", key.name, key.kind.name().to_lowercase()),
         format!("  {}", key.doc),
     ];
+
     // The value may come from a synonym in another unit.
     let names = table::broker_synonyms(key.name);
     let lookup_setting = |name: &String| Some((name.clone(), settings?.get(name)?));
@@ -107,10 +110,12 @@ fn explain_key(resource: &str, key: &Key, settings: Option<&Settings>) -> String
             lines.push(format!("  invalid     {error}"));
         }
     }
+
     lines.push(format!("  default     {}", default_text(key)));
     if let Some(allowed) = valid_values(key.check) {
         lines.push(format!("  allowed     {allowed}"));
     }
+
     if resource == "broker" {
         lines.push(format!("  update mode {}", update_mode(key.scope)));
         let variable = env::variable_for_key(key.name);
@@ -118,10 +123,12 @@ fn explain_key(resource: &str, key: &Key, settings: Option<&Settings>) -> String
             lines.push(format!("  environment {variable}"));
         }
     }
+
     let synonyms: Vec<&str> = key.synonyms.iter().map(|synonym| synonym.name).collect();
     if !synonyms.is_empty() {
         lines.push(format!("  inherits    {}", synonyms.join(", then ")));
     }
+
     lines.push(format!("  status      {}", status_text(key)));
     lines.push(String::new());
     lines.join("\n")

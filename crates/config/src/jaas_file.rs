@@ -49,10 +49,16 @@ pub(crate) fn derive_jaas_settings(
     let local_listeners =
         get("listeners").split(',').filter_map(|entry| Some(entry.split_once("://")?.0));
     let controller_listeners = get("controller.listener.names").split(',');
-    let (mut found, mut seen): (Vec<JaasSetting>, _) = (Vec::new(), BTreeSet::new());
+
+    let mut found: Vec<JaasSetting> = Vec::new();
+    let mut seen = BTreeSet::new();
     let all =
         local_listeners.chain(controller_listeners).chain([get("inter.broker.listener.name")]);
-    for listener in all.map(|it| it.trim().to_lowercase()).filter(|it| seen.insert(it.clone())) {
+    for listener in all.map(|name| name.trim().to_lowercase()) {
+        if !seen.insert(listener.clone()) || listener.is_empty() {
+            continue;
+        }
+
         let listener_section = format!("{listener}.{SERVER_SECTION}");
         let find_section = |name: &str| sections.iter().find(|section| section.name == name);
         let Some(section) =
@@ -60,12 +66,13 @@ pub(crate) fn derive_jaas_settings(
         else {
             continue;
         };
+
         // Custom login modules are unsupported and must not be silently ignored. Their mechanism is unknown, so assign
         // the first custom module to every mechanism; any SASL listener then rejects it.
         let custom = section.modules.iter().find(|module| supported_mechanisms(module).is_empty());
         let custom = custom.map(|module| (module, &ALL_MECHANISMS[..]));
         let modules = section.modules.iter().map(|module| (module, supported_mechanisms(module)));
-        for (module, mechanisms) in modules.chain(custom).filter(|_| !listener.is_empty()) {
+        for (module, mechanisms) in modules.chain(custom) {
             for mechanism in mechanisms {
                 let key = &format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
                 if texts.contains_key(key) {
@@ -79,6 +86,7 @@ pub(crate) fn derive_jaas_settings(
             }
         }
     }
+
     Ok(found)
 }
 
@@ -110,9 +118,11 @@ struct Section {
 fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, String> {
     let mut sections = Vec::new();
     let mut names = BTreeSet::new();
-    let (mut current, mut pending, mut line): (Option<Section>, String, usize) =
-        (None, String::new(), 1);
+    let mut current: Option<Section> = None;
+    let mut pending = String::new();
+    let mut line: usize = 1;
     let mut rest = text.trim_start_matches('\u{feff}').chars().peekable();
+
     while let Some(char) = rest.next() {
         line += usize::from(char == '\n' || (char == '\r' && rest.peek() != Some(&'\n')));
         match (char, &mut current) {
@@ -165,6 +175,7 @@ fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, S
             _ => pending.push(if char.is_whitespace() { ' ' } else { char }),
         }
     }
+
     match current {
         Some(section) => {
             Err(format!("the section starting at line {} has no closing brace", section.line))

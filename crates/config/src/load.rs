@@ -164,12 +164,14 @@ pub fn load(input: &Input, lookup: &dyn Lookup) -> Result<Loaded, Rejected> {
     loader.check_inline_comments();
     loader.default_to_loopback_listeners();
     loader.enable_tiering_for_url();
+
     let texts = loader.settings.texts();
     loader.check_tiering(&texts, input.strict);
     let config = BrokerConfig::read(&texts);
     if config.as_ref().is_ok_and(|config| !config.security.listeners.is_empty()) {
         loader.problems.append(&mut loader.problems_if_secured);
     }
+
     match config {
         Ok(config) if loader.problems.is_empty() => {
             loader.warn_about_suspicious_settings(&config);
@@ -252,6 +254,7 @@ impl Loader {
         let Some((path, text)) = &input.file else { return };
         let path: Arc<str> = path.as_str().into();
         let origin = |line| Origin::File { path: path.clone(), line };
+
         for entry in properties::parse_entries(text) {
             let entry = match entry {
                 Ok(entry) => entry,
@@ -264,6 +267,7 @@ impl Loader {
                     continue;
                 }
             };
+
             let origin = origin(entry.line);
             if self.settings.contains(&entry.key) {
                 let name = entry.key.clone();
@@ -337,15 +341,18 @@ impl Loader {
     fn read_java_options(&mut self, input: &Input, lookup: &dyn Lookup) {
         let java = system_properties(input, lookup);
         let origin = || Origin::Env { variable: "KAFKA_OPTS".to_owned() };
+
         // Java's `checkRevocation` option overrides `ottla.ssl.crl.fetch.enable=false`, because Kafka would honor it.
         if java.checks_revocation() {
             self.settings.set(RevocationConfig::FETCH_KEY, "true", origin());
         }
+
         self.notices.extend(java.ignored_properties().map(|(name, reason)| Notice::Inert {
             name: format!("-D{name}"),
             origin: origin(),
             reason: reason.to_owned(),
         }));
+
         for variable in OTHER_JVM_VARIABLES {
             let java = SystemProperties::read(&lookup.env(variable).unwrap_or_default(), lookup);
             self.notices.extend(java.supported_properties().map(|name| Notice::Inert {
@@ -417,6 +424,7 @@ impl Loader {
             );
             self.notices.push(Notice::Doubtful(text));
         }
+
         let texts = self.settings.texts();
         for (name, setting) in self.settings.iter() {
             if !self.derived_keys.iter().any(|derived| derived == name)
@@ -428,6 +436,7 @@ impl Loader {
                 self.notices.push(Notice::Inert { name, origin, reason });
             }
         }
+
         let super_users = config.security.authorizer.iter().flat_map(|it| &it.super_users);
         for user in super_users.filter(|user| user.replace(' ', "").contains(",User:")) {
             let text = format!(
@@ -435,6 +444,7 @@ impl Loader {
             );
             self.notices.push(Notice::Doubtful(text));
         }
+
         let selector =
             self.settings.get("replica.selector.class").map(|setting| setting.text.as_str());
         let is_built_in = |class: &&str| {
@@ -446,6 +456,7 @@ impl Loader {
             );
             self.notices.push(Notice::Doubtful(text));
         }
+
         let lifecycle = &config.lifecycle;
         let heartbeat = lifecycle.heartbeat_interval;
         let session = lifecycle.session_timeout;
@@ -457,15 +468,20 @@ impl Loader {
                 session.as_millis()
             )));
         }
+
         let exposed = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
-        if let Some(address) = exposed.filter(|_| !config.http.has_login()) {
+        if let Some(address) = exposed
+            && !config.http.has_login()
+        {
             self.notices.push(Notice::Doubtful(format!(
                 "ottla.http.listener {address} exposes topic and client names to other machines without \
                  authentication: set ottla.http.token.file or ottla.http.password.file, or listen on 127.0.0.1"
             )));
         }
+
         let console = crate::ConsoleConfig::read(config, &texts).warnings(config, &texts);
         self.notices.extend(console.into_iter().map(Notice::Doubtful));
+
         for listener in &config.listeners.advertised {
             if listener.host.is_none() && config.roles.broker {
                 self.notices.push(Notice::Doubtful(format!(

@@ -82,6 +82,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
             }
         }
     }
+
     lines.extend(continued);
     lines.retain(|(_, line)| !line.is_empty());
     lines

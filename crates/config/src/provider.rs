@@ -103,6 +103,7 @@ impl Providers {
         let mut out = String::new();
         let mut rest = text;
         let mut replaced = false;
+
         while let Some((before, reference, after)) = next_reference(rest) {
             out.push_str(before);
             let (name, inner) = reference.split_once(':').unwrap_or((reference, ""));
@@ -118,6 +119,7 @@ impl Providers {
             }
             rest = after;
         }
+
         out.push_str(rest);
         Ok(replaced.then_some(out))
     }
@@ -130,6 +132,7 @@ impl Provider {
                         DirectoryConfigProvider"
                 .to_owned());
         }
+
         if self.kind == ProviderKind::Env {
             if self.allowed_variables.as_ref().is_some_and(|pattern| !pattern.is_match(inner)) {
                 return Err(format!("{inner} does not match allowlist.pattern"));
@@ -137,15 +140,18 @@ impl Provider {
             let missing = || format!("environment variable {inner} is not set");
             return lookup.env(inner).ok_or_else(missing);
         }
+
         let (path, name) = inner.rsplit_once(':').ok_or("expected a path, a colon and a key")?;
         if !self.allowed_paths.is_empty()
             && !self.allowed_paths.iter().any(|root| is_within(path, root))
         {
             return Err(format!("{path} is not in allowed.paths"));
         }
+
         if self.kind == ProviderKind::Directory {
             return lookup.file(&format!("{path}/{name}"));
         }
+
         let entries =
             properties::parse(&lookup.file(path)?).map_err(|reason| reason.to_string())?;
         let found = entries.into_iter().rev().find(|entry| entry.key == name);
@@ -178,6 +184,7 @@ fn read_provider_params(
 ) -> Result<Provider, ConfigError> {
     let prefix = format!("config.providers.{name}.param.");
     let mut provider = Provider { kind, allowed_paths: Vec::new(), allowed_variables: None };
+
     for (key, text) in texts.range(prefix.clone()..) {
         match key.strip_prefix(&prefix) {
             Some("allowed.paths") if kind != ProviderKind::Env => {
@@ -201,6 +208,7 @@ fn read_provider_params(
             None => break,
         }
     }
+
     Ok(provider)
 }
 

@@ -14,6 +14,7 @@ pub(crate) fn check_cross_key_rules(config: &BrokerConfig, r: &mut Reader<'_>) {
     check_node_id(r);
     check_logs(r);
     check_replication(r);
+
     if config.roles.broker || config.roles.controller {
         check_quorum(config, r);
     }
@@ -21,6 +22,7 @@ pub(crate) fn check_cross_key_rules(config: &BrokerConfig, r: &mut Reader<'_>) {
         check_advertised_listeners(config, r);
     }
     check_no_wildcard_advertised(config, r);
+
     check_network(r);
     for (kind, keys) in GROUP_BOUNDS {
         check_group_bounds(kind, keys, r);
@@ -41,8 +43,10 @@ fn check_logs(r: &mut Reader<'_>) {
     let hour = 3_600_000;
     let roll = r.number_or_null("log.roll.ms").unwrap_or_else(|| r.number("log.roll.hours") * hour);
     r.require(roll >= 1, || "log.roll.ms must be greater than or equal to 1".to_owned());
+
     let jitter = r.number_or_null("log.roll.jitter.ms").unwrap_or(0);
     r.require(jitter >= 0, || "log.roll.jitter.ms must be greater than or equal to 0".to_owned());
+
     let retention = r
         .number_or_null("log.retention.ms")
         .or_else(|| r.number_or_null("log.retention.minutes"))
@@ -50,11 +54,13 @@ fn check_logs(r: &mut Reader<'_>) {
     r.require(retention != 0, || {
         "log.retention.ms must be unlimited (-1) or, greater than or equal to 1".to_owned()
     });
+
     let threads = r.number("log.cleaner.threads").max(1);
     let is_large_enough = (1 << 20) < r.number("log.cleaner.dedupe.buffer.size") / threads;
     r.require(is_large_enough, || {
         "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.".to_owned()
     });
+
     let lag_min = r.number("log.cleaner.min.compaction.lag.ms");
     let lag_max = r.number("log.cleaner.max.compaction.lag.ms");
     r.require(lag_min <= lag_max, || {
@@ -87,6 +93,7 @@ fn check_quorum(config: &BrokerConfig, r: &mut Reader<'_>) {
          controllers."
             .to_owned()
     });
+
     let id = config.node_id;
     let is_voter = quorum.voters.iter().any(|voter| voter.id == id);
     let voters = r.list("controller.quorum.voters").join(",");
@@ -121,6 +128,7 @@ fn check_controller_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
          configuration when running the KRaft controller role"
             .to_owned()
     });
+
     let all_defined = listeners
         .controller_names
         .iter()
@@ -130,14 +138,17 @@ fn check_controller_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
          configuration when running the KRaft controller role"
             .to_owned()
     });
+
     if config.roles.broker {
         return;
     }
+
     r.require(listeners.advertised_controller.len() == listeners.all.len(), || {
         "The listeners config must only contain KRaft controller listeners from \
          controller.listener.names when process.roles=controller"
             .to_owned()
     });
+
     let explicit = r.text("inter.broker.listener.name").map(|name| name.to_uppercase());
     let has_conflict = explicit.is_some_and(|name| listeners.is_controller(&name));
     r.require(!has_conflict, || {
@@ -174,6 +185,7 @@ fn check_advertised_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
          controller.listener.names?"
             .to_owned()
     });
+
     r.require(names.contains(&listeners.inter_broker.as_str()), || {
         format!(
             "inter.broker.listener.name must be a listener name defined in \
@@ -182,6 +194,7 @@ fn check_advertised_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
             names.join(",")
         )
     });
+
     let bound: Vec<&str> = listeners.all.iter().map(|l| l.name.as_str()).collect();
     r.require(names.iter().all(|name| bound.contains(name)), || {
         format!(
@@ -211,12 +224,14 @@ fn check_network(r: &mut Reader<'_>) {
     r.require(queued <= 0 || r.number("socket.request.max.bytes") <= queued, || {
         "queued.max.request.bytes must be larger or equal to socket.request.max.bytes".to_owned()
     });
+
     let overrides = r.text("max.connections.per.ip.overrides").unwrap_or_default();
     r.require(r.number("max.connections.per.ip") != 0 || !overrides.is_empty(), || {
         "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
          property is set."
             .to_owned()
     });
+
     let delay = r.number("connection.failed.authentication.delay.ms");
     let idle = r.number("connections.max.idle.ms");
     r.require(idle < 0 || delay < idle, || {
@@ -255,16 +270,19 @@ fn check_groups(r: &mut Reader<'_>) {
         let holds = r.number(&heartbeat) < r.number(&session);
         r.require(holds, || format!("{heartbeat} must be less than {session}"));
     }
+
     let assignors = r.list("group.share.assignors").len();
     r.require(assignors == 1, || {
         format!("group.share.assignors must contain exactly one assignor, but found {assignors}")
     });
+
     let standby = r.number("group.streams.num.standby.replicas");
     r.require(standby <= r.number("group.streams.max.standby.replicas"), || {
         "group.streams.num.standby.replicas must be less than or equal to \
          group.streams.max.standby.replicas"
             .to_owned()
     });
+
     let protocols = r.list("group.coordinator.rebalance.protocols");
     r.require(protocols.iter().any(|protocol| protocol == "classic"), || {
         "Disabling the 'classic' protocol is not supported.".to_owned()
@@ -283,6 +301,7 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
              it. Only Kafka's org.apache.kafka.metadata.authorizer.StandardAuthorizer is built in"
         )
     });
+
     for name in r.list("early.start.listeners").iter().map(|name| name.to_uppercase()) {
         let listeners = &config.listeners;
         let exists =
@@ -294,20 +313,23 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
             )
         });
     }
+
     let secured = &config.security.listeners;
     // Check only this node's listeners; other nodes configure their own mechanisms.
     let local = config.listeners.all.iter().filter_map(|local| secured.get_key_value(&local.name));
     for (name, listener) in local {
-        let has_mechanism = !listener.sasl.mechanisms.is_empty() || !listener.protocol.has_sasl();
-        r.require(has_mechanism, || {
+        if !listener.protocol.has_sasl() {
+            continue;
+        }
+
+        r.require(!listener.sasl.mechanisms.is_empty(), || {
             format!("listener {name} has no SASL mechanism enabled (sasl.enabled.mechanisms)")
         });
-        if let Some(issuer) = listener.sasl.issuer.as_ref().filter(|_| listener.protocol.has_sasl())
-        {
+        if let Some(issuer) = &listener.sasl.issuer {
             check_jwks_settings(name, issuer, r);
         }
-        let enabled = listener.sasl.mechanisms.iter().filter(|_| listener.protocol.has_sasl());
-        for mechanism in enabled {
+
+        for mechanism in &listener.sasl.mechanisms {
             r.require(security_checks::MECHANISMS.contains(&mechanism.as_str()), || {
                 format!(
                     "listener {name} enables {mechanism}, which Ottla does not support; refusing to start \
@@ -327,6 +349,7 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
             });
         }
     }
+
     for (name, listener) in secured.iter().filter(|(_, it)| it.protocol.has_tls()) {
         let listeners = &config.listeners;
         let store = &listener.tls.trust_store;
@@ -349,6 +372,7 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
             });
         }
     }
+
     for (name, text) in r.raw_values() {
         if let Some(feature) = security_checks::unsupported_feature(name, text, !secured.is_empty())
         {

@@ -89,6 +89,7 @@ pub(crate) fn ineffective_reason(
     {
         return None;
     }
+
     if let Status::Meaningless(reason) = key.status {
         return Some(reason.to_owned());
     }
@@ -98,6 +99,7 @@ pub(crate) fn ineffective_reason(
             key.name
         ));
     }
+
     let (layer, uses): (_, fn(SecurityProtocol) -> bool) = match key.name.split('.').next()? {
         "ssl" | "ottla" => ("TLS", SecurityProtocol::has_tls),
         "sasl" | "connections" => ("SASL", SecurityProtocol::has_sasl),
@@ -106,6 +108,7 @@ pub(crate) fn ineffective_reason(
     let listeners = config.listeners.iter().filter(|(_, listener)| uses(listener.protocol));
     let listeners =
         Vec::from_iter(listeners.map(|(name, listener)| (name.to_lowercase(), listener)));
+
     if let Some((prefix, _)) = name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'))
     {
         return listeners.iter().all(|(listener, _)| listener != prefix).then(|| {
@@ -113,6 +116,7 @@ pub(crate) fn ineffective_reason(
                  in lower case")
         });
     }
+
     let listener_key = |listener: &str| format!("listener.name.{listener}.{name}");
     let exempt = listeners.iter().find(|(listener, security)| {
         name == "ssl.client.auth"

@@ -181,7 +181,7 @@ fn reject_unsupported(r: &Reader<'_>, store: &mut PluginKeys<'_>) {
         [(STORAGE_MANAGER, Some(AIVEN_PLUGIN)), (METADATA_MANAGER, default_metadata_manager)]
     {
         if let Some((class, supported)) =
-            r.text(key).zip(supported).filter(|(class, it)| class != it)
+            r.text(key).zip(supported).filter(|(class, supported)| class != supported)
         {
             let reason = format!(
                 "Ottla cannot load Java classes, and has only the equivalent of {supported} built in"
@@ -189,6 +189,7 @@ fn reject_unsupported(r: &Reader<'_>, store: &mut PluginKeys<'_>) {
             store.add_problem(ConfigError::invalid_value(key, &class, reason));
         }
     }
+
     if store.text("storage.proxy.host").is_some() {
         store.reject("storage.proxy.host", "Ottla does not support SOCKS proxies");
     }
@@ -216,13 +217,15 @@ impl RemoteMetadataTopic {
             .unwrap_or_else(|| r.count("offsets.topic.replication.factor"));
         let partitions = count("num.partitions", 10_000);
         let min_isr = count("min.isr", 32_767);
+
         let retention = "remote.log.metadata.topic.retention.ms";
         let is_unlimited = keys.text(retention).is_none_or(|text| text == "-1");
+
         Self {
             partitions: partitions.unwrap_or(50),
             replication_factor,
             min_insync_replicas: min_isr.unwrap_or_else(|| replication_factor.min(2)),
-            retention: (!is_unlimited).then(|| keys.millis(retention)).flatten(),
+            retention: if is_unlimited { None } else { keys.millis(retention) },
         }
     }
 }

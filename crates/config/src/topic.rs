@@ -30,6 +30,7 @@ pub fn validate_topic_configs(
     for (name, value) in overrides {
         validate_topic_config(name, value)?;
     }
+
     let texts = effective_topic_texts(broker, overrides);
     let number = |name: &str| texts.get(name).and_then(|text| text.trim().parse::<i64>().ok());
     let min = number("min.compaction.lag.ms");
@@ -42,6 +43,7 @@ pub fn validate_topic_configs(
              max.compaction.lag.ms ({max})"
         )));
     }
+
     crate::tiering::validate_tiered_topic(&texts, broker)
 }
 
@@ -59,6 +61,7 @@ pub fn validate_group_configs(
     for (name, value) in configs {
         require_known(table::group_key(name), "group", name)?.parse(value)?;
     }
+
     let number = |name: &str| numeric_group_config(name, configs, broker);
     for key in table::GROUP {
         let optional = key.name.ends_with("assignment.interval.ms");
@@ -67,6 +70,7 @@ pub fn validate_group_configs(
         }
         let Some(value) = number(key.name) else { continue };
         let Some((kind, rest)) = key.name.split_once('.') else { continue };
+
         let min = format!("group.{kind}.min.{rest}");
         let max = match key.name {
             "streams.num.standby.replicas" => "group.streams.max.standby.replicas".to_owned(),
@@ -82,11 +86,13 @@ pub fn validate_group_configs(
             return Err(ConfigError::rule_violation(text));
         }
     }
+
     if configs.get(DEAD_LETTER_TOPIC).is_some_and(|name| name.trim().starts_with("__")) {
         return Err(ConfigError::rule_violation(format!(
             "{DEAD_LETTER_TOPIC} must not begin with __"
         )));
     }
+
     for kind in ["consumer", "share", "streams"] {
         let session = format!("{kind}.session.timeout.ms");
         let heartbeat = format!("{kind}.heartbeat.interval.ms");
@@ -96,6 +102,7 @@ pub fn validate_group_configs(
             )));
         }
     }
+
     Ok(())
 }
 

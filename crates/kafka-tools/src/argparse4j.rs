@@ -117,6 +117,7 @@ impl Grammar {
         let mut parsed = ParsedArgs::default();
         let rest = self.parse_options(&self.tool, args, &mut parsed)?;
         let tool_error = |message: &str| Err(self.invalid_usage(&self.tool, message.to_owned()));
+
         if self.commands.is_empty() {
             return if rest.is_empty() {
                 self.check_required(&self.tool, &parsed).map(|()| parsed)
@@ -124,6 +125,7 @@ impl Grammar {
                 tool_error(&unrecognized_arguments_message(rest))
             };
         }
+
         let Some((first, rest)) = rest.split_first() else {
             return tool_error("too few arguments");
         };
@@ -133,6 +135,7 @@ impl Grammar {
                 rest => tool_error(&unrecognized_arguments_message(rest)),
             };
         }
+
         let command = self.find_command(first)?;
         parsed.command = command.name;
         let rest = self.parse_options(command, rest, &mut parsed)?;
@@ -140,9 +143,11 @@ impl Grammar {
             Some((first, after)) if first == "--" => after,
             _ => rest,
         };
+
         if !rest.is_empty() {
             return Err(self.invalid_usage(command, unrecognized_arguments_message(rest)));
         }
+
         self.check_required(command, &parsed)?;
         self.check_required(&self.tool, &parsed)?;
         Ok(parsed)
@@ -180,6 +185,7 @@ impl Grammar {
         if let Some(exact) = self.commands.iter().find(|command| command.name == arg) {
             return Ok(exact);
         }
+
         let matching = self.commands.iter().filter(|command| command.name.starts_with(arg));
         let mut matching: Vec<_> = matching.collect();
         matching.sort_by_key(|command| command.name);
@@ -187,6 +193,7 @@ impl Grammar {
             let names: Vec<_> = commands.iter().map(|command| command.name).collect();
             names.join(", ")
         };
+
         match matching.as_slice() {
             [one] => Ok(one),
             [] => {
@@ -227,6 +234,7 @@ impl Grammar {
             Some((name, value)) => (name, Some(value)),
             None => (arg, None),
         };
+
         let (argument, inline) = match find_option(spec, name) {
             OptionMatch::One(argument) => (argument, inline),
             OptionMatch::Ambiguous(names) => {
@@ -249,6 +257,7 @@ impl Grammar {
                 return invalid(unrecognized_arguments_message(std::slice::from_ref(&arg)));
             }
         };
+
         if argument.value == ValueType::None {
             if let Some(value) = inline {
                 let names = display_name(argument);
@@ -257,6 +266,7 @@ impl Grammar {
             self.store_value(spec, argument, "", parsed)?;
             return Ok(rest);
         }
+
         let (value, rest) = match (inline, rest.split_first()) {
             (Some(value), _) => (value, rest),
             (None, Some((value, rest))) if !is_option(value) => (value.as_str(), rest),
@@ -268,6 +278,7 @@ impl Grammar {
             }
         };
         self.store_value(spec, argument, value, parsed)?;
+
         let more = rest
             .iter()
             .take_while(|arg| argument.value == ValueType::Texts && !is_option(arg))
@@ -288,6 +299,7 @@ impl Grammar {
         if name == "help" {
             return Err(ParseError::Help(self.help(spec)));
         }
+
         let names = display_name(argument);
         if argument.value == ValueType::Number && value.parse::<i32>().is_err() {
             let text = format!(
@@ -296,6 +308,7 @@ impl Grammar {
             );
             return Err(self.invalid_usage(spec, text));
         }
+
         if spec.exclusive.contains(&name) {
             let earlier = spec.exclusive.iter().find(|other| **other != name && parsed.has(other));
             if let Some(earlier) = earlier.and_then(|earlier| find_by_long_name(spec, earlier)) {
@@ -306,6 +319,7 @@ impl Grammar {
                 return Err(self.invalid_usage(spec, text));
             }
         }
+
         parsed.values.entry(name).or_default().push(value.to_owned());
         Ok(())
     }
@@ -342,22 +356,28 @@ impl Grammar {
         let mut line = format!("usage: {}", self.tool.name);
         if !self.is_top_level_command(spec) {
             // A subcommand's usage line shows the tool's required arguments before the subcommand name.
-            let names = self.tool.exclusive.iter().filter(|_| self.tool.one_required);
-            let required: Vec<_> = names
-                .filter_map(|name| find_by_long_name(&self.tool, name))
-                .map(argument_syntax)
-                .collect();
-            if !required.is_empty() {
-                let _ = write!(line, " ({})", required.join(" | "));
+            if self.tool.one_required {
+                let required: Vec<_> = self
+                    .tool
+                    .exclusive
+                    .iter()
+                    .filter_map(|name| find_by_long_name(&self.tool, name))
+                    .map(argument_syntax)
+                    .collect();
+                if !required.is_empty() {
+                    let _ = write!(line, " ({})", required.join(" | "));
+                }
             }
             let _ = write!(line, " {}", spec.name);
         }
+
         line.push_str(" [-h]");
         for argument in spec.arguments {
             let text = argument_syntax(argument);
             let text = if argument.required { text } else { format!("[{text}]") };
             let _ = write!(line, " {text}");
         }
+
         if self.is_top_level_command(spec) && !self.commands.is_empty() {
             let names: Vec<_> = self.commands.iter().map(|command| command.name).collect();
             let _ = write!(line, " {{{}}} ...", names.join(","));
@@ -370,6 +390,7 @@ impl Grammar {
         if !spec.about.is_empty() {
             let _ = writeln!(text, "\n{}", spec.about);
         }
+
         let mut row = |syntax: &str, about: &str| {
             let _ = writeln!(text, "  {syntax:<42} {about}");
         };

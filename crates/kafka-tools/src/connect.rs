@@ -141,12 +141,14 @@ fn client_options(bootstrap: &str, properties: &Properties, id: &str) -> ToolRes
         class: CONFIG_EXCEPTION.to_owned(),
         message: format!("Invalid url in bootstrap.servers: {bootstrap}"),
     })?;
+
     let mut options = ClientOptions::new(addresses);
     let settings = properties.entries().map(|(key, value)| (key.to_owned(), value.to_owned()));
     let security = Security::from_properties(&settings.collect()).map_err(|error| {
         EarlyExit::Exception { class: CONFIG_EXCEPTION.to_owned(), message: error.to_string() }
     })?;
     security.apply(&mut options.connection);
+
     if let Some(timeout) = properties.millis("request.timeout.ms")? {
         options.connection.request_timeout = timeout;
     }

@@ -54,17 +54,20 @@ pub(crate) fn describe_dependencies(name: &str, level: i16) -> Result<String, Un
         let version = MetadataVersion::from_level(level).ok_or(UnknownDependency::Version)?;
         return Ok(format!("{name}={level} ({}) has no dependencies.", version.name()));
     }
+
     let feature = Feature::from_name(name).ok_or(UnknownDependency::Feature)?;
     let found = feature.levels().iter().find(|known| known.level == level);
     let found = found.ok_or(UnknownDependency::Level)?;
     if found.needs.is_empty() {
         return Ok(format!("{name}={level} has no dependencies."));
     }
+
     let mut lines = vec![format!("{name}={level} requires:")];
     for (needed, needed_level) in found.needs {
-        let version =
-            MetadataVersion::from_level(*needed_level).filter(|_| *needed == METADATA_VERSION);
-        let version = version.map_or(String::new(), |version| format!(" ({})", version.name()));
+        let version = match MetadataVersion::from_level(*needed_level) {
+            Some(version) if *needed == METADATA_VERSION => format!(" ({})", version.name()),
+            _ => String::new(),
+        };
         lines.push(format!("    {needed}={needed_level}{version}"));
     }
     Ok(lines.join("\n"))

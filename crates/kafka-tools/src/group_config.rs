@@ -21,6 +21,7 @@ pub(crate) fn group_options(properties: &Properties) -> ToolResult<GroupOptions>
     let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let settings = Settings::new(ClientOptions::new(Vec::new()), &configs);
     let mut options = settings.map_err(EarlyExit::config_exception)?.group;
+
     let (protocol, unsupported) = match options.protocol {
         GroupProtocol::Consumer => ("CONSUMER", &CLASSIC_ONLY[..]),
         _ => ("CLASSIC", &[REMOTE_ASSIGNOR][..]),
@@ -33,6 +34,7 @@ pub(crate) fn group_options(properties: &Properties) -> ToolResult<GroupOptions>
             "{keys} cannot be set when group.protocol={protocol}"
         )));
     }
+
     set_member_options(properties, &mut options)?;
     Ok(options)
 }

@@ -39,6 +39,7 @@ pub(crate) fn sort_in_hash_map_order_by<T>(
     while size * 3 / 4 < items.len() {
         size *= 2;
     }
+
     let mask = u32::try_from(size - 1).unwrap_or(u32::MAX);
     items.sort_by_key(|item| {
         let hash = hash(item);

@@ -29,6 +29,7 @@ pub(crate) fn to_strftime(pattern: &str) -> ToolResult<String> {
     let letters: Vec<char> = pattern.chars().collect();
     let mut format = String::new();
     let mut quoted = false;
+
     for run in letters.chunk_by(char::eq).map(String::from_iter) {
         if run.starts_with('\'') {
             format += &"'".repeat(run.len() / 2);
@@ -43,6 +44,7 @@ pub(crate) fn to_strftime(pattern: &str) -> ToolResult<String> {
             })?;
         }
     }
+
     Ok(format)
 }
 
@@ -58,11 +60,16 @@ pub(crate) fn parse_datetime_ms(text: &str) -> ToolResult<i64> {
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
         ));
     }
+
     let parsed = || {
         let (seconds, rest) = text.split_once('.')?;
         let (millis, zone) = rest.find(['+', '-', 'Z']).map_or((rest, "Z"), |at| rest.split_at(at));
+        if millis.len() > 3 {
+            return None;
+        }
+
         // Java parses `.5` as five milliseconds, not as a fraction.
-        let millis: i64 = millis.parse().ok().filter(|_| millis.len() <= 3)?;
+        let millis: i64 = millis.parse().ok()?;
         let time = DateTime::parse_from_str(&format!("{seconds}{zone}"), "%Y-%m-%dT%H:%M:%S%#z");
         Some(time.ok()?.timestamp_millis() + millis)
     };
@@ -80,6 +87,7 @@ pub(crate) fn parse_duration_ms(text: &str) -> ToolResult<i64> {
         let body =
             body.strip_prefix('P').filter(|body| !body.is_empty() && !body.ends_with('T'))?;
         let (days, time) = body.split_once('T').unwrap_or((body, ""));
+
         let mut millis = 0.0;
         let mut add_units = |mut rest: &str, units: &[(char, f64)]| -> Option<()> {
             for (unit, unit_ms) in units {
@@ -92,6 +100,7 @@ pub(crate) fn parse_duration_ms(text: &str) -> ToolResult<i64> {
             }
             rest.is_empty().then_some(())
         };
+
         add_units(days, &[('D', 86_400_000.0)])?;
         add_units(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
         #[expect(
@@ -100,6 +109,7 @@ pub(crate) fn parse_duration_ms(text: &str) -> ToolResult<i64> {
         )]
         Some((sign * millis) as i64)
     };
+
     parsed().ok_or_else(|| EarlyExit::Exception {
         class: "java.time.format.DateTimeParseException".to_owned(),
         message: "Text cannot be parsed to a Duration".to_owned(),

@@ -60,6 +60,7 @@ impl Options {
             if arg == "--" {
                 break;
             }
+
             let (name, inline) = match arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) {
                 None | Some("") => continue,
                 Some(option) => match option.split_once('=') {
@@ -67,6 +68,7 @@ impl Options {
                     None => (option, None),
                 },
             };
+
             let spec = specs.iter().chain(&HELP).find(|candidate| candidate.name == name);
             let Some(spec) = spec else {
                 // After a single dash each letter is a separate option.
@@ -74,6 +76,7 @@ impl Options {
                 let name = if single { name.get(..1).unwrap_or(name) } else { name };
                 return Err(format!("{name} is not a recognized option"));
             };
+
             let inline = inline.filter(|text| !text.is_empty());
             let value = match spec.argument {
                 ArgumentKind::None => None,
@@ -91,9 +94,11 @@ impl Options {
                     value
                 }
             };
+
             options.values.entry(spec.name).or_default().push(value);
             options.order.push(spec.name);
         }
+
         Ok(options)
     }
 
@@ -160,11 +165,11 @@ impl Options {
         used: &str,
         others: &[&str],
     ) -> Result<(), String> {
-        match self.first_present(others).filter(|_| self.has(used)) {
-            Some(other) => {
+        match self.first_present(others) {
+            Some(other) if self.has(used) => {
                 Err(format!("Option \"[{used}]\" can't be used with option \"[{other}]\""))
             }
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
@@ -196,6 +201,7 @@ pub(crate) fn usage(specs: &[OptionSpec]) -> String {
         })
         .collect();
     rows.sort();
+
     let mut text = format!(
         "{:<OPTION_COLUMN_WIDTH$}Description\n{:<OPTION_COLUMN_WIDTH$}-----------\n",
         "Option", "------"

@@ -66,6 +66,7 @@ fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
     let mut previous = b' ';
     let mut is_list = false;
     let mut lines = Vec::new();
+
     for (at, byte) in text.bytes().enumerate() {
         line += usize::from(byte == b'\n');
         if quoted {
@@ -73,6 +74,7 @@ fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
             escaped = !escaped && byte == b'\\';
             continue;
         }
+
         let is_first_token = matches!(previous, b'{' | b'[' | b',');
         if is_first_token && depth == 1 && byte == b'"' {
             let rest = text.get(at..).unwrap_or_default();
@@ -85,6 +87,7 @@ fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
         {
             lines.push(line);
         }
+
         match byte {
             b'"' => quoted = true,
             b'{' | b'[' => depth += 1,
@@ -96,11 +99,13 @@ fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
             }
             _ => {}
         }
+
         if !byte.is_ascii_whitespace() {
             comma = (byte == b',').then_some(at);
             previous = byte;
         }
     }
+
     (bytes, lines)
 }
 

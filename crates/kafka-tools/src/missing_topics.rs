@@ -21,13 +21,16 @@ pub(crate) async fn hint_missing_topics<'a>(
     if names.is_empty() {
         return;
     }
+
     let response = tokio::time::timeout(METADATA_TIMEOUT, client.metadata(None, false)).await;
     let Ok(Ok(metadata)) = response else { return };
+
     let existing = || metadata.topics.iter().map(|topic| topic.name.as_str());
     let mut missing = names.into_iter().filter(|name| existing().all(|known| known != *name));
     for name in missing.by_ref().take(MAX_HINTS) {
         print_error(&format!("Hint: {}", unknown_topic(name, existing())));
     }
+
     match missing.count() {
         0 => {}
         more => print_error(&format!("Hint: {more} more topics do not exist")),

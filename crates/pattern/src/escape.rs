@@ -102,7 +102,11 @@ fn parse_code_point(scanner: &mut Scanner<'_>, letter: char) -> Result<u32, Patt
 
 fn parse_hex(scanner: &mut Scanner<'_>, count: usize) -> Option<u32> {
     let digits = scanner.take_digits(16, count);
-    u32::from_str_radix(digits, 16).ok().filter(|_| digits.len() == count)
+    if digits.len() != count {
+        return None;
+    }
+
+    u32::from_str_radix(digits, 16).ok()
 }
 
 fn parse_braced_hex(scanner: &mut Scanner<'_>) -> Option<u32> {
@@ -134,9 +138,11 @@ fn parse_java_octal(scanner: &mut Scanner<'_>) -> Option<u32> {
 /// A single digit other than zero would be a backreference.
 fn parse_re2_octal(scanner: &mut Scanner<'_>, first: char) -> Option<u32> {
     let further = scanner.take_digits(8, 2);
-    let code = u32::from_str_radix(&format!("{first}{further}"), 8).ok();
+    if first != '0' && further.is_empty() {
+        return None;
+    }
 
-    code.filter(|_| first == '0' || !further.is_empty())
+    u32::from_str_radix(&format!("{first}{further}"), 8).ok()
 }
 
 /// Parses what follows `\p`.

@@ -320,7 +320,9 @@ impl<'a> Translator<'a> {
         } else if self.parse_flags()? {
             "(?:".to_owned()
         } else {
-            self.operand = self.operand.filter(|_| !is_java);
+            if is_java {
+                self.operand = None;
+            }
             return Ok(());
         };
 

@@ -30,10 +30,12 @@ fn copy_as_anchor(certificate: &X509Ref, extensions: &Extensions) -> Result<X509
         let value = Asn1OctetString::new_from_bytes(value)?;
         X509Extension::new_from_der(&oid, false, &value)
     };
+
     let mut anchor_copy = X509::builder()?;
     anchor_copy.set_version(2)?;
     anchor_copy.set_subject_name(certificate.subject_name())?;
     anchor_copy.set_pubkey(&*certificate.public_key()?)?;
+
     // Copy the issuer name, serial number and key identifier: issued certificates may identify their CA by these.
     anchor_copy.set_issuer_name(certificate.issuer_name())?;
     anchor_copy.set_serial_number(certificate.serial_number())?;
@@ -41,12 +43,14 @@ fn copy_as_anchor(certificate: &X509Ref, extensions: &Extensions) -> Result<X509
         let value = yasna::construct_der(|writer| writer.write_bytes(id.as_slice()));
         anchor_copy.append_extension(extension("subjectKeyIdentifier", &value)?)?;
     }
+
     anchor_copy.set_not_before(&*Asn1Time::from_unix(0)?)?;
     anchor_copy.set_not_after(&*Asn1Time::from_str("99991231235959Z")?)?;
     anchor_copy.append_extension(BasicConstraints::new().ca().build()?)?;
     if let Some(constraints) = extensions.get(NAME_CONSTRAINTS) {
         anchor_copy.append_extension(extension("nameConstraints", &constraints.value)?)?;
     }
+
     // Nothing verifies an anchor's signature, but a certificate must have one.
     anchor_copy.sign(&*PKey::generate_ed25519()?, MessageDigest::null())?;
     Ok(anchor_copy.build())

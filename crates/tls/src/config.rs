@@ -93,12 +93,14 @@ pub(crate) fn build_server_config(
     if curves == Curves::Fast {
         Arc::make_mut(&mut provider).kx_groups.retain(|group| FAST_CURVES.contains(&group.name()));
     }
+
     let identity = stores.identity.as_ref();
     let identity = identity.ok_or_else(|| {
         TlsError::Setting(
             "a TLS listener needs ssl.keystore.location or ssl.keystore.key".to_owned(),
         )
     })?;
+
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&enabled_protocol_versions(settings)?)
         .map_err(incompatible_settings_error)?;
@@ -112,6 +114,7 @@ pub(crate) fn build_server_config(
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
+
     let mut config = builder.with_cert_resolver(Arc::new(KeyResolver::new(identity)));
     if settings.client_auth != ClientAuth::None && settings.checks_revocation() {
         // Disable resumption: a resumed session would skip the revocation check.

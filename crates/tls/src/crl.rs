@@ -49,6 +49,7 @@ impl Crl {
                 verified: Arc::default(),
             })
         };
+
         // Tell DER from PEM by a zero byte: PEM text has none, whereas the signature of a DER CRL begins with one.
         match (bytes.contains(&0), bytes.first()) {
             (true, Some(0x30)) | (_, None) => Ok(vec![parse(bytes)?]),

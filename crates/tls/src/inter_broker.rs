@@ -23,11 +23,12 @@ pub(crate) fn check_brokers_connect(
     let Some(identity) = &stores.identity else { return Ok(()) };
     // Never fetch CRLs here: an unreachable CRL server must not prevent a node from starting. If fetching is enabled,
     // skip the CRL file too, since it need not cover every certificate.
-    let file = stores.crls.clone().filter(|_| settings.crl_fetcher.is_none());
+    let file = if settings.crl_fetcher.is_none() { stores.crls.clone() } else { None };
     let revocation = RevocationChecker { file, fetcher: None };
     let Some(error) = find_rejection_reason(settings, stores, stores, revocation, now)? else {
         return Ok(());
     };
+
     identity.check_expiry(now)?;
     let crls = settings.crl_file.as_ref().map(|it| format!(" with CRL file {}", it.display()));
     let crls = crls.unwrap_or_default();
@@ -75,11 +76,13 @@ fn find_rejection_reason(
     let trust = TrustManager::new(trusted_certificates(trust)?, revocation);
     let millis = u64::try_from(now.as_millis()).unwrap_or_default();
     let at = UnixTime::since_unix_epoch(Duration::from_millis(millis));
+
     let verify = |key: &CertifiedKey, role| {
         let (leaf, intermediates) = key.cert.split_first()?;
         let error = trust.verify(leaf, intermediates, role, at).err()?;
         Some(handshake_error_text(&error.into()))
     };
+
     let as_server = identity.keys.iter().find_map(|key| verify(key, Role::Server));
     // In the client role, one accepted certificate is enough.
     let as_client = || {

@@ -86,8 +86,10 @@ impl Authority {
             pem::parse_certificates(certificate).map_err(|error| error.with_location(place))?;
         let certificate =
             found.into_iter().next().ok_or_else(|| malformed("it has no certificate"))?;
+
         let expires = wall_time(certificate.not_after());
         let expires = expires.ok_or_else(|| malformed("its certificate is corrupt"))?;
+
         let key = pem::parse_private_key(key.expose(), None)
             .map_err(|error| error.with_location(place))?;
         let key = key.ok_or_else(|| TlsError::NoPrivateKey { place: place.to_owned() })?;
@@ -96,6 +98,7 @@ impl Authority {
             let name = subject(&certificate);
             return Err(TlsError::KeyDoesNotFit { place, name });
         }
+
         Ok(Self { certificate, key, issued, expires })
     }
 
@@ -133,10 +136,12 @@ impl Authority {
                 }
             };
         }
+
         let validity = Validity { expires: validity.expires.min(self.expires), ..validity };
         let create = || {
             let (mut builder, key) = start_certificate(name, validity)?;
             builder.set_issuer_name(self.certificate.subject_name())?;
+
             let context = builder.x509v3_context(Some(&self.certificate), None);
             let extensions = [
                 BasicConstraints::new().critical().build()?,
@@ -146,6 +151,7 @@ impl Authority {
             ];
             let names = (!hosts.is_empty()).then(|| names.build(&context)).transpose()?;
             extensions.into_iter().chain(names).try_for_each(|it| builder.append_extension(it))?;
+
             builder.sign(&self.key, MessageDigest::sha256())?;
             to_pem(&builder.build(), &key)
         };
@@ -164,8 +170,10 @@ fn start_certificate(
 ) -> Result<(X509Builder, PKey<Private>), ErrorStack> {
     let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?;
     let key = PKey::from_ec_key(EcKey::generate(&curve)?)?;
+
     let mut serial = BigNum::new()?;
     serial.rand(127, MsbOption::ONE, false)?;
+
     let time = |at: WallTime| Asn1Time::from_unix(at.as_millis().div_euclid(1000));
     let mut builder = X509::builder()?;
     // X.509 version 3 is encoded as 2.
@@ -175,6 +183,7 @@ fn start_certificate(
     builder.set_not_before(&*time(validity.begins)?)?;
     builder.set_not_after(&*time(validity.expires)?)?;
     builder.set_pubkey(&key)?;
+
     let key_id = SubjectKeyIdentifier::new().build(&builder.x509v3_context(None, None))?;
     builder.append_extension(key_id)?;
     Ok((builder, key))

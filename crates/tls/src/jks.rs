@@ -24,16 +24,19 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
             return Err(StoreError::WrongPassword("store"));
         }
     }
+
     let mut input = Input(body);
     input.take(MAGIC.len())?;
     let version = input.read_u32()?;
     let count = input.read_u32()?;
+
     let mut entries = Vec::new();
     for _ in 0..count {
         let kind = input.read_u32()?;
         let alias = input.read_utf()?;
         // Skip the creation time.
         input.take(8)?;
+
         let entry = match kind {
             1 => {
                 let len = input.read_u32()?;
@@ -52,6 +55,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
         };
         entries.push(entry);
     }
+
     Ok(entries)
 }
 
@@ -69,9 +73,11 @@ fn decrypt_key(encrypted: &[u8], password: &str) -> Result<PKey<Private>, StoreE
     if oid.components() != KEY_PROTECTOR_OID {
         return Err(StoreError::malformed("its key is encrypted with an unknown algorithm"));
     }
+
     let (salt, data) = data.split_first_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated_error)?;
     let (data, checksum) =
         data.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated_error)?;
+
     let password = utf16_be(password);
     let hash = |more: &[u8]| Sha1::new_with_prefix(&password).chain_update(more).finalize();
     let mut stream = hash(salt);
@@ -80,6 +86,7 @@ fn decrypt_key(encrypted: &[u8], password: &str) -> Result<PKey<Private>, StoreE
         part.iter_mut().zip(stream).for_each(|(byte, mask)| *byte ^= mask);
         stream = hash(&stream);
     }
+
     if hash(&key)[..] == checksum[..] {
         store::parse_key(&key)
     } else {

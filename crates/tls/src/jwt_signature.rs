@@ -57,6 +57,7 @@ impl JwtAlgorithm {
         let key = pem::parse_private_key(key.expose(), password.map(Secret::expose));
         let key = key.map_err(|error| error.with_location(place))?;
         let key = key.ok_or_else(|| TlsError::NoPrivateKey { place: place.to_owned() })?;
+
         let (scheme, required_key) = match self {
             Self::Rs256 => {
                 (SignatureScheme::RSA_PKCS1_SHA256, "an RSA key with at least 2048 bits")
@@ -70,6 +71,7 @@ impl JwtAlgorithm {
         let signer = PrivateKey::new(key).and_then(|key| key.choose_scheme(&[scheme]));
         let signature =
             signer.and_then(|signer| signer.sign(message).ok()).ok_or_else(wrong_key_type)?;
+
         match self {
             Self::Rs256 => Ok(signature),
             Self::Es256 => to_fixed_width(&signature).map_err(|_| wrong_key_type()),

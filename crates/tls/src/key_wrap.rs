@@ -38,6 +38,7 @@ impl KeyWrapper {
                 .first()
                 .and_then(|it| PKey::public_key_from_der(&it.bytes).ok()))
         })?;
+
         let private =
             read_key(private_file, "private", |text| match pem::parse_private_key(text, None) {
                 Err(StoreError::NoPassword(_)) => {
@@ -45,6 +46,7 @@ impl KeyWrapper {
                 }
                 parsed => parsed,
             })?;
+
         let files = format!("{} and {}", public_file.display(), private_file.display());
         if private.rsa().is_err() || private.bits() < BITS_MIN {
             return Err(format!("{files} must be RSA keys with at least {BITS_MIN} bits"));

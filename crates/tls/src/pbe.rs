@@ -84,6 +84,7 @@ impl Algorithm {
         if self.oid.components() != &[1, 2, 840, 113_549, 1, 5, 12] {
             return Err(unsupported_error("its key derivation function"));
         }
+
         let (salt, count, function) = ber::parse(&self.parameters, |parameters| {
             parameters.read_sequence(|fields| {
                 let salt = fields.next().read_bytes()?;
@@ -92,6 +93,7 @@ impl Algorithm {
                 Ok((salt, count, fields.read_optional(Self::read)?))
             })
         })?;
+
         let digest = match function.as_ref().map(|it| it.oid.components().as_slice()) {
             None | Some([1, 2, 840, 113_549, 2, 7]) => MessageDigest::sha1(),
             Some([1, 2, 840, 113_549, 2, 8]) => MessageDigest::sha224(),
@@ -100,6 +102,7 @@ impl Algorithm {
             Some([1, 2, 840, 113_549, 2, 11]) => MessageDigest::sha512(),
             Some(_) => return Err(unsupported_error("the digest of its key derivation function")),
         };
+
         let count = validate_iteration_count(count)?.unsigned_abs() as usize;
         let mut key = Zeroizing::new(vec![0; len]);
         openssl::pkcs5::pbkdf2_hmac(password.as_bytes(), &salt, count, digest, &mut key)
@@ -118,6 +121,7 @@ impl Algorithm {
             parameters.read_sequence(|it| Ok((it.next().read_bytes()?, it.next().read_u32()?)))
         })?;
         let count = validate_iteration_count(count)?;
+
         let derive =
             |kind, len| Zeroizing::new(kdf::derive_key::<Sha1>(password, &salt, kind, count, len));
         let key = |len| derive(Pkcs12KeyType::EncryptionKey, len);
@@ -128,6 +132,7 @@ impl Algorithm {
                 .ok()
                 .and_then(|it| decrypt_and_unpad(it, data))
         };
+
         match scheme {
             3 => {
                 let cipher = cbc::Decryptor::<des::TdesEde3>::new_from_slices(&key(24), &iv);

@@ -66,6 +66,7 @@ pub(crate) fn parse_sections<'a>(
         let (label, body) = after_begin.split_once(DASHES).ok_or_else(missing_end)?;
         let (body, after) = body.split_once("-----END ").ok_or_else(missing_end)?;
         rest = after;
+
         if !label.ends_with(suffix) {
             continue;
         }
@@ -73,6 +74,7 @@ pub(crate) fn parse_sections<'a>(
             let reason = "its key uses OpenSSL's legacy PEM encryption; convert it with `openssl pkcs8 -topk8`";
             return Err(StoreError::Malformed(reason.to_owned()));
         }
+
         let base64_text = Zeroizing::new(String::from_iter(body.split_ascii_whitespace()));
         let bytes = STANDARD
             .decode(&base64_text)

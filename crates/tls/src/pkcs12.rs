@@ -53,12 +53,14 @@ pub(crate) fn build_trust_store(
             fields.next().write_tagged(Tag::context(0), |it| it.write_bytes(value));
         });
     }
+
     fn write_attribute(writer: DERWriter<'_>, oid: &[u64], value: impl FnOnce(DERWriter<'_>)) {
         writer.write_sequence(|fields| {
             fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
             fields.next().write_set_of(|values| value(values.next()));
         });
     }
+
     let list_of = |write_item: &dyn Fn(DERWriter<'_>)| {
         yasna::construct_der(|list| list.write_sequence(|items| write_item(items.next())))
     };
@@ -76,8 +78,10 @@ pub(crate) fn build_trust_store(
         });
     });
     let safe = list_of(&|part| write_typed_value(part, DATA, &bags));
+
     let password = pbe::pkcs12_password_encodings(password).swap_remove(0);
     let digest = compute_mac::<Sha1>(&password, salt, MAC_ITERATIONS, &safe);
+
     yasna::construct_der(|store| {
         store.write_sequence(|fields| {
             fields.next().write_u8(3);
@@ -105,15 +109,18 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
             Ok((TypedValue::read(fields.next())?, fields.read_optional(MacData::read)?))
         })
     })?;
+
     if content.oid() != DATA {
         return Err(StoreError::malformed(
             "it uses public-key integrity protection instead of a password",
         ));
     }
+
     let safe = content.octets()?;
     if let (Some(mac), Some(password)) = (mac, passwords.store) {
         mac.verify(&safe, password)?;
     }
+
     let mut bags = SafeBags::default();
     for part in ber::parse(&safe, |parts| parts.collect_sequence_of(TypedValue::read))? {
         let contents = match part.oid() {
@@ -129,6 +136,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
             bags.add(bag, passwords)?;
         }
     }
+
     Ok(bags.into_entries())
 }
 
@@ -292,16 +300,22 @@ impl SafeBags {
         let Self { keys, certificates } = self;
         // Insert in reverse, so that the first certificate with a given subject or key id wins, as in Java.
         let all = certificates.iter().rev();
-        let by_subject = all.clone().map(|(_, it)| (name_to_der(it.subject_name()), it)).collect();
-        let by_key: BTreeMap<_, _> =
-            all.map(|(bag_attributes, it)| (bag_attributes.key_id.as_slice(), it)).collect();
+        let by_subject = all
+            .clone()
+            .map(|(_, certificate)| (name_to_der(certificate.subject_name()), certificate))
+            .collect();
+        let by_key: BTreeMap<_, _> = all
+            .map(|(bag_attributes, certificate)| (bag_attributes.key_id.as_slice(), certificate))
+            .collect();
         let first = certificates.first().map(|(_, found)| found);
+
         let mut entries = Vec::new();
         for (attributes, key) in keys {
             let leaf = by_key.get(attributes.key_id.as_slice()).copied().or(first);
             let chain = leaf.map(|leaf| build_chain(leaf, &by_subject)).unwrap_or_default();
             entries.push(Entry { alias: attributes.alias, chain, key });
         }
+
         // `openssl pkcs12` does not mark certificates as trusted. If a store has no keys and no marked certificates, it
         // can only be meant as a trust store, so trust all its certificates.
         let unmarked = entries.is_empty()
@@ -309,9 +323,9 @@ impl SafeBags {
         let trusted = certificates
             .into_iter()
             .filter(|(bag_attributes, _)| bag_attributes.is_trusted || unmarked);
-        entries.extend(trusted.map(|(bag_attributes, it)| Entry {
+        entries.extend(trusted.map(|(bag_attributes, certificate)| Entry {
             alias: bag_attributes.alias,
-            chain: vec![it],
+            chain: vec![certificate],
             key: None,
         }));
         entries

@@ -60,9 +60,10 @@ impl Reloadable<ServerConfig> {
     /// [`Self::config`] if they are not a complete ClientHello.
     pub fn config_for(&self, hello: &[u8]) -> Arc<ServerConfig> {
         let configs = self.configs.load();
-        let fast =
-            configs.fast.as_ref().filter(|_| Curves::for_client_hello(hello) == Curves::Fast);
-        Arc::clone(fast.unwrap_or_else(|| &configs.fallback))
+        match &configs.fast {
+            Some(fast) if Curves::for_client_hello(hello) == Curves::Fast => Arc::clone(fast),
+            _ => Arc::clone(&configs.fallback),
+        }
     }
 }
 
@@ -245,11 +246,13 @@ impl<C> Reloadable<C> {
         if has_same_stores && loaded.0 == *settings && loaded.1.crls == stores.crls {
             return Ok(None);
         }
+
         check_compatible(settings, &loaded.1, stores)?;
         check_new_crls(settings, &loaded.1, stores, now)?;
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
         }
+
         // Check that brokers would accept each other with the new stores, unless the stores in use already fail that
         // check. In that case, rejecting the change would only block certificate renewals and CA removal.
         let in_use = Stores { crls: stores.crls.clone(), ..loaded.1.clone() };
@@ -259,6 +262,7 @@ impl<C> Reloadable<C> {
         {
             inter_broker::check_brokers_connect(settings, stores, now)?;
         }
+
         (self.build)(settings, stores).map(Some)
     }
 }
@@ -318,12 +322,14 @@ fn check_same_identity(
     if settings.allow_dn_changes && settings.allow_san_changes {
         return Ok(());
     }
+
     let reject = |reason| Err(TlsError::NotAllowed { place: new.place.clone(), reason });
     let old_count = old.entries.len();
     let new_count = new.entries.len();
     if old_count != new_count {
         return reject(format!("it has {new_count} entries, but the store in use has {old_count}"));
     }
+
     let leaves = |identity: &'_ Identity| -> Vec<_> {
         identity.entries.iter().filter_map(|(_, chain)| chain.first().cloned()).collect()
     };
@@ -335,6 +341,7 @@ fn check_same_identity(
                 "its distinguished name is {new_name} instead of {old_name}, and ssl.allow.dn.changes is false"
             ));
         }
+
         let names = alternative_names(after).zip(alternative_names(before));
         if !settings.allow_san_changes && !names.is_some_and(|(new, old)| new.is_superset(&old)) {
             let [old, new] = [before, after].map(|leaf| {

@@ -84,12 +84,14 @@ impl RevocationChecker {
         }
         .to_owned();
         let mut is_covered = false;
+
         for (index, source) in self.crls_for(certificate).enumerate() {
             let mut source_covers = false;
             let crls = source.unwrap_or_else(|error| {
                 reason = error;
                 Arc::default()
             });
+
             for crl in crls.iter().filter(|crl| crl.matches_issuer_of(certificate)) {
                 if !crl.is_signed_by(issuer) {
                     "its CRL is not signed with its issuer's key".clone_into(&mut reason);
@@ -101,6 +103,7 @@ impl RevocationChecker {
                     source_covers = true;
                 }
             }
+
             is_covered |= source_covers;
             // Stop at the first distribution point that covers the certificate. If the CRL file (the first source)
             // covers it, continue, because a distribution point may have a newer CRL.
@@ -108,6 +111,7 @@ impl RevocationChecker {
                 break;
             }
         }
+
         if is_covered {
             return Ok(());
         }

@@ -144,6 +144,7 @@ impl TlsSettings {
         let is_pem = |kind| kind == StoreType::Pem;
         let has_file = self.key_store.is_some();
         let has_password = self.key_store_password.is_some();
+
         let problem = match (&self.key, &self.certificate_chain) {
             (Some(_), None) => "ssl.keystore.key needs ssl.keystore.certificate.chain",
             (None, Some(_)) => "ssl.keystore.certificate.chain needs ssl.keystore.key",
@@ -164,6 +165,7 @@ impl TlsSettings {
             }
             _ => self.trust_store_problem(),
         };
+
         if problem.is_empty() { Ok(()) } else { Err(TlsError::Setting(problem.to_owned())) }
     }
 

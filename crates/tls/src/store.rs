@@ -40,7 +40,7 @@ pub(crate) struct Passwords<'a> {
 
 impl<'a> Passwords<'a> {
     pub(crate) fn key(&self) -> Option<&'a str> {
-        self.key.or(self.store).filter(|_| self.decrypts_keys)
+        if self.decrypts_keys { self.key.or(self.store) } else { None }
     }
 }
 
@@ -119,8 +119,10 @@ fn load_identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
         }
         _ => return Ok(None),
     };
+
     let mut entries = entries.map_err(|error| error.with_location(&place))?;
     entries.sort_by(|a, b| a.alias.cmp(&b.alias));
+
     let keys = entries.iter().filter_map(|entry| Some((entry, entry.key.as_ref()?)));
     let keys: Vec<_> = keys
         .map(|(entry, key)| certified_key(&entry.chain, key, &place))
@@ -128,6 +130,7 @@ fn load_identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
     if keys.is_empty() {
         return Err(TlsError::NoPrivateKey { place });
     }
+
     let entries = entries.into_iter().map(|entry| (entry.alias, entry.chain)).collect();
     Ok(Some(Identity { place, entries, keys }))
 }
@@ -158,6 +161,7 @@ pub(crate) fn load_trusted_certificates(
         }
         _ => return Ok(None),
     };
+
     let found: Vec<_> = found.map_err(|error| error.with_location(&place))?;
     // Only an empty PEM store is an error. Kafka accepts an empty JKS or PKCS12 store, which trusts nothing.
     if found.is_empty() && settings.trust_store_type == StoreType::Pem {
@@ -253,6 +257,7 @@ fn certified_key(
     if !leaf.public_key().is_ok_and(|public| public.public_eq(key)) {
         return Err(TlsError::KeyDoesNotFit { place: place.to_owned(), name: subject(leaf) });
     }
+
     let unsupported = || {
         StoreError::Malformed(format!(
             "its {}-bit private key is not supported; supported keys are {SUPPORTED_KEYS}",
@@ -260,6 +265,7 @@ fn certified_key(
         ))
     };
     let key = PrivateKey::new(key.clone()).ok_or_else(|| unsupported().with_location(place))?;
+
     let chain = chain.iter().map(|it| it.to_der().map(Into::into)).collect::<Result<_, _>>();
     let chain = chain.map_err(|_| {
         StoreError::malformed("one of its certificates is corrupt").with_location(place)

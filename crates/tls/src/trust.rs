@@ -78,6 +78,7 @@ impl TrustManager {
                 "the chain has more than {CHAIN_MAX} certificates"
             )));
         }
+
         let leaf = parse(leaf)?;
         if !leaf.public_key().is_ok_and(|key| signature_scheme::is_supported(&key)) {
             return Err(rejected_certificate_error(
@@ -85,17 +86,20 @@ impl TrustManager {
                 &format!("its key is not supported; supported keys are {SUPPORTED_KEYS}"),
             ));
         }
+
         // As in Java, a directly trusted certificate needs no issuer and does not expire.
         if self.certificates().any(|trusted| *trusted == leaf) {
             self.check_not_revoked(&leaf)?;
             return Ok(leaf);
         }
+
         let intermediates = intermediates.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         let (path, trusted) = self.build_path(&leaf, &intermediates, now)?;
         check_usage(&leaf, role).map_err(|reason| rejected_certificate_error(&leaf, reason))?;
         if !is_self_issued(trusted) {
             self.check_not_revoked(trusted)?;
         }
+
         self.revocation.check_path(&path, now)?;
         Ok(leaf)
     }
@@ -131,6 +135,7 @@ impl TrustManager {
             let mut sent = [leaf].into_iter().chain(intermediates);
             sent.any(|it| is_same_name(it.issuer_name(), trusted.subject_name()))
         };
+
         let mut paths = Vec::new();
         let mut error = CertificateError::UnknownIssuer;
         for (trusted, lazy_anchor) in
@@ -157,6 +162,7 @@ impl TrustManager {
                 Err((result, offending)) => error = to_certificate_error(result, &offending, now),
             }
         }
+
         paths.into_iter().min_by_key(|(path, _)| path.len()).ok_or(error)
     }
 }
@@ -197,11 +203,14 @@ fn validate_path(
     // The anchor may be an intermediate CA.
     parameters.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
     configure(&mut parameters)?;
+
     let mut store = X509StoreBuilder::new()?;
     store.set_param(&parameters)?;
     store.add_cert(anchor.to_owned())?;
+
     let mut untrusted = Stack::new()?;
     intermediates.iter().try_for_each(|it| untrusted.push(it.clone()))?;
+
     X509StoreContext::new()?.init(&store.build(), leaf, &untrusted, |context| {
         if context.verify_cert()? {
             return Ok(Ok(context.chain().into_iter().flatten().map(X509Ref::to_owned).collect()));
@@ -247,12 +256,14 @@ fn check_usage(leaf: &X509Ref, role: Role) -> Result<(), &'static str> {
             (Usage::SSL_SERVER | Usage::SGC, 0x40, "its extendedKeyUsage lacks serverAuth")
         }
     };
+
     if leaf.key_usage().is_some_and(|it| !it.contains(X509KeyUsage::DIGITAL_SIGNATURE)) {
         return Err("its keyUsage lacks digitalSignature");
     }
     if leaf.extended_key_usage().is_some_and(|it| !it.intersects(usages | Usage::ANYEKU)) {
         return Err(missing);
     }
+
     let extensions = Extensions::of_certificate(leaf).ok_or("its extensions are malformed")?;
     let Some(netscape) = extensions.get(NETSCAPE_CERT_TYPE) else { return Ok(()) };
     match yasna::parse_ber(&netscape.value, |bits| bits.read_bitvec_bytes()) {
@@ -267,6 +278,7 @@ pub(crate) fn check_host(leaf: &X509Ref, host: &ServerName<'_>) -> Result<(), Ce
     let is_dns_name = |name: &Vec<u8>| name.first() == Some(&DNS_NAME_TAG);
     let lacks_dns_name =
         certificate::alternative_names(leaf).is_some_and(|all| !all.iter().any(is_dns_name));
+
     // Use the certificate as its own anchor, so that only the name is checked.
     let outcome = validate_path(leaf, &[], leaf, |parameters| {
         parameters.set_flags(X509VerifyFlags::NO_CHECK_TIME | X509VerifyFlags::IGNORE_CRITICAL)?;
@@ -282,8 +294,11 @@ pub(crate) fn check_host(leaf: &X509Ref, host: &ServerName<'_>) -> Result<(), Ce
     if matches!(outcome, Ok(Ok(_))) {
         return Ok(());
     }
+
     let mut presented = certificate::hosts(leaf);
-    presented.extend(presented.is_empty().then(|| subject(leaf)));
+    if presented.is_empty() {
+        presented.push(subject(leaf));
+    }
     Err(CertificateError::NotValidForNameContext { expected: host.to_owned(), presented })
 }
 

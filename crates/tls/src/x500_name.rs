@@ -52,10 +52,12 @@ fn format_attribute(oid: &[u8], value: &[u8], encoded: &[u8]) -> Option<String> 
         None => push_oid(oid, &mut out)?,
     }
     out.push('=');
+
     if keyword.is_some() && STRING_TAGS.contains(encoded.first()?) {
         escape(&String::from_utf8_lossy(value), &mut out);
         return Some(out);
     }
+
     out.push('#');
     for byte in encoded {
         // Writing to a `String` cannot fail.

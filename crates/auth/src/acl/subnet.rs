@@ -37,7 +37,7 @@ impl Subnet {
 
 fn parse_digits(text: &str, digits_max: usize) -> Option<u8> {
     let is_valid = text.len() <= digits_max && text.bytes().all(|it| it.is_ascii_digit());
-    text.parse().ok().filter(|_| is_valid)
+    if is_valid { text.parse().ok() } else { None }
 }
 
 /// Like Java, accepts brackets, a zone id and leading zeros. Rejects an IPv4-mapped address: clients are matched by

@@ -80,6 +80,7 @@ impl<'a> Tokens<'a> {
                 _ => ch,
             });
         };
+
         // An octal escape has up to three digits, as long as the value fits in eight bits.
         let mut code = first;
         for _ in 0..if first <= 3 { 2 } else { 1 } {

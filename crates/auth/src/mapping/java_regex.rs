@@ -91,6 +91,7 @@ impl Pattern {
         let mut result = String::new();
         let mut copied = 0;
         let mut from = 0;
+
         for _ in 0..limit {
             let captures = self
                 .unanchored
@@ -98,9 +99,11 @@ impl Pattern {
                 .map_err(|_| BacktrackLimitExceeded)?;
             let Some(captures) = captures else { break };
             let Some(full_match) = captures.get(0) else { break };
+
             result.push_str(text.get(copied..full_match.start()).unwrap_or_default());
             replacement.expand_into(&captures, &mut result);
             copied = full_match.end();
+
             // After an empty match, resume the search after the next character.
             let next_char = text.get(copied..).and_then(|rest| rest.chars().next());
             from = match next_char {
@@ -109,6 +112,7 @@ impl Pattern {
                 None => break,
             };
         }
+
         result.push_str(text.get(copied..).unwrap_or_default());
         Ok(result)
     }
@@ -155,6 +159,7 @@ impl Replacement {
         let groups = pattern.group_count();
         let mut parts = Vec::new();
         let mut chars = text.chars().peekable();
+
         while let Some(ch) = chars.next() {
             let part = match (ch, chars.peek()) {
                 ('\\', None) => return Err("the replacement ends with a backslash".into()),
@@ -189,6 +194,7 @@ impl Replacement {
                     if first > groups {
                         return Err(format!("the pattern has no group {first}"));
                     }
+
                     chars.next();
                     // Consume more digits as long as they form an existing group number.
                     let mut group = first;
@@ -207,6 +213,7 @@ impl Replacement {
             };
             parts.push(part);
         }
+
         Ok(Self(parts))
     }
 

@@ -53,6 +53,7 @@ impl KerberosRules {
             if get(1).is_some() {
                 return Ok(Rule::Default(realm.to_owned()));
             }
+
             let components = get(2)
                 .and_then(|n| n.parse().ok())
                 .ok_or("the component count before the colon is missing")?;
@@ -64,6 +65,7 @@ impl KerberosRules {
                 }
                 _ => None,
             };
+
             Ok(Rule::Format(Format {
                 components,
                 parts: split_format(get(3).unwrap_or_default(), components)?,
@@ -72,6 +74,7 @@ impl KerberosRules {
                 case: Case::from_suffix(get(8)),
             }))
         };
+
         let rules = rules.into_iter();
         let rules = rules.map(|rule| parse(rule).map_err(|reason| InvalidRule::new(rule, reason)));
         Ok(Self(rules.collect::<Result<_, _>>()?))
@@ -100,24 +103,30 @@ impl Rule {
     fn apply(&self, parts: &[&str]) -> Result<Option<(String, Case)>, BacktrackLimitExceeded> {
         let format = match self {
             Self::Default(realm) => {
-                let first = parts.get(1).filter(|_| parts.first() == Some(&realm.as_str()));
-                return Ok(first.map(|&first| (first.to_owned(), Case::Unchanged)));
+                if parts.first() != Some(&realm.as_str()) {
+                    return Ok(None);
+                }
+                return Ok(parts.get(1).map(|&first| (first.to_owned(), Case::Unchanged)));
             }
             Self::Format(format) => format,
         };
+
         if parts.len() != format.components.saturating_add(1) {
             return Ok(None);
         }
+
         let mut name = String::new();
         for (text, part) in &format.parts {
             name.push_str(text);
             name.push_str(part.and_then(|part| parts.get(part)).copied().unwrap_or_default());
         }
+
         let is_match =
             format.filter.as_ref().map_or(Ok(true), |filter| filter.is_full_match(&name))?;
         if name.len() > NAME_MAX || !is_match {
             return Ok(None);
         }
+
         let name = match &format.substitution {
             Some((pattern, replacement, true)) => pattern.replace_all(&name, replacement)?,
             Some((pattern, replacement, false)) => pattern.replace_first(&name, replacement)?,

@@ -37,6 +37,7 @@ impl TlsNameRules {
     pub fn parse(text: &str) -> Result<Self, InvalidRule> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
+
         while !rest.is_empty() {
             let (rule, after) = if let Some(rule) = rest.strip_prefix("RULE:") {
                 let (rule, after) =
@@ -48,6 +49,7 @@ impl TlsNameRules {
                 (None, rest)
             };
             rules.extend(rule);
+
             let after = after.trim_start();
             rest = match after.strip_prefix(',') {
                 Some(after) => after.trim_start(),
@@ -58,6 +60,7 @@ impl TlsNameRules {
                 }
             };
         }
+
         Ok(Self(rules))
     }
 

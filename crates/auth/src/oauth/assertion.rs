@@ -60,6 +60,7 @@ impl AssertionClaims {
         };
         let mut header = part("header")?;
         let mut claims = part("payload")?;
+
         header.insert("alg".into(), algorithm.into());
         header.insert("typ".into(), "JWT".into());
         for (name, text) in [("iss", &self.issuer), ("sub", &self.subject), ("aud", &self.audience)]
@@ -68,12 +69,14 @@ impl AssertionClaims {
                 claims.entry(name).or_insert_with(|| text.as_str().into());
             }
         }
+
         let times =
             [("iat", now), ("exp", now.plus(self.life)), ("nbf", now.minus(self.backdated))];
         claims.extend(times.map(|(name, time)| (name.into(), (time.as_millis() / 1_000).into())));
         if self.with_id {
             claims.insert("jti".into(), BASE64.encode(random).into());
         }
+
         let parts = [header, claims].map(|part| BASE64.encode(Value::Object(part).to_string()));
         Ok(UnsignedAssertion(parts.join(".")))
     }

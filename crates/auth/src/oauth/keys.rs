@@ -124,11 +124,13 @@ impl JsonWebKeys {
                 sanitize(algorithm)
             )));
         }
+
         if jwt.header.contains_key("crit") {
             return Err(OAuthError::invalid_token(
                 "the header requires an unsupported extension (`crit`)",
             ));
         }
+
         let id = jwt.header("kid");
         let is_candidate = move |key: &&Key| {
             id.is_none_or(|id| key.id.as_deref() == Some(id))
@@ -139,6 +141,7 @@ impl JsonWebKeys {
         if keys.peek().is_none() {
             return Err(OAuthError::UnknownKey(sanitize(id.unwrap_or("(no key id)"))));
         }
+
         Ok((algorithm, keys))
     }
 }

@@ -95,9 +95,11 @@ impl OAuthMessage {
             .and_then(|rest| rest.strip_suffix(','))
             .and_then(|name| if name.is_empty() { Some("") } else { name.strip_prefix("a=") })
             .ok_or(OAuthError::Message("it must start with `n,,`"))?;
+
         // One separator ends the last pair and another ends the message.
         let pairs = pairs.strip_suffix(SEPARATOR).and_then(|rest| rest.strip_suffix(SEPARATOR));
         let pairs = pairs.ok_or(OAuthError::Message("the terminating separators are missing"))?;
+
         let mut extensions = BTreeMap::new();
         for pair in pairs.split(SEPARATOR) {
             let (name, value) = pair
@@ -108,6 +110,7 @@ impl OAuthMessage {
                 ))?;
             extensions.insert(name.to_owned(), value.to_owned());
         }
+
         let authentication = extensions.remove("auth").map(Secret::from);
         let authentication = authentication.ok_or(OAuthError::Message("the token is missing"))?;
         let token = authentication
@@ -117,6 +120,7 @@ impl OAuthMessage {
             .map(|(_, token)| token.trim_start_matches(' '))
             .filter(|token| is_valid_token(token))
             .ok_or(OAuthError::Message("`auth` must be `Bearer` followed by a token"))?;
+
         Ok(Self { acts_as: acts_as.to_owned(), token: token.into(), extensions })
     }
 

@@ -82,6 +82,7 @@ impl SignedTokens {
 
     fn check_claims(&self, claims: &Claims, now: WallTime) -> Result<OAuthToken, OAuthError> {
         let (expires, issued) = self.check_times(claims, now)?;
+
         let audiences = claims.strings("aud")?;
         let audience_matches =
             audiences.iter().any(|audience| self.audiences.iter().any(|a| a == audience));
@@ -91,6 +92,7 @@ impl SignedTokens {
                 self.audiences
             )));
         }
+
         if let Some(issuer) = &self.issuer
             && claims.required_string("iss")? != issuer
         {
@@ -98,7 +100,9 @@ impl SignedTokens {
                 "the issuer does not match `sasl.oauthbearer.expected.issuer`",
             ));
         }
+
         let user = claims.required_string(&self.user_claim)?.trim().to_owned();
+
         let mut scope = BTreeSet::new();
         // As in Kafka, a string claim is one scope value, even with spaces. Blank or duplicate values are rejected.
         let parts = if claims.get(&self.scope_claim).is_some_and(|v| v.is_string() || v.is_array())
@@ -114,6 +118,7 @@ impl SignedTokens {
                 ));
             }
         }
+
         Ok(OAuthToken { user, scope, expires, issued: Some(issued) })
     }
 
@@ -129,6 +134,7 @@ impl SignedTokens {
         let missing = |name| OAuthError::invalid_token(format!("claim `{name}` is missing"));
         let expires = time("exp")?.ok_or_else(|| missing("exp"))?;
         let issued = time("iat")?.ok_or_else(|| missing("iat"))?;
+
         if expires <= now.minus(self.clock_skew) {
             return Err(OAuthError::invalid_token("it has expired"));
         }
@@ -140,6 +146,7 @@ impl SignedTokens {
         if issued > expires {
             return Err(OAuthError::invalid_token("it expires before it was issued"));
         }
+
         Ok((expires, issued))
     }
 }

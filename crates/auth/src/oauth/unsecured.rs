@@ -76,10 +76,12 @@ impl UnsecuredTokens {
                 "it is signed, but the broker is configured for unsecured tokens",
             ));
         }
+
         let user = jwt.claims.required_string(&self.user_claim)?.to_owned();
         let expires = jwt.claims.epoch_seconds("exp")?;
         let expires = expires.ok_or_else(|| OAuthError::invalid_token("claim `exp` is missing"))?;
         let issued = jwt.claims.epoch_seconds("iat")?;
+
         if issued.is_some_and(|issued| to_wall_time(issued) > now.plus(self.clock_skew)) {
             return Err(OAuthError::invalid_token(
                 "it was issued in the future: check for clock skew",
@@ -91,6 +93,7 @@ impl UnsecuredTokens {
         if issued.is_some_and(|issued| expires <= issued) {
             return Err(OAuthError::invalid_token("it expires before it was issued"));
         }
+
         // A string claim is a single scope value, even if it contains spaces.
         let scope = jwt.claims.strings(&self.scope_claim)?;
         let scope = scope.into_iter().map(str::trim).filter(|value| !value.is_empty());
@@ -100,6 +103,7 @@ impl UnsecuredTokens {
             expires: to_wall_time(expires),
             issued: issued.map(to_wall_time),
         };
+
         if self.required_scope.iter().all(|required| token.scope.contains(required)) {
             Ok(token)
         } else {
@@ -122,9 +126,11 @@ pub fn unsecured_token(module: &JaasModule, now: WallTime) -> Result<Secret, OAu
     let seconds = now.as_millis() as f64 / 1_000.0;
     let lifetime = option(module, "unsecuredLoginLifetimeSeconds").unwrap_or("3600");
     let lifetime: u32 = lifetime.parse().map_err(|_| invalid("unsecuredLoginLifetimeSeconds"))?;
+
     let mut claims = Map::new();
     claims.insert("exp".into(), json!(seconds + f64::from(lifetime)));
     claims.insert("iat".into(), json!(seconds));
+
     for (name, value) in module.options() {
         let value = value.expose();
         let (claim, value) = if let Some(claim) = name.strip_prefix("unsecuredLoginStringClaim_") {
@@ -136,12 +142,14 @@ pub fn unsecured_token(module: &JaasModule, now: WallTime) -> Result<Secret, OAu
         } else {
             continue;
         };
+
         // `exp` and `iat` are reserved: they are derived from the current time.
         if claim.is_empty() || claims.contains_key(claim) {
             return Err(invalid(name));
         }
         claims.insert(claim.into(), value);
     }
+
     let part = |value: Value| BASE64.encode(value.to_string());
     Ok(format!("{}.{}.", part(json!({"alg": "none"})), part(Value::Object(claims))).into())
 }

@@ -58,6 +58,7 @@ impl ScramClient {
         if !nonce.starts_with(&self.nonce) || nonce == self.nonce {
             return Err(attributes.error("the server nonce does not extend the client nonce"));
         }
+
         let salt = attributes.take_base64("s", "the salt is missing or not valid Base64")?;
         let iterations = attributes.take("i", "the iteration count is missing")?;
         let iterations = iterations
@@ -66,15 +67,18 @@ impl ScramClient {
         if !(MIN_SCRAM_ITERATIONS..=MAX_ITERATIONS).contains(&iterations) {
             return Err(ScramError::Iterations(iterations));
         }
+
         let mechanism = self.mechanism;
         let salted =
             mechanism.salted_password(self.password.expose().as_bytes(), &salt, iterations);
+
         // `biws` is the header `n,,` in Base64.
         let without_proof = format!("c=biws,r={nonce}");
         let auth_message = format!("{},{server_first},{without_proof}", self.client_first_bare);
         let client_key = mechanism.hmac(&salted, b"Client Key");
         let signature = mechanism.hmac(&mechanism.hash(&client_key), auth_message.as_bytes());
         let message = format!("{without_proof},p={}", base64(&xor(&client_key, &signature)));
+
         let server_key = mechanism.hmac(&salted, b"Server Key");
         let expected_signature = mechanism.hmac(&server_key, auth_message.as_bytes());
         Ok((message.into_bytes(), ScramVerifier { expected_signature }))

@@ -71,12 +71,14 @@ impl ScramServer {
             return Err(attributes
                 .error("channel binding is not supported: the message must start with `n,`"));
         }
+
         let mut authorization_id = None;
         if attributes.rest().starts_with("a=") {
             authorization_id = Some(attributes.take_name("a", "the authorization id is empty")?);
         } else if attributes.next_part() != Some("") {
             return Err(attributes.error("the authorization id must have the form `a=name`"));
         }
+
         let client_first_bare = attributes.rest().to_owned();
         if client_first_bare.starts_with("m=") {
             return Err(attributes.error("it requires an unsupported extension"));
@@ -86,6 +88,7 @@ impl ScramServer {
         if !nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(attributes.error("the nonce contains non-printable characters"));
         }
+
         let mut is_token_auth = false;
         while let Some(extension) = attributes.next_part() {
             let (name, value) = extension
@@ -93,9 +96,11 @@ impl ScramServer {
                 .ok_or_else(|| attributes.error("an extension has no value"))?;
             is_token_auth |= name == "tokenauth" && value.eq_ignore_ascii_case("true");
         }
+
         if authorization_id.is_some_and(|other| other != user) {
             return Err(ScramError::OtherUser);
         }
+
         Ok(Self { mechanism, user, is_token_auth, nonce, client_first_bare })
     }
 
@@ -136,10 +141,12 @@ impl ScramServer {
         if credential.iterations < MIN_SCRAM_ITERATIONS {
             return Err(ScramError::Iterations(credential.iterations));
         }
+
         let nonce = format!("{}{nonce}", self.nonce);
         let server_first =
             format!("r={nonce},s={},i={}", base64(&credential.salt), credential.iterations);
         let auth_message_prefix = format!("{},{server_first},", self.client_first_bare);
+
         let next = ScramChallenge {
             mechanism: self.mechanism,
             credential,
@@ -179,6 +186,7 @@ impl ScramChallenge {
             let reason = "the nonce differs from the one in the challenge (a known bug in librdkafka before 2.6.1)";
             return Err(attributes.error(reason));
         }
+
         let (without_proof, proof) = client_final
             .rsplit_once(",p=")
             .ok_or_else(|| attributes.error("the proof is missing"))?;
@@ -186,6 +194,7 @@ impl ScramChallenge {
         if proof.len() != self.mechanism.key_len() {
             return Err(attributes.error("the proof has the wrong length"));
         }
+
         let auth_message = format!("{}{without_proof}", self.auth_message_prefix);
         let ScramCredential { stored_key, server_key, .. } = &self.credential;
         let signature = self.mechanism.hmac(stored_key, auth_message.as_bytes());

@@ -112,10 +112,12 @@ impl ConsumerGroups {
                 assignors.push(name.to_owned());
             }
         }
+
         let all_known = configured.iter().all(|name| resolve_assignor(name).is_some());
         r.require(!assignors.is_empty() && all_known, || {
             "group.consumer.assignors must list one or more of the supported assignors: uniform, range".to_owned()
         });
+
         Self {
             session_timeout: BoundedDuration::read(r, "consumer", "session.timeout"),
             heartbeat_interval: BoundedDuration::read(r, "consumer", "heartbeat.interval"),
@@ -148,6 +150,7 @@ impl GroupConfig {
             format!("Unknown compression type id: {codec} in offsets.topic.compression.codec")
         });
         let minutes = r.bytes("offsets.retention.minutes");
+
         Self {
             initial_rebalance_delay: r.millis("group.initial.rebalance.delay.ms"),
             session_timeout_min: r.millis("group.min.session.timeout.ms"),

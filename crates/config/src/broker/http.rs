@@ -62,10 +62,12 @@ fn read_tls_config(r: &mut Reader<'_>) -> Option<TlsConfig> {
     let password =
         key_store_password(r.value("ottla.http.ssl.keystore.password"), location.is_some(), &kind);
     let key_password = non_empty_secret(r.value("ottla.http.ssl.key.password"));
+
     r.require(location.is_some() || (password.is_none() && key_password.is_none()), || {
         "ottla.http.ssl.keystore.password and ottla.http.ssl.key.password require ottla.http.ssl.keystore.location"
             .to_owned()
     });
+
     Some(TlsConfig {
         key_store: StoreConfig { location: Some(location?), kind, password, certificates: None },
         key_password,

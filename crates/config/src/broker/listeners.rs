@@ -75,6 +75,7 @@ impl Listeners {
         let protocols = read_protocol_map(r, &controller_names, &entries);
         let all = parse_listeners(r, "listeners", &entries, &protocols);
         check_distinct_ports(r, &all);
+
         let explicit = r.is_set("advertised.listeners").then(|| {
             let entries = r.list("advertised.listeners");
             parse_listeners(r, "advertised.listeners", &entries, &protocols)
@@ -87,6 +88,7 @@ impl Listeners {
                 (Vec::new(), broker.map(without_ipv6_wildcard).collect())
             }
         };
+
         let advertised_controller = advertised_controller_listeners(
             &controller_names,
             &controller_advertised,
@@ -95,6 +97,7 @@ impl Listeners {
             voters,
         );
         let inter_broker = read_inter_broker_listener_name(r, roles, &protocols);
+
         Self {
             all,
             advertised: broker_advertised,
@@ -115,6 +118,7 @@ fn read_protocol_map(
 ) -> BTreeMap<String, SecurityProtocol> {
     let name = "listener.security.protocol.map";
     let text = r.text(name).unwrap_or_default();
+
     let mut map = BTreeMap::new();
     for entry in split_list(&text) {
         let (listener, protocol) = entry.rsplit_once(':').unwrap_or((&entry, ""));
@@ -126,6 +130,7 @@ fn read_protocol_map(
             ))),
         }
     }
+
     let is_secure = |name: &str| {
         let protocol = SecurityProtocol::parse(name);
         protocol.is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
@@ -140,6 +145,7 @@ fn read_protocol_map(
             map.entry(name.clone()).or_insert(SecurityProtocol::Plaintext);
         }
     }
+
     map
 }
 

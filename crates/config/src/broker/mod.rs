@@ -330,6 +330,7 @@ impl BrokerConfig {
             _ => ProduceValidation::Header,
         };
         let listeners = Listeners::read(r, roles, node_id, &quorum.voters);
+
         Self {
             node_id,
             roles,
@@ -403,6 +404,7 @@ impl DirConfig {
         r.require(first.is_some(), || {
             "At least one log directory must be defined via log.dirs or log.dir.".to_owned()
         });
+
         let mut cordoned = r.list("cordoned.log.dirs");
         if cordoned.iter().any(|dir| dir == "*") {
             r.require(cordoned.len() == 1, || {
@@ -410,6 +412,7 @@ impl DirConfig {
             });
             cordoned.clone_from(&log_dirs);
         }
+
         let unknown: Vec<&str> =
             cordoned.iter().filter(|dir| !log_dirs.contains(dir)).map(String::as_str).collect();
         r.require(unknown.is_empty(), || {
@@ -419,6 +422,7 @@ impl DirConfig {
                  Missing entries : {missing}"
             )
         });
+
         Self {
             metadata_log_dir: r.text("metadata.log.dir").or(first).unwrap_or_default(),
             cordoned_log_dirs: cordoned,
@@ -431,7 +435,7 @@ impl NetworkConfig {
     fn read(r: &mut Reader<'_>, texts: &RawConfigs) -> Self {
         // Apply a socket buffer size only if it is set explicitly. Kafka's default of 100 KiB would allow only a tenth
         // of a 1 MB batch to be in flight at a time.
-        let buffer = |key| r.bytes_or_unlimited(key).filter(|_| r.is_set(key));
+        let buffer = |key| if r.is_set(key) { r.bytes_or_unlimited(key) } else { None };
         Self {
             send_buffer_bytes: buffer("socket.send.buffer.bytes"),
             receive_buffer_bytes: buffer("socket.receive.buffer.bytes"),

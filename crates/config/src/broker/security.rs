@@ -176,6 +176,7 @@ impl SecurityConfig {
             (protocol != SecurityProtocol::Plaintext)
                 .then(|| (name.clone(), ListenerSecurity::read(&keys, protocol)))
         });
+
         Self {
             listeners: secured.collect(),
             inter_broker_mechanism: r
@@ -304,19 +305,23 @@ impl SaslConfig {
     fn read(keys: &ListenerKeys<'_>) -> Self {
         let mechanisms = keys.list("sasl.enabled.mechanisms");
         let mechanisms: Vec<String> = mechanisms.iter().map(|name| name.to_uppercase()).collect();
+
         // Outbound connections may use mechanisms that this node does not enable on its own listeners.
         let own = ["sasl.mechanism.inter.broker.protocol", "sasl.mechanism.controller.protocol"];
         let used = own.iter().filter_map(|name| Some(keys.r.text(name)?.to_uppercase()));
         let all: Vec<String> = mechanisms.iter().cloned().chain(used).collect();
+
         let jaas = all.iter().filter_map(|mechanism| {
             let text = keys.mechanism_value(mechanism, "sasl.jaas.config")?;
             Some((mechanism.clone(), Secret::from(text)))
         });
+
         let max_reauth = mechanisms.iter().filter_map(|mechanism| {
             let text = keys.mechanism_value(mechanism, "connections.max.reauth.ms")?;
             let time = text.trim().parse().ok().filter(|time| *time > 0)?;
             Some((mechanism.clone(), Duration::from_millis(time)))
         });
+
         Self {
             jaas: jaas.collect(),
             max_reauth: max_reauth.collect(),
@@ -361,6 +366,7 @@ impl IssuerConfig {
             _ => 0,
         };
         let millis = |name: &str| Duration::from_millis(number(name));
+
         let keys_url = text("sasl.oauthbearer.jwks.endpoint.url");
         let class = text("sasl.server.callback.handler.class");
         let name = text("sasl.oauthbearer.expected.issuer");
@@ -368,6 +374,7 @@ impl IssuerConfig {
             Value::List(entries) => entries,
             _ => Vec::new(),
         };
+
         let validator = text("sasl.oauthbearer.jwt.validator.class").unwrap_or_default();
         let is_enabled = match class.as_deref().and_then(kafka_class_name) {
             Some(SIGNED_TOKEN_HANDLER) => true,
@@ -379,6 +386,7 @@ impl IssuerConfig {
                     || kafka_class_name(&validator) == Some("BrokerJwtValidator")
             }
         };
+
         is_enabled.then(|| Self {
             keys_url: keys_url.unwrap_or_default(),
             refresh: millis("sasl.oauthbearer.jwks.endpoint.refresh.ms"),

@@ -90,8 +90,10 @@ impl ShareConfig {
         r.require((0..=4).contains(&codec), || {
             format!("Unknown compression type id: {codec} in share.coordinator.state.topic.compression.codec")
         });
+
         let bounds =
             |key| ["", "min.", "max."].map(|bound| r.bytes(&format!("group.share.{bound}{key}")));
+
         Self {
             members_max: r.count("group.share.max.size"),
             sessions_max: r.count("group.share.max.share.sessions"),
@@ -118,6 +120,7 @@ impl ShareConfig {
         let has_dead_letters =
             group_override(DEAD_LETTER_TOPIC).is_some_and(|name| !name.trim().is_empty());
         let group_override = |key: &str| group_override(&format!("share.{key}")).map(str::trim);
+
         let mut numbers = [0; BOUNDED_KEYS.len()];
         for ((number, key), [value, min, max]) in
             numbers.iter_mut().zip(BOUNDED_KEYS).zip(self.bounded)
@@ -125,6 +128,7 @@ impl ShareConfig {
             let configured = group_override(key).and_then(|text| text.parse().ok());
             *number = configured.map_or(value, |configured: u64| configured.min(max).max(min));
         }
+
         let [session, heartbeat, assignment, lock, deliveries, in_flight] = numbers;
         ShareGroupConfig {
             session_timeout: Duration::from_millis(session),
@@ -159,7 +163,8 @@ fn parse_iso_duration(text: &str) -> Option<Duration> {
     let upper = text.to_ascii_uppercase();
     let rest = upper.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
     let (days, mut time) = rest.split_once('T').unwrap_or((rest, ""));
-    let number = |text: &str| text.parse::<u64>().ok().filter(|_| !text.starts_with('+'));
+    let number = |text: &str| if text.starts_with('+') { None } else { text.parse::<u64>().ok() };
+
     let mut seconds =
         if days.is_empty() { 0 } else { number(days.strip_suffix('D')?)?.checked_mul(86_400)? };
     for (unit, length) in [('H', 3600), ('M', 60)] {
@@ -168,10 +173,12 @@ fn parse_iso_duration(text: &str) -> Option<Duration> {
             time = rest;
         }
     }
+
     let last = if time.is_empty() { "0" } else { time.strip_suffix('S')? };
     let (whole, fraction) = last.split_once('.').unwrap_or((last, "0"));
     let nanos = number(fraction)?
         .checked_mul(10_u64.pow(u32::try_from(9_usize.checked_sub(fraction.len())?).ok()?))?;
+
     Duration::from_secs(seconds.checked_add(number(whole)?)?)
         .checked_add(Duration::from_nanos(nanos))
 }

@@ -20,6 +20,7 @@ impl Loader {
             if setting.origin == Origin::BuiltIn {
                 continue;
             }
+
             let base = table::listener_base(name).unwrap_or(name);
             match table::broker_keys().find(|key| key.name == base) {
                 // Whether these keys have an effect depends on the listeners; `warn_about_suspicious_settings` checks
@@ -58,11 +59,11 @@ impl Loader {
             let text = setting.text.trim();
             let is_quoted_with =
                 |char| text.len() > 1 && text.starts_with(char) && text.ends_with(char);
-            let Some(key) =
-                table::broker_key(name).filter(|_| is_quoted_with('"') || is_quoted_with('\''))
-            else {
+            let Some(key) = table::broker_key(name) else { continue };
+            if !is_quoted_with('"') && !is_quoted_with('\'') {
                 continue;
-            };
+            }
+
             let reason = "remove the quotes: they would be part of the value";
             if critical_key_alternatives(name).is_some() && !key.is_tls_or_sasl_only() {
                 self.add_problem(ConfigError::invalid_value(name, text, reason));
@@ -106,11 +107,13 @@ impl Loader {
         if let Err(error) = RevocationConfig::reject_misspelt(name) {
             return self.problems.push(Problem { origin: Some(origin), error });
         }
+
         if let Some(reason) = removed_keys::removal_reason(name) {
             let name = name.to_owned();
             let reason = reason.to_owned();
             return self.notices.push(Notice::Inert { name, origin, reason });
         }
+
         let nearest = suggest::nearest(name, table::broker_keys().map(|key| key.name));
         // The key may be an environment variable name pasted into the file.
         let pasted =
@@ -126,11 +129,13 @@ impl Loader {
             .or_else(truncated)
             .or_else(|| security_checks::intended_listener_key(name))
             .or_else(|| Some(table::broker_key(table::listener_base(name)?)?.name));
+
         // Suggest `authorizer.class.name` for a value that is an authorizer class, unless the setting looks like
         // another program's, as in `kafka.rest.extension=com.acme.RestAuthorizer`.
         let names_authorizer = is_authorizer_class(&setting.text)
             && (name.contains("authori") || setting.text.contains("kafka."));
-        let nearest = names_authorizer.then_some("authorizer.class.name").or(nearest);
+        let nearest = if names_authorizer { Some("authorizer.class.name") } else { nearest };
+
         let is_strict_error = strict && !matches!(origin, Origin::Env { .. });
         if is_strict_error
             || nearest.is_some_and(|intended| self.is_fatal_misspelling(name, intended, setting))
@@ -151,14 +156,17 @@ impl Loader {
     fn is_fatal_misspelling(&self, name: &str, intended: &str, setting: &Setting) -> bool {
         let Some(family) = critical_key_alternatives(intended) else { return false };
         // If the misspelled security key has a listener prefix, only a correct key with the same prefix counts as set.
-        let prefix = table::listener_base(name)
-            .filter(|_| security_checks::is_security_config(intended))
-            .and_then(|base| name.strip_suffix(base))
-            .unwrap_or_default();
+        let prefix = match table::listener_base(name) {
+            Some(base) if security_checks::is_security_config(intended) => {
+                name.strip_suffix(base).unwrap_or_default()
+            }
+            _ => "",
+        };
         let is_set = |key: &&str| {
             let setting = self.settings.get(&format!("{prefix}{key}"));
             setting.is_some_and(|it| it.origin != Origin::BuiltIn && !it.text.trim().is_empty())
         };
+
         // An environment variable may belong to another program, so treat it as a misspelling only if its value looks
         // like a listener, a path or an authorizer class.
         let text = &setting.text;
@@ -167,6 +175,7 @@ impl Loader {
             // other value enforces client authentication.
             return text.trim().eq_ignore_ascii_case("required") && !family.iter().any(is_set);
         }
+
         let is_meant_for_broker = !matches!(setting.origin, Origin::Env { .. })
             || text.contains("://")
             || text.starts_with('/')

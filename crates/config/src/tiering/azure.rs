@@ -33,6 +33,7 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, container: String)
     let [account, key, token] = ["account.name", "account.key", "sas.token"]
         .map(|name| keys.text(&format!("storage.azure.{name}")));
     let mut settings = [account, keys.endpoint("storage.azure.endpoint.url"), key, token];
+
     if let Some(text) = keys.text(CONNECTION_STRING) {
         if settings.iter().any(Option::is_some) {
             keys.violate(
@@ -42,12 +43,14 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, container: String)
         }
         settings = parse_connection_string(&text);
     }
+
     if matches!(settings, [None, None, ..] | [None, _, Some(_), _]) {
         keys.violate(
             "storage.azure.account.name",
             "must be set, or be the AccountName of the connection string",
         );
     }
+
     let [account, mut endpoint, key, token] = settings;
     if endpoint.as_ref().is_some_and(|url| url.contains(['@', '?'])) {
         keys.violate(CONNECTION_STRING, "must not have credentials in its BlobEndpoint");
@@ -58,6 +61,7 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, container: String)
         endpoint =
             endpoint.map(|url| url.trim_end_matches('/').trim_end_matches(&suffix).to_owned());
     }
+
     BucketConfig::Azure(Box::new(AzureConfig {
         container,
         account,

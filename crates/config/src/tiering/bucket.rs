@@ -122,6 +122,7 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>) -> (BucketConfig, 
             return (BucketConfig::Directory(String::new()), String::new());
         }
     };
+
     let mut directories = prefix.split('/').rev().skip(1);
     if directories.any(|name| ["", ".", ".."].contains(&name)) || prefix.contains(char::is_control)
     {
@@ -130,6 +131,7 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>) -> (BucketConfig, 
         );
         keys.add_problem(ConfigError::rule_violation(text));
     }
+
     (bucket, prefix)
 }
 
@@ -137,12 +139,14 @@ fn parse_url(r: &Reader<'_>, keys: &mut PluginKeys<'_>, url: &str) -> (BucketCon
     if let Some(path) = url.strip_prefix("file://").filter(|path| path.starts_with('/')) {
         return (BucketConfig::Directory(path.to_owned()), String::new());
     }
+
     let (read, rest): (ReadBucket, _) = match url.split_once("://") {
         Some(("s3", rest)) => (read_s3, rest),
         Some(("gs", rest)) => (gcs::read, rest),
         Some(("az", rest)) => (azure::read, rest),
         _ => (read_s3, ""),
     };
+
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if !is_bucket_name(bucket) {
         // The value is not shown, because it may contain credentials.
@@ -152,6 +156,7 @@ fn parse_url(r: &Reader<'_>, keys: &mut PluginKeys<'_>, url: &str) -> (BucketCon
         );
         keys.add_problem(ConfigError::rule_violation(text));
     }
+
     let separator = if prefix.is_empty() || prefix.ends_with('/') { "" } else { "/" };
     (read(r, keys, bucket.to_owned()), format!("{prefix}{separator}"))
 }
@@ -188,6 +193,7 @@ fn read_s3(r: &Reader<'_>, keys: &mut PluginKeys<'_>, bucket: String) -> BucketC
             "Ottla always verifies the store's certificate; put its CA into ottla.tier.ca.location";
         keys.reject("storage.aws.certificate.check.enabled", reason);
     }
+
     let is_built_in = |class: &str| {
         let name = class.strip_prefix("software.amazon.awssdk.auth.credentials.");
         name.and_then(|it| it.strip_suffix("CredentialsProvider"))
@@ -198,6 +204,7 @@ fn read_s3(r: &Reader<'_>, keys: &mut PluginKeys<'_>, bucket: String) -> BucketC
         let reason = "Ottla cannot load Java classes; without this key it tries the usual sources of credentials";
         keys.reject("storage.aws.credentials.provider.class", reason);
     }
+
     BucketConfig::S3(Box::new(S3Config {
         bucket,
         region: keys.text("storage.s3.region"),

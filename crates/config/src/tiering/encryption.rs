@@ -26,7 +26,10 @@ impl EncryptionConfig {
         {
             keys.violate(ENABLED, "must be set to true or false if other encryption keys are set");
         }
-        keys.flag(ENABLED).filter(|is_enabled| *is_enabled)?;
+        if keys.flag(ENABLED) != Some(true) {
+            return None;
+        }
+
         let active = keys.required(ACTIVE);
         let ids = crate::value::split_list(&keys.required(PAIRS));
         if ids.iter().any(|id| id.contains(':')) {
@@ -35,6 +38,7 @@ impl EncryptionConfig {
         if !active.is_empty() && !ids.contains(&active) {
             keys.reject(ACTIVE, &format!("it is not in {}", keys.full_name(PAIRS)));
         }
+
         let mut file = |id: &str, kind| {
             let name = format!("{PAIRS}.{id}.{kind}.key.file");
             keys.check_path(&name);

@@ -51,6 +51,7 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, bucket: String) ->
             "has several of json, path and default; set only one",
         );
     }
+
     let part_bytes =
         keys.count("storage.gcs.resumable.upload.chunk.size", 256 << 10..=u32::MAX / 2);
     BucketConfig::Gcs(Box::new(GcsConfig {

@@ -108,8 +108,10 @@ pub(crate) fn validate_tiered_topic(
     broker: &RawConfigs,
 ) -> Result<(), ConfigError> {
     if let Some(sources) = texts.get(TopicTieringConfig::SOURCE) {
-        let has_topic_id = |it: &str| {
-            it.get(it.len().saturating_sub(22)..).is_some_and(|id| id.parse::<Uuid>().is_ok())
+        let has_topic_id = |source: &str| {
+            source
+                .get(source.len().saturating_sub(22)..)
+                .is_some_and(|id| id.parse::<Uuid>().is_ok())
         };
         if !is_true(texts, ENABLE) || !sources.split(',').all(has_topic_id) {
             let reason =
@@ -117,6 +119,7 @@ pub(crate) fn validate_tiered_topic(
             return Err(ConfigError::invalid_value(TopicTieringConfig::SOURCE, sources, reason));
         }
     }
+
     if !is_true(texts, ENABLE) {
         return Ok(());
     }
@@ -131,6 +134,7 @@ pub(crate) fn validate_tiered_topic(
             "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.",
         ));
     }
+
     for unit in ["bytes", "ms"] {
         let Limits { total, local, lag } = Limits::read(texts, unit);
         let total_key = format!("retention.{unit}");
@@ -138,6 +142,7 @@ pub(crate) fn validate_tiered_topic(
         let invalid = |name: &str, value: i64, reason| {
             Err(ConfigError::invalid_value(name, &value.to_string(), reason))
         };
+
         if total >= 0 && local == -1 {
             return invalid(
                 &local_key,
@@ -163,6 +168,7 @@ pub(crate) fn validate_tiered_topic(
             )));
         }
     }
+
     Ok(())
 }
 

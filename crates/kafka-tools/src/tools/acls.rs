@@ -115,6 +115,7 @@ fn check_options(options: &Options) -> Result<(), String> {
     let fail_if =
         |condition: bool, text: &str| if condition { Err(text.to_owned()) } else { Ok(()) };
     let has = |name| options.has(name);
+
     fail_if(
         has("bootstrap-server") && has("bootstrap-controller"),
         "Only one of --bootstrap-server or --bootstrap-controller must be specified",
@@ -127,12 +128,14 @@ fn check_options(options: &Options) -> Result<(), String> {
         options.count(&ACTIONS) != 1,
         "Command must include exactly one action: --list, --add, --remove. ",
     )?;
+
     let add_remove_options =
         ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
     options.check_mutually_exclusive("list", &add_remove_options)?;
     for role in ["producer", "consumer"] {
         options.check_mutually_exclusive(role, &["operation", "deny-principal", "deny-host"])?;
     }
+
     fail_if(
         has("principal") && !has("list"),
         "The --principal option is only available if --list is set",
@@ -142,6 +145,7 @@ fn check_options(options: &Options) -> Result<(), String> {
         has("idempotent") && !has("producer"),
         "The --idempotent option is only available if --producer is set",
     )?;
+
     let has_producer_resources = !has("producer") && (has("cluster") || has("transactional-id"));
     fail_if(
         has("consumer") && (!has("topic") || !has("group") || has_producer_resources),
@@ -216,6 +220,7 @@ async fn add_acls_for_pattern(
         existing
             .extend(admin.describe_acls(&filter).await.map_err(EarlyExit::execution_exception)?);
     }
+
     let mut missing = Vec::new();
     for entry in entries {
         let acl = Acl {
@@ -233,9 +238,11 @@ async fn add_acls_for_pattern(
             missing.push((entry, acl));
         }
     }
+
     if missing.is_empty() {
         return Ok(());
     }
+
     let lines = format_entries(missing.iter().map(|(entry, _)| entry));
     print_line(&format!("Adding ACLs for resource `{pattern}`: \n {lines}\n"));
     let acls: Vec<Acl> = missing.into_iter().map(|(_, acl)| acl).collect();
@@ -283,11 +290,13 @@ fn confirm(question: &str) -> ToolResult<bool> {
 async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
     let patterns = patterns(options)?;
     let principals = principals(options, "principal")?;
+
     let mut acl_filters: Vec<AclFilter> =
         patterns.iter().flat_map(|pattern| filters(pattern, &AclEntries::new())).collect();
     if acl_filters.is_empty() {
         acl_filters.push(AclFilter::default());
     }
+
     let mut acls = AclsByResource::new();
     for filter in acl_filters {
         for acl in admin.describe_acls(&filter).await.map_err(EarlyExit::execution_exception)? {
@@ -295,6 +304,7 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
             acls.entry(pattern).or_default().insert(entry);
         }
     }
+
     if principals.is_empty() {
         print_acls(&acls, |_| true);
     }
@@ -302,6 +312,7 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
         print_line(&format!("ACLs for principal `{principal}`"));
         print_acls(&acls, |entry| entry.principal == *principal);
     }
+
     Ok(())
 }
 

@@ -20,12 +20,15 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     handle_help_or_version(&options, "This tool helps to retrieve broker version information.")?;
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let client = client(bootstrap, &properties, "admin-1")?;
+
     let metadata = client.metadata(Some(&[]), false).await;
     let mut nodes = metadata.map_err(|_| metadata_failure_exception(&client))?.brokers;
     nodes.sort_by_key(|node| node.id);
+
     for node in nodes {
         let rack = node.rack.as_deref().unwrap_or("null");
         let id = node.id;
@@ -60,6 +63,7 @@ fn format_api_versions(response: &ApiVersionsResponse) -> String {
             lines.insert(api.key(), format!("{}({}): UNSUPPORTED", api.name(), api.key()));
         }
     }
+
     for api in &response.api_keys {
         let low = api.min_version;
         let high = api.max_version;
@@ -80,6 +84,7 @@ fn format_api_versions(response: &ApiVersionsResponse) -> String {
         };
         lines.insert(api.api_key, line);
     }
+
     let lines: Vec<String> = lines.into_values().collect();
     format!("(\n\t{}\n)", lines.join(",\n\t"))
 }

@@ -46,6 +46,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         "This tool helps to manipulate and describe client metrics configurations.",
     )?;
     check_options(&options)?;
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let command = async {
         let admin = admin(
@@ -58,6 +59,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             None => list_or_describe(&admin, &options).await,
         }
     };
+
     let report_error = |message, _| {
         EarlyExit::fail_with_stdout(format!(
             "Error while executing client metrics command : {message}"
@@ -72,16 +74,19 @@ fn check_options(options: &Options) -> ToolResult<()> {
             "Command must include exactly one action: --alter, --delete, --describe or --list.";
         return Err(EarlyExit::Usage(text.to_owned()));
     }
+
     let invalid = |text| Err(EarlyExit::illegal_argument(text));
     if !options.has("bootstrap-server") {
         return invalid("--bootstrap-server must be specified.");
     }
+
     options.check_mutually_exclusive("list", &["name"]).map_err(EarlyExit::Usage)?;
     for action in ["delete", "describe", "list"] {
         options
             .check_mutually_exclusive(action, &["generate-name", "interval", "match", "metrics"])
             .map_err(EarlyExit::Usage)?;
     }
+
     if options.has("alter") && options.count(&["name", "generate-name"]) != 1 {
         return invalid("One of --name or --generate-name must be specified with --alter.");
     }
@@ -94,6 +99,7 @@ fn check_options(options: &Options) -> ToolResult<()> {
     if options.has("delete") && !options.has("name") {
         return invalid("A client metrics resource name must be specified with --delete.");
     }
+
     Ok(())
 }
 
@@ -103,6 +109,7 @@ async fn alter_or_delete(admin: &Admin, options: &Options) -> ToolResult<()> {
         Some(name) => name.to_owned(),
         None => ottla_cli_support::random_uuid()?.to_string(),
     };
+
     let is_delete = options.has("delete");
     let changed = CONFIGS.into_iter().filter(|(option, _)| is_delete || options.has(option));
     let changes = changed.map(|(option, config)| {
@@ -110,8 +117,10 @@ async fn alter_or_delete(admin: &Admin, options: &Options) -> ToolResult<()> {
         let op = if value.is_some() { AlterOp::Set } else { AlterOp::Delete };
         ConfigAlteration { name: config.to_owned(), op, value }
     });
+
     let resource = ConfigResource::new(ResourceType::ClientMetrics, &name);
     admin.alter_configs(&resource, &changes.collect::<Vec<_>>(), false).await?;
+
     let action = if is_delete { "Deleted" } else { "Altered" };
     print_line(&format!("{action} client metrics config for {name}."));
     Ok(())
@@ -125,6 +134,7 @@ async fn list_or_describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         );
         return Ok(());
     }
+
     if let Some(name) = options.value("name")? {
         resources.retain(|resource| resource.name == name);
         if resources.is_empty() {
@@ -133,6 +143,7 @@ async fn list_or_describe(admin: &Admin, options: &Options) -> ToolResult<()> {
             ));
         }
     }
+
     for resource in resources {
         print_line(&format!("Client metrics configs for {} are:", resource.name));
         let mut configs = admin.describe_configs(&resource, None, false).await?;

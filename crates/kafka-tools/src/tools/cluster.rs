@@ -67,6 +67,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         ParseError::Help(text) => EarlyExit::fail_with_stdout(text.trim_end()),
         invalid => GRAMMAR.early_exit_for(invalid),
     })?;
+
     if args.has("config") && args.has("command-config") {
         return Err(EarlyExit::fail_with_stderr(
             "--config and --command-config cannot be specified together.",
@@ -78,11 +79,13 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
              --command-config instead.",
         );
     }
+
     let file = args.value("config").or_else(|| args.value("command-config"));
     let properties = Properties::load_optional(file)?;
     let controllers = args.has("bootstrap-controller");
     let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
     let admin = admin(bootstrap.unwrap_or_default(), &properties, "adminclient-1")?;
+
     match args.command {
         "cluster-id" => {
             let id = describe_cluster(&admin, controllers).await.map_err(report_with_class)?.id;
@@ -147,6 +150,7 @@ async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult
             "The option --include-fenced-brokers is only supported with --bootstrap-server option",
         ));
     }
+
     let mut nodes = match list_nodes(admin, controllers).await {
         Ok(nodes) => nodes,
         Err(exit) if exit.has_error_code(ErrorCode::UnsupportedVersion) => {
@@ -155,6 +159,7 @@ async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult
         Err(exit) => return Err(report_with_class(exit)),
     };
     nodes.retain(|node| fenced || !node.fenced);
+
     let longest = nodes.iter().map(|node| node.address.host.len()).max();
     let host_width = longest.unwrap_or(100);
     let racks = nodes.iter().filter_map(|node| node.rack.as_deref());
@@ -167,6 +172,7 @@ async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult
             print_line(&format!("{start} {state:<10} {kind:<15}"));
         }
     };
+
     line("ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE");
     let kind = if controllers { "controller" } else { "broker" };
     for node in nodes {

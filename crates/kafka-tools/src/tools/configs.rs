@@ -150,12 +150,14 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     handle_help_or_version(&options, ABOUT)?;
     let entities = parse_entities(&options)?;
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let server = options.value("bootstrap-server")?;
     let controllers = server.is_none();
     let server = server.or(options.value("bootstrap-controller")?).unwrap_or_default();
     let admin =
         admin_for_brokers_or_controllers(server, controllers, &properties, "adminclient-1")?;
+
     if options.has("alter") {
         if entities.types.len() != entities.names.len() {
             return Err(EarlyExit::illegal_argument(
@@ -275,18 +277,22 @@ fn parse_entities(options: &Options) -> ToolResult<Entities> {
         let text = "Command must include exactly one action: --describe, --alter";
         return Err(EarlyExit::Usage(text.to_owned()));
     }
+
     let incompatible = ["alter", "add-config", "delete-config"];
     options.check_mutually_exclusive("describe", &incompatible).map_err(EarlyExit::Usage)?;
+
     let mut entities = Entities { types: Entities::types(options), names: Vec::new() };
     check_types(options, &entities)?;
     check_flags(options)?;
     entities.names = Entities::names(options)?;
     check_names(options, &entities)?;
+
     if options.has("describe") {
         check_describe(options, &entities)?;
     } else {
         check_alter(options, &entities)?;
     }
+
     Ok(entities)
 }
 
@@ -302,10 +308,12 @@ fn check_types(options: &Options, entities: &Entities) -> ToolResult<()> {
         let text = format!("Duplicate entity type(s) specified: {}", duplicates.join(","));
         return Err(EarlyExit::illegal_argument(text));
     }
+
     if options.count(&["bootstrap-server", "bootstrap-controller"]) == 0 {
         let text = "Either --bootstrap-server or --bootstrap-controller must be specified.";
         return Err(EarlyExit::illegal_argument(text));
     }
+
     if let Some(kind) = types.iter().find(|kind| !ENTITY_TYPES.contains(&kind.as_str())) {
         return Err(EarlyExit::illegal_argument(format!(
             "Invalid entity type {kind}, the entity type must be one of {} with a --bootstrap-server or \
@@ -320,6 +328,7 @@ fn check_types(options: &Options, entities: &Entities) -> ToolResult<()> {
         let text = "Only 'users' and 'clients' entity types may be specified together";
         return Err(EarlyExit::illegal_argument(text));
     }
+
     Ok(())
 }
 
@@ -342,6 +351,7 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
     if entities.names.iter().all(String::is_empty) {
         return Ok(());
     }
+
     let kind = entities.kind();
     if ["brokers", "broker-loggers"].contains(&kind) {
         for flag in ["entity-name", "broker", "broker-logger"] {
@@ -352,6 +362,7 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
             }
         }
     }
+
     if kind == "ips" {
         for flag in ["entity-name", "ip"] {
             let unknown = |ip: &&str| !ip.is_empty() && (*ip, 0).to_socket_addrs().is_err();
@@ -362,6 +373,7 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -395,6 +407,7 @@ fn check_alter(options: &Options, entities: &Entities) -> ToolResult<()> {
             entities.types.join(",")
         )));
     }
+
     if options.has("add-config") && options.has("add-config-file") {
         let text = "Only one of --add-config or --add-config-file must be specified";
         return Err(EarlyExit::illegal_argument(text));
@@ -404,6 +417,7 @@ fn check_alter(options: &Options, entities: &Entities) -> ToolResult<()> {
             "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter",
         ));
     }
+
     Ok(())
 }
 

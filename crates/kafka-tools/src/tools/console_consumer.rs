@@ -124,19 +124,22 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         "This tool helps to read data from Kafka topics and outputs it to standard output.",
     )?;
     let settings = ConsumerSettings::new(&options)?;
+
     let is_classic = settings
         .properties
         .get("group.protocol")
-        .is_none_or(|it| it.eq_ignore_ascii_case("classic"));
+        .is_none_or(|protocol| protocol.eq_ignore_ascii_case("classic"));
     if settings.partition.is_none() && is_classic {
         print_error(KIP_848_NOTICE);
     }
+
     let mut count = 0;
     let result = consume(&settings, &mut count).await;
     print_error(&format!("Processed a total of {count} messages"));
     if options.has("enable-systest-events") {
         print_line("shutdown_complete");
     }
+
     result.map_err(|exit| {
         exit.catch(|_, full| {
             EarlyExit::fail_with_stderr(format!("Unknown error when running consumer: {full}"))
@@ -176,6 +179,7 @@ impl ConsumerSettings {
         let start_position = start_position(options)?;
         let timeout: Option<i64> = options.number("timeout-ms")?;
         let max: Option<i32> = options.number("max-messages")?;
+
         let level = options.value("isolation-level")?.or_else(|| properties.get("isolation.level"));
         let read_committed = match level.unwrap_or("read_uncommitted").trim() {
             "read_committed" => true,
@@ -188,6 +192,7 @@ impl ConsumerSettings {
                 )));
             }
         };
+
         let text = |name: &str| -> ToolResult<Option<String>> {
             Ok(options.value(name)?.map(str::to_owned))
         };
@@ -201,7 +206,9 @@ impl ConsumerSettings {
             reset,
             group,
             max_messages: max.and_then(|max| u64::try_from(max).ok()),
-            timeout: timeout.and_then(|it| u64::try_from(it).ok()).map(Duration::from_millis),
+            timeout: timeout
+                .and_then(|millis| u64::try_from(millis).ok())
+                .map(Duration::from_millis),
             skip_on_error: options.has("skip-message-on-error"),
             read_committed,
             properties,
@@ -244,9 +251,11 @@ pub(super) fn consumer_properties(
             "Options --{old} and --{new} cannot be specified together."
         )));
     }
+
     for (old, new) in pairs.iter().filter(|(old, _)| options.has(old)) {
         print_line(&deprecation_warning(old, new));
     }
+
     let file = options.value("command-config")?.or(options.value(deprecated_config_option)?);
     let mut consumer_properties = Properties::load_optional(file)?;
     consumer_properties.extend(&options.values("command-property"));
@@ -277,6 +286,7 @@ pub(super) fn group_id(
              '{from_option}', '{from_config}'"
         )));
     }
+
     let group_id = from_option.or(from_config);
     if group_id.is_some() && has_partition {
         return Err(EarlyExit::Usage(
@@ -335,6 +345,7 @@ pub(super) fn formatter(options: &Options) -> ToolResult<Formatter> {
     let class = options
         .value("formatter")?
         .unwrap_or("org.apache.kafka.tools.consumer.DefaultMessageFormatter");
+
     if options.has("formatter-property") && options.has("property") {
         return Err(EarlyExit::Usage(
             "Options --property and --formatter-property cannot be specified together.".to_owned(),
@@ -343,6 +354,7 @@ pub(super) fn formatter(options: &Options) -> ToolResult<Formatter> {
     if options.has("property") {
         print_line(&deprecation_warning("property", "formatter-property"));
     }
+
     let mut properties = Properties::load_optional(options.value("formatter-config")?)?;
     for part in ["key", "value"] {
         let class = options.value(&format!("{part}-deserializer"))?;
@@ -352,6 +364,7 @@ pub(super) fn formatter(options: &Options) -> ToolResult<Formatter> {
     }
     properties.extend(&options.values("formatter-property"));
     properties.extend(&options.values("property"));
+
     Formatter::new(class, &properties)
 }
 
@@ -416,11 +429,13 @@ impl ConsoleConsumer {
             Self::Standalone(consumer) => consumer.poll(timeout).await,
             Self::Member(member) => member.poll(timeout).await,
         };
+
         let resets = match self {
             Self::Standalone(consumer) => consumer.take_resets(),
             Self::Member(member) => member.take_resets(),
         };
         resets.iter().for_each(|reset| print_error(&format!("WARN {reset}")));
+
         match polled {
             Err(error) if is_transient(&error) => {
                 outage.back_off(error, |text| print_error(&format!("WARN {text}"))).await?;
@@ -469,10 +484,12 @@ async fn selected_topics(settings: &ConsumerSettings, client: &Client) -> ToolRe
         };
         return Ok(vec![topic.clone()]);
     }
+
     let include = settings.include.as_deref().unwrap_or_default();
     let regex = Dialect::Java
         .compile_anchored(include)
         .map_err(|_| EarlyExit::illegal_argument(format!("{include} is an invalid regex.")))?;
+
     let selected_topics = client.metadata(None, false).await?.topics.into_iter();
     let is_excluded = |internal: bool| {
         internal && settings.properties.get("exclude.internal.topics") != Some("false")
@@ -491,6 +508,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         () = sleep_until_deadline(deadline) => return Ok(()),
         code = signals.next() => return Err(EarlyExit::from_signal(code)),
     };
+
     let mut result = Ok(());
     let mut in_time = true;
     let mut outage = Outage::default();
@@ -509,6 +527,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
                 break;
             }
         };
+
         let polled = match polled {
             Ok(polled) => polled,
             Err(exit) => {
@@ -520,17 +539,20 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         if polled.is_empty() {
             continue;
         }
+
         deadline = settings.timeout.map(|timeout| Instant::now() + timeout);
         let count_to_print = settings.max_messages.map_or(u64::MAX, |max| max - *count);
         let to_print = polled.iter().take(usize::try_from(count_to_print).unwrap_or(usize::MAX));
         let (printed, flow) = print_records(settings, to_print);
         *count += printed as u64;
         unread = polled.into_iter().skip(printed).collect();
+
         if let ControlFlow::Break(outcome) = flow {
             result = outcome;
             break;
         }
     }
+
     let limit = if in_time { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
     match tokio::time::timeout(limit, consumer.close(&unread)).await {
         Ok(closed) => closed?,
@@ -568,22 +590,26 @@ fn print_records<'a>(
     let mut out = Vec::new();
     let mut printed = 0;
     let total = records.len();
+
     for (count, record) in (1..).zip(records) {
         let formatted = settings.formatter.write(record, None, &mut out);
-        let error = formatted.err().filter(|_| !settings.skip_on_error);
+        let error = if settings.skip_on_error { None } else { formatted.err() };
         if out.len() < WRITE_BYTES && count < total && error.is_none() {
             continue;
         }
+
         if !print_bytes(&out) {
             print_error("Unable to write to standard out, closing consumer.");
             return (printed, ControlFlow::Break(Ok(())));
         }
         out.clear();
         printed = count;
+
         if let Some(exit) = error {
             return (printed, ControlFlow::Break(Err(exit)));
         }
     }
+
     (printed, ControlFlow::Continue(()))
 }
 

@@ -127,6 +127,7 @@ impl ProducerSettings {
                 "Options --{new} and --{old} cannot be specified together."
             )));
         }
+
         for (new, old) in [pairs[1], pairs[0], pairs[2]] {
             if options.has(old) {
                 print_line(&format!(
@@ -141,8 +142,10 @@ impl ProducerSettings {
                  Kafka 5.0. Use --batch-size instead.",
             );
         }
+
         let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
         validate_bootstrap(bootstrap).map_err(EarlyExit::Usage)?;
+
         let value_or_deprecated = |name: &str, old: &str| -> ToolResult<Option<String>> {
             Ok(options.value(name)?.or(options.value(old)?).map(str::to_owned))
         };
@@ -152,15 +155,18 @@ impl ProducerSettings {
         producer.extend(&options.values("command-property"));
         producer.extend(&options.values("producer-property"));
         merge_options(options, &mut producer)?;
+
         let mut reader = Properties::load_optional(options.value("reader-config")?)?;
         reader.extend(&options.values("reader-property"));
         reader.extend(&options.values("property"));
+
         let class = options.value("line-reader")?.unwrap_or(LINE_READER);
         if class != LINE_READER {
             return Err(EarlyExit::fail_with_stderr(format!(
                 "java.lang.ClassNotFoundException: {class}"
             )));
         }
+
         Ok(Self {
             topic: options.value("topic")?.unwrap_or_default().to_owned(),
             sync: options.has("sync"),
@@ -179,6 +185,7 @@ fn merge_options(options: &Options, properties: &mut Properties) -> ToolResult<(
         false => "none",
     };
     properties.set("compression.type", codec);
+
     let mappings = [
         ("timeout", "linger.ms", "1000"),
         ("request-required-acks", "acks", "-1"),
@@ -187,10 +194,12 @@ fn merge_options(options: &Options, properties: &mut Properties) -> ToolResult<(
         ("batch-size", "batch.size", "16384"),
         ("max-partition-memory-bytes", "batch.size", "16384"),
     ];
+
     let numeric_options = ["message-send-max-retries", "retry-backoff-ms", "metadata-expiry-ms"];
     for option in numeric_options.into_iter().chain(["max-memory-bytes", "socket-buffer-size"]) {
         options.number::<i64>(option)?;
     }
+
     for (option, key, default) in mappings {
         if option != "request-required-acks" {
             options.number::<i64>(option)?;
@@ -201,6 +210,7 @@ fn merge_options(options: &Options, properties: &mut Properties) -> ToolResult<(
             properties.set(key, default);
         }
     }
+
     Ok(())
 }
 
@@ -210,6 +220,7 @@ fn producer_options(properties: &Properties) -> ToolResult<ProducerOptions> {
             "cannot use transactional.id={id}: this tool does not support transactions"
         )));
     }
+
     let mut options = ProducerOptions::default();
     options.acks = match properties.get("acks").unwrap_or("-1") {
         "0" => Acks::None,
@@ -217,6 +228,7 @@ fn producer_options(properties: &Properties) -> ToolResult<ProducerOptions> {
         "all" | "-1" => Acks::All,
         other => return Err(invalid_config("acks", other, "String must be one of: all, -1, 0, 1")),
     };
+
     let codec = properties.get("compression.type").unwrap_or("none");
     options.compression = match codec {
         "none" => Compression::None,
@@ -232,8 +244,10 @@ fn producer_options(properties: &Properties) -> ToolResult<ProducerOptions> {
             ));
         }
     };
+
     let idempotent = properties.get("enable.idempotence");
     options.idempotent = idempotent.is_none_or(|value| value.trim() == "true");
+
     if let Some(linger) = properties.millis("linger.ms")? {
         options.linger = linger;
     }
@@ -242,6 +256,7 @@ fn producer_options(properties: &Properties) -> ToolResult<ProducerOptions> {
     }
     let bytes = properties.get("batch.size").and_then(|text| text.trim().parse().ok());
     options.batch_bytes = bytes.unwrap_or(16384).max(1);
+
     Ok(options)
 }
 
@@ -255,23 +270,27 @@ fn invalid_config(key: &str, value: &str, reason: &str) -> EarlyExit {
 async fn produce(setup: ProducerSettings) -> ToolResult<()> {
     let mut reader = LineReader::new(&setup.reader)?;
     let options = producer_options(&setup.producer)?;
+
     let mut properties = setup.producer.clone();
     if let Some(max_block) = properties.get("max.block.ms").map(str::to_owned) {
         properties.set("default.api.timeout.ms", &max_block);
     }
     let client = client(&setup.bootstrap, &properties, "console-producer")?;
     let producer = Producer::new(client.clone(), options);
+
     let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     let mut lines = stdin_lines(prompt);
     let stats = DeliveryStats { topic: setup.topic.clone(), delivered: 0, failed: 0 };
     let mut sender = RecordSender { setup, producer, line: 0, pending: VecDeque::new(), stats };
     let mut signals = Signals::new()?;
+
     let result = loop {
         let line = tokio::select! {
             line = lines.recv() => line,
             code = signals.next() => break Err(EarlyExit::from_signal(code)),
         };
         let Some(line) = line else { break Ok(()) };
+
         sender.line += 1;
         let sent = match line.map_err(EarlyExit::from).and_then(|line| reader.parse_record(&line)) {
             Ok(record) => sender.send(record).await,
@@ -281,12 +300,14 @@ async fn produce(setup: ProducerSettings) -> ToolResult<()> {
             break sent;
         }
     };
+
     // Records read before a failure or signal are still sent; a further signal aborts the wait for them.
     let topic = sender.setup.topic.clone();
     let result = tokio::select! {
         result = sender.finish(&client, result) => result,
         code = signals.next() => Err(EarlyExit::from_signal(code)),
     };
+
     if matches!(result, Err(EarlyExit::Exception { .. })) {
         hint_missing_topics(&client, [topic.as_str()]).await;
     }
@@ -341,6 +362,7 @@ impl RecordSender {
             }
             Err(error) => return Err(error.into()),
         }
+
         // Count the records that have completed. Stop at the first pending one, since most complete in send order.
         while self.pending.front_mut().is_some_and(|first| self.stats.try_complete(first)) {
             self.pending.pop_front();
@@ -352,12 +374,14 @@ impl RecordSender {
     async fn finish(self, client: &Client, result: ToolResult<()>) -> ToolResult<()> {
         let Self { setup, producer, pending, mut stats, line } = self;
         producer.close().await;
+
         if setup.producer.get("acks") == Some("0") {
             wait_until_sent(client, &setup.topic).await;
         }
         for mut record in pending {
             stats.try_complete(&mut record);
         }
+
         let summary = format!("{} arrived", pluralize(stats.delivered, "record"));
         match result {
             Ok(()) if stats.failed == 0 => Ok(()),

@@ -97,17 +97,20 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         &options,
         "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.",
     )?;
+
     let usage = |text: &str| EarlyExit::Usage(text.to_owned());
     let topic = options.value("topic")?.ok_or_else(|| usage("--topic is a required argument"))?;
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     if options.count(&["reject", "release"]) == 2 {
         return Err(usage("At most one of --reject and --release may be specified."));
     }
+
     let mut properties = consumer_properties(&options, "consumer-config")?;
     properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
     let group = group_id(&options, &properties, false)?.unwrap_or_else(|| DEFAULT_ID.to_owned());
     let formatter = formatter(&options)?;
     let mut member = new_share_consumer(&properties, DEFAULT_ID, &group, topic)?.1;
+
     let mut count = 0;
     let result = consume(&mut member, &options, &formatter, &mut count).await;
     if !matches!(timeout(SHORT_CLOSE_TIMEOUT, member.close()).await, Ok(Ok(()))) {
@@ -115,6 +118,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             "WARN some records may be redelivered: their acknowledgements were not confirmed",
         );
     }
+
     print_error(&format!("Processed a total of {count} messages"));
     if options.has("enable-systest-events") {
         print_line("shutdown_complete");
@@ -150,6 +154,7 @@ async fn consume(
         Some(_) => Acknowledgement::Release,
         None => Acknowledgement::Accept,
     };
+
     let mut signals = EnforcedSignals::new()?;
     let mut last_received = Instant::now();
     while *count < max_messages {
@@ -157,24 +162,29 @@ async fn consume(
             biased;
             code = signals.next() => return Err(EarlyExit::from_signal(code)),
             records = member.poll(POLL_TIMEOUT) => records?,
-            () = sleep_until_deadline(idle_timeout.map(|it| last_received + it)) => break,
+            () = sleep_until_deadline(idle_timeout.map(|idle| last_received + idle)) => break,
         };
-        for it in records.iter().take(usize::try_from(max_messages - *count).unwrap_or(usize::MAX))
+
+        for record in
+            records.iter().take(usize::try_from(max_messages - *count).unwrap_or(usize::MAX))
         {
-            (last_received, *count) = (Instant::now(), *count + 1);
+            last_received = Instant::now();
+            *count += 1;
+
             let mut line = Vec::new();
-            match formatter.write(&it.record, Some(it.deliveries), &mut line) {
-                Ok(()) if print_bytes(&line) => member.acknowledge(it, acknowledgement),
+            match formatter.write(&record.record, Some(record.deliveries), &mut line) {
+                Ok(()) if print_bytes(&line) => member.acknowledge(record, acknowledgement),
                 Ok(()) => {
                     print_error("Unable to write to standard out, closing consumer.");
                     return Ok(());
                 }
                 Err(_) if options.has("reject-message-on-error") => {
-                    member.acknowledge(it, Acknowledgement::Reject)
+                    member.acknowledge(record, Acknowledgement::Reject)
                 }
                 Err(exit) => return Err(exit),
             }
         }
     }
+
     Ok(())
 }

@@ -104,6 +104,7 @@ pub(super) type Partitions = Vec<(String, PartitionIndex)>;
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).and_then(check_options_match_action);
     let options = options.map_err(|text| option_exception(&text))?;
+
     check_options(&options)?;
     if options.count(&ACTIONS) != 1 {
         let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
@@ -111,6 +112,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             "Command must include exactly one action: {actions}"
         )));
     }
+
     if let Some(regex) = options.value("validate-regex").map_err(EarlyExit::Usage)? {
         print_line(&match ottla_group::check_regex(regex) {
             Ok(()) => format!("The regular expression `{regex}` is valid."),
@@ -118,6 +120,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         });
         return Ok(());
     }
+
     match execute(&options).await {
         Err(EarlyExit::Exception { class, message }) if class == ILLEGAL_ARGUMENT => {
             Err(EarlyExit::Usage(message))
@@ -134,6 +137,10 @@ pub(super) const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
 
 /// Rejects an option that is given without the action it belongs to, such as `--members` without `--describe`.
 pub(super) fn check_options_match_action(options: Options) -> Result<Options, String> {
+    if options.has("help") || options.has("version") {
+        return Ok(options);
+    }
+
     let requirements = [
         ("members", &["describe"][..]),
         ("verbose", &["describe"]),
@@ -144,7 +151,7 @@ pub(super) fn check_options_match_action(options: Options) -> Result<Options, St
     let unavailable = requirements
         .iter()
         .find(|(name, actions)| options.has(name) && options.count(actions) == 0);
-    match unavailable.filter(|_| !options.has("help") && !options.has("version")) {
+    match unavailable {
         None => Ok(options),
         Some((name, _)) => Err(format!(
             "Option(s) [{name}] are unavailable given other options on the command line"
@@ -166,10 +173,12 @@ fn check_combinations(options: &Options) -> Result<(), String> {
     if !has("validate-regex") {
         options.require(&["bootstrap-server"])?;
     }
+
     let no_group = options.count(&["group", "all-groups"]) == 0;
     let missing_group = |action: &str| {
         Err(format!("Option [{action}] takes one of these options: [group], [all-groups]"))
     };
+
     if has("describe") {
         check_describe(options)?;
     }
@@ -183,9 +192,11 @@ fn check_combinations(options: &Options) -> Result<(), String> {
                 .to_owned());
         }
     }
+
     if has("delete-offsets") && !(has("group") && has("topic")) {
         return Err("Option [delete-offsets] takes the following options: [group], [topic]".into());
     }
+
     if has("reset-offsets") {
         if has("dry-run") && has("execute") {
             return Err("Option [reset-offsets] only accepts one of [execute] and [dry-run]".into());
@@ -198,6 +209,7 @@ fn check_combinations(options: &Options) -> Result<(), String> {
         }
         check_at_most_one(options, &RESET_SCENARIOS)?;
     }
+
     options.check_mutually_exclusive("group", &["all-groups"])?;
     options.check_mutually_exclusive("group", &["list"])?;
     options.check_mutually_exclusive("topic", &["list", "describe"])
@@ -240,6 +252,7 @@ pub(super) fn connect(options: &Options) -> ToolResult<Admin> {
 
 async fn execute(options: &Options) -> ToolResult<()> {
     let admin = connect(options)?;
+
     if options.has("list") {
         return list(&admin, options).await;
     }
@@ -257,6 +270,7 @@ async fn execute(options: &Options) -> ToolResult<()> {
         )
         .await;
     }
+
     let result = reset::run(&admin, options).await;
     if let Err(EarlyExit::Exception { .. }) = result {
         hint_missing_topics(admin.client(), options.values("topic")).await;
@@ -314,6 +328,7 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
         }
         return Ok(());
     }
+
     let items = |text: &str| -> Vec<String> {
         text.split(',').map(|entry| entry.trim().to_lowercase()).collect()
     };
@@ -335,12 +350,14 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
     };
     let type_filter = parse_filter("type", &["Classic", "Consumer"], "types")?;
     let state_filter = parse_filter("state", &STATES, "state")?;
+
     let mut groups = consumer_groups(admin).await.map_err(EarlyExit::execution_exception)?;
     let matches_filter =
         |items: &[String], value: &str| items.is_empty() || items.contains(&value.to_lowercase());
     groups.retain(|group| {
         matches_filter(&type_filter, &group.kind) && matches_filter(&state_filter, &group.state)
     });
+
     let width = groups.iter().map(|group| group.id.len()).max().unwrap_or(0).max(15) + 10;
     let row = |id: &str, kind: &str, state: &str| {
         let mut line = format!("{id:<width$}");
@@ -352,6 +369,7 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
         }
         print_line(&line);
     };
+
     row("GROUP", "TYPE", "STATE");
     for group in &groups {
         row(&group.id, &capitalized(&group.kind), &group.state);
@@ -371,6 +389,7 @@ const STATES: [&str; 7] = [
 
 async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
     let groups = distinct_selected_groups(admin, options).await?;
+
     let mut deleted = Vec::new();
     let mut failed = Vec::new();
     for group in groups {
@@ -379,11 +398,13 @@ async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
             Err(error) => failed.push((group, EarlyExit::from(error))),
         }
     }
+
     let deleted = deleted.join(", ");
     if failed.is_empty() {
         print_line(&format!("Deletion of requested consumer groups ({deleted}) was successful."));
         return Ok(());
     }
+
     print_group_error("Deletion of some consumer groups failed:");
     for (group, exit) in failed {
         let reason = match exit {
@@ -392,6 +413,7 @@ async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
         };
         print_line(&format!("* Group '{group}' could not be deleted due to: {reason}"));
     }
+
     if !deleted.is_empty() {
         print_line(&format!("\nThese consumer groups were deleted successfully: {deleted}"));
     }
@@ -413,9 +435,10 @@ pub(super) async fn delete_offsets(
             }
             continue;
         }
+
         match admin.client().refreshed_topic(argument, false).await {
             Ok(metadata) => {
-                let indexes = metadata.partitions.iter().map(|it| it.index);
+                let indexes = metadata.partitions.iter().map(|partition| partition.index);
                 topics.entry(argument.to_owned()).or_default().extend(indexes);
             }
             Err(failure) => {
@@ -424,6 +447,7 @@ pub(super) async fn delete_offsets(
             }
         }
     }
+
     let mut first_error = None;
     for (topic, indexes) in topics {
         for index in indexes {
@@ -436,6 +460,7 @@ pub(super) async fn delete_offsets(
             results.insert((topic.clone(), Some(index)), reason);
         }
     }
+
     match first_error {
         None => print_line(&format!("Request succeeded for deleting offsets from group {group}.")),
         Some(
@@ -455,6 +480,7 @@ pub(super) async fn delete_offsets(
             print_group_error(&format!("Encountered some unknown error: {}", other.name()))
         }
     }
+
     let width = results.keys().map(|(topic, _)| topic.len()).max().unwrap_or(0).max(15);
     let row = |topic: &str, partition: &str, status: &str| {
         format!("\n{topic:<width$} {partition:<10} {status:<15}")
@@ -462,6 +488,7 @@ pub(super) async fn delete_offsets(
     if results.values().any(Option::is_some) {
         hint_missing_topics(admin.client(), arguments.iter().copied()).await;
     }
+
     let mut table = row("TOPIC", "PARTITION", "STATUS");
     let mut rows: Vec<_> = results.into_iter().collect();
     let partition_number =
@@ -473,6 +500,7 @@ pub(super) async fn delete_offsets(
             reason.map_or_else(|| "Successful".to_owned(), |reason| format!("Error: {reason}"));
         table.push_str(&row(&topic, &partition, &status));
     }
+
     print_line(&table);
     Ok(())
 }

@@ -69,12 +69,14 @@ impl Totals {
         let megabytes = |bytes: usize| bytes as f64 / 1_048_576.0;
         let elapsed_ms = self.time - before.time;
         let rebalance_ms = self.rebalance_ms - before.rebalance_ms;
+
         let rates = |millis: i64| {
             [megabytes(self.bytes - before.bytes), (self.records - before.records) as f64]
-                .map(|it| it * 1e3 / millis.max(1) as f64)
+                .map(|amount| amount * 1e3 / millis.max(1) as f64)
         };
         let [bytes, records] = rates(elapsed_ms);
         let [fetched_bytes, fetched] = rates(elapsed_ms - rebalance_ms);
+
         format!(
             "{:.4}, {bytes:.4}, {}, {records:.4}, {rebalance_ms}, {}, {fetched_bytes:.4}, {fetched:.4}",
             megabytes(self.bytes),
@@ -88,18 +90,21 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     handle_help_or_version(&options, "This tool is used to verify the consumer performance.")?;
     let (mut consumer, client_id) = new_consumer(&options)?;
+
     let num_records: u64 =
         options.number("num-records")?.or(options.number("messages")?).unwrap_or_default();
     let timeout: i64 = options.number("timeout")?.unwrap_or(10_000);
     let interval: i64 = options.number("reporting-interval")?.unwrap_or(5000);
     let format = to_strftime(options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS"))?;
     let is_detailed = options.has("show-detailed-stats");
+
     if !options.has("hide-header") {
         print_line(&format!(
             "{}, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec",
             if is_detailed { "time, threadId" } else { "start.time, end.time" }
         ));
     }
+
     let start = Totals { time: now(), ..Totals::default() };
     let mut totals = start;
     let mut reported = start;
@@ -110,18 +115,21 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
             Err(error) if error.is_retriable() && consumer.rebalances() > 0 => Vec::new(),
             polled => polled?,
         };
+
         let before = std::mem::replace(&mut totals.time, now());
         if records.is_empty() {
             totals.rebalance_ms += if was_unassigned { totals.time - before } else { 0 };
             continue;
         }
+
         last_read = totals.time;
         totals.records += records.len() as u64;
         totals.bytes += records
             .iter()
-            .flat_map(|it| it.key.iter().chain(&it.value))
-            .map(|it| it.len())
+            .flat_map(|record| record.key.iter().chain(&record.value))
+            .map(|bytes| bytes.len())
             .sum::<usize>();
+
         if is_detailed && interval <= totals.time - reported.time {
             print_line(&format!(
                 "{}, 0, {}",
@@ -131,6 +139,7 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
             reported = totals;
         }
     }
+
     if totals.records < num_records {
         print_timeout_warning(timeout);
     }
@@ -142,6 +151,7 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
             totals.format_stats(start)
         ));
     }
+
     if options.has("print-metrics") {
         let stats = consumer.stats();
         let metrics = [
@@ -151,6 +161,7 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
         ];
         print_metrics("consumer-fetch-manager-metrics", &client_id, &metrics);
     }
+
     Ok(consumer.leave().await?)
 }
 
@@ -158,13 +169,16 @@ fn new_consumer(options: &Options) -> ToolResult<(GroupConsumer, String)> {
     options.require(&["bootstrap-server"])?;
     check_one_of(options, ["topic", "include"])?;
     check_one_of(options, ["messages", "num-records"])?;
+
     let mut properties = consumer_properties(options)?;
     properties.set("max.partition.fetch.bytes", options.value("fetch-size")?.unwrap_or("1048576"));
     properties
         .set("auto.offset.reset", if options.has("from-latest") { "latest" } else { "earliest" });
+
     let (client, mut settings) = client_and_settings(&properties, "perf-consumer-client")?;
     set_member_options(&properties, &mut settings.group)?;
     settings.group.pattern = options.value("include")?.map(str::to_owned);
+
     let random_group = format!("perf-consumer-{}", u32::from_be_bytes(ottla_sys::random_bytes()));
     let group = options.value("group")?.unwrap_or(&random_group);
     let topics = options.value("topic")?.map(str::to_owned);

@@ -73,23 +73,27 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         &options,
         "This tool helps to create, renew, expire, or describe delegation tokens.",
     )?;
+
     let selected: Vec<_> = ACTIONS.into_iter().filter(|(action, ..)| options.has(action)).collect();
     let [(action, required, disallowed)] = selected[..] else {
         let text =
             "Command must include exactly one action: --create, --renew, --expire or --describe";
         return Err(EarlyExit::Usage(text.to_owned()));
     };
+
     options.require(&["bootstrap-server", "command-config"]).map_err(EarlyExit::Usage)?;
     options
         .require(required)
         .and_then(|()| options.check_mutually_exclusive(action, disallowed))
         .map_err(EarlyExit::Usage)?;
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let admin = admin(
         options.value("bootstrap-server")?.unwrap_or_default(),
         &properties,
         "adminclient-1",
     )?;
+
     match action {
         "create" => create(admin.client(), &options).await,
         "describe" => describe(admin.client(), &options).await,
@@ -105,6 +109,7 @@ async fn create(client: &Client, options: &Options) -> ToolResult<()> {
     print_line(&format!(
         "Calling create token operation with renewers :{renewer_list} , max-life-time-period :{max_lifetime_ms}"
     ));
+
     let renewer = |principal: &Principal| CreatableRenewers {
         principal_type: principal.kind().into(),
         principal_name: principal.name().into(),
@@ -118,9 +123,11 @@ async fn create(client: &Client, options: &Options) -> ToolResult<()> {
         request.owner_principal_type = Some(owner.kind().into());
         request.owner_principal_name = Some(owner.name().into());
     }
+
     let token =
         client.send_to_any_broker(&request).await.map_err(EarlyExit::execution_exception)?;
     check_token_error(token.error_code)?;
+
     print_line(&format!("Created delegation token with tokenId : {}\n", token.token_id));
     print_table([[
         token.token_id.to_string(),
@@ -146,17 +153,19 @@ async fn describe(client: &Client, options: &Options) -> ToolResult<()> {
         format!("owners: {}", format_list(&owners))
     };
     print_line(&format!("Calling describe token operation for {subject}"));
+
     let owner = |principal: &Principal| DescribeDelegationTokenOwner {
         principal_type: principal.kind().into(),
         principal_name: principal.name().into(),
     };
     // Without owners, send null to list all tokens. Kafka's tool sends an empty list, which matches none.
-    let owners = (!owners.is_empty()).then(|| owners.iter().map(owner).collect());
+    let owners = if owners.is_empty() { None } else { Some(owners.iter().map(owner).collect()) };
     let response = client
         .send_to_any_broker(&DescribeDelegationTokenRequest { owners })
         .await
         .map_err(EarlyExit::execution_exception)?;
     check_token_error(response.error_code)?;
+
     print_line(&format!("Total number of tokens : {}", response.tokens.len()));
     print_table(response.tokens.iter().map(|token| {
         [
@@ -186,6 +195,7 @@ async fn renew_or_expire(client: &Client, options: &Options, action: &str) -> To
     print_line(&format!(
         "Calling {action} token operation with hmac :[hidden] , {action}-time-period :{period}"
     ));
+
     let hmac = STANDARD.decode(options.value("hmac")?.unwrap_or_default().trim());
     let hmac = hmac.map_err(|_| EarlyExit::illegal_argument("--hmac is not valid base64"))?.into();
     let response = if action == "renew" {
@@ -197,6 +207,7 @@ async fn renew_or_expire(client: &Client, options: &Options, action: &str) -> To
     };
     let (code, expiry_ms) = response.map_err(EarlyExit::execution_exception)?;
     check_token_error(code)?;
+
     print_line(&format!(
         "Completed {action} operation. New expiry date : {}",
         format_timestamp(expiry_ms)

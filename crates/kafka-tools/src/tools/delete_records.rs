@@ -46,9 +46,11 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
         "This tool helps to delete records of the given partitions down to the specified offset.",
     )?;
     options.require(&["bootstrap-server", "offset-json-file"]).map_err(EarlyExit::Usage)?;
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
+
     let path = options.value("offset-json-file")?.unwrap_or_default();
     let document = JsonFile::load(path).map_err(|file_error| match file_error {
         FileError::Io(reason) => exception(format!("Unable to read file {path}{reason}")),
@@ -57,6 +59,7 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
         }
     })?;
     let requested = requested_offsets(&document)?;
+
     print_line("Executing records delete operation");
     let mut results = Vec::new();
     let mut failed_topics = BTreeSet::new();
@@ -69,6 +72,7 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
                 format!("partition: {topic}-{index}\terror: {full}")
             }
         };
+
         let mut outcomes = BTreeMap::new();
         for index in indexes {
             // Send one request per partition, so that a missing partition does not affect the others.
@@ -84,10 +88,12 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
             }
             outcomes.extend(outcome.map(|outcome| (index, outcome)));
         }
+
         for (index, outcome) in outcomes {
             results.push((topic.clone(), index, line(index, outcome)));
         }
     }
+
     sort_in_hash_map_order_by(&mut results, 16, |(topic, index, _)| partition_hash(topic, *index));
     print_line("Records delete operation completed:");
     results.iter().for_each(|(_, _, line)| print_line(line));
@@ -108,11 +114,13 @@ fn requested_offsets(document: &JsonFile) -> ToolResult<OffsetsByTopic> {
         None | Some(1) => {}
         Some(other) => return Err(exception(format!("Not supported version field value {other}"))),
     }
+
     let partitions =
         value.get("partitions").ok_or_else(|| exception("Missing partitions field"))?;
     let partitions = partitions
         .as_array()
         .ok_or_else(|| exception(format!("Expected JSON array, received {partitions}")))?;
+
     let mut requested_offsets = OffsetsByTopic::new();
     let mut duplicates = Vec::new();
     for (element, entry) in partitions.iter().enumerate() {
@@ -123,6 +131,7 @@ fn requested_offsets(document: &JsonFile) -> ToolResult<OffsetsByTopic> {
             duplicates.push(format!("{topic}-{index}"));
         }
     }
+
     if !duplicates.is_empty() {
         let duplicates = duplicates.join(",");
         return Err(exception(format!(

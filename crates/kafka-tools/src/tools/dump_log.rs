@@ -140,6 +140,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
     let max = usize::try_from(max.unwrap_or(5 * 1024 * 1024)).unwrap_or(0);
     let log = read_file(&sibling_file_path(path, "log"))?;
     let entries = index_entries(&read_file(path)?, FileKind::Index);
+
     let name = path.display();
     if entries.is_empty() {
         print_line(&format!("{name} is empty."));
@@ -149,6 +150,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
         print_line(&format!("{name} passed sanity check."));
         return Ok(());
     }
+
     let mut mismatches = Vec::new();
     for (at, entry) in entries.into_iter().enumerate() {
         let IndexEntry::Offset { relative_offset, position } = entry else { continue };
@@ -156,6 +158,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
         if at > 0 && relative_offset == 0 {
             break;
         }
+
         let offset = base + i64::from(relative_offset);
         let at = usize::try_from(position).unwrap_or(usize::MAX);
         let rest = log.get(at..).unwrap_or_default();
@@ -168,6 +171,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
                 "no record batch at the indexed position",
             ));
         };
+
         if last != offset {
             mismatches.push(format!("  Index offset: {offset}, log offset: {last}"));
         }
@@ -175,6 +179,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
             print_line(&format!("offset: {offset} position: {position}"));
         }
     }
+
     mismatches.reverse();
     errors.record("Mismatches in :", path, mismatches);
     Ok(())
@@ -200,10 +205,12 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
     let offsets = fs::read(sibling_file_path(path, "index")).unwrap_or_default();
     let offsets = index_entries(&offsets, FileKind::Index);
     let times = index_entries(&read_file(path)?, FileKind::TimeIndex);
+
     if options.has("index-sanity-check") {
         print_line(&format!("{} passed sanity check.", path.display()));
         return Ok(());
     }
+
     let mut mismatches = Vec::new();
     let mut out_of_order = Vec::new();
     let mut missing = Vec::new();
@@ -213,6 +220,7 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
         if at > 0 && relative_offset == 0 {
             break;
         }
+
         let offset = base + i64::from(relative_offset);
         let position_at_or_before = |entry: &IndexEntry| match entry {
             IndexEntry::Offset { relative_offset: indexed_offset, position } => {
@@ -223,6 +231,7 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
         let from = offsets.iter().filter_map(position_at_or_before).max().unwrap_or(0);
         let at = usize::try_from(from).unwrap_or(usize::MAX).min(log.len());
         let found = batch_summaries(&log.slice(at..), false);
+
         match found.into_iter().find(|(_, last)| offset <= *last) {
             Some((largest, last)) if last == offset => {
                 if largest != timestamp_ms {
@@ -242,11 +251,13 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
                 missing.push(format!("Indexed offset: {offset}, found log offset: {last}"));
             }
         }
+
         if !options.has("verify-index-only") {
             print_line(&format!("timestamp: {timestamp_ms} offset: {offset}"));
         }
         previous = timestamp_ms;
     }
+
     errors.record("Found timestamp mismatch in :", path, mismatches);
     errors.record("Found out of order timestamp in :", path, out_of_order);
     errors.record("The following indexed offsets are not found in :", path, missing);
@@ -260,10 +271,12 @@ fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
     let version = reader.i16("version").unwrap_or_default();
     let decoded =
         message.and_then(|message| message.read_json(version, &mut reader, JsonStyle::Kafka).ok());
-    let Some(decoded) = decoded.filter(|_| version == 1) else {
+
+    let (1, Some(decoded)) = (version, decoded) else {
         print_error("Snapshot failed schema validation");
         return Ok(());
     };
+
     let stored = decoded.get("crc").and_then(Value::as_i64).unwrap_or_default();
     let computed = i64::from(ottla_record::crc32c(bytes.get(6..).unwrap_or_default()));
     if stored != computed {
@@ -273,6 +286,7 @@ fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
         ));
         return Ok(());
     }
+
     for entry in decoded.get("producerEntries").and_then(Value::as_array).into_iter().flatten() {
         let number = |name: &str| entry.get(name).and_then(Value::as_i64).unwrap_or_default();
         let current = match number("currentTxnFirstOffset") {
@@ -287,6 +301,7 @@ fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
             number("coordinatorEpoch"),
             number("timestamp")
         );
+
         let last = number("lastSequence");
         let delta = number("offsetDelta");
         if number("lastOffset") >= 0 {
@@ -301,6 +316,7 @@ fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
         }
         print_line(&line);
     }
+
     Ok(())
 }
 

@@ -43,6 +43,7 @@ pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
         &options,
         "This tool measures end-to-end latency in Kafka by sending messages and timing their reception.",
     )?;
+
     options.require(&[
         "bootstrap-server",
         "topic",
@@ -61,17 +62,20 @@ pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
     let records = (b'A'..=b'C')
         .map(|letter| build_record(&options, letter))
         .collect::<ToolResult<Vec<_>>>()?;
+
     let mut properties = Properties::load_optional(options.value("command-config")?)?;
     properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
     properties.extend(&["linger.ms=0", &format!("acks={acks}")]);
     let (client, settings) = client_and_settings(&properties, "e2e-latency")?;
     let topic = options.value("topic")?.unwrap_or_default();
     create_topic_if_missing(&client, topic).await?;
+
     let mut consumer = Consumer::new(client.clone(), settings.consumer);
     for partition in client.topic(topic, true).await?.partitions {
         consumer.assign_at(topic, partition.index, OffsetSpec::Latest).await?;
     }
     let mut producer = Producer::new(client, settings.producer);
+
     let mut latencies = LatencyHistogram::default();
     let mut total = Duration::ZERO;
     for (number, record) in (0..count).zip(records.iter().cycle()) {
@@ -85,6 +89,7 @@ pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
         total += latency;
         latencies.add(u64::try_from(latency.as_millis()).unwrap_or(u64::MAX), 1);
     }
+
     print_line(&format!("Avg latency: {:.4} ms", total.as_secs_f64() * 1e3 / f64::from(count)));
     print_line(&format!(
         "Percentiles: 50th = {}, 99th = {}, 99.9th = {}",
@@ -123,11 +128,13 @@ fn build_record(options: &Options, letter: u8) -> ToolResult<OutgoingRecord> {
             .map_err(|_| format!("Value for --{name} must be a non-negative integer."))
     };
     let bytes = |name| count(name).map(|count| Bytes::from(vec![letter; count]));
+
     let has_value = options.value("record-header-size")? != Some("-1");
     let header = (
         bytes("record-header-key-size")?,
         has_value.then(|| bytes("record-header-size")).transpose()?,
     );
+
     let key = Some(bytes("record-key-size")?);
     let value = Some(bytes("record-size")?);
     Ok(OutgoingRecord {
@@ -170,6 +177,7 @@ async fn round_trip(
     if let Ok(Err(error)) = producer.send(topic, record.clone()).await?.await {
         return Err(EarlyExit::fail_with_stderr(error.to_string()));
     }
+
     while let Some(remaining) = POLL_TIMEOUT.checked_sub(start.elapsed()) {
         let polled = consumer.poll(remaining).await?;
         let latency = start.elapsed();

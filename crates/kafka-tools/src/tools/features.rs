@@ -85,6 +85,7 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
         ParseError::Help(text) => EarlyExit::success(text.trim_end()),
         ParseError::Invalid { message, .. } => command_line_error(&message),
     })?;
+
     match args.command {
         "version-mapping" => {
             print_line(
@@ -96,6 +97,7 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
         "feature-dependencies" => return print_dependencies(&args),
         _ => {}
     }
+
     let properties = Properties::load_optional(args.value("command-config"))?;
     let controllers = args.has("bootstrap-controller");
     let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
@@ -103,6 +105,7 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
         command_line_error("You must specify either --bootstrap-controller or --bootstrap-server.")
     })?;
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
+
     match args.command {
         "describe" => describe(&admin, &args, controllers).await,
         "disable" => {
@@ -181,6 +184,7 @@ async fn connect_to_node(
 fn format_features(response: &ApiVersionsResponse) -> String {
     let epoch = response.finalized_features_epoch;
     let epoch = if epoch < 0 { "-".to_owned() } else { epoch.to_string() };
+
     let mut lines = Vec::new();
     for feature in &response.supported_features {
         let name = feature.name.as_str();
@@ -199,6 +203,7 @@ fn format_features(response: &ApiVersionsResponse) -> String {
             level(finalized)
         ));
     }
+
     lines.sort();
     lines.join("\n")
 }
@@ -233,6 +238,7 @@ impl FeatureUpdates {
         if updates.iter().any(|(name, _)| name.trim().is_empty()) {
             return Err(EarlyExit::fail_with_stderr("Provided feature can not be empty."));
         }
+
         // Use the same order as Kafka's tool, since the broker reports only the first error.
         sort_in_hash_map_order(updates, 16, |(name, _)| name);
         let levels: Vec<_> = updates.iter().map(|(name, level)| (name.as_str(), *level)).collect();
@@ -241,11 +247,13 @@ impl FeatureUpdates {
             _ if args.has("unsafe") => FeatureUpgrade::UnsafeDowngrade,
             _ => FeatureUpgrade::SafeDowngrade,
         };
+
         let result = async {
             describe_cluster(admin, controllers).await?;
             Ok(admin.update_features(&levels, upgrade_type, dry_run).await?)
         };
         let result: ToolResult<()> = result.await;
+
         let mut failure = None;
         if let Err(exit) = result {
             let EarlyExit::Exit { err, .. } =
@@ -255,10 +263,12 @@ impl FeatureUpdates {
             };
             failure = Some(err);
         }
+
         updates.sort();
         for (name, level) in &*updates {
             print_line(&format_outcome(operation, dry_run, name, *level, failure.as_deref()));
         }
+
         match failure {
             None => Ok(()),
             Some(_) => {
@@ -298,6 +308,7 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
     let features = args.values("feature");
     let upgrade = args.command == "upgrade";
     let mut updates = FeatureUpdates::default();
+
     if let Some(text) = args.value("release-version") {
         if metadata.is_some() || !features.is_empty() {
             return Err(EarlyExit::fail_with_stderr(
@@ -315,11 +326,13 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
         }
         return Ok(updates);
     }
+
     if let Some(text) = metadata {
         print_line(" `metadata` flag is deprecated and may be removed in a future release.");
         let version = feature_levels::parse_release(text).map_err(EarlyExit::fail_with_stderr)?;
         updates.add(METADATA_VERSION, MetadataVersion::level(version))?;
     }
+
     for text in features {
         let (name, level) =
             feature_levels::parse_feature_level(text).map_err(EarlyExit::fail_with_stderr)?;
@@ -334,5 +347,6 @@ fn requested_updates(args: &ParsedArgs) -> ToolResult<FeatureUpdates> {
         }
         updates.add(name, level)?;
     }
+
     Ok(updates)
 }

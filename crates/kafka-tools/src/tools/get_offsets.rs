@@ -56,16 +56,19 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
     if arguments.is_empty() {
         return Err(EarlyExit::Usage(ABOUT.to_owned()));
     }
+
     let options = Options::parse(OPTIONS, arguments)?;
     handle_help_or_version(&options, ABOUT)?;
     options.require(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     validate_bootstrap(bootstrap).map_err(EarlyExit::Usage)?;
+
     if options.has("topic-partitions") && options.count(&["topic", "partitions"]) > 0 {
         return Err(EarlyExit::illegal_argument(
             "--topic-partitions cannot be used with --topic or --partitions",
         ));
     }
+
     let time = parse_time(options.value("time")?.unwrap_or("latest"))?;
     let rules = match options.value("topic-partitions")? {
         Some(text) => text.split(',').map(parse_rule).collect::<ToolResult<Vec<_>>>()?,
@@ -74,8 +77,10 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
             vec![FilterRule { topics, partitions: parse_partitions(options.value("partitions")?)? }]
         }
     };
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let client = client(bootstrap, &properties, "GetOffsetShell")?;
+
     let mut found: BTreeMap<String, (String, i64)> = BTreeMap::new();
     let mut matched = false;
     for topic in client.metadata(None, false).await?.topics {
@@ -87,6 +92,7 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
             if !rules.iter().any(|rule| rule.allows(name, partition.index)) {
                 continue;
             }
+
             matched = true;
             match partition_offset(&client, name, partition.index, time).await {
                 Ok(Some(offset)) => {
@@ -108,6 +114,7 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
             }
         }
     }
+
     if !matched {
         let topic_rules = options.value("topic-partitions")?.unwrap_or_default().split(',');
         hint_missing_topics(&client, topic_rules.chain(options.value("topic")?)).await;
@@ -115,6 +122,7 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
             "Could not match any topic-partitions with the specified filters",
         ));
     }
+
     for (line, _) in found.values() {
         print_line(line);
     }
@@ -206,6 +214,7 @@ fn parse_rule(text: &str) -> ToolResult<FilterRule> {
         None => (text, None),
         Some((topics, range)) => (topics, Some(range)),
     };
+
     let number = |text: &str, empty: i64| {
         if text.is_empty() { Some(empty) } else { text.parse().ok() }
     };
@@ -216,12 +225,14 @@ fn parse_rule(text: &str) -> ToolResult<FilterRule> {
             .zip(number(to, i64::MAX))
             .map(|(from, to)| PartitionFilter::Range(from, to)),
     };
+
     let partitions = partitions.ok_or_else(|| EarlyExit::Exception {
         class: "java.lang.RuntimeException".to_owned(),
         message: format!(
             "org.apache.kafka.tools.TerseException: Invalid rule specification: {text}"
         ),
     })?;
+
     let topics = if topics.is_empty() { ".*" } else { topics };
     Ok(FilterRule { topics: IncludeList::new(topics)?, partitions })
 }

@@ -74,8 +74,8 @@ impl GroupType {
 
     pub(super) async fn list(&self, admin: &Admin, options: &Options) -> ToolResult<()> {
         let text = options.value("state")?.unwrap_or_default();
-        let state_filter =
-            Vec::from_iter(text.split(',').map(str::trim).filter(|_| !text.is_empty()));
+        let state_filter: Vec<&str> =
+            if text.is_empty() { Vec::new() } else { text.split(',').map(str::trim).collect() };
         let contains_state =
             |all: &[&str], state: &str| all.iter().any(|it| it.eq_ignore_ascii_case(state));
         if !state_filter.iter().all(|state| contains_state(self.states, state)) {
@@ -84,11 +84,13 @@ impl GroupType {
                 "Invalid state list '{text}'. Valid states are: {valid}"
             )));
         }
+
         let mut groups = self.groups(admin).await?;
         if !options.has("state") {
             groups.iter().for_each(|group| print_line(&group.id));
             return Ok(());
         }
+
         groups
             .retain(|group| state_filter.is_empty() || contains_state(&state_filter, &group.state));
         let widths = [column_width(groups.iter().map(|group| &group.id))];
@@ -112,6 +114,7 @@ impl GroupType {
         ids.sort();
         ids.dedup();
         sort_in_hash_map_order(&mut ids, 16, |id| id);
+
         let mut deleted = Vec::new();
         let mut failed = Vec::new();
         for id in ids {
@@ -137,6 +140,7 @@ impl GroupType {
             };
             failed.push(format!("* Group '{id}' could not be deleted due to: {reason}"));
         }
+
         if failed.is_empty() {
             print_line(&format!(
                 "Deletion of requested {name} groups ({}) was successful.",
@@ -144,6 +148,7 @@ impl GroupType {
             ));
             return Ok(deleted);
         }
+
         print_group_error(&format!(
             "Deletion of some {name} groups failed:\n{}",
             failed.join("\n")

@@ -39,16 +39,19 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments).map_err(EarlyExit::Usage)?;
     options.require_at_parse_time(&["bootstrap-server"]).map_err(EarlyExit::Usage)?;
     handle_help_or_version(&options, "This tool helps to list groups of all types.")?;
+
     if !options.has("list") {
         return Err(EarlyExit::Usage(
             "Command must include exactly one action: --list.".to_owned(),
         ));
     }
+
     let kind = options.value("group-type")?.map(str::to_lowercase);
     let kinds = ["classic", "consumer", "share", "streams"];
     if kind.as_deref().is_some_and(|kind| !kinds.contains(&kind)) {
         return Err(EarlyExit::illegal_argument("--group-type must be a valid group type."));
     }
+
     let exclusions = [
         ("consumer", ["group-type", "protocol", "share", "streams"]),
         ("share", ["consumer", "group-type", "protocol", "streams"]),
@@ -57,6 +60,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     for (used, others) in exclusions {
         options.check_mutually_exclusive(used, &others).map_err(EarlyExit::Usage)?;
     }
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let listing = async {
@@ -68,6 +72,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         Ok(())
     };
     let result: ToolResult<()> = listing.await;
+
     result.map_err(|exit| {
         exit.catch(|message, _| {
             EarlyExit::fail_with_stdout(format!("Error while executing groups command : {message}"))

@@ -66,10 +66,12 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let date_format = options.value("date-format")?.map(to_strftime).transpose()?;
     let format = options.value("report-format")?.unwrap_or_default().to_lowercase();
     let interval = u64::try_from(options.number("reporting-interval")?.unwrap_or(2_000_i64)).ok();
+
     let mut values = query.read_initial_values(options.has("wait")).await?;
     // The columns stay fixed even if MBeans appear or disappear later.
     let keys: Vec<String> = ["time".to_owned()].into_iter().chain(values.keys().cloned()).collect();
     let mut header = format!("\"{}\"\n", keys.join("\",\""));
+
     loop {
         values.insert(
             "time".to_owned(),
@@ -77,6 +79,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
                 .as_ref()
                 .map_or_else(|| now().to_string(), |format| format_local(now(), format)),
         );
+
         let cells = keys.iter().map(|key| (key, values.get(key).map_or("", String::as_str)));
         let text: String = match format.as_str() {
             "properties" => cells.map(|(key, value)| format!("{key}={value}\n")).collect(),
@@ -88,8 +91,13 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
                     + "\n"
             }
         };
+
         let keep_going = print_bytes(text.as_bytes()) && !options.has("one-time");
-        let Some(millis) = interval.filter(|_| keep_going) else { return Ok(()) };
+        if !keep_going {
+            return Ok(());
+        }
+        let Some(millis) = interval else { return Ok(()) };
+
         tokio::time::sleep(Duration::from_millis(millis)).await;
         values = query.read().await?.0;
     }
@@ -108,6 +116,7 @@ impl<'a> MBeanQuery<'a> {
         let scheme = if encrypted { "https" } else { "http" };
         // `canonicalNaming=false` stops the keys in MBean names from being sorted, so names match Kafka's output.
         let url = format!("{scheme}://{host}{address}/jolokia/?canonicalNaming=false");
+
         let endpoint = ottla_client::identity_provider_with_crls(
             &url,
             None,
@@ -116,6 +125,7 @@ impl<'a> MBeanQuery<'a> {
         let mut endpoint =
             endpoint.map_err(|error| EarlyExit::fail_with_stderr(format!("--jmx-url: {error}")))?;
         endpoint.answer_max = MAX_RESPONSE_BYTES;
+
         let authorization = options
             .value("jmx-auth-prop")?
             .map(|pair| format!("Basic {}", STANDARD.encode(pair.replacen('=', ":", 1))));
@@ -157,6 +167,7 @@ impl<'a> MBeanQuery<'a> {
                 self.endpoint
             ))
         };
+
         let reads: Value =
             self.objects.iter().map(|name| json!({"type": "read", "mbean": name})).collect();
         let response =
@@ -168,8 +179,10 @@ impl<'a> MBeanQuery<'a> {
                 "Authentication failed. Pass the node's ottla.http.user and password as --jmx-auth-prop USER=PASSWORD",
             ));
         }
+
         let responses: Vec<Value> = serde_json::from_slice(&response.body)
             .map_err(|_| read_error(format!("status {}", response.status)))?;
+
         let mut values = BTreeMap::new();
         let mut missing = Vec::new();
         for (name, response) in self.objects.iter().zip(&responses) {
@@ -183,21 +196,21 @@ impl<'a> MBeanQuery<'a> {
                 None => missing.push(*name),
             }
         }
+
         Ok((values, missing))
     }
 
     fn collect_attributes(&self, name: &str, bean: &Value, values: &mut BTreeMap<String, String>) {
         for (attribute, value) in bean.as_object().into_iter().flatten() {
-            if self.attributes.is_none_or(|names| names.split(',').any(|it| it == attribute)) {
-                let text = value
-                    .as_f64()
-                    .filter(|_| value.is_f64())
-                    .map(format_double)
-                    .or_else(|| value.as_str().map(str::to_owned));
-                values.insert(
-                    format!("{name}:{attribute}"),
-                    text.unwrap_or_else(|| value.to_string()),
-                );
+            if self
+                .attributes
+                .is_none_or(|names| names.split(',').any(|wanted| wanted == attribute))
+            {
+                let text = match value.as_f64() {
+                    Some(number) if value.is_f64() => format_double(number),
+                    _ => value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+                };
+                values.insert(format!("{name}:{attribute}"), text);
             }
         }
     }

@@ -69,6 +69,7 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
          elections supported are preferred replicas and unclean replicas.",
     )?;
     check_options(&options)?;
+
     let (election, name) =
         parse_election_type(options.value("election-type")?.unwrap_or_default())?;
     let partitions = match options.value("path-to-json-file")? {
@@ -78,6 +79,7 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
             _ => None,
         },
     };
+
     let file = if options.has("admin.config") {
         print_line(
             "Option --admin.config has been deprecated and will be removed in a future version. Use \
@@ -90,12 +92,14 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
     let properties = Properties::load_optional(file)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
+
     let outcomes = admin.elect_leaders(election, partitions.as_deref()).await;
     let mut outcomes = outcomes
         .map_err(|error| EarlyExit::execution_exception(error).wrap_in_execution_exception())?;
     sort_in_hash_map_order_by(&mut outcomes, 16, |(topic_partition, _)| {
         partition_hash(&topic_partition.topic, topic_partition.partition)
     });
+
     let mut succeeded = Vec::new();
     let mut not_needed = Vec::new();
     let mut failed = Vec::new();
@@ -108,6 +112,7 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
             Err(rejection) => failed.push((topic_partition, EarlyExit::from(rejection))),
         }
     }
+
     if !succeeded.is_empty() {
         let list = succeeded.join(", ");
         print_line(&format!(
@@ -121,6 +126,7 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
     if failed.is_empty() {
         return Ok(());
     }
+
     hint_missing_topics(
         admin.client(),
         failed.iter().map(|(topic_partition, _)| topic_partition.topic.as_str()),
@@ -141,11 +147,13 @@ fn check_options(options: &Options) -> ToolResult<()> {
         let text = format!("Missing required option(s): {}", names.join(", "));
         Err(command_failed_exception(text))
     };
+
     let required = ["bootstrap-server", "election-type"];
     let absent: Vec<&str> = required.into_iter().filter(|name| !options.has(name)).collect();
     if !absent.is_empty() {
         return missing_error(&absent);
     }
+
     options
         .check_mutually_exclusive("admin.config", &["command-config"])
         .map_err(EarlyExit::Usage)?;
@@ -155,6 +163,7 @@ fn check_options(options: &Options) -> ToolResult<()> {
             PARTITION_OPTIONS.join(", ")
         )));
     }
+
     match (options.has("topic"), options.has("partition")) {
         (true, false) => missing_error(&["partition"]),
         (false, true) => Err(command_failed_exception(

@@ -35,9 +35,11 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     handle_help_or_version(&options, ABOUT)?;
     options.require(&["bootstrap-server", "describe"]).map_err(EarlyExit::Usage)?;
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin(bootstrap, &properties, "log-dirs-tool")?;
+
     let topics = split_list(options.value("topic-list")?);
     let cluster = admin.describe_cluster().await?;
     let live = cluster.brokers.iter().filter(|node| !node.fenced).map(|node| node.id.to_wire());
@@ -52,6 +54,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             comma_separated(&live)
         )));
     }
+
     let selected = if requested.is_empty() { live } else { requested };
     print_line("Querying brokers for log directories information");
     let mut brokers = Vec::new();
@@ -64,6 +67,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             directories.into_iter().map(|directory| to_json(directory, &topics)).collect();
         brokers.push(json!({"broker": id, "logDirs": directories}));
     }
+
     print_line(&format!(
         "Received log directory information from brokers {}",
         comma_separated(&selected)
@@ -80,6 +84,7 @@ fn to_json(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
     sort_in_hash_map_order_by(replicas, 16, order);
     replicas.retain(|replica| topics.is_empty() || topics.contains(&replica.topic));
     sort_in_hash_map_order_by(replicas, 16, order);
+
     let to_json = |replica: &LogDirReplica| {
         json!({
             "partition": format!("{}-{}", replica.topic, replica.partition),
@@ -88,6 +93,7 @@ fn to_json(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
             "isFuture": replica.is_future,
         })
     };
+
     let replicas: Vec<Value> = replicas.iter().map(to_json).collect();
     let error = directory.error.map(|rejection| exception_class(rejection.code));
     json!({"partitions": replicas, "error": error, "logDir": directory.path})

@@ -74,10 +74,12 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             "Properties file {path} does not exists!"
         )));
     }
+
     let properties = Properties::load_optional(file)?;
     let controllers = args.has("bootstrap-controller");
     let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
     let admin = admin(bootstrap.unwrap_or_default(), &properties, "adminclient-1")?;
+
     match args.command {
         "describe" => match (args.has("status"), args.has("replication")) {
             (true, true) => Err(EarlyExit::fail_with_stderr(
@@ -133,6 +135,7 @@ fn log_end_offset(replica: &QuorumReplica) -> i64 {
 async fn print_status(admin: &Admin, controllers: bool) -> ToolResult<()> {
     let (cluster, quorum) = describe_quorum(admin, controllers).await?;
     let leader = quorum_leader(&quorum)?;
+
     let slowest = quorum.voters.iter().min_by_key(|voter| log_end_offset(voter)).unwrap_or(leader);
     let caught_up = leader.last_caught_up.zip(slowest.last_caught_up);
     let max_lag_ms = match caught_up {
@@ -141,6 +144,7 @@ async fn print_status(admin: &Admin, controllers: bool) -> ToolResult<()> {
         None => -1,
     };
     let epoch = quorum.leader_epoch.map_or(-1, ottla_types::LeaderEpoch::to_wire);
+
     print_line(&format!(
         "ClusterId:              {cluster}\n\
          LeaderId:               {}\n\
@@ -184,6 +188,7 @@ async fn print_replication(
 ) -> ToolResult<()> {
     let (_, quorum) = describe_quorum(admin, controllers).await?;
     let leader = quorum_leader(&quorum)?;
+
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
     let time = |time: Option<Timestamp>| match time {
@@ -202,6 +207,7 @@ async fn print_replication(
             status.to_owned(),
         ]
     };
+
     let header = [
         "NodeId",
         "DirectoryId",
@@ -211,10 +217,12 @@ async fn print_replication(
         "LastCaughtUpTimestamp",
         "Status",
     ];
+
     let mut rows = vec![row(leader, "Leader")];
     let followers = quorum.voters.iter().filter(|voter| voter.id != leader.id);
     rows.extend(followers.map(|voter| row(voter, "Follower")));
     rows.extend(quorum.observers.iter().map(|observer| row(observer, "Observer")));
+
     print_tabbed(header, rows);
     Ok(())
 }
@@ -227,6 +235,7 @@ async fn add_controller(
 ) -> ToolResult<()> {
     let file = ControllerFile::from_settings(&|key| properties.get(key).map(str::to_owned));
     let file = file.map_err(EarlyExit::fail_with_stderr)?;
+
     if !dry_run {
         describe_cluster(admin, controllers)
             .await
@@ -234,6 +243,7 @@ async fn add_controller(
         let added = admin.add_voter(file.id, file.directory, &file.endpoints).await;
         added.map_err(EarlyExit::execution_exception)?;
     }
+
     let action = if dry_run { "DRY RUN of adding" } else { "Added" };
     let endpoints = file.endpoints.iter().map(|(name, address)| format!("{name}://{address}"));
     print_line(&format!(
@@ -247,15 +257,19 @@ async fn add_controller(
 
 /// Parses a base64 UUID, with the error messages of Kafka's `Uuid.fromString`.
 fn parse_uuid(text: &str) -> Result<Uuid, String> {
-    if let Some(start) = text.get(..24).filter(|_| text.len() > 24) {
+    if text.len() > 24
+        && let Some(start) = text.get(..24)
+    {
         return Err(format!(
             "Input string with prefix `{start}` is too long to be decoded as a base64 UUID"
         ));
     }
+
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || "-_=".contains(c);
     if let Some(illegal) = text.chars().find(|c| !is_base64(*c)) {
         return Err(format!("Illegal base64 character {:x}", u32::from(illegal)));
     }
+
     text.parse().map_err(|_| {
         let bytes = text.trim_end_matches('=').len() * 6 / 8;
         format!(
@@ -271,10 +285,12 @@ async fn remove_controller(admin: &Admin, controllers: bool, args: &ParsedArgs) 
     let id = id.ok_or_else(|| {
         EarlyExit::fail_with_stderr(format!("Invalid negative --controller-id: {raw_id}"))
     })?;
+
     let text = args.value("controller-directory-id").unwrap_or_default();
     let directory = parse_uuid(text).map_err(|reason| {
         EarlyExit::fail_with_stderr(format!("Failed to parse --controller-directory-id: {reason}"))
     })?;
+
     let dry_run = args.has("dry-run");
     if !dry_run {
         describe_cluster(admin, controllers)
@@ -282,9 +298,11 @@ async fn remove_controller(admin: &Admin, controllers: bool, args: &ParsedArgs) 
             .map_err(EarlyExit::wrap_in_execution_exception)?;
         admin.remove_voter(id, directory).await.map_err(EarlyExit::execution_exception)?;
     }
+
     // The trailing space gives two spaces in the output, as in Kafka's tool.
     let action = if dry_run { "DRY RUN of removing " } else { "Removed " };
     print_line(&format!("{action} KRaft controller {id} with directory id {directory}"));
+
     if args.has("unregister") {
         if !dry_run {
             admin.unregister_controller(id).await.map_err(|error| {

@@ -34,23 +34,29 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
             _ => command.push(arg),
         }
     }
+
     let missing =
         format!("{USAGE}\nkafka-metadata-shell: error: argument --snapshot/-s is required");
     let path = path.ok_or_else(|| EarlyExit::fail_with_stderr(missing))?;
+
     let files = ottla_cli_support::MetadataFiles::read(Path::new(path), None);
     let root = tree::build_tree(
         &files.map_err(|error| EarlyExit::fail_with_stderr(format!("Error: {error}")))?,
     );
     let mut shell = Shell { root: &root, cwd: Vec::new() };
+
     if !command.is_empty() {
         shell.execute(&command);
         return Ok(());
     }
-    let (mut lines, mut history) = (Lines::new(std::io::stdin().lock()), Vec::new());
+
+    let mut lines = Lines::new(std::io::stdin().lock());
+    let mut history = Vec::new();
     loop {
         if std::io::stdin().is_terminal() {
             print_bytes(b">> ");
         }
+
         let Some(line) = lines.next().transpose()? else { return Ok(()) };
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["exit"] => return Ok(()),
@@ -143,6 +149,7 @@ impl<'a> Shell<'a> {
                 start.pop();
             }
         }
+
         let mut found = vec![start];
         for part in parts {
             let pattern = glob_to_regex(part);
@@ -158,6 +165,7 @@ impl<'a> Shell<'a> {
             });
             found = children.collect();
         }
+
         if found.is_empty() {
             let text = match command {
                 "cat" | "tree" => "No such file or directory",

@@ -118,8 +118,11 @@ fn parse_positive_argument(args: &ParsedArgs, name: &str) -> ToolResult<Option<u
 }
 
 pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
-    arguments.extend(arguments.is_empty().then(|| "--help".to_owned()));
+    if arguments.is_empty() {
+        arguments.push("--help".to_owned());
+    }
     let args = GRAMMAR.parse(&arguments).map_err(|error| GRAMMAR.early_exit_for(error))?;
+
     let mut setup = PerfSettings {
         topic: args.value("topic").unwrap_or_default().to_owned(),
         records: parse_positive_argument(&args, "num-records")?.unwrap_or_default(),
@@ -130,6 +133,7 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
         throughput: parse_argument(&args, "throughput", "Double")?.unwrap_or_default(),
         transaction_ms: parse_positive_argument(&args, "transaction-duration-ms")?,
     };
+
     if setup.records <= setup.warmup {
         return Err(usage_error(
             "The value for --warmup-records must be strictly fewer than the number of records in the test, --num-records.",
@@ -138,6 +142,7 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
     if setup.throughput == 0.0 {
         return Err(usage_error("--throughput 0 would never send a record; use -1 for no limit."));
     }
+
     let interval = parse_positive_argument(&args, "reporting-interval")?.unwrap_or(5000);
     let mut source = RecordSource::new(&args)?;
     let (client, mut settings) =
@@ -147,24 +152,28 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
         id.get_or_insert(format!("performance-producer-{}", ottla_cli_support::random_uuid()?));
         setup.transaction_ms.get_or_insert(3000);
     }
+
     let report = Arc::new(Mutex::new(PerfReport::new(interval)));
     let shared_report = Arc::clone(&report);
     let mut producer =
-        Producer::with_receipts(client.clone(), settings.producer.clone(), move |it| {
-            shared_report.lock().record_receipt(it)
+        Producer::with_receipts(client.clone(), settings.producer.clone(), move |receipt| {
+            shared_report.lock().record_receipt(receipt)
         });
     producer.prepare(&setup.topic).await?;
+
     if setup.warmup > 0 {
         print_line(&format!(
             "Warmup first {} records. Steady state results will print after the complete test summary.",
             setup.warmup
         ));
     }
+
     let started = report.lock().start();
     send_records(&setup, &mut source, &mut producer, started).await?;
     if settings.producer.acks == Acks::None {
         ottla_cli_support::wait_until_sent(&client, &setup.topic).await;
     }
+
     report.lock().print_totals();
     let stats = producer.stats();
     if args.has("print-metrics") {
@@ -177,6 +186,7 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
         ];
         print_metrics("producer-metrics", &settings.client.connection.client_id, &metrics);
     }
+
     if stats.failed == 0 {
         Ok(())
     } else {
@@ -193,6 +203,7 @@ fn producer_properties(args: &ParsedArgs) -> ToolResult<Properties> {
             "At least one of --bootstrap-server, --command-property, --producer-props, --producer.config or --command-config must be specified.",
         ));
     }
+
     for (new, old) in pairs.into_iter().filter(|(_, old)| args.has(old)) {
         if args.has(new) {
             return Err(usage_error(format!("--{new} and --{old} cannot be specified together.")));
@@ -201,6 +212,7 @@ fn producer_properties(args: &ParsedArgs) -> ToolResult<Properties> {
             "Option --{old} has been deprecated and will be removed in a future version. Use --{new} instead."
         ));
     }
+
     let mut producer_properties = Properties::load_optional(
         args.value("command-config").or_else(|| args.value("producer.config")),
     )?;
@@ -222,6 +234,7 @@ async fn send_records(
 ) -> ToolResult<()> {
     let start = crate::java_time::now();
     let mut transaction_start = None;
+
     for number in 0..setup.records {
         let mut now = started.elapsed();
         if setup.throughput > 0.0
@@ -232,6 +245,7 @@ async fn send_records(
             tokio::time::sleep(due - now).await;
             now = started.elapsed();
         }
+
         let millis = report::millis(now);
         let (key, value) = source.next(number);
         let record = NewRecord {
@@ -246,6 +260,7 @@ async fn send_records(
             is_steady: (1..=number).contains(&setup.warmup),
         };
         producer.push(&setup.topic, None, &record, sent.to_tag()).await?;
+
         if let Some(duration_ms) = setup.transaction_ms
             && (*transaction_start.get_or_insert(millis) + duration_ms <= millis
                 || number + 1 == setup.records)
@@ -254,6 +269,7 @@ async fn send_records(
             transaction_start = None;
         }
     }
+
     producer.flush().await;
     Ok(())
 }

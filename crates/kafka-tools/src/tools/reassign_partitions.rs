@@ -121,6 +121,7 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
         let all = ACTIONS.map(|name| format!("--{name}")).join(", ");
         format!("Command must include exactly one action: {all}")
     })?;
+
     let use_controllers = options.has("bootstrap-controller");
     match (options.has("bootstrap-server"), use_controllers) {
         (true, true) => {
@@ -133,6 +134,7 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
         }
         _ => {}
     }
+
     let file = "reassignment-json-file";
     let (required, permitted): (&[&str], &[&str]) = match action {
         "verify" => (&[file], &["preserve-throttles"]),
@@ -151,6 +153,7 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
         _ => (&[], &[]),
     };
     options.require(required)?;
+
     let supports_controllers = ["cancel", "list"].contains(&action);
     let server = if use_controllers && supports_controllers {
         "bootstrap-controller"
@@ -164,6 +167,7 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
             || required.contains(name)
             || permitted.contains(name)
     };
+
     match options.present_in_order(&names).into_iter().find(|name| !is_allowed(name)) {
         Some(name) => Err(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")),
         None => Ok(action),
@@ -181,6 +185,7 @@ async fn run_action(action: &str, options: &Options) -> ToolResult<()> {
         &properties,
         "reassign-partitions-tool",
     )?;
+
     let file = options.value("reassignment-json-file")?.unwrap_or_default();
     match action {
         "verify" => verify(&admin, &ReassignmentPlan::load(file)?, options).await,
@@ -197,6 +202,7 @@ async fn run_action(action: &str, options: &Options) -> ToolResult<()> {
 
 async fn verify(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> ToolResult<()> {
     let current = active_reassignments(admin, None).await?;
+
     let mut lines = vec!["Status of partition reassignment:".to_owned()];
     let mut targets: Vec<&(TopicPartition, Vec<i32>)> = plan.partitions.iter().collect();
     targets.sort();
@@ -205,6 +211,7 @@ async fn verify(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
             lines.push(format!("Reassignment of partition {partition} is still in progress."));
             continue;
         }
+
         let locate = |exit| plan.locate(exit, |name, _| name == partition);
         let replicas = current_replicas(admin, partition, locate).await?;
         lines.push(if replicas == *target {
@@ -219,6 +226,7 @@ let target = join_ids(target.iter().copied());
         });
     }
     print_line(&lines.join("\n"));
+
     let ongoing = dirs::print_move_statuses(admin, &plan.dirs).await?;
     if current.is_empty() && !ongoing && !options.has("preserve-throttles") {
         throttles::clear(admin, plan).await?;
@@ -321,20 +329,24 @@ async fn generate(admin: &Admin, options: &Options) -> ToolResult<()> {
         let list = plan::format_ids(&duplicates);
         return Err(command_failed(format!("Broker list contains duplicate entries: {list}")));
     }
+
     let (topics, file) = plan::read_topics_to_move(path)?;
     let live = live_brokers(admin).await?;
+
     let mut current = BTreeMap::new();
     let all = topics.iter().map(String::as_str).collect();
     for (element, topic) in topics.iter().enumerate() {
         let locate = |exit| file.with_location(element, exit);
         current.extend(topic_assignment(admin, topic, &all, locate).await?);
     }
+
     let directories = replica_directories(admin, &current, &live).await?;
     let usable = usable_brokers(&live, &brokers, !options.has("disable-rack-aware"))?;
     let mut proposed = BTreeMap::new();
     for topic in &topics {
         proposed.extend(propose_assignment(topic, &current, &usable)?);
     }
+
     let current = plan::to_json(&current, &directories);
     print_line(&format!("Current partition replica assignment\n{current}\n"));
     let proposed = plan::to_json(&proposed, &BTreeMap::new());
@@ -353,9 +365,12 @@ fn usable_brokers(
     let found = live.iter().filter(|(id, _)| brokers.contains(id));
     let usable_brokers: BrokerRacks = found
         .filter_map(|(id, rack)| {
-            Some((NodeId::from_wire(*id)?, rack.clone().filter(|_| rack_aware)))
+            let id = NodeId::from_wire(*id)?;
+            let rack = if rack_aware { rack.clone() } else { None };
+            Some((id, rack))
         })
         .collect();
+
     let without_rack = usable_brokers.iter().filter(|(_, rack)| rack.is_none()).count();
     if rack_aware && without_rack != 0 && without_rack != usable_brokers.len() {
         return Err(admin_operation_exception(
@@ -377,10 +392,12 @@ fn propose_assignment(
         .filter(|(partition, _)| partition.topic == topic)
         .map(|(_, ids)| ids.len())
         .collect();
+
     let factor = replicas.first().and_then(|first| i16::try_from(*first).ok()).unwrap_or_default();
     let random = u128::from_be_bytes(ottla_cli_support::random_uuid()?.bytes());
     let part = |bits: u32| u64::try_from(random >> bits & 0xffff_ffff).unwrap_or_default();
     let seed = [96, 64, 32, 0].map(part);
+
     let placed = propose_replicas(usable, replicas.len(), factor, seed).map_err(|reason| {
         EarlyExit::from_error_code(ErrorCode::InvalidReplicationFactor, reason)
     })?;
@@ -396,10 +413,12 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
     let log_dir_throttle = options.number::<i64>("replica-alter-log-dirs-throttle")?;
     let log_dir_throttle = log_dir_throttle.filter(|rate| *rate >= 0);
     let timeout = move_timeout(options)?;
+
     let active = active_reassignments(admin, None).await?;
     if !active.is_empty() && !options.has("additional") {
         return Err(unprefixed_error(EXISTING_REASSIGNMENT_ERROR));
     }
+
     let live = live_brokers(admin).await?;
     let mut brokers: Vec<i32> = plan
         .partitions
@@ -414,12 +433,14 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
         let exit = command_failed(format!("Unknown broker id {unknown}"));
         return Err(plan.locate(exit, |_, replicas| replicas.contains(unknown)));
     }
+
     let mut current = BTreeMap::new();
     let topics = plan.topics();
     for topic in &topics {
         let locate = |exit| plan.locate(exit, |partition, _| partition.topic == *topic);
         current.extend(topic_assignment(admin, topic, &topics, locate).await?);
     }
+
     let targets: BTreeMap<TopicPartition, Vec<i32>> = plan.partitions.iter().cloned().collect();
     let missing: Vec<String> = targets
         .keys()
@@ -432,12 +453,14 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
         return Err(plan.locate(exit, |partition, _| !current.contains_key(partition)));
     }
     current.retain(|partition, _| targets.contains_key(partition));
+
     let directories = replica_directories(admin, &current, &live).await?;
     let current_json = plan::to_json(&current, &directories);
     print_line(&format!(
         "Current partition replica assignment\n\n{current_json}\n\nSave this to use as the \
          --reassignment-json-file option during rollback"
     ));
+
     if broker_throttle.is_some() || log_dir_throttle.is_some() {
         print_line(
             "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
@@ -450,6 +473,7 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
     if let Some(rate) = log_dir_throttle {
         throttles::throttle_log_dir_moves(admin, &plan, rate).await?;
     }
+
     let requested = targets.iter().map(|(partition, ids)| {
         let ids = ids.iter().filter_map(|id| NodeId::from_wire(*id)).collect();
         (partition.clone(), Some(ids))
@@ -464,6 +488,7 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
             errors.join("\n")
         )));
     }
+
     let plural = if targets.len() == 1 { "" } else { "s" };
     let list = comma_separated(targets.keys());
     print_line(&format!("Successfully started partition reassignment{plural} for {list}"));
@@ -479,6 +504,7 @@ async fn cancel(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
         plan.partitions.iter().map(|(partition, _)| partition.clone()).collect();
     let requested: Vec<TopicPartition> = requested.into_iter().collect();
     let active = active_reassignments(admin, Some(&requested)).await?;
+
     if active.is_empty() {
         print_line("None of the specified partition reassignments are active.");
     } else {
@@ -494,15 +520,18 @@ async fn cancel(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
                 "Error cancelling partition reassignment{plural} for:\n{lines}"
             )));
         }
+
         let list = comma_separated(active.iter().map(|reassignment| &reassignment.partition));
         print_line(&format!("Successfully cancelled partition reassignment{plural} for: {list}"));
     }
+
     let reverse_moves = dirs::active_move_sources(admin, &plan.dirs).await?;
     if reverse_moves.is_empty() {
         print_bytes(b"None of the specified partition moves are active.");
     } else {
         dirs::start_moves(admin, reverse_moves, timeout).await?;
     }
+
     if !options.has("preserve-throttles") {
         throttles::clear(admin, plan).await?;
     }

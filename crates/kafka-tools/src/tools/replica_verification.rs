@@ -68,29 +68,34 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     options.require(&["broker-list"]).map_err(EarlyExit::Usage)?;
     let brokers = options.value("broker-list")?.unwrap_or_default();
     validate_bootstrap(brokers).map_err(EarlyExit::Usage)?;
+
     let admin = admin(
         brokers,
         &Properties::load_optional(options.value("command-config")?)?,
         "replicaVerificationTool",
     )?;
+
     let size = options.number("fetch-size")?.unwrap_or(1 << 20);
     let pause = Duration::from_millis(options.number("max-wait-ms")?.unwrap_or(1_000));
     let interval = Duration::from_millis(options.number("report-interval-ms")?.unwrap_or(30_000));
+
     let mut partitions = initial_progress(&admin, &options).await?;
     let mut brokers: BTreeMap<NodeId, bool> =
         partitions.values().flat_map(|state| state.replicas.keys().map(|id| (*id, true))).collect();
+
     print_timestamped("verification process is started");
     let mut reported = Instant::now();
     loop {
         for (broker, was_reachable) in &mut brokers {
             let fetched = fetch(&admin, *broker, size, &mut partitions).await;
-            if let (true, Err(error)) = (std::mem::replace(was_reachable, fetched.is_ok()), fetched)
-            {
+            let had_been_reachable = std::mem::replace(was_reachable, fetched.is_ok());
+            if had_been_reachable && let Err(error) = fetched {
                 print_error(&format!(
                     "Temporarily unable to verify the replicas on broker {broker}: {error}"
                 ));
             }
         }
+
         let mut advanced = false;
         for (partition, progress) in &mut partitions {
             let before = progress.next_offset;
@@ -99,6 +104,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             })?;
             advanced |= before != progress.next_offset;
         }
+
         if interval <= reported.elapsed() {
             report_max_lag(&partitions);
             reported = Instant::now();
@@ -132,6 +138,7 @@ async fn initial_progress(admin: &Admin, options: &Options) -> ToolResult<Progre
         Some(-2) => OffsetSpec::Earliest,
         Some(time) => OffsetSpec::At(Timestamp(time)),
     };
+
     let mut partitions = ProgressByPartition::new();
     for topic in admin
         .client()
@@ -144,6 +151,7 @@ async fn initial_progress(admin: &Admin, options: &Options) -> ToolResult<Progre
         let indexes: Vec<_> = topic.partitions.iter().map(|partition| partition.index).collect();
         let mut ends = admin.list_offsets(&topic.name, &indexes, OffsetSpec::Latest).await?;
         let mut starting_points = admin.list_offsets(&topic.name, &indexes, spec).await?;
+
         for partition in &topic.partitions {
             let [end, start] = [&mut ends, &mut starting_points]
                 .map(|all| all.remove(&partition.index).transpose());
@@ -156,6 +164,7 @@ async fn initial_progress(admin: &Admin, options: &Options) -> ToolResult<Progre
             );
         }
     }
+
     if partitions.is_empty() {
         return Err(EarlyExit::fail_with_stderr(
             "No topics found: the cluster has no topics, or none match --topics-include.",
@@ -185,6 +194,7 @@ async fn fetch(
         ..Default::default()
     });
     let request = FetchRequest { topics: topics.collect(), ..Default::default() };
+
     let timeout = admin.client().options().connection.request_timeout;
     let response = admin
         .client()
@@ -192,6 +202,7 @@ async fn fetch(
         .await?
         .send_capped(&request, MAX_FETCH_VERSION, timeout)
         .await?;
+
     for topic in &response.responses {
         for data in &topic.partitions {
             let name = PartitionIndex::from_wire(data.partition_index)
@@ -200,6 +211,7 @@ async fn fetch(
             progress.high_watermark = progress
                 .high_watermark
                 .max(Offset::from_wire(data.high_watermark).unwrap_or_default());
+
             let bytes = data
                 .records
                 .as_ref()
@@ -213,6 +225,7 @@ async fn fetch(
             );
         }
     }
+
     Ok(())
 }
 
@@ -223,6 +236,7 @@ impl PartitionProgress {
         let fetched: Vec<_> =
             self.replicas.iter_mut().map(|(id, batches)| (*id, std::mem::take(batches))).collect();
         let Some(((first, first_batches), others)) = fetched.split_first() else { return Ok(()) };
+
         let common = fetched.iter().map(|(_, batches)| batches.len()).min().unwrap_or(0);
         for (at, (offset, crc)) in first_batches.iter().take(common).enumerate() {
             for (other, (other_offset, other_crc)) in

@@ -25,6 +25,7 @@ pub(super) fn resolve(arguments: &[String]) -> ToolResult<(Tool, Vec<String>)> {
             Some(class) => break class,
         }
     };
+
     let (_, tool) =
         CLASSES.iter().find(|(name, _)| *name == class).ok_or_else(|| unknown_class(class))?;
     if is_daemon && *tool != Tool::ServerStart {
@@ -32,6 +33,7 @@ pub(super) fn resolve(arguments: &[String]) -> ToolResult<(Tool, Vec<String>)> {
             "Error: -daemon is supported only for kafka.Kafka. Run other tools with nohup.",
         ));
     }
+
     let daemon = is_daemon.then(|| "-daemon".to_owned());
     Ok((*tool, daemon.into_iter().chain(remaining.cloned()).collect()))
 }

@@ -20,11 +20,13 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
             "USAGE: kafka-server-start.sh [-daemon] server.properties [--override property=value]*",
         ));
     }
+
     let mut node = Command::new(std::env::current_exe()?);
     node.arg0("ottla").arg("server").args(arguments);
     if !in_background {
         return Err(node.exec().into());
     }
+
     let dir = std::env::var_os("LOG_DIR").map_or_else(default_log_dir, PathBuf::from);
     let path = dir.join("kafkaServer.out");
     let log = std::fs::create_dir_all(&dir)
@@ -35,6 +37,7 @@ pub(super) fn start(arguments: &[String]) -> ToolResult<()> {
             path.display()
         ))
     })?;
+
     // A separate process group keeps terminal signals away from the server.
     node.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
     Ok(())
@@ -57,9 +60,11 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
             "USAGE: kafka-server-stop.sh [--node-id=ID | --process-role=ROLES]",
         ));
     }
+
     let filter = filters.iter().find_map(|(option, key)| {
         Some((*key, arguments.iter().find_map(|arg| arg.strip_prefix(option))?))
     });
+
     let signal = match std::env::var("SIGNAL").unwrap_or_default().trim_start_matches("SIG") {
         "" | "TERM" | "INT" | "15" | "2" => ProcessSignal::Terminate,
         "KILL" | "9" => ProcessSignal::Kill,
@@ -69,6 +74,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
             )));
         }
     };
+
     let mut nodes = ottla_sys::running_programs()?;
     nodes.retain(|process| {
         is_server_command(&process.arguments)
@@ -79,6 +85,7 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
     if nodes.is_empty() {
         return Err(EarlyExit::fail_with_stdout("No kafka server to stop"));
     }
+
     let failures = nodes.iter().filter_map(|process| {
         ottla_sys::send_signal(process.pid, signal)
             .err()

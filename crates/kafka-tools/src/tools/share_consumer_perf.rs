@@ -86,24 +86,29 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     )?;
     options.require(&["topic", "bootstrap-server"]).map_err(EarlyExit::Usage)?;
     check_one_of(&options, ["messages", "num-records"])?;
+
     let benchmark = Arc::new(Benchmark::new(&options)?);
     let workers = new_workers(&options)?;
+
     if !options.has("hide-header") {
         print_line(
             "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms",
         );
     }
+
     let start = Totals { time: now(), ..Totals::default() };
     let mut tasks: JoinSet<_> =
-        workers.into_iter().map(|it| it.consume(Arc::clone(&benchmark))).collect();
+        workers.into_iter().map(|worker| worker.consume(Arc::clone(&benchmark))).collect();
     let mut workers = Vec::new();
     while let Some(worker) = tasks.join_next().await {
         workers.push(worker.map_err(std::io::Error::from)??);
     }
     workers.sort_by_key(|worker| worker.number);
+
     let mut all = Totals { time: now(), ..Totals::default() };
     for Worker { number, client_id, totals, .. } in &workers {
-        (all.records, all.bytes) = (all.records + totals.records, all.bytes + totals.bytes);
+        all.records += totals.records;
+        all.bytes += totals.bytes;
         if options.has("show-consumer-stats") {
             let stats = benchmark.format_stats(start, Totals { time: all.time, ..*totals });
             print_line(&format!(
@@ -111,16 +116,23 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             ));
         }
     }
+
     if all.records < benchmark.num_records {
         print_timeout_warning(benchmark.timeout_ms);
     }
     print_line(&benchmark.format_stats(start, all));
-    for worker in workers.iter().filter(|_| options.has("print-metrics")) {
-        let metrics = [("records-consumed-total", worker.totals.records)];
-        print_metrics("consumer-share-fetch-manager-metrics", &worker.client_id, &metrics);
+
+    if options.has("print-metrics") {
+        for worker in &workers {
+            let metrics = [("records-consumed-total", worker.totals.records)];
+            print_metrics("consumer-share-fetch-manager-metrics", &worker.client_id, &metrics);
+        }
     }
-    let closing: JoinSet<_> =
-        workers.into_iter().map(|it| timeout(SHORT_CLOSE_TIMEOUT, it.member.close())).collect();
+
+    let closing: JoinSet<_> = workers
+        .into_iter()
+        .map(|worker| timeout(SHORT_CLOSE_TIMEOUT, worker.member.close()))
+        .collect();
     if !closing.join_all().await.iter().all(|closed| matches!(closed, Ok(Ok(())))) {
         print_error(
             "WARN some records may be redelivered: their acknowledgements were not confirmed",
@@ -184,6 +196,7 @@ impl Worker {
         self.totals.time = now();
         let mut reported = self.totals;
         let mut last_read = self.totals.time;
+
         while benchmark.consumed.load(Ordering::Relaxed) < benchmark.num_records
             && self.totals.time - last_read <= benchmark.timeout_ms
         {
@@ -192,6 +205,7 @@ impl Worker {
             if records.is_empty() {
                 continue;
             }
+
             last_read = self.totals.time;
             for shared in &records {
                 self.member.acknowledge(shared, Acknowledgement::Accept);
@@ -200,7 +214,11 @@ impl Worker {
             }
             self.totals.records += records.len() as u64;
             benchmark.consumed.fetch_add(records.len() as u64, Ordering::Relaxed);
-            if benchmark.interval_ms.is_some_and(|it| it <= last_read.abs_diff(reported.time)) {
+
+            if benchmark
+                .interval_ms
+                .is_some_and(|interval| interval <= last_read.abs_diff(reported.time))
+            {
                 let stats = benchmark.format_stats(reported, self.totals);
                 print_line(&format!("{stats} for share consumer {}", self.number));
                 reported = self.totals;

@@ -90,11 +90,13 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 fn check_options(options: &Options) -> Result<(), String> {
     options.require(&["bootstrap-server"])?;
+
     let has = |name| options.has(name);
     let count = |names: &[&str]| options.count(names);
     if has("describe") {
         check_describe(options)?;
     }
+
     let is_delete = has("delete");
     let is_reset = has("reset-offsets");
     let violations = [
@@ -132,9 +134,11 @@ fn check_options(options: &Options) -> Result<(), String> {
     if let Some((_, text)) = violations.iter().find(|(applies, _)| *applies) {
         return Err(format!("Option {text}"));
     }
+
     check_at_most_one(options, &RESET_SCENARIOS)?;
     options.check_mutually_exclusive("group", &["all-groups", "list"])?;
     options.check_mutually_exclusive("topic", &["list", "describe"])?;
+
     match count(&ACTIONS) {
         1 => Ok(()),
         _ => Err(format!("Command must include exactly one action: --{}.", ACTIONS.join(", --"))),
@@ -166,6 +170,7 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         };
         groups.insert(id, group);
     }
+
     for (id, group) in &groups {
         let view = options.first_present(&["members", "state"]);
         if view.is_some() && group.members.is_empty() {
@@ -208,6 +213,7 @@ async fn print_offsets(admin: &Admin, id: &String, verbose: bool) -> ToolResult<
         print_line(&format!("\nShare group '{id}' has no offset information."));
         return Ok(());
     }
+
     let mut rows = vec![header_row("GROUP,TOPIC,PARTITION,LEADER-EPOCH,START-OFFSET,LAG")];
     rows.extend(offsets.iter().map(|((topic, index), it)| {
         vec![
@@ -219,6 +225,7 @@ async fn print_offsets(admin: &Admin, id: &String, verbose: bool) -> ToolResult<
             format_or_dash(it.lag),
         ]
     }));
+
     print_table(
         &[column_width([id]), column_width(offsets.keys().map(|it| &it.0)), 10, 13, 13],
         &rows,
@@ -251,6 +258,7 @@ fn print_state(group: &GroupDescription, verbose: bool) {
 fn print_members(group: &GroupDescription, verbose: bool) {
     let mut members = Vec::from_iter(&group.members);
     members.sort_by_key(|member| &member.id);
+
     let width = |name: fn(&GroupMember) -> &String| column_width(group.members.iter().map(name));
     let widths = [
         column_width([&group.id]),
@@ -260,19 +268,20 @@ fn print_members(group: &GroupDescription, verbose: bool) {
         12,
         13,
     ];
+
     let mut rows =
         vec![header_row("GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,MEMBER-EPOCH,ASSIGNMENT")];
-    for it in members {
-        let topics = it.assigned.iter().map(|(topic, indexes)| {
+    for member in members {
+        let topics = member.assigned.iter().map(|(topic, indexes)| {
             format!(
                 "{topic}:{}",
                 Vec::from_iter(BTreeSet::from_iter(indexes).iter().map(ToString::to_string))
                     .join(",")
             )
         });
-        let count = it.assigned.values().map(Vec::len).sum::<usize>();
-        let epoch = it.consumer.as_ref().map(|it| it.epoch);
-        let names = [&group.id, &it.id, &it.host, &it.client_id].map(String::clone);
+        let count = member.assigned.values().map(Vec::len).sum::<usize>();
+        let epoch = member.consumer.as_ref().map(|consumer| consumer.epoch);
+        let names = [&group.id, &member.id, &member.host, &member.client_id].map(String::clone);
         rows.push(
             [
                 &names[..],
@@ -281,6 +290,7 @@ fn print_members(group: &GroupDescription, verbose: bool) {
             .concat(),
         );
     }
+
     print_table(&widths, &rows, 5..6, verbose);
 }
 
@@ -305,6 +315,7 @@ async fn delete_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
     let id = options.value("group")?.unwrap_or_default();
     let mut rows = vec![header_row("TOPIC,STATUS")];
     let mut group_error = None;
+
     for topic in BTreeSet::from_iter(options.values("topic")) {
         let status = admin.delete_share_group_offsets(id, topic).await.err().map(|failure| {
             use ErrorCode as E;
@@ -318,7 +329,10 @@ async fn delete_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
         });
         rows.push(vec![topic.to_owned(), status.unwrap_or_else(|| "Successful".to_owned())]);
     }
-    group_error.iter().for_each(|text| print_group_error(text));
+
+    if let Some(text) = &group_error {
+        print_group_error(text);
+    }
     print_table(&[column_width(rows.iter().filter_map(|row| row.first()))], &rows, 0..0, false);
     Ok(())
 }

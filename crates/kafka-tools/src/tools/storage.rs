@@ -177,6 +177,7 @@ const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
 
 fn load_config(args: &ParsedArgs) -> ToolResult<BrokerConfig> {
     let path = args.value("config").unwrap_or_default();
+
     // Load the file once just to check that it is readable, so that the error matches that of the other tools.
     let read_error = |exit: EarlyExit| {
         exit.catch(|_, full| {
@@ -184,6 +185,7 @@ fn load_config(args: &ParsedArgs) -> ToolResult<BrokerConfig> {
         })
     };
     Properties::load(path).map_err(read_error)?;
+
     let text = decode(&fs::read(path).unwrap_or_default());
     let input = Input { file: Some((path.to_owned(), text)), ..Input::default() };
     let loaded = load(&input, &SystemLookup).map_err(|rejected| {
@@ -225,6 +227,7 @@ fn print_dependencies(args: &ParsedArgs) -> ToolResult<()> {
 
 fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()> {
     let config = load_config(args)?;
+
     let release = args.value("release-version").map(feature_levels::parse_release);
     let release = release.transpose().map_err(EarlyExit::fail_with_stderr)?;
     let levels = requested_feature_levels(args)?;
@@ -239,6 +242,7 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
             _ => EarlyExit::fail_with_stderr(text),
         }
     })?;
+
     for argument in args.values("add-scram") {
         let salt = ottla_cli_support::random_uuid();
         let salt =
@@ -246,17 +250,21 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
         let added = bootstrap.add_scram(argument, salt.bytes());
         added.map_err(|error| EarlyExit::fail_with_stderr(error.to_string()))?;
     }
+
     let cluster_id = args.value("cluster-id").unwrap_or_default().to_owned();
     let scan = DirectoryScan::scan(&directories::configured_directories(&config));
     scan.verify(&cluster_id, config.node_id.to_wire())
         .map_err(|text| uncaught_exception(RUNTIME_EXCEPTION, &text))?;
-    if let Some(first) = scan.formatted.first().filter(|_| !args.has("ignore-formatted")) {
+    if let Some(first) = scan.formatted.first()
+        && !args.has("ignore-formatted")
+    {
         return Err(EarlyExit::fail_with_stderr(format!(
             "Log directory {} is already formatted. Use --ignore-formatted to ignore this \
              directory and format the others.",
             first.path
         )));
     }
+
     for path in &scan.unreadable {
         print_line(&format!("I/O error trying to read log directory {path}. Ignoring..."));
     }
@@ -267,6 +275,7 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
         print_line("All of the log directories are already formatted.");
         return Ok(());
     }
+
     print_line(&bootstrap_metadata_to_string(&bootstrap));
     let request = FormatRequest { config, cluster_id, bootstrap, voters };
     for path in &scan.empty {
@@ -281,6 +290,7 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
             ))
         })?;
     }
+
     Ok(())
 }
 
@@ -313,12 +323,14 @@ fn initial_voters(
         }
         return Ok(InitialVoters::Static);
     }
+
     if let Some(text) = initial {
         formatter
             .check_voters(text, config)
             .map_err(|text| uncaught_exception(ILLEGAL_ARGUMENT, &text))?;
         return Ok(InitialVoters::Initial(text.to_owned()));
     }
+
     match (standalone, config.roles.controller) {
         (true, true) => Ok(InitialVoters::Standalone),
         (true, false) => {
@@ -339,6 +351,7 @@ fn bootstrap_metadata_to_string(bootstrap: &Bootstrap) -> String {
              version 0)"
         )
     };
+
     let version = MetadataVersion::level(bootstrap.metadata_version());
     let mut records = vec![record(METADATA_VERSION, version)];
     let others = bootstrap.levels().iter().filter(|(name, level)| {
@@ -346,6 +359,7 @@ fn bootstrap_metadata_to_string(bootstrap: &Bootstrap) -> String {
         **level > 0 && ![METADATA_VERSION, "kraft.version"].contains(&name.as_str())
     });
     records.extend(others.map(|(name, level)| record(name, *level)));
+
     // Kafka also prints the salt and the keys; they are hidden here.
     records.extend(bootstrap.records().iter().filter_map(|record| match record.message() {
         MetadataRecord::UserScramCredential(user) => Some(format!(
@@ -355,6 +369,7 @@ fn bootstrap_metadata_to_string(bootstrap: &Bootstrap) -> String {
         )),
         _ => None,
     }));
+
     format!(
         "Bootstrap metadata: BootstrapMetadata(records=[{}], metadataVersionLevel={version}, \
          source=format command)",

@@ -121,11 +121,13 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
 fn check_options(options: &Options) -> Result<(), String> {
     options.require(&["bootstrap-server"])?;
+
     let has = |name| options.has(name);
     let count = |names: &[&str]| options.count(names);
     if has("describe") {
         check_describe(options)?;
     }
+
     let is_delete = has("delete");
     let is_reset = has("reset-offsets");
     let modes = count(&["execute", "dry-run"]);
@@ -174,9 +176,11 @@ fn check_options(options: &Options) -> Result<(), String> {
     if let Some((_, text)) = violations.iter().find(|(applies, _)| *applies) {
         return Err((*text).to_owned());
     }
+
     check_at_most_one(options, &RESET_SCENARIOS)?;
     options.check_mutually_exclusive("group", &["all-groups", "list"])?;
     options.check_mutually_exclusive("input-topic", &["list", "describe", "delete"])?;
+
     match count(&ACTIONS) {
         1 => Ok(()),
         _ => Err("Command must include exactly one action: --list, --describe, --delete, --reset-offsets, or --delete-offsets.".to_owned()),
@@ -188,6 +192,7 @@ async fn execute(options: &Options) -> ToolResult<()> {
     if options.has("list") {
         return GROUP_TYPE.list(admin, options).await;
     }
+
     let ids = GROUP_TYPE.selected_groups(admin, options).await?;
     match options.first_present(&ACTIONS) {
         Some("describe") => {
@@ -247,6 +252,7 @@ fn internal_topics(group: &StreamsGroup) -> Vec<&str> {
         all.into_iter().filter(|topic| !subtopologies.clone().any(|it| it.sources.contains(topic)));
     let (internal, skipped): (Vec<_>, Vec<_>) =
         internal.map(String::as_str).partition(|topic| is_internal_topic_of(id, topic));
+
     for topic in skipped {
         print_group_error(&format!(
             "The internal topic '{topic}' is not inferred as internal and thus will not be deleted with the group '{id}'."
@@ -267,12 +273,15 @@ async fn delete_topics(admin: &Admin, topics: &[&str]) -> Option<String> {
 async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResult<()> {
     // Describe the groups first, since the topology is deleted with the group.
     let mut groups = Vec::new();
-    for id in ids.iter().filter(|_| with_topics) {
-        groups.extend(
-            admin.describe_streams_group(id).await.map_err(EarlyExit::execution_exception)?,
-        );
+    if with_topics {
+        for id in &ids {
+            groups.extend(
+                admin.describe_streams_group(id).await.map_err(EarlyExit::execution_exception)?,
+            );
+        }
     }
     let deleted = GROUP_TYPE.delete(admin, ids, ".").await?;
+
     let mut cleaned = Vec::new();
     let mut failed = Vec::new();
     for group in groups.iter().filter(|it| deleted.contains(&it.group.id)) {
@@ -288,6 +297,7 @@ async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResul
             )),
         }
     }
+
     if !failed.is_empty() {
         print_line(&format!(
             "Deletion of some associated internal topics failed:\n{}",
@@ -299,6 +309,7 @@ async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResul
             quoted_list(&cleaned)
         ));
     }
+
     Ok(())
 }
 
@@ -307,17 +318,22 @@ async fn reset_offsets(admin: &Admin, ids: &[String], options: &Options) -> Tool
         Some(path) => reset::load_reset_plans(admin, path, ids, &options.values("group")).await?,
         None => OffsetsByGroup::new(),
     };
+
     let mut plans = Vec::new();
     for id in ids {
         plans.push((id.clone(), reset_group(admin, id, options, &file_plans).await?));
     }
+
     if options.has("export") {
         reset::print_csv(&plans, options.values("group").len() == 1);
         return Ok(());
     }
+
     let row = |cells: [&str; 4]| print_line(&format_row(&[30, 30, 10, 15], &cells));
     print_line("");
-    plans.first().into_iter().for_each(|_| row(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"]));
+    if !plans.is_empty() {
+        row(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"]);
+    }
     for (id, plan) in &plans {
         for ((topic, index), offset) in reset::rows_in_hash_order(plan) {
             row([id, topic, &index.to_string(), &offset.to_string()]);
@@ -340,6 +356,7 @@ async fn reset_group(
         ));
         return Ok(ResetPlan::new());
     }
+
     let plan = if options.has("from-file") {
         reset::plan_from_file(admin, id, file_plans).await?
     } else {
@@ -349,7 +366,9 @@ async fn reset_group(
     if !options.has("execute") || plan.is_empty() {
         return Ok(plan);
     }
+
     admin.alter_group_offsets(id, &plan).await?;
+
     let topics = match &group {
         Some(group) if options.has(DELETE_ALL_INTERNAL_TOPICS) => internal_topics(group),
         Some(_) => options.values("delete-internal-topic"),
@@ -362,6 +381,7 @@ async fn reset_group(
             "Deleting internal topics for group '{id}' failed due to {reason}"
         ));
     }
+
     Ok(plan)
 }
 
@@ -375,12 +395,14 @@ async fn partitions_in_scope(admin: &Admin, id: &str, options: &Options) -> Tool
                 .to_owned(),
         ));
     }
+
     let partitions = reset::expand_topic_arguments(admin, options.values("input-topic")).await?;
     reset::ensure_partitions_have_leaders(admin, &partitions).await?;
     let committed = admin.group_offsets(id).await.map_err(runtime_exception)?;
     if partitions.iter().all(|it| committed.contains_key(it)) {
         return Ok(partitions);
     }
+
     print_group_error(&format!("One or more topics are not part of the group '{id}'."));
     Ok(Vec::new())
 }

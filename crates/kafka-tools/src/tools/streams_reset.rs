@@ -118,6 +118,7 @@ async fn reset(options: &Options) -> ToolResult<()> {
             "Option --config-file has been deprecated and will be removed in a future version. Use --command-config instead.",
         );
     }
+
     let properties = Properties::load_optional(
         options.value("config-file")?.or(options.value("command-config")?),
     )?;
@@ -126,6 +127,7 @@ async fn reset(options: &Options) -> ToolResult<()> {
         &properties,
         "adminclient-1",
     )?;
+
     let topics = admin.client().metadata(None, false).await?.topics.into_iter();
     let topics = topics
         .map(|topic| {
@@ -138,9 +140,11 @@ async fn reset(options: &Options) -> ToolResult<()> {
         group: options.value("application-id")?.unwrap_or_default(),
         topics,
     };
+
     // Validate `--internal-topics` first, so that an invalid name fails before anything is changed.
     let (selection, internal) = reset.internal_topics()?;
     reset.remove_members().await?;
+
     if options.has("dry-run") {
         print_line(
             "----Dry run displays the actions which will be performed when running Streams Reset Tool----",
@@ -148,12 +152,14 @@ async fn reset(options: &Options) -> ToolResult<()> {
     }
     let all_found = reset.print_topics();
     Box::pin(reset.reset_offsets()).await?;
+
     print_line(&format!("Deleting {selection} internal topics {}", format_list(&internal)));
     if !options.has("dry-run") && !internal.is_empty() {
         for (name, result) in internal.iter().zip(reset.admin.delete_topics(&internal).await?) {
             result.inspect_err(|_| print_error(&format!("ERROR: deleting topic {name}")))?;
         }
     }
+
     print_line("Done.");
     if all_found { Ok(()) } else { Err(EarlyExit::fail_with_stderr("")) }
 }
@@ -172,6 +178,7 @@ impl ApplicationReset<'_> {
         let mut all: Vec<&str> = all.filter(|name| !crate::java::is_internal_topic(name)).collect();
         sort_in_hash_map_order(&mut all, 16, |name| name);
         all.retain(|name| is_internal_topic_of(self.group, name) && !user_topics.contains(name));
+
         let specified = self.topics_of_kind("internal");
         match specified.iter().find(|name| !all.contains(name)) {
             Some(name) => Err(EarlyExit::illegal_argument(format!(
@@ -192,6 +199,7 @@ impl ApplicationReset<'_> {
         if members.is_empty() {
             return Ok(());
         }
+
         if !self.options.has("force") {
             return Err(EarlyExit::fail_with_stderr(format!(
                 "ERROR: Consumer group '{group}' is still active and has following members: {}. Stop all instances of the \
@@ -199,10 +207,12 @@ impl ApplicationReset<'_> {
                 format_list(members.iter().map(|member| &member.id))
             )));
         }
+
         print_line(&format!("Force deleting all active members in the group: {group}"));
         if self.options.has("dry-run") {
             return Ok(());
         }
+
         let members = members.iter().map(|member| MemberIdentity {
             member_id: member.id.as_str().into(),
             group_instance_id: member.instance_id.as_deref().map(Into::into),
@@ -213,6 +223,7 @@ impl ApplicationReset<'_> {
             members: members.collect(),
             ..Default::default()
         };
+
         let response =
             self.admin.client().connect_to_coordinator(group).await?.send(&request).await?;
         let codes =
@@ -230,6 +241,7 @@ impl ApplicationReset<'_> {
                 "WARN: `--intermediate-topics` is deprecated and will be removed in a future release",
             );
         }
+
         let mut kinds = vec![("input", "Reset-offsets", " "), ("intermediate", "Seek-to-end", "")];
         kinds.retain(|(kind, ..)| !self.topics_of_kind(kind).is_empty());
         if kinds.is_empty() {
@@ -241,6 +253,7 @@ impl ApplicationReset<'_> {
                 format_list(self.topics_of_kind(kind))
             ));
         }
+
         let mut all_found = true;
         for (kind, _, blank) in kinds {
             let missing = self
@@ -268,6 +281,7 @@ impl ApplicationReset<'_> {
                 print_line(&format!("Topic: {topic} Partition: {index} Offset: {offset}"));
             }
         }
+
         let mut ends = self.list_offsets("intermediate", OffsetSpec::Latest).await?;
         ends.retain(|partition, _| !offsets.contains_key(partition));
         if !ends.is_empty() {
@@ -278,6 +292,7 @@ impl ApplicationReset<'_> {
                 .iter()
                 .for_each(|((topic, _), _)| print_line(&format!("Topic: {topic}")));
         }
+
         offsets.append(&mut ends);
         if !offsets.is_empty() {
             if !self.options.has("dry-run") {
@@ -294,6 +309,7 @@ impl ApplicationReset<'_> {
         let text = self.options.value(scenario)?.unwrap_or_default();
         let start_offsets = self.list_offsets("input", OffsetSpec::Earliest).await?;
         let number = || self.options.number::<i64>(scenario).map(Option::unwrap_or_default);
+
         let (bases, shift): (Offsets, i64) = match scenario {
             "to-latest" => return Ok(ends),
             "to-datetime" => {
@@ -320,6 +336,7 @@ impl ApplicationReset<'_> {
             }
             _ => return Ok(start_offsets),
         };
+
         let bounded = sort_in_java_hash_order(&ends).into_iter().map(|(key, end)| {
             let missing_offset = || {
                 EarlyExit::illegal_argument(format!(

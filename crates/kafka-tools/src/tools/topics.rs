@@ -88,9 +88,11 @@ const PARTITION_FILTERS: [&str; 4] = [
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let options = Options::parse(OPTIONS, arguments)?;
     check_options(&options)?;
+
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
+
     let result = match options.first_present(&["create", "alter", "list", "describe"]) {
         Some("create") => create(&admin, &options).await,
         Some("alter") => alter(&admin, &options).await,
@@ -113,6 +115,7 @@ fn check_options(options: &Options) -> ToolResult<()> {
         options,
         "This tool helps to create, delete, describe, or change a topic.",
     )?;
+
     if options.count(&ACTIONS) != 1 {
         return Err(EarlyExit::Usage(
             "Command must include exactly one action: --list, --describe, --create, --alter or \
@@ -120,12 +123,14 @@ fn check_options(options: &Options) -> ToolResult<()> {
                 .to_owned(),
         ));
     }
+
     if options.has("delete-config") {
         crate::output::print_error(
             "delete-config option is no longer supported and deprecated since version 4.0. The \
              config will be fully removed in future releases.",
         );
     }
+
     if !options.has("bootstrap-server") {
         return Err(EarlyExit::illegal_argument("--bootstrap-server must be specified"));
     }
@@ -143,6 +148,7 @@ fn check_options(options: &Options) -> ToolResult<()> {
             _ => {}
         }
     }
+
     check_combinations(options).map_err(EarlyExit::Usage)
 }
 
@@ -161,6 +167,7 @@ fn check_combinations(options: &Options) -> Result<(), String> {
         }
         options.require(&["partitions"])?;
     }
+
     let actions_except = |allowed: &[&'static str]| -> Vec<&'static str> {
         ACTIONS.into_iter().filter(|action| !allowed.contains(action)).collect()
     };
@@ -169,12 +176,14 @@ fn check_combinations(options: &Options) -> Result<(), String> {
     options.check_mutually_exclusive("replication-factor", &actions_except(&["create"]))?;
     options
         .check_mutually_exclusive("replica-assignment", &actions_except(&["alter", "create"]))?;
+
     if options.has("create") {
         options.check_mutually_exclusive(
             "replica-assignment",
             &["partitions", "replication-factor"],
         )?;
     }
+
     let non_describe_actions = actions_except(&["describe"]);
     for filter in PARTITION_FILTERS {
         let others = [non_describe_actions.as_slice(), &["topics-with-overrides"]].concat();
@@ -184,6 +193,7 @@ fn check_combinations(options: &Options) -> Result<(), String> {
         "topics-with-overrides",
         &[non_describe_actions.as_slice(), &PARTITION_FILTERS].concat(),
     )?;
+
     options
         .check_mutually_exclusive("if-exists", &actions_except(&["alter", "delete", "describe"]))?;
     options.check_mutually_exclusive("if-not-exists", &actions_except(&["create"]))?;
@@ -205,6 +215,7 @@ fn parse_topic_spec(options: &Options) -> ToolResult<TopicSpec> {
         Some(text) => parse_assignment(text)?,
         None => Vec::new(),
     };
+
     let pair = |text: &&str| {
         let (key, value) = text.split_once('=')?;
         (!value.trim().is_empty() && !value.contains('='))
@@ -217,6 +228,7 @@ fn parse_topic_spec(options: &Options) -> ToolResult<TopicSpec> {
              format \"key=val\".",
         )
     })?;
+
     Ok(TopicSpec { partitions, replication_factor, assignment, configs })
 }
 
@@ -261,6 +273,7 @@ async fn create(admin: &Admin, options: &Options) -> ToolResult<()> {
              ('_') could collide. To avoid issues it is best to use either, but not both.",
         );
     }
+
     if name.is_empty() {
         return Err(EarlyExit::illegal_argument(
             "The given topic name '' cannot be represented in a request.",
@@ -277,6 +290,7 @@ async fn create(admin: &Admin, options: &Options) -> ToolResult<()> {
     if spec.partitions.is_some_and(|count| count < 1) {
         return Err(EarlyExit::illegal_argument("The partitions must be greater than 0"));
     }
+
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: spec.partitions.and_then(|count| count.try_into().ok()),
@@ -318,6 +332,7 @@ async fn alter(admin: &Admin, options: &Options) -> ToolResult<()> {
             });
             topic.assignments = Some(added.collect());
         }
+
         let request = CreatePartitionsRequest {
             topics: vec![topic],
             timeout_ms: 30_000,
@@ -352,7 +367,10 @@ async fn delete(admin: &Admin, options: &Options) -> ToolResult<()> {
 async fn require_matching_topics(admin: &Admin, options: &Options) -> ToolResult<Vec<String>> {
     let names = matching_topics(admin, options).await?;
     let pattern = options.value("topic")?.filter(|text| !text.is_empty());
-    if let Some(pattern) = pattern.filter(|_| names.is_empty() && !options.has("if-exists")) {
+    if let Some(pattern) = pattern
+        && names.is_empty()
+        && !options.has("if-exists")
+    {
         hint_missing_topics(admin.client(), [pattern]).await;
         return Err(EarlyExit::illegal_argument(format!(
             "Topic '{pattern}' does not exist as expected"
@@ -387,6 +405,7 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
             Some(id).filter(|id| !id.is_zero())
         }
     };
+
     let mut names = match id {
         None => require_matching_topics(admin, options).await?,
         Some(id) => {
@@ -401,23 +420,31 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
             topic_name.into_iter().collect()
         }
     };
+
     let count = names.len();
     sort_in_hash_map_order(&mut names, count, |name| name);
+
     let live: HashSet<NodeId> =
         admin.describe_cluster().await?.brokers.iter().map(|node| node.id).collect();
     let limit = options.number("partition-size-limit-per-response")?.unwrap_or(2000);
     // Some brokers do not support ListPartitionReassignments; describe the topics without reassignments in that case.
     let reassignments = admin.list_reassignments(None).await.unwrap_or_default();
+
     for name in &names {
         let topic = describe_topic_partitions(admin, name, limit).await?;
         let resource = ConfigResource::new(ResourceType::Topic, name.as_str());
         let mut configs = admin.describe_configs(&resource, None, false).await?;
         sort_in_hash_map_order(&mut configs, 16, |entry| &entry.name);
-        let topic = &topic;
-        let configs = &configs;
-        let by_id = id.is_some();
-        TopicPrinter { options, topic, configs, live: &live, reassignments: &reassignments, by_id }
-            .print();
+
+        let printer = TopicPrinter {
+            options,
+            topic: &topic,
+            configs: &configs,
+            live: &live,
+            reassignments: &reassignments,
+            by_id: id.is_some(),
+        };
+        printer.print();
     }
     Ok(())
 }
@@ -442,12 +469,14 @@ async fn describe_topic_partitions(
                 None => merged = Some(topic),
             }
         }
+
         let Some(next) = response.next_cursor else { break };
         request.cursor = Some(describe_topic_partitions_request::Cursor {
             topic_name: next.topic_name,
             partition_index: next.partition_index,
         });
     }
+
     let mut merged = merged.unwrap_or_default();
     merged.partitions.sort_by_key(|partition| partition.partition_index);
     Ok(merged)
@@ -482,6 +511,7 @@ impl TopicPrinter<'_> {
                 configs.join(",")
             ));
         }
+
         if only_overrides {
             return;
         }
@@ -550,6 +580,7 @@ impl TopicPrinter<'_> {
             Some(ids) if !self.by_id => list(ids),
             _ => "N/A".to_owned(),
         };
+
         let leader = match NodeId::from_wire(partition.leader_id) {
             Some(id) => id.to_string(),
             None => "none".to_owned(),
@@ -560,6 +591,7 @@ impl TopicPrinter<'_> {
             let removing = ids(&reassignment.removing);
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
+
         print_line(&format!(
             "\tTopic: {}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}{}\tElr: \
              {}\tLastKnownElr: {}",

@@ -106,14 +106,17 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     if arguments.iter().any(|arg| arg == "--version" || arg == "-v") {
         return Err(EarlyExit::success(VERSION));
     }
+
     let args = GRAMMAR.parse(arguments).map_err(|error| match error {
         ParseError::Help(text) => EarlyExit::fail_with_stdout(text.trim_end()),
         invalid => GRAMMAR.early_exit_for(invalid),
     })?;
+
     let properties = Properties::load_optional(args.value("command-config"));
     let properties = properties.map_err(with_failure_context("load admin client properties"))?;
     let admin =
         admin(args.value("bootstrap-server").unwrap_or_default(), &properties, "adminclient-1")?;
+
     match args.command {
         "list" => list(&admin, &args).await,
         "describe" => describe(&admin, args.value("transactional-id").unwrap_or_default()).await,
@@ -178,6 +181,7 @@ async fn describe(admin: &Admin, id: &str) -> ToolResult<()> {
     sort_in_hash_map_order_by(&mut transaction.partitions, 16, |it| {
         partition_hash(&it.topic, it.partition)
     });
+
     let columns = [
         ("CoordinatorId", transaction.coordinator.to_string()),
         ("TransactionalId", transaction.id),
@@ -203,6 +207,7 @@ async fn describe_producers(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> 
     let action = format!("describe producers for partition {partition} on {target}");
     let producers =
         admin.replica_producers(&partition, broker).await.map_err(with_failure_context(&action))?;
+
     print_tabbed(
         [
             "ProducerId",
@@ -229,6 +234,7 @@ async fn describe_producers(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> 
 async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
     let partition = parse_topic_partition(args)?;
     let missing = |name| EarlyExit::fail_with_stderr(format!("Missing required argument --{name}"));
+
     let producer = match (
         parse_number(args, "start-offset")?.map(Offset),
         parse_number(args, "producer-id")?,
@@ -260,6 +266,7 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
             ));
         }
     };
+
     let action =
         format!("abort the transaction of producer {} on partition {partition}", producer.producer);
     admin.abort_in_partition(&partition, &producer).await.map_err(with_failure_context(&action))
@@ -272,6 +279,7 @@ async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
         let text = "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search";
         return Err(EarlyExit::fail_with_stderr(text));
     }
+
     let partitions = match (topic, args.has("partition")) {
         (None, true) => {
             return Err(EarlyExit::fail_with_stderr(
@@ -283,11 +291,13 @@ async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
             .await
             .map_err(with_failure_context("describe topics"))?,
     };
+
     let cutoff_ms =
         now() - i64::from(args.number("max-transaction-timeout").unwrap_or(15)) * 60_000;
     let found = hanging_transactions(admin, &partitions, broker, cutoff_ms)
         .await
         .map_err(with_failure_context("find hanging transactions"))?;
+
     print_tabbed(
         [
             "Topic",
@@ -351,12 +361,14 @@ async fn hanging_transactions<'a>(
                 .map(|state| (partition, state)),
         );
     }
+
     let ids: BTreeMap<_, _> = admin
         .list_transactions()
         .await?
         .into_iter()
         .map(|state| (state.producer, state.id))
         .collect();
+
     let mut found = Vec::new();
     for (partition, state) in open {
         if let Some(id) = ids.get(&state.producer) {

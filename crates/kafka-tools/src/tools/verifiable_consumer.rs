@@ -78,6 +78,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let mut consumer = VerifiableConsumer::new(&args)?;
     let mut signals = EnforcedSignals::new()?;
     print_event("startup_complete", &[]);
+
     let (mut result, is_signalled) = tokio::select! {
         result = consumer.consume() => (result, false),
         code = signals.next() => (Err(EarlyExit::from_signal(code)), true),
@@ -85,6 +86,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     if is_signalled {
         print_event("shutdown_requested", &[]);
     }
+
     let limit = Duration::from_millis(
         args.number("close-timeout").unwrap_or(30_000).max(0).unsigned_abs().into(),
     );
@@ -95,6 +97,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         },
         code = signals.next() => result = Err(EarlyExit::from_signal(code)),
     }
+
     print_event("shutdown_complete", &[]);
     if !is_signalled {
         // Kafka's tool prints this event from its shutdown hook, which also runs at a normal exit.
@@ -109,12 +112,14 @@ fn consumer_properties(args: &ParsedArgs) -> ToolResult<Properties> {
     properties.set("group.protocol", protocol);
     properties.set("enable.auto.commit", &args.has("enable-autocommit").to_string());
     properties.set("auto.offset.reset", args.value("reset-policy").unwrap_or("earliest"));
+
     let assignor = if protocol.eq_ignore_ascii_case("consumer") {
         ("group-remote-assignor", "group.remote.assignor")
     } else {
         properties.set(ASSIGNOR, "RangeAssignor");
         ("assignment-strategy", ASSIGNOR)
     };
+
     for (option, key) in [
         ("bootstrap-server", "bootstrap.servers"),
         ("group-instance-id", "group.instance.id"),
@@ -144,6 +149,7 @@ impl<'a> VerifiableConsumer<'a> {
         let [group, topic] = ["group-id", "topic"].map(|name| args.value(name).unwrap_or_default());
         let properties = consumer_properties(args)?;
         let options = group_options(&properties)?;
+
         let client_id =
             format!("consumer-{group}-{}", options.instance_id.as_deref().unwrap_or("1"));
         let (client, settings) = client_and_settings(&properties, &client_id)?;
@@ -155,6 +161,7 @@ impl<'a> VerifiableConsumer<'a> {
             options,
         );
         member.set_rebalance_listener(print_rebalance);
+
         let remaining =
             args.number("max-messages").and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
         let may_create_topic = properties.allows_topic_creation();
@@ -192,6 +199,7 @@ impl<'a> VerifiableConsumer<'a> {
         if !self.args.value("reset-policy").is_some_and(|it| it.eq_ignore_ascii_case("none")) {
             return Ok(());
         }
+
         let topic = self.topic();
         let group = self.args.value("group-id").unwrap_or_default();
         let committed = Admin::new(self.client.clone()).group_offsets(group).await?;
@@ -200,6 +208,7 @@ impl<'a> VerifiableConsumer<'a> {
         if missing.is_empty() {
             return Ok(());
         }
+
         let missing = format_list(missing.iter().map(|it| format!("{topic}-{}", it.index)));
         Err(EarlyExit::Exception {
             class: "org.apache.kafka.clients.consumer.NoOffsetForPartitionException".to_owned(),
@@ -212,20 +221,25 @@ impl<'a> VerifiableConsumer<'a> {
         if records.is_empty() {
             return Ok(());
         }
+
         records.sort_by_key(|record| record.partition);
         let (consumed, excess) = records.split_at(self.remaining.min(records.len()));
         self.remaining -= consumed.len();
+
         let topic = self.topic();
         let mut summaries = Vec::new();
         for run in consumed.chunk_by(|one, other| one.partition == other.partition) {
             let Some((first, last)) = run.first().zip(run.last()) else { continue };
-            run.iter().filter(|_| self.args.has("verbose")).for_each(print_record_data);
+            if self.args.has("verbose") {
+                run.iter().for_each(print_record_data);
+            }
             self.uncommitted.insert(last.partition, last.offset.next());
             summaries.push(json!({
                 "topic": topic, "partition": first.partition.0, "count": run.len(),
                 "minOffset": first.offset.0, "maxOffset": last.offset.0,
             }));
         }
+
         let is_printed = print_event(
             "records_consumed",
             &[&json!({"count": records.len(), "partitions": summaries})],
@@ -237,6 +251,7 @@ impl<'a> VerifiableConsumer<'a> {
         {
             self.member.rewind(topic, first.partition, first.offset);
         }
+
         if !is_printed {
             return Err(EarlyExit::fail_with_stderr(
                 "Unable to write to standard out, closing consumer.",
@@ -250,9 +265,11 @@ impl<'a> VerifiableConsumer<'a> {
         if self.uncommitted.is_empty() || self.args.has("enable-autocommit") {
             return Ok(());
         }
+
         let result = self.member.commit().await;
         let topic = self.topic();
         let offsets = std::mem::take(&mut self.uncommitted);
+
         // `commit` also succeeds if a rebalance has made the commit impossible.
         let is_committed = offsets
             .iter()
@@ -267,6 +284,7 @@ impl<'a> VerifiableConsumer<'a> {
                 json!({"error": "the group rebalanced before the offsets were committed", "success": false})
             }
         };
+
         let offsets = offsets
             .iter()
             .map(|(index, next)| json!({"topic": topic, "partition": index.0, "offset": next.0}));

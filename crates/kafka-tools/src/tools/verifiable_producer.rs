@@ -71,10 +71,13 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse_or_help(arguments)?;
     let workload = Arc::new(Workload::new(&args)?);
     let (client, options) = client_and_options(&args)?;
+
     let acks = options.acks;
     let shared = Arc::clone(&workload);
-    let mut producer =
-        Producer::with_receipts(client.clone(), options, move |it| shared.print_receipt(it));
+    let mut producer = Producer::with_receipts(client.clone(), options, move |receipt| {
+        shared.print_receipt(receipt)
+    });
+
     let mut signals = EnforcedSignals::new()?;
     let start = Instant::now();
     print_event("startup_complete", &[]);
@@ -82,6 +85,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         result = workload.send_all(&mut producer) => result,
         code = signals.next() => Err(EarlyExit::from_signal(code)),
     };
+
     let flush = async {
         producer.close().await;
         if acks == Acks::None {
@@ -93,12 +97,14 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         () = flush => result,
         code = signals.next() => Err(EarlyExit::from_signal(code)),
     };
+
     print_event("shutdown_complete", &[]);
     let [sent, acked] = [&workload.sent, &workload.acked].map(|it| it.load(Ordering::Relaxed));
     let target = workload.throughput;
     let average = acked as f64 / start.elapsed().as_secs_f64();
     let summary = json!({"sent": sent, "acked": acked, "target_throughput": target, "avg_throughput": average});
     print_event("tool_data", &[&summary]);
+
     result?;
     if acked < sent {
         return Err(EarlyExit::fail_with_stderr(format!(
@@ -116,17 +122,20 @@ fn client_and_options(args: &ParsedArgs) -> ToolResult<(Client, ProducerOptions)
             "argument --acks: invalid choice: '{acks}' (choose from {{0,1,-1}})"
         )));
     }
+
     let mut properties = Properties::default();
     properties.set("bootstrap.servers", args.value("bootstrap-server").unwrap_or_default());
     properties.set("acks", &acks.to_string());
     let file = load_config_file(&GRAMMAR, args, "producer.config")?;
     file.entries().for_each(|(key, value)| properties.set(key, value));
+
     let retries = properties.get("retries").unwrap_or("0");
     let retries = Some(retries.trim().parse().map_err(|_| {
         EarlyExit::config_exception(format!(
             "Invalid value {retries} for configuration retries: Not a number of type INT"
         ))
     })?);
+
     let (client, settings) = client_and_settings(&properties, "producer-1")?;
     let mut options = settings.producer;
     options.retries = retries;
@@ -138,6 +147,7 @@ fn client_and_options(args: &ParsedArgs) -> ToolResult<(Client, ProducerOptions)
         }
         options.idempotent = false;
     }
+
     if options.transactional_id.is_some() {
         return Err(EarlyExit::config_exception(
             "cannot use transactional.id: this tool does not support transactions",
@@ -159,12 +169,14 @@ impl Workload {
                 )));
             }
         };
+
         let throughput = args.number("throughput").unwrap_or(-1);
         if throughput == 0 {
             return Err(
                 GRAMMAR.reject("--throughput 0 would never send a record; use -1 for no limit.")
             );
         }
+
         Ok(Self {
             topic: args.value("topic").unwrap_or_default().to_owned(),
             records: args
@@ -193,6 +205,7 @@ impl Workload {
                 let due = Duration::from_secs_f64(number as f64 / f64::from(self.throughput));
                 tokio::time::sleep_until(start + due).await;
             }
+
             let elapsed_ms = if number == 0 {
                 0
             } else {
@@ -205,6 +218,7 @@ impl Workload {
             let key = key.as_deref().map(str::as_bytes);
             let value = Some(value.as_bytes());
             let record = NewRecord { timestamp, key, value, headers: &[] };
+
             let pushed = producer.push(&self.topic, None, &record, number).await;
             self.sent.fetch_add(1, Ordering::Relaxed);
             if let Err(error) = pushed {

@@ -54,12 +54,14 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             GRAMMAR.usage_error("--acknowledgement-mode must be auto, sync or async".to_owned()),
         ));
     }
+
     let [bootstrap, group, topic] =
         ["bootstrap-server", "group-id", "topic"].map(|name| args.value(name).unwrap_or_default());
     let mut properties = Properties::load_optional(args.value("command-config"))?;
     properties.set("bootstrap.servers", bootstrap);
     let (client, mut member) = new_share_consumer(&properties, GRAMMAR.tool.name, group, topic)?;
     print_event("startup_complete", &[]);
+
     // Set the reset strategy before polling, because the first fetch initializes the share-partition start offset.
     if let Some(strategy) =
         args.value("offset-reset-strategy").filter(|it| !it.is_empty()).map(str::to_lowercase)
@@ -74,11 +76,13 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             .await?;
         print_event("offset_reset_strategy_set", &[&json!({"offsetResetStrategy": strategy})]);
     }
+
     let mut signals = EnforcedSignals::new()?;
     let result = tokio::select! {
         result = consume(&mut member, &args) => result,
         code = signals.next() => Err(EarlyExit::from_signal(code)),
     };
+
     let _ = timeout(SHORT_CLOSE_TIMEOUT, member.close()).await;
     print_event("shutdown_complete", &[]);
     result
@@ -94,10 +98,14 @@ async fn consume(member: &mut ShareConsumer, args: &ParsedArgs) -> ToolResult<()
         if records.is_empty() {
             continue;
         }
-        records.iter().filter(|_| args.has("verbose")).for_each(|it| print_record_data(&it.record));
+
+        if args.has("verbose") {
+            records.iter().for_each(|shared| print_record_data(&shared.record));
+        }
         let summary = summarize_records(&records);
         print_event("records_consumed", &[&summary]);
-        records.iter().for_each(|it| member.acknowledge(it, Acknowledgement::Accept));
+
+        records.iter().for_each(|shared| member.acknowledge(shared, Acknowledgement::Accept));
         let outcome = match member.commit().await {
             Err(error) => json!({"success": false, "error": error.to_string()}),
             Ok(()) => {

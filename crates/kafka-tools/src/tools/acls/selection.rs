@@ -107,6 +107,7 @@ pub(super) fn patterns(options: &Options) -> ToolResult<BTreeSet<ResourcePattern
         ("delegation-token", ResourceType::DelegationToken),
         ("user-principal", ResourceType::User),
     ];
+
     let mut patterns = BTreeSet::new();
     for (option, kind) in resource_options {
         for name in options.values(option) {
@@ -115,6 +116,7 @@ pub(super) fn patterns(options: &Options) -> ToolResult<BTreeSet<ResourcePattern
             patterns.insert(ResourcePattern { kind, name: name.to_owned(), filter });
         }
     }
+
     let is_literal = filter == PatternFilter::Type(PatternType::Literal);
     if is_literal && (options.has("cluster") || options.has("idempotent")) {
         patterns.insert(cluster_pattern());
@@ -145,6 +147,7 @@ pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
     let is_producer = options.has("producer");
     let is_consumer = options.has("consumer");
     let mut requested_acls = AclsByResource::new();
+
     if !is_producer && !is_consumer {
         let operations = operations(options);
         let valid_operations: Vec<Operation> = operations.iter().copied().flatten().collect();
@@ -157,9 +160,11 @@ pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
         check_operations(&patterns, |kind| {
             entries.iter().all(|entry| is_supported(kind, entry.operation))
         })?;
+
         requested_acls.extend(patterns.into_iter().map(|pattern| (pattern, entries.clone())));
         return Ok(requested_acls);
     }
+
     let patterns = required_patterns(options)?;
     let mut add_entries = |kind, operations: &[Operation]| -> ToolResult<()> {
         let entries = requested_entries(options, operations)?;
@@ -168,6 +173,7 @@ pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
         }
         Ok(())
     };
+
     if is_producer {
         let topic_operations = [Operation::Write, Operation::Describe, Operation::Create];
         add_entries(ResourceType::Topic, &topic_operations)?;
@@ -181,6 +187,7 @@ pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
         requested_acls
             .insert(cluster_pattern(), requested_entries(options, &[Operation::IdempotentWrite])?);
     }
+
     Ok(requested_acls)
 }
 

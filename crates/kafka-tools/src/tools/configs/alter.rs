@@ -45,6 +45,7 @@ pub(super) async fn run(admin: &Admin, options: &Options, entities: &Entities) -
         }
         None => alter_user_or_client(admin, entities, &changes).await?,
     }
+
     print_line(&match name {
         "" => format!("Completed updating default config for {kind} in the cluster."),
         name => format!("Completed updating config for {} {name}.", singular(kind)),
@@ -100,6 +101,7 @@ fn configs_to_add(options: &Options) -> ToolResult<Vec<(String, String)>> {
         Some((_, known)) => value.clone_into(known),
         None => configs.push((key.to_owned(), value.to_owned())),
     };
+
     if let Some(path) = options.value("add-config-file")? {
         Properties::load(path)?.entries().for_each(|(key, value)| set(key, value));
     }
@@ -108,6 +110,7 @@ fn configs_to_add(options: &Options) -> ToolResult<Vec<(String, String)>> {
             set(&key, &value);
         }
     }
+
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
     sort_in_hash_map_order(&mut configs, 16, |(key, _)| key);
     match configs.iter().find(|(key, _)| !key.chars().all(is_plain)) {
@@ -253,6 +256,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
         true => ("quota", "clients"),
         false => ("quota and SCRAM credential", "users"),
     };
+
     let (mechanisms, unknown) = classify_non_quota_keys(changes.added_keys());
     let mut unknown = scala_filtered_order(unknown, changes.add.len());
     let mut set = "Set";
@@ -261,6 +265,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
         // Scala prints a map's key set as `Set`, but a union of more than four keys as `HashSet`.
         set = if unknown.len() > 4 { "HashSet" } else { set };
     }
+
     let unexpected = |action: &str, list: &str, names: &[String]| {
         EarlyExit::illegal_argument(format!(
             "Only {config_kind} configs can be {action} for '{entity_type}' using --bootstrap-server. Unexpected config names: \
@@ -271,6 +276,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     if !unknown.is_empty() {
         return Err(unexpected("added", set, &unknown));
     }
+
     let (mechanisms, mut unknown) = classify_non_quota_keys(changes.delete.clone());
     if has_client {
         unknown.extend(mechanisms);
@@ -278,6 +284,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     if !unknown.is_empty() {
         return Err(unexpected("deleted", "ArrayBuffer", &unknown));
     }
+
     if has_client || changes.keys(|key| scram_mechanism(key).is_some()).is_empty() {
         return Ok(());
     }
@@ -293,6 +300,7 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
              --bootstrap-server.",
         ));
     }
+
     Ok(())
 }
 
@@ -309,6 +317,7 @@ fn scram_mechanism(key: &str) -> Option<ScramMechanism> {
 async fn set_credentials(admin: &Admin, user: &str, changes: &Changes) -> ToolResult<()> {
     let delete = changes.delete.iter().filter_map(|key| scram_mechanism(key));
     let mut alterations: Vec<_> = delete.map(ScramAlteration::Delete).collect();
+
     let mut salts = [[0; SALT_LEN]; ScramMechanism::ALL.len()];
     let mut random = File::open("/dev/urandom")?;
     for ((key, text), salt) in changes.add.iter().zip(&mut salts) {
@@ -318,6 +327,7 @@ async fn set_credentials(admin: &Admin, user: &str, changes: &Changes) -> ToolRe
         let password = password.as_bytes();
         alterations.push(ScramAlteration::Set { mechanism, iterations, salt, password });
     }
+
     if alterations.is_empty() {
         return Ok(());
     }
@@ -335,6 +345,7 @@ fn parse_credential(mechanism: ScramMechanism, text: &str) -> ToolResult<(u32, &
         let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
         is_number.then_some((Some(number), rest.strip_prefix("password=")?))
     };
+
     let (iterations, password) = split_fields().ok_or_else(|| {
         let name = mechanism.name().replace('-', "_");
         EarlyExit::illegal_argument(format!("Invalid credential property {name}=[hidden]"))
@@ -342,6 +353,7 @@ fn parse_credential(mechanism: ScramMechanism, text: &str) -> ToolResult<(u32, &
     let Some(number) = iterations.filter(|number| *number != "-1") else {
         return Ok((MIN_ITERATIONS, password));
     };
+
     let failed = |_| EarlyExit::illegal_argument(format!("For input string: \"{number}\""));
     let iterations: i32 = number.parse().map_err(failed)?;
     match u32::try_from(iterations) {
@@ -358,6 +370,7 @@ async fn set_quotas(admin: &Admin, entities: &Entities, changes: &Changes) -> To
         let text = "Exactly one entity name must be specified for every entity type";
         return Err(EarlyExit::illegal_argument(text));
     }
+
     let old = entity_quotas(admin, entities).await?;
     let is_set = |key: &String| {
         old.first().is_some_and(|entity| entity.values.iter().any(|(name, _)| name == key))
@@ -367,9 +380,11 @@ async fn set_quotas(admin: &Admin, entities: &Entities, changes: &Changes) -> To
     if !missing.is_empty() {
         return Err(invalid_config(format!("Invalid config(s): {}", missing.join(","))));
     }
+
     let names =
         entities.names.iter().map(|name| Some(name.as_str()).filter(|name| !name.is_empty()));
     let entity: Vec<_> = entities.quota_types()?.into_iter().zip(names).collect();
+
     let mut ops = Vec::new();
     for (key, value) in &changes.add {
         let number = parse_double(value).ok_or_else(|| {
@@ -380,6 +395,7 @@ async fn set_quotas(admin: &Admin, entities: &Entities, changes: &Changes) -> To
         ops.push((key.as_str(), Some(number)));
     }
     ops.extend(changes.delete.iter().map(|key| (key.as_str(), None)));
+
     admin.alter_client_quotas(&entity, &ops).await.map_err(EarlyExit::execution_exception)
 }
 

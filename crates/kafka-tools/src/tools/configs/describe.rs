@@ -23,13 +23,16 @@ pub(super) async fn run(admin: &Admin, entities: &Entities, all: bool) -> ToolRe
         let name = entities.names.first().map(String::as_str);
         return describe_resources(admin, kind, resource, name, all).await;
     }
+
     for entity_quotas in entity_quotas(admin, entities).await? {
         print_line(&format_quotas(entity_quotas));
     }
+
     let is_default = entities.names.iter().any(String::is_empty);
     if entities.kind() == "ips" || entities.has("clients") || is_default {
         return Ok(());
     }
+
     let names: Vec<&str> = entities.names.iter().map(String::as_str).collect();
     let users =
         admin.describe_scram_credentials(&names).await.map_err(EarlyExit::execution_exception)?;
@@ -52,6 +55,7 @@ pub(super) async fn run(admin: &Admin, entities: &Entities, all: bool) -> ToolRe
         };
         print_line(&line);
     }
+
     Ok(())
 }
 
@@ -62,7 +66,8 @@ async fn describe_resources(
     name: Option<&str>,
     all: bool,
 ) -> ToolResult<()> {
-    if let Some(name) = name.filter(|_| !all)
+    if let Some(name) = name
+        && !all
         && !exists(admin, resource, name).await?
     {
         let item = singular(kind);
@@ -72,6 +77,7 @@ async fn describe_resources(
         }
         return Ok(());
     }
+
     let names = match name {
         Some(name) => vec![name.to_owned()],
         None => all_resource_names(admin, resource).await?,
@@ -84,6 +90,7 @@ async fn describe_resources(
                 format!("{scope} configs for {} {name} are:", singular(kind))
             }
         });
+
         for entry in describe_configs(admin, kind, &name, all).await? {
             let value = |value: Option<&str>| value.unwrap_or("null").to_owned();
             let synonyms = entry.synonyms.iter().map(|item| {
@@ -99,6 +106,7 @@ async fn describe_resources(
             ));
         }
     }
+
     Ok(())
 }
 
@@ -199,6 +207,7 @@ pub(super) async fn describe_configs(
         ResourceType::Topic if !name.is_empty() => check_topic(name)?,
         _ => {}
     }
+
     let dynamic_source = match resource {
         ResourceType::Topic => Some(ConfigSource::Topic),
         ResourceType::Broker if name.is_empty() => Some(ConfigSource::DynamicDefaultBroker),
@@ -207,6 +216,7 @@ pub(super) async fn describe_configs(
         ResourceType::Group => Some(ConfigSource::Group),
         _ => None,
     };
+
     let resource = ConfigResource::new(resource, name);
     let mut found = admin
         .describe_configs(&resource, None, false)
@@ -245,6 +255,7 @@ fn format_quotas(mut quotas: ClientQuotas) -> String {
         })
     });
     let entity_parts: Vec<String> = entity_parts.collect();
+
     let capacity = quotas.values.len();
     sort_in_hash_map_order(&mut quotas.values, capacity, |(key, _)| key);
     let values: Vec<String> = quotas
@@ -252,5 +263,6 @@ fn format_quotas(mut quotas: ClientQuotas) -> String {
         .iter()
         .map(|(key, value)| format!("{key}={}", format_double(*value)))
         .collect();
+
     format!("Quota configs for {} are {}", entity_parts.join(", "), values.join(", "))
 }

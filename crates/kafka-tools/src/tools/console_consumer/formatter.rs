@@ -56,12 +56,14 @@ impl Formatter {
             }
             _ => return Err(unknown_class()),
         };
+
         let is_true = |key: &str| properties.is_true(key);
         let bytes =
             |key: &str, default: &str| properties.get(key).unwrap_or(default).as_bytes().to_vec();
         let kind = |key: &str| {
             properties.get(key).map_or(Ok(Deserializer::Bytes), Deserializer::from_class_name)
         };
+
         Ok(Self {
             silent,
             timestamp: is_true("print.timestamp"),

@@ -31,6 +31,7 @@ impl LineReader {
         let separator = text("headers.separator", ",");
         let key_separator = text("headers.key.separator", ":");
         let null_marker = properties.get("null.marker").map(str::to_owned);
+
         let separators = [
             ("headers.delimiter", &headers),
             ("headers.separator", &separator),
@@ -42,11 +43,13 @@ impl LineReader {
                 return Err(kafka_exception(format!("{name} and {other} may not be equal")));
             }
         }
+
         let with_key = [&[("key.separator", &key)][..], &separators].concat();
         let marker = null_marker.as_ref();
         if let Some((name, _)) = with_key.iter().find(|(_, value)| Some(*value) == marker) {
             return Err(kafka_exception(format!("null.marker and {name} may not be equal")));
         }
+
         let headers_separator = ottla_pattern::Dialect::Java
             .compile(&separator)
             .map_err(|error| EarlyExit::illegal_argument(format!("headers.separator: {error}")))?;

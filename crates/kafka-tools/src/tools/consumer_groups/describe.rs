@@ -21,6 +21,7 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
         let group = admin.describe_group(&id).await.map_err(EarlyExit::execution_exception)?;
         groups.insert(id, group);
     }
+
     if options.has("members") {
         groups.values().for_each(|group| print_members(group, verbose));
         return Ok(());
@@ -29,10 +30,12 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
         groups.values().for_each(|group| print_state(group, verbose));
         return Ok(());
     }
+
     let mut all = Vec::new();
     for group in groups.values() {
         all.push((group, offset_rows(admin, group).await?));
     }
+
     for (group, rows) in all {
         print_offsets(group, &rows, verbose);
     }
@@ -67,6 +70,7 @@ struct OffsetRow {
 /// Builds the rows, grouped by member: members with the most partitions first, unassigned partitions last.
 async fn offset_rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<OffsetRow>> {
     let committed = admin.group_offsets(&group.id).await.map_err(runtime_exception)?;
+
     let assigned_partitions = |member: &GroupMember| -> Partitions {
         let topics = member.assigned.iter();
         topics.flat_map(|(t, all)| all.iter().map(move |index| (t.clone(), *index))).collect()
@@ -83,12 +87,14 @@ async fn offset_rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<
         .filter(|(partitions, _)| !partitions.is_empty())
         .collect();
     assignments.sort_by_key(|(partitions, _)| std::cmp::Reverse(partitions.len()));
+
     let assigned: BTreeSet<_> = assignments.iter().flat_map(|entry| entry.0.clone()).collect();
     let unassigned: Partitions =
         committed.keys().filter(|key| !assigned.contains(*key)).cloned().collect();
     if !unassigned.is_empty() {
         assignments.push((unassigned, [MISSING; 3].map(str::to_owned)));
     }
+
     let mut offset_rows = Vec::new();
     for (mut partitions, owner) in assignments {
         partitions.sort();
@@ -106,6 +112,7 @@ async fn offset_rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<
             });
         }
     }
+
     Ok(offset_rows)
 }
 
@@ -123,6 +130,7 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
     if !print_state_notice(group, rows.len()) {
         return;
     }
+
     let widest =
         |text: fn(&OffsetRow) -> &str| rows.iter().map(|row| text(row).len()).max().unwrap_or(0);
     let widths = [
@@ -136,6 +144,7 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
         widest(|row| &row.owner[0]).max(15),
         widest(|row| &row.owner[1]).max(15),
     ];
+
     let mut out = String::new();
     let mut line = |cells: [&str; 10]| {
         out.push('\n');
@@ -146,6 +155,7 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
         }
         out.push_str(cells[9]);
     };
+
     line([
         "GROUP",
         "TOPIC",
@@ -158,6 +168,7 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
         "HOST",
         "CLIENT-ID",
     ]);
+
     for row in rows {
         let lag =
             row.committed.zip(row.end).map(|((offset, _), end)| end.to_wire() - offset.to_wire());
@@ -175,6 +186,7 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
             client,
         ]);
     }
+
     out.push('\n');
     print_bytes(out.as_bytes());
 }
@@ -186,6 +198,7 @@ fn format_or_dash(value: Option<impl ToString>) -> String {
 fn print_members(group: &GroupDescription, verbose: bool) {
     let has_rows = print_state_notice(group, group.members.len());
     let columns = MemberColumns::new(group, has_rows, verbose);
+
     print_bytes(b"\n");
     columns.print_row([
         "GROUP",
@@ -200,6 +213,7 @@ fn print_members(group: &GroupDescription, verbose: bool) {
         "TARGET-ASSIGNMENT",
         "UPGRADED",
     ]);
+
     for member in &group.members {
         let count: usize = member.assigned.values().map(Vec::len).sum();
         let consumer = member.consumer.as_ref();
@@ -230,16 +244,17 @@ struct MemberColumns {
 impl MemberColumns {
     fn new(group: &GroupDescription, has_rows: bool, verbose: bool) -> Self {
         // If `has_rows` is false, only the header is printed.
-        let members = || group.members.iter().filter(|_| has_rows);
+        let members: &[GroupMember] = if has_rows { &group.members } else { &[] };
         let has_member_with = |upgraded: bool| {
             let matches = |member: &GroupMember| {
                 member.consumer.as_ref().is_some_and(|c| c.upgraded == Some(upgraded))
             };
-            members().any(matches)
+            members.iter().any(matches)
         };
         let widest = |min_width: usize, len: fn(&GroupMember) -> usize| {
-            members().map(len).max().unwrap_or(0).max(min_width)
+            members.iter().map(len).max().unwrap_or(0).max(min_width)
         };
+
         let widths = [
             group.id.len().max(15),
             widest(15, |member| member.id.len()),
@@ -252,7 +267,8 @@ impl MemberColumns {
             15,
             widest(20, |member| format_target_assignment(member).len()),
         ];
-        let static_members = members().any(|member| member.instance_id.is_some());
+
+        let static_members = members.iter().any(|member| member.instance_id.is_some());
         Self {
             verbose,
             static_members,
@@ -300,6 +316,7 @@ fn print_state(group: &GroupDescription, verbose: bool) {
     if !print_state_notice(group, 1) {
         return;
     }
+
     let broker = &group.coordinator;
     let coordinator = format!("{}:{}  ({})", broker.address.host, broker.address.port, broker.id);
     let group_width = group.id.len().max(15);
@@ -312,6 +329,7 @@ fn print_state(group: &GroupDescription, verbose: bool) {
             "\n{id:<group_width$} {coordinator:<width$} {assignor:<20} {state:<20} {verbose_cells}{members}"
         )
     };
+
     let header = line([
         "GROUP",
         "COORDINATOR (ID)",
@@ -321,6 +339,7 @@ fn print_state(group: &GroupDescription, verbose: bool) {
         "TARGET-ASSIGNMENT-EPOCH",
         "#MEMBERS",
     ]);
+
     let assignor = if group.assignor.is_empty() { MISSING } else { &group.assignor };
     let row = line([
         &group.id,
@@ -331,5 +350,6 @@ fn print_state(group: &GroupDescription, verbose: bool) {
         &format_or_dash(group.epochs.map(|(_, target)| target)),
         &group.members.len().to_string(),
     ]);
+
     print_line(&format!("{header}{row}"));
 }

@@ -26,6 +26,7 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
         Some(path) => load_reset_plans(admin, path, &groups, &options.values("group")).await?,
         None => OffsetsByGroup::new(),
     };
+
     let mut plans = Vec::new();
     for group in groups {
         let state = match admin.describe_group(&group).await {
@@ -44,6 +45,7 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> ToolResult<()> {
         };
         plans.push((group, plan));
     }
+
     if options.has("export") {
         print_csv(&plans, options.values("group").len() == 1);
     } else {

@@ -66,6 +66,7 @@ impl DumpOptions {
                 .first_present(&decoders)
                 .or_else(|| options.first_present(&record_decoders))
                 .is_some();
+
         let parser = match options.first_present(&record_decoders) {
             Some("offsets-decoder") => RecordParser::Coordinator(&GROUP_RECORDS),
             Some("transaction-log-decoder") => RecordParser::Coordinator(&TRANSACTION_RECORDS),
@@ -81,6 +82,7 @@ impl DumpOptions {
                 RecordParser::Decoders { key: decoder("key-decoder-class")?, value }
             }
         };
+
         let max = options.number::<i32>("max-bytes").map_err(|text| option_exception(&text))?;
         Ok(Self {
             print_records: print_contents || options.has("deep-iteration"),
@@ -154,8 +156,10 @@ pub(super) fn dump(
         };
         print_line(&format!("Snapshot end offset: {offset}, epoch: {epoch}"));
     }
+
     let data = read_file(path)?;
     let data = data.slice(..options.max_bytes.map_or(data.len(), |max| max.min(data.len())));
+
     let mut printer =
         BatchPrinter { options, last_offset: -1, gaps: Vec::new(), valid_bytes: 0, result: Ok(()) };
     walk_batches(data.clone(), |position, batch, valid| {
@@ -165,9 +169,10 @@ pub(super) fn dump(
     });
     let BatchPrinter { gaps: file_gaps, valid_bytes: valid, result, .. } = printer;
     result?;
+
     let rest = data.get(valid..).unwrap_or_default();
-    if let Some(size) =
-        rest.get(8..12).and_then(|size| size.first_chunk()).filter(|_| rest.len() >= 17)
+    if rest.len() >= 17
+        && let Some(size) = rest.get(8..12).and_then(|size| size.first_chunk())
     {
         let size = i32::from_be_bytes(*size);
         if size < RECORD_OVERHEAD {
@@ -181,12 +186,14 @@ pub(super) fn dump(
             ));
         }
     }
+
     if !rest.is_empty() && options.max_bytes.is_none() {
         print_line(&format!("Found {} invalid bytes at the end of {name}", rest.len()));
     }
     if !file_gaps.is_empty() {
         gaps.push((absolute_path(path).display().to_string(), file_gaps));
     }
+
     Ok(())
 }
 
@@ -217,6 +224,7 @@ impl BatchPrinter<'_> {
         let unreadable = |error: ottla_record::BatchError| {
             uncaught_exception("org.apache.kafka.common.KafkaException", &error.to_string())
         };
+
         let control = batch.header().attributes.is_control();
         for record in batch.records(&DecompressLimits::default()).map_err(unreadable)? {
             let record = record.map_err(unreadable)?;
@@ -225,12 +233,14 @@ impl BatchPrinter<'_> {
                 self.gaps.push(format!("  {} is followed by {offset}", self.last_offset));
             }
             self.last_offset = offset;
+
             if self.options.print_metadata {
                 append_record_line(batch, &record, text);
                 if control {
                     text.push_str(&format_control_record(&record));
                 }
             }
+
             if self.options.print_contents && !control {
                 let mut prefix = if self.options.print_metadata { " " } else { "| " };
                 let (key, value) = self.options.parser.parse(&record)?;
@@ -241,6 +251,7 @@ impl BatchPrinter<'_> {
                     }
                 }
             }
+
             text.push('\n');
         }
         Ok(())
@@ -265,6 +276,7 @@ fn batch_line(position: u64, batch: &Batch, valid: bool) -> String {
     } else {
         "OptionalLong.empty".to_owned()
     };
+
     format!(
         "baseOffset: {} lastOffset: {} count: {} baseSequence: {sequence} lastSequence: \
          {last_sequence} producerId: {} producerEpoch: {} partitionLeaderEpoch: {} \
@@ -322,6 +334,7 @@ fn format_control_record(record: &Record) -> String {
         Ok(ControlType::Unknown(id)) => return format!(" controlType: UNKNOWN({id})"),
         Err(error) => return format!(" controlType: {error}"),
     };
+
     let value = record.value.clone().unwrap_or_default();
     let version = Reader::new(value.clone()).i16("version").unwrap_or_default();
     let decoded = CONTROL_RECORDS

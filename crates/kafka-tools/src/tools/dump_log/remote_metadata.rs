@@ -26,78 +26,76 @@ pub(super) fn format(value: Bytes) -> Result<String, Box<dyn std::error::Error>>
     let custom = |bytes: Option<Bytes>| {
         bytes.map_or_else(
             || "Optional.empty".to_owned(),
-            |it| format!("Optional[CustomMetadata{{{} bytes}}]", it.len()),
+            |bytes| format!("Optional[CustomMetadata{{{} bytes}}]", bytes.len()),
         )
     };
     let segment_id = |partition: String, id| {
         format!("remoteLogSegmentId=RemoteLogSegmentId{{topicIdPartition={partition}, id={id}}}")
     };
-    Ok(
-        match (
-            reader.uvarint("frame version")?,
-            reader.uvarint("type")?,
-            reader.uvarint("version")?,
-        ) {
-            (1, 0, 0) => {
-                let it = RemoteLogSegmentMetadataRecord::decode(reader, 0)?;
-                let of = &it.remote_log_segment_id.topic_id_partition;
-                let epochs: BTreeMap<_, _> = it
-                    .segment_leader_epochs
-                    .iter()
-                    .map(|it| (it.leader_epoch, it.offset))
-                    .collect();
-                let epochs: Vec<_> =
-                    epochs.iter().map(|(epoch, offset)| format!("{epoch}={offset}")).collect();
-                format!(
-                    "RemoteLogSegmentMetadata{{{}, startOffset={}, endOffset={}, brokerId={}, maxTimestampMs={}, eventTimestampMs={}, \
+
+    let frame = reader.uvarint("frame version")?;
+    let kind = reader.uvarint("type")?;
+    let version = reader.uvarint("version")?;
+    Ok(match (frame, kind, version) {
+        (1, 0, 0) => {
+            let record = RemoteLogSegmentMetadataRecord::decode(reader, 0)?;
+            let partition = &record.remote_log_segment_id.topic_id_partition;
+            let epochs: BTreeMap<_, _> = record
+                .segment_leader_epochs
+                .iter()
+                .map(|entry| (entry.leader_epoch, entry.offset))
+                .collect();
+            let epochs: Vec<_> =
+                epochs.iter().map(|(epoch, offset)| format!("{epoch}={offset}")).collect();
+            format!(
+                "RemoteLogSegmentMetadata{{{}, startOffset={}, endOffset={}, brokerId={}, maxTimestampMs={}, eventTimestampMs={}, \
                  segmentLeaderEpochs={{{}}}, segmentSizeInBytes={}, customMetadata={}, state={}, txnIdxEmpty={}}}",
-                    segment_id(
-                        format!("{}:{}-{}", of.id, of.name, of.partition),
-                        it.remote_log_segment_id.id
-                    ),
-                    it.start_offset,
-                    it.end_offset,
-                    it.broker_id,
-                    it.max_timestamp_ms,
-                    it.event_timestamp_ms,
-                    epochs.join(", "),
-                    it.segment_size_in_bytes,
-                    custom(it.custom_metadata),
-                    state(&SEGMENT_STATES, it.remote_log_segment_state),
-                    it.txn_index_empty,
-                )
-            }
-            (1, 1, 0) => {
-                let it = RemoteLogSegmentMetadataUpdateRecord::decode(reader, 0)?;
-                let of = &it.remote_log_segment_id.topic_id_partition;
-                format!(
-                    "RemoteLogSegmentMetadataUpdate{{{}, customMetadata={}, state={}, eventTimestampMs={}, brokerId={}}}",
-                    segment_id(
-                        format!("{}:{}-{}", of.id, of.name, of.partition),
-                        it.remote_log_segment_id.id
-                    ),
-                    custom(it.custom_metadata),
-                    state(&SEGMENT_STATES, it.remote_log_segment_state),
-                    it.event_timestamp_ms,
-                    it.broker_id,
-                )
-            }
-            (1, 2, 0) => {
-                let it = RemotePartitionDeleteMetadataRecord::decode(reader, 0)?;
-                let of = &it.topic_id_partition;
-                format!(
-                    "RemotePartitionDeleteMetadata{{topicPartition={}:{}-{}, state={}, eventTimestampMs={}, brokerId={}}}",
-                    of.id,
-                    of.name,
-                    of.partition,
-                    state(&PARTITION_STATES, it.remote_partition_delete_state),
-                    it.event_timestamp_ms,
-                    it.broker_id,
-                )
-            }
-            (frame, kind, version) => {
-                return Err(ottla_tier::InvalidEvent::Unknown(frame, kind, version).into());
-            }
-        },
-    )
+                segment_id(
+                    format!("{}:{}-{}", partition.id, partition.name, partition.partition),
+                    record.remote_log_segment_id.id
+                ),
+                record.start_offset,
+                record.end_offset,
+                record.broker_id,
+                record.max_timestamp_ms,
+                record.event_timestamp_ms,
+                epochs.join(", "),
+                record.segment_size_in_bytes,
+                custom(record.custom_metadata),
+                state(&SEGMENT_STATES, record.remote_log_segment_state),
+                record.txn_index_empty,
+            )
+        }
+        (1, 1, 0) => {
+            let record = RemoteLogSegmentMetadataUpdateRecord::decode(reader, 0)?;
+            let partition = &record.remote_log_segment_id.topic_id_partition;
+            format!(
+                "RemoteLogSegmentMetadataUpdate{{{}, customMetadata={}, state={}, eventTimestampMs={}, brokerId={}}}",
+                segment_id(
+                    format!("{}:{}-{}", partition.id, partition.name, partition.partition),
+                    record.remote_log_segment_id.id
+                ),
+                custom(record.custom_metadata),
+                state(&SEGMENT_STATES, record.remote_log_segment_state),
+                record.event_timestamp_ms,
+                record.broker_id,
+            )
+        }
+        (1, 2, 0) => {
+            let record = RemotePartitionDeleteMetadataRecord::decode(reader, 0)?;
+            let partition = &record.topic_id_partition;
+            format!(
+                "RemotePartitionDeleteMetadata{{topicPartition={}:{}-{}, state={}, eventTimestampMs={}, brokerId={}}}",
+                partition.id,
+                partition.name,
+                partition.partition,
+                state(&PARTITION_STATES, record.remote_partition_delete_state),
+                record.event_timestamp_ms,
+                record.broker_id,
+            )
+        }
+        _ => {
+            return Err(ottla_tier::InvalidEvent::Unknown(frame, kind, version).into());
+        }
+    })
 }

@@ -53,6 +53,7 @@ pub(super) fn build_tree(files: &MetadataFiles) -> Node {
             directory(all.iter().map(|(key, value)| (key, file(format_double(*value))))),
         )
     });
+
     let parts = [
         ("provenance", file(format!("offset {last_offset}, epoch {epoch}, time {time}"))),
         ("features", features_node(image)),
@@ -106,6 +107,7 @@ pub(super) fn build_tree(files: &MetadataFiles) -> Node {
             ),
         ),
     ];
+
     let local = [
         ("version", file(crate::VERSION)),
         ("commitId", file(concat!("ottla-", env!("CARGO_PKG_VERSION")))),

@@ -73,6 +73,7 @@ impl PerfReport {
             }
             return;
         }
+
         let now = millis(self.started.elapsed());
         for run in receipt.tags.chunk_by(u64::eq) {
             let sent = SendInfo::from_tag(run.first().copied().unwrap_or_default());
@@ -81,19 +82,19 @@ impl PerfReport {
                 self.window = WindowStats::starting_at(sent.millis);
                 self.steady = Some(WindowStats::starting_at(sent.millis));
             }
-            for stats in [&mut self.window, &mut self.total]
-                .into_iter()
-                .chain(self.steady.as_mut().filter(|_| sent.is_steady))
-            {
+
+            let steady = if sent.is_steady { self.steady.as_mut() } else { None };
+            for stats in [&mut self.window, &mut self.total].into_iter().chain(steady) {
                 stats.bytes += sent.bytes * count;
                 stats.latencies.add(now - sent.millis, count);
             }
         }
+
         if self.window.start_ms + self.interval <= now {
             if self.steady.as_ref().is_some_and(|steady| steady.start_ms == self.window.start_ms) {
                 print_line("In steady state.");
             }
-            print_line(&format!("{}.", self.window.format_line(now, "", (1, 1))));
+            print_line(&format!("{}.", self.window.format_line(now, "", 1, 1)));
             self.window = WindowStats::starting_at(now);
         }
     }
@@ -108,7 +109,7 @@ impl PerfReport {
                 [500, 950, 990, 999].map(|thousandths| stats.latencies.quantile(thousandths));
             print_line(&format!(
                 "{}, {p50} ms 50th, {p95} ms 95th, {p99} ms 99th, {p999} ms 99.9th.",
-                stats.format_line(now, name, (6, 2))
+                stats.format_line(now, name, 6, 2)
             ));
         }
     }
@@ -119,7 +120,13 @@ impl WindowStats {
         Self { start_ms, ..Self::default() }
     }
 
-    fn format_line(&self, now: u64, name: &str, (rate_digits, digits): (usize, usize)) -> String {
+    fn format_line(
+        &self,
+        now: u64,
+        name: &str,
+        rate_digits: usize,
+        latency_digits: usize,
+    ) -> String {
         let count = self.latencies.count();
         let seconds = (now - self.start_ms).max(1) as f64 / 1e3;
         let rate = count as f64 / seconds;
@@ -128,7 +135,7 @@ impl WindowStats {
         let max = self.latencies.max() as f64;
         format!(
             "{count}{name} records sent, {rate:.rate_digits$} records/sec ({megabytes:.2} MB/sec), \
-             {mean:.digits$} ms avg latency, {max:.digits$} ms max latency"
+             {mean:.latency_digits$} ms avg latency, {max:.latency_digits$} ms max latency"
         )
     }
 }

@@ -36,6 +36,7 @@ impl RecordSource {
         let mut random = Rng::with_seed(
             parse_argument::<i64>(args, "random-seed", "Long")?.unwrap_or_default().cast_unsigned(),
         );
+
         let distribution = args.value("key-distribution").unwrap_or("none").to_lowercase();
         let keys = match (distribution.as_str(), parse_positive_argument(args, "record-key-range")?)
         {
@@ -47,6 +48,7 @@ impl RecordSource {
                 ));
             }
         };
+
         let values = match (
             parse_positive_argument(args, "record-size")?.and_then(|it| usize::try_from(it).ok()),
             args.value("payload-file"),
@@ -63,6 +65,7 @@ impl RecordSource {
             )?),
             _ => ValueSource::Numbers(String::new()),
         };
+
         Ok(Self { random, values, keys, key: String::new() })
     }
 
@@ -96,19 +99,22 @@ fn read_payloads(path: &str, delimiter: &str) -> ToolResult<Vec<String>> {
         }
         text => text.unwrap_or_default(),
     };
+
     // Every line ending in `text` is an LF by now, so a CR in the delimiter, literal or escaped, would never match.
     let delimiter = ["\r\n", r"\r\n", "\r", r"\r"]
         .iter()
-        .fold(delimiter.to_owned(), |it, cr| it.replace(cr, "\n"));
+        .fold(delimiter.to_owned(), |delimiter, cr| delimiter.replace(cr, "\n"));
     let delimiter = Dialect::Java
         .compile(&delimiter)
         .map_err(|error| EarlyExit::illegal_argument(error.to_string()))?;
+
     // Blank lines would become empty records, and so skew the results.
-    let payloads = delimiter.split(&text).filter(|it| !it.trim().is_empty());
+    let payloads = delimiter.split(&text).filter(|payload| !payload.trim().is_empty());
     let payloads: Vec<String> = payloads.map(str::to_owned).collect();
     if payloads.is_empty() {
         return Err(EarlyExit::illegal_argument("File does not exist or empty file provided."));
     }
+
     print_line(&format!("Number of records read: {}", payloads.len()));
     Ok(payloads)
 }

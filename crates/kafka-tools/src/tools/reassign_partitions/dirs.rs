@@ -157,6 +157,7 @@ async fn request_moves(
         let broker_targets = targets.iter().filter(|(replica, _)| replica.broker == broker);
         let moves: Vec<_> =
             broker_targets.map(|(replica, dir)| (replica.partition.clone(), dir.clone())).collect();
+
         let outcomes = admin
             .move_replicas_to_dirs(node, &moves)
             .await

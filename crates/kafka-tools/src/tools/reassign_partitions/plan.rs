@@ -50,6 +50,7 @@ impl ReassignmentPlan {
             field(value, "version")?;
         }
         check_version(value)?;
+
         let mut plan = Self::default();
         let Some(partitions) = value.get("partitions") else { return Ok(plan) };
         for (element, entry) in decode_array(partitions)?.iter().enumerate() {
@@ -62,6 +63,7 @@ impl ReassignmentPlan {
             }
             plan.partitions.push((topic_partition, replicas));
         }
+
         plan.file = Some(document.without_value());
         Ok(plan)
     }
@@ -88,6 +90,7 @@ impl ReassignmentPlan {
             let exit = command_failed("Partition replica list cannot be empty");
             return Err(self.locate(exit, |_, replicas| replicas.is_empty()));
         }
+
         let duplicated =
             duplicates(self.partitions.iter().map(|(topic_partition, _)| topic_partition));
         if !duplicated.is_empty() {
@@ -98,6 +101,7 @@ impl ReassignmentPlan {
             let mut seen = BTreeSet::new();
             return Err(self.locate(exit, |name, _| !seen.insert(name.clone())));
         }
+
         let repeated = |(topic_partition, replicas): &(TopicPartition, Vec<i32>)| {
             let list = super::comma_separated(duplicates(replicas.iter()));
             (!list.is_empty())
@@ -107,6 +111,7 @@ impl ReassignmentPlan {
         if repeated.is_empty() {
             return Ok(());
         }
+
         let list = repeated.join(". ");
         let exit = command_failed(format!(
             "Partition replica lists may not contain duplicate entries: {list}"
@@ -128,6 +133,7 @@ pub(super) fn read_topics_to_move(path: &str) -> ToolResult<(Vec<String>, JsonFi
         field(value, "version")?;
     }
     check_version(value)?;
+
     let entries = value.get("topics").map(decode_array).transpose()?.unwrap_or_default();
     let topic = |(element, entry)| {
         field(entry, "topic")
@@ -135,6 +141,7 @@ pub(super) fn read_topics_to_move(path: &str) -> ToolResult<(Vec<String>, JsonFi
             .map_err(|exit| document.with_location(element, exit))
     };
     let topics: Vec<String> = entries.iter().enumerate().map(topic).collect::<ToolResult<_>>()?;
+
     let mut seen = BTreeSet::new();
     if let Some(element) = topics.iter().position(|topic| !seen.insert(topic)) {
         let list =

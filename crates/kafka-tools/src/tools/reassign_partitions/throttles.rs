@@ -49,6 +49,7 @@ pub(super) async fn clear(admin: &Admin, plan: &ReassignmentPlan) -> ToolResult<
     let brokers: BTreeSet<i32> = live.chain(plan_brokers).collect();
     let mut brokers: Vec<i32> = brokers.into_iter().collect();
     sort_in_hash_map_order_by(&mut brokers, 16, |id| id.cast_unsigned());
+
     let plural = |count: usize| if count == 1 { "" } else { "s" };
     let list = join_ids(brokers.iter().copied());
     print_line(&format!(
@@ -58,6 +59,7 @@ pub(super) async fn clear(admin: &Admin, plan: &ReassignmentPlan) -> ToolResult<
     throttle::clear_broker_throttles(admin, brokers)
         .await
         .map_err(EarlyExit::execution_exception)?;
+
     let mut topics: Vec<&str> = plan.topics().into_iter().collect();
     sort_in_hash_map_order(&mut topics, 16, |topic| topic);
     let list = topics.join(",");

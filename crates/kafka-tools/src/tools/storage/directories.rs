@@ -36,12 +36,14 @@ impl MetaProperties {
         let get = |key: &str| {
             entries.iter().rev().find(|entry| entry.key == key).map(|entry| entry.value.clone())
         };
+
         let version = get("version").unwrap_or_else(|| "0".to_owned());
         let version = match version.trim().parse() {
             Ok(version @ (0 | 1)) => version,
             Ok(other) => return Err(format!("Unknown meta.properties version number {other}")),
             Err(_) => return Err(format!("Invalid meta.properties version string '{version}'")),
         };
+
         let key = if version == 0 { "broker.id" } else { "node.id" };
         let node_id = get(key).map(|value| {
             let invalid = |_| format!("Unable to read {key} as a base-10 number.");
@@ -51,6 +53,7 @@ impl MetaProperties {
         if version == 1 && node_id.is_none() {
             return Err(format!("Failed to find {key}"));
         }
+
         let cluster_id = get("cluster.id");
         let directory_id = get("directory.id");
         if let Some(id) = directory_id.as_ref().filter(|id| id.parse::<Uuid>().is_err()) {
@@ -59,6 +62,7 @@ impl MetaProperties {
         if version == 1 && cluster_id.is_none() {
             return Err("cluster.id was not found.".to_owned());
         }
+
         Ok(Self { version, cluster_id, node_id, directory_id })
     }
 
@@ -100,6 +104,7 @@ pub(super) fn print_info(directories: &[String]) -> ToolResult<()> {
             problems.push(format!("{directory} {problem}"));
             continue;
         }
+
         found.push(directory.as_str());
         match (MetaProperties::load(directory), &first) {
             (Err(reason), _) => problems
@@ -115,6 +120,7 @@ pub(super) fn print_info(directories: &[String]) -> ToolResult<()> {
             (Ok(Some(_)), Some(_)) => {}
         }
     }
+
     if first.as_ref().is_some_and(|meta| meta.version == 0) {
         problems.push(
             "The kafka configuration file appears to be for a cluster in KRaft mode, but the \
@@ -122,6 +128,7 @@ pub(super) fn print_info(directories: &[String]) -> ToolResult<()> {
                 .to_owned(),
         );
     }
+
     let print_section = |title: &str, lines: &[&str]| {
         if !lines.is_empty() {
             print_line(title);
@@ -139,6 +146,7 @@ pub(super) fn print_info(directories: &[String]) -> ToolResult<()> {
     }
     let lines: Vec<&str> = problems.iter().map(String::as_str).collect();
     print_section(if lines.len() == 1 { "Found problem:" } else { "Found problems:" }, &lines);
+
     if problems.is_empty() {
         return Ok(());
     }

@@ -30,6 +30,7 @@ fn print_state(group: &GroupDescription, verbose: bool) {
     if group.members.is_empty() {
         print_group_error(&format!("Streams group '{}' has no active members.", group.id));
     }
+
     let coordinator = format!("{} ({})", group.coordinator.address, group.coordinator.id);
     let (epoch, target) = group.epochs.unwrap_or_default();
     let widths = [column_width([&group.id]), coordinator.len().max(25), 25];
@@ -37,6 +38,7 @@ fn print_state(group: &GroupDescription, verbose: bool) {
         let epochs = if verbose { format_row(&[15, 25], &epochs) + " " } else { String::new() };
         print_line(&format!("{} {epochs}{members}", format_row(&widths, &first)));
     };
+
     row(
         ["GROUP", "COORDINATOR (ID)", "STATE"],
         ["GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH"],
@@ -57,6 +59,7 @@ fn print_members(streams: &StreamsGroup, verbose: bool) {
         column_width(streams.members.iter().map(|it| &it.process)),
         column_width(group.members.iter().map(|it| &it.client_id)),
     ];
+
     let row = |id: &str, epochs: [&str; 2], member: [&str; 3], rest: [&str; 3]| {
         let first = match verbose {
             true => {
@@ -67,22 +70,27 @@ fn print_members(streams: &StreamsGroup, verbose: bool) {
         };
         print_line(&format!("{first} {}", format_row(&trailing_widths, &rest)));
     };
+
     row(
         "GROUP",
         ["TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH"],
         ["MEMBER", "MEMBER-PROTOCOL", "MEMBER-EPOCH"],
         ["PROCESS", "CLIENT-ID", "ASSIGNMENTS"],
     );
-    for (member, it) in group.members.iter().zip(&streams.members) {
-        let tasks = format_task_assignment("", &it.tasks)
-            + &if verbose { format_task_assignment("TARGET-", &it.target) } else { String::new() };
-        let epochs = [group.epochs.unwrap_or_default().1, it.topology_epoch, it.epoch]
-            .map(|it| it.to_string());
+    for (member, details) in group.members.iter().zip(&streams.members) {
+        let tasks = format_task_assignment("", &details.tasks)
+            + &if verbose {
+                format_task_assignment("TARGET-", &details.target)
+            } else {
+                String::new()
+            };
+        let epochs = [group.epochs.unwrap_or_default().1, details.topology_epoch, details.epoch]
+            .map(|epoch| epoch.to_string());
         row(
             &group.id,
             [&epochs[0], &epochs[1]],
             [&member.id, "streams", &epochs[2]],
-            [&it.process, &member.client_id, &tasks],
+            [&details.process, &member.client_id, &tasks],
         );
     }
 }
@@ -111,9 +119,11 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -
         .flat_map(|(topic, indexes)| indexes.iter().map(|index| (topic.clone(), *index)))
         .collect();
     reset::sort_in_hash_order(&mut partitions, |it| it);
+
     let start_offsets = lookup_offsets(admin, &partitions, OffsetSpec::Earliest).await?;
     let end_offsets = lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?;
     let committed = admin.group_offsets(&group.id).await.map_err(runtime_exception)?;
+
     let widths = [column_width([&group.id]), column_width(partitions.iter().map(|it| &it.0)), 10];
     let row = |first: [&str; 3], offset_cells: [&str; 4]| {
         let offset_cells =
@@ -124,6 +134,7 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -
         ["GROUP", "TOPIC", "PARTITION"],
         ["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"],
     );
+
     for key in &partitions {
         let commit = committed.get(key);
         let end = end_offsets.get(key).copied();
