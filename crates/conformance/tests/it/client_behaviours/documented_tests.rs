@@ -1,14 +1,13 @@
-//! Checks that every test named in docs/compatibility.md and docs/guarantees.md exists.
+//! Checks that every test named in docs/testing/evidence.md exists.
 
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
 /// Each table's page, header row and minimum number of rows.
-const TABLES: [(&str, &str, usize); 3] = [
-    (include_str!("../../../../../docs/compatibility.md"), "| behaviour | test |", 32),
-    (include_str!("../../../../../docs/guarantees.md"), "| producer | waits for |", 6),
-    (include_str!("../../../../../docs/guarantees.md"), "| consumer | what a fault can cost |", 3),
+const TABLES: [(&str, &str, usize); 2] = [
+    (include_str!("../../../../../docs/testing/evidence.md"), "| behaviour | test |", 32),
+    (include_str!("../../../../../docs/testing/evidence.md"), "| guarantee | test |", 15),
 ];
 const NOT_OFFERED: &str = "not offered yet";
 
