@@ -88,6 +88,7 @@ fn endpoints(setting: &dyn Fn(&str) -> Option<String>) -> Result<Vec<(String, Ho
             listeners.push((name.to_uppercase(), HostPort::new(host, port)));
         }
     }
+
     let names = setting("controller.listener.names");
     let names = names
         .ok_or_else(|| format!("controller.listener.names was not found. {INVALID_FILE_HINT}"))?;

@@ -79,9 +79,11 @@ pub fn decode(
     else {
         return Ok(None);
     };
+
     let key = key_schema.read_json(0, &mut reader, JsonStyle::Kafka)?;
     let mut record = CoordinatorRecord { kind, name: &key_schema.name, key, value: None };
     let Some(value) = value else { return Ok(Some(record)) };
+
     let mut reader = Reader::new(value);
     let version = reader.i16("version")?;
     let mut data = value_schema.read_json(version, &mut reader, JsonStyle::Kafka)?;
@@ -93,6 +95,7 @@ pub fn decode(
             decode_consumer_protocol_field(member, "assignment", "ConsumerProtocolAssignment");
         }
     }
+
     record.value = Some((version, data));
     Ok(Some(record))
 }

@@ -44,6 +44,7 @@ pub async fn list_offsets(
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
         }
     };
+
     send_to_leaders(client, topics, "Describe", request, |response, report| {
         for topic in response.topics {
             for it in topic.partitions {
@@ -99,6 +100,7 @@ where
     let what = "partition".to_owned();
     let no_leader = BrokerError { what, code: ErrorCode::LeaderNotAvailable, message: None };
     let no_leader = Arc::new(ClientError::from(no_leader));
+
     let mut results = PartitionResults::new();
     let mut by_leader = BTreeMap::<NodeId, TopicPartitions>::new();
     for topic in topics {
@@ -114,6 +116,7 @@ where
             }
         }
     }
+
     let send = |(leader, led): (NodeId, TopicPartitions)| {
         let client = client.clone();
         let request = request(led.clone());
@@ -121,6 +124,7 @@ where
             (led, async { client.connect_to_broker(leader).await?.send(&request).await }.await)
         }
     };
+
     for (led, response) in JoinSet::from_iter(by_leader.into_iter().map(send)).join_all().await {
         let mut set = |topic: &str, index: i32, result: PartitionResult<T>| {
             let slot = results.get_mut(topic).zip(PartitionIndex::from_wire(index));
@@ -128,6 +132,7 @@ where
                 *slot = result;
             }
         };
+
         match response.map_err(Arc::new) {
             Ok(response) => read(response, &mut |topic, index, code, value| {
                 let checked = BrokerError::check(code, None, || {
@@ -146,5 +151,6 @@ where
             }
         }
     }
+
     results
 }

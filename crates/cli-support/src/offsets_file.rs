@@ -34,6 +34,7 @@ pub(crate) fn parse_rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
         (1..).zip(text.lines()).filter(|(_, line)| !is_blank_line(line)).collect();
     let mut headers = lines.iter().filter(|(_, line)| Columns::from_header(line).is_some());
     let first_header = headers.next().map_or(0, |(number, _)| *number);
+
     let mut columns: Option<Columns> = None;
     let mut rows: Vec<OffsetRow> = Vec::new();
     for (number, line) in lines {
@@ -41,6 +42,7 @@ pub(crate) fn parse_rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
             columns = Some(header);
             continue;
         }
+
         let read = match &columns {
             Some(columns) => columns.parse_row(number, line),
             None => parse_headerless_row(number, line),
@@ -62,6 +64,7 @@ pub(crate) fn parse_rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
             }
             Err(error) => error,
         };
+
         // Skip a single-cell title line above the header.
         let is_title = number < first_header
             && [',', ';', '\t']
@@ -71,6 +74,7 @@ pub(crate) fn parse_rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
             return Err(error);
         }
     }
+
     if rows.is_empty() {
         return Err(LineError::new(1, "the file has no offsets"));
     }
@@ -180,10 +184,12 @@ impl Columns {
     fn parse_row(&self, number: usize, line: &str) -> Result<Option<OffsetRow>, LineError> {
         let cells =
             split_cells(line, self.separator).map_err(|message| LineError::new(number, message))?;
+
         // Tables show a dash where a group has no offset.
         if cells.get(self.offset).is_some_and(|cell| cell == "-") {
             return Ok(None);
         }
+
         // Detect an offset such as `1,000` that was split into two cells at its thousands separator. Skip this check
         // for a tool's space-separated table, where extra cells come from spaces in a later column, such as the client
         // ID.
@@ -200,6 +206,7 @@ impl Columns {
             );
             return Err(LineError::new(number, message));
         }
+
         self.parse_cells(number, &cells).map(Some)
     }
 
@@ -222,6 +229,7 @@ impl Columns {
                 )
             })
         };
+
         let topic = cell(self.topic, "topic")?.to_owned();
         let partition = number(self.partition, "partition", i64::from(i32::MAX))?;
         let offset = number(self.offset, "offset", i64::MAX)?;
@@ -249,6 +257,7 @@ fn split_cells(line: &str, separator: char) -> Result<Vec<String>, &'static str>
     if separator == ' ' {
         return Ok(line.split_whitespace().map(str::to_owned).collect());
     }
+
     let mut found = Vec::new();
     let mut rest = line;
     loop {
@@ -263,15 +272,18 @@ fn split_cells(line: &str, separator: char) -> Result<Vec<String>, &'static str>
                 (cell.trim().to_owned(), after)
             }
         };
+
         found.push(cell);
         match after {
             Some(after) => rest = after,
             None => break,
         }
     }
+
     while found.len() > 1 && found.last().is_some_and(String::is_empty) {
         found.pop();
     }
+
     // A spreadsheet that did not split the line into cells quotes the entire line.
     match &found[..] {
         [whole] if line.contains('"') && whole.contains(separator) => split_cells(whole, separator),

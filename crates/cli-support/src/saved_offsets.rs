@@ -45,6 +45,7 @@ pub async fn load(
     let read = parse_rows(&text).and_then(|rows| offsets_by_group(rows, only));
     let (mut plans, duplicates) =
         read.map_err(|error| LoadOffsetsError::Invalid(vec![with_path(&error)]))?;
+
     let is_missing = |group: &&&str| !plans.contains_key(**group);
     let missing_groups = named
         .iter()
@@ -54,16 +55,19 @@ pub async fn load(
     if !missing_groups.is_empty() {
         return Err(LoadOffsetsError::Invalid(missing_groups));
     }
+
     plans.retain(|group, _| groups.contains(group));
     let topics = plans.values().flat_map(|plan| plan.keys().map(|(topic, _)| topic.as_str()));
     let topics: Vec<&str> = topics.collect::<BTreeSet<&str>>().into_iter().collect();
     let metadata = client.metadata(Some(&topics), false).await.map_err(LoadOffsetsError::Client)?;
+
     if unknown_partition_errors(&plans, &metadata, &[]).is_empty() {
         let without_lines =
             |plan: Offsets| plan.into_iter().map(|(key, (at, _))| (key, at)).collect();
         let plans = plans.into_iter().map(|(group, plan)| (group, without_lines(plan))).collect();
         return Ok((plans, duplicates.iter().map(|error| with_path(error)).collect()));
     }
+
     let all = client.metadata(None, false).await.map_err(LoadOffsetsError::Client)?.topics;
     let all: Vec<&str> = all.iter().map(|topic| topic.name.as_str()).collect();
     Err(LoadOffsetsError::Invalid(

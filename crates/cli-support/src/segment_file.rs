@@ -70,6 +70,7 @@ pub fn walk_batches(data: Bytes, mut visit: impl FnMut(u64, &Batch, bool)) -> Op
     let len = data.len();
     let mut batches = ottla_record::Batches::new(data);
     let mut corruption = None;
+
     loop {
         let position = (len - batches.rest().len()) as u64;
         match batches.next() {
@@ -86,6 +87,7 @@ pub fn walk_batches(data: Bytes, mut visit: impl FnMut(u64, &Batch, bool)) -> Op
             }
         }
     }
+
     // The rest is an incomplete batch.
     let rest = batches.rest();
     if corruption.is_none() && rest.iter().any(|byte| *byte != 0) {

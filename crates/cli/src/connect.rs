@@ -37,12 +37,14 @@ pub(crate) fn build_settings(args: &ConnectionArgs) -> Result<Settings, Failure>
     let bootstrap = HostPort::parse_list(&args.brokers).map_err(|error| {
         Failure::usage(error.to_string()).with_hint("Set the brokers with -b or OTTLA_BROKERS.")
     })?;
+
     let mut properties = args.configs.properties.clone();
     let mut set = |key: &str, value: String, origin: Origin| {
         if origin == Origin::CommandLine || !properties.contains_key(key) {
             properties.insert(key.to_owned(), value);
         }
     };
+
     let timeout_ms = args.timeout.max(1).saturating_mul(1000);
     for key in ["request.timeout.ms", "default.api.timeout.ms", "delivery.timeout.ms"] {
         set(key, timeout_ms.to_string(), args.origins.timeout);
@@ -54,10 +56,12 @@ pub(crate) fn build_settings(args: &ConnectionArgs) -> Result<Settings, Failure>
     if args.origins.timeout == Origin::CommandLine {
         properties.remove("max.block.ms");
     }
+
     let mut options = ClientOptions::new(bootstrap);
     options.metadata_max_age = METADATA_MAX_AGE;
     let mut settings =
         Settings::new(options, &properties).map_err(|error| args.configs.failure(&error))?;
+
     let client = &mut settings.client;
     client.start_patience = startup_timeout(client.api_timeout);
     client.connection.outbound.connect_timeout = client.api_timeout.min(MAX_CONNECT_TIMEOUT);

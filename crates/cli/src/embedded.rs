@@ -157,6 +157,7 @@ impl EmbeddedCommand {
             |what: &str| Failure::usage(format!("{what} is only available on the command line"));
         let (_, effect, permitted) =
             ALLOWED.iter().find(|it| it.0 == name).ok_or_else(|| unavailable("this command"))?;
+
         let mut definition = ClientCommand::command();
         let matches = definition.try_get_matches_from_mut(words).map_err(usage_failure)?;
         let (mut leaf, mut given): (&clap::Command, &ArgMatches) = (&definition, &matches);
@@ -164,6 +165,7 @@ impl EmbeddedCommand {
             leaf = leaf.find_subcommand(name).ok_or_else(|| unavailable("this command"))?;
             given = inner;
         }
+
         let ids = leaf.get_arguments().map(|argument| argument.get_id().as_str());
         let is_given = |id: &&str| {
             given.ids().any(|it| it == *id)
@@ -173,6 +175,7 @@ impl EmbeddedCommand {
         if let Some(id) = ids.iter().find(|id| permitted.split(' ').all(|it| it != **id)) {
             return Err(unavailable(&format!("the option {}", id.replace('_', "-"))));
         }
+
         Ok(Self {
             changes_cluster: *effect == Effect::Changes && !ids.contains(&"dry_run"),
             command: ClientCommand::from_arg_matches(&matches).map_err(usage_failure)?,

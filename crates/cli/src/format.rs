@@ -47,6 +47,7 @@ impl RecordFormat {
                 plain => literal.extend(plain.to_string().into_bytes()),
             }
         }
+
         if !literal.is_empty() {
             pieces.push(FormatPiece::Literal(literal));
         }

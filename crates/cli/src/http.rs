@@ -59,6 +59,7 @@ impl HttpArgs {
         let target = self.resolve_target()?;
         let scheme = if target.tls.is_some() { "https" } else { "http" };
         let context = format!("failed to fetch {scheme}://{}{path}", target.address);
+
         let result = tokio::time::timeout(REQUEST_TIMEOUT, target.send(path, post)).await;
         let (status, status_text, body) = match result {
             Ok(Ok(response)) => response,
@@ -70,6 +71,7 @@ impl HttpArgs {
             }
             Err(_) => return Err(connection_failure(format!("{context}: timed out"))),
         };
+
         match status {
             200..300 => Ok(body),
             401 => {

@@ -76,6 +76,7 @@ impl Cli {
             arguments.insert(1, OsString::from("server"));
         }
         commands::load::escape_tool_flags(&mut arguments);
+
         let mut command = Self::command();
         let mut matches = command
             .try_get_matches_from_mut(&arguments)
@@ -84,11 +85,13 @@ impl Cli {
         let origins = find_origins(&matches);
         let cli = Self::from_arg_matches_mut(&mut matches);
         let mut cli = cli.map_err(|error| error.format(&mut command))?;
+
         cli.connection.origins = origins;
         cli.connection.brokers_given = origins.brokers != Origin::Default;
         cli.connection.quiet = cli.quiet;
         cli.connection.is_read_only = is_read_only;
         restore_properties(&arguments, &mut cli.connection.properties);
+
         if let Some(message) = cli.find_unused_client_option() {
             return Err(command.error(ErrorKind::ArgumentConflict, message));
         }
@@ -281,6 +284,7 @@ async fn dispatch(
             cli.connection.load_configs(has_own_brokers, terminal)?;
         }
     }
+
     let connection = &cli.connection;
     match cli.command {
         Some(Command::Topic(command)) => commands::topic::run(command, connection, terminal).await,

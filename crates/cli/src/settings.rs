@@ -29,10 +29,11 @@ pub fn read_settings(
 pub(crate) fn validate_config(input: &Input) -> Result<Loaded, Rejected> {
     let mut loaded = load(input, &SystemLookup)?;
     let config = &loaded.config;
-    let Some(path) = config.metrics_rules.as_ref().filter(|_| config.http_listener.is_some())
-    else {
+    let Some(path) = &config.metrics_rules else { return Ok(loaded) };
+    if config.http_listener.is_none() {
         return Ok(loaded);
-    };
+    }
+
     let read = read_properties(path.as_ref()).map_err(|error| error.to_string());
     let rules = read
         .and_then(|text| MetricsRules::parse(&text).map_err(|error| format_with_causes(&error)));

@@ -50,6 +50,7 @@ impl Cli {
             _ => no_client,
         };
         let no_tuning = no_client.or_else(|| self.is_load_tool().then_some(TOOL_REASON));
+
         let origins = self.connection.origins;
         let is_given = |origin| origin == Origin::CommandLine;
         let options = [
@@ -64,6 +65,7 @@ impl Cli {
             ("--no-header", self.no_header, no_results),
             ("--quiet", self.quiet, self.is_load_tool().then_some(TOOL_REASON)),
         ];
+
         let given = options.into_iter().filter(|(_, is_given, _)| *is_given);
         given
             .filter_map(|(name, _, reason)| Some(format!("{name} has no effect: {}", reason?)))

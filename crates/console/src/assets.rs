@@ -59,13 +59,17 @@ impl Asset {
             (header::VARY, "Accept-Encoding"),
             (header::ETAG, tag.as_str()),
         ];
+
+        if text(header::IF_NONE_MATCH) == tag {
+            return (StatusCode::NOT_MODIFIED, headers).into_response();
+        }
+
         let accepts_gzip = text(header::ACCEPT_ENCODING).split(',').any(|it| it.trim() == "gzip");
-        match compressed.clone().filter(|_| accepts_gzip) {
-            _ if text(header::IF_NONE_MATCH) == tag => {
-                (StatusCode::NOT_MODIFIED, headers).into_response()
+        match compressed.clone() {
+            Some(body) if accepts_gzip => {
+                (headers, [(header::CONTENT_ENCODING, "gzip")], body).into_response()
             }
-            Some(body) => (headers, [(header::CONTENT_ENCODING, "gzip")], body).into_response(),
-            None => (headers, self.bytes).into_response(),
+            _ => (headers, self.bytes).into_response(),
         }
     }
 }

@@ -31,6 +31,7 @@ pub(crate) fn check_host(settings: &Settings, request: &Parts) -> Result<Browser
     let host = authority.host().trim_start_matches('[').trim_end_matches(']');
     let address = host.parse::<IpAddr>().ok();
     let is_localhost = host.eq_ignore_ascii_case("localhost");
+
     // By default nginx adds no header, but it uses HTTP/1.0, which no browser does.
     let is_proxied = request.version < Version::HTTP_11
         || PROXY_HEADERS.iter().any(|name| request.headers.contains_key(*name));
@@ -38,11 +39,13 @@ pub(crate) fn check_host(settings: &Settings, request: &Parts) -> Result<Browser
     if settings.is_loopback && names_loopback && !is_proxied {
         return Ok(BrowserLocation::Local);
     }
+
     if settings.mode == ConsoleMode::Local {
         return Err("by default, the console serves only browsers that open localhost directly; for a proxy or \
                     another host name, set ottla.console.mode to read-only or read-write"
             .to_owned());
     }
+
     let is_allowed = settings.allowed_hosts.iter().any(|it| it.eq_ignore_ascii_case(host));
     if is_localhost || address.is_some() || is_allowed {
         return Ok(BrowserLocation::Remote);
@@ -82,8 +85,16 @@ pub(crate) fn peer_address(request: &Parts) -> Option<SocketAddr> {
 
 pub(crate) fn host_header(request: &Parts) -> Option<Authority> {
     let mut values = request.headers.get_all(header::HOST).iter();
-    let text = values.next().filter(|_| values.next().is_none())?.to_str().ok()?;
-    text.parse().ok().filter(|_| !text.contains('@'))
+    let value = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
+
+    let text = value.to_str().ok()?;
+    if text.contains('@') {
+        return None;
+    }
+    text.parse().ok()
 }
 
 #[cfg(test)]

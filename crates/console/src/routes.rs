@@ -106,11 +106,13 @@ async fn respond(console: Arc<Console>, request: Request) -> Response {
         let text = "the web console is off; to turn it on, set ottla.console.mode to read-only or read-write\n";
         return (StatusCode::NOT_FOUND, text).into_response();
     }
+
     let (head, body) = request.into_parts();
     let location = match guard::check_host(&console.settings, &head) {
         Ok(location) => location,
         Err(reason) => return (StatusCode::FORBIDDEN, reason + "\n").into_response(),
     };
+
     // A relative redirect also works behind a proxy that adds a prefix.
     let Some(path) = head.uri.path().strip_prefix("/console/") else {
         return Redirect::temporary("console/").into_response();
@@ -124,12 +126,14 @@ async fn respond(console: Arc<Console>, request: Request) -> Response {
             None => (StatusCode::NOT_FOUND, "no such page\n").into_response(),
         };
     };
+
     if head.method != Method::POST {
         return StatusCode::METHOD_NOT_ALLOWED.into_response();
     }
     if let Err(reason) = guard::check_origin(&head) {
         return ApiError::denied(reason).into_response();
     }
+
     let worker = match console.worker() {
         Ok(worker) => worker,
         Err(error) => {
@@ -137,6 +141,7 @@ async fn respond(console: Arc<Console>, request: Request) -> Response {
                 .into_response();
         }
     };
+
     // The task outlives a closed connection, so that a change is not cut off half way. It has its own timeout.
     let task = worker.spawn(async move || {
         if location == BrowserLocation::Remote && console.settings.cluster.has_host_acls() {

@@ -103,7 +103,8 @@ pub(crate) fn serve(
     let worker = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         // A security policy may deny this, and the timeouts hold without it.
         let _ = ottla_sys::lower_thread_priority(NICE_STEPS);
-        let (mut input, mut output) = (io::stdin().lock(), io::stdout().lock());
+        let mut input = io::stdin().lock();
+        let mut output = io::stdout().lock();
 
         loop {
             let mut length = [0; 4];

@@ -104,7 +104,8 @@ impl Session {
     }
 
     fn new_client(&self) -> Client {
-        let (mut options, brokers) = (self.options.clone(), self.brokers.lock());
+        let mut options = self.options.clone();
+        let brokers = self.brokers.lock();
         options
             .bootstrap
             .extend(brokers.iter().filter(|it| !self.options.bootstrap.contains(it)).cloned());

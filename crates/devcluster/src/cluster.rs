@@ -57,12 +57,14 @@ impl Cluster {
     ) -> Result<Self, Failure> {
         let child_exits = signal(SignalKind::child())
             .map_err(|error| failure("failed to install the SIGCHLD handler", &error))?;
+
         let network = Network::default();
         let size = ClusterSize { brokers: args.nodes, controllers: args.controllers };
         let port = (args.port != 0).then_some(args.port);
         let mut ports = LocalPorts(FreePorts::default(), Some(&network));
         let specs = plan::plan_nodes(size, port, data, &mut ports)
             .map_err(|error| failure("failed to allocate ports", &error))?;
+
         let overrides = args.overrides.iter().map(|text| {
             let (key, value) = text.split_once('=').ok_or_else(|| {
                 Failure::usage(format!("invalid override {text:?}: expected KEY=VALUE"))
@@ -70,6 +72,7 @@ impl Cluster {
             Ok((key.trim().to_owned(), value.trim().to_owned()))
         });
         let overrides = overrides.collect::<Result<Vec<_>, Failure>>()?;
+
         let mut id: Option<String> = None;
         for spec in &specs {
             let text = plan::render_properties(spec, &specs, &overrides).map_err(Failure::usage)?;
@@ -78,6 +81,7 @@ impl Cluster {
                 .map_err(|error| failure(&spec.dir.display().to_string(), &error))?;
             id = Some(format(&spec.properties_file(), id.as_deref())?);
         }
+
         let nodes = specs.into_iter().map(NodeProcess::new).collect();
         let LocalPorts(ports, _) = ports;
         Ok(Self { id: id.unwrap_or_default(), nodes, network, child_exits, _ports: ports })
@@ -174,12 +178,14 @@ impl Cluster {
     pub(crate) async fn stop(mut self, mut stops: mpsc::Receiver<()>) -> Exit {
         let faulty: Vec<_> = self.network.faulty_routes().into_keys().collect();
         self.network.change_routes(&faulty, |route| *route = Route::default());
+
         for node in &mut self.nodes {
             // Ignore errors: signalling fails for a node that is not running, which is already stopped.
             let _ = node
                 .send_signal(ProcessSignal::Continue)
                 .and_then(|()| node.send_signal(ProcessSignal::Terminate));
         }
+
         let all_exited = async {
             while self
                 .nodes
@@ -246,6 +252,7 @@ impl Cluster {
             }
             return write_stdout(&format!("{line}\n"));
         }
+
         let mut table = Table::new(&["node", "roles", "clients", "metrics", "pid"]);
         for node in &self.nodes {
             let port = |port: Option<u16>| {
@@ -259,6 +266,7 @@ impl Cluster {
                 node.pid().map_or_else(|| "-".to_owned(), |pid| pid.to_string()),
             ]);
         }
+
         write_stdout(&format!(
             "Ottla is ready: a cluster of {} nodes.\n{}  bootstrap.servers  {}\n  console            {}\n  \
              faults             curl http://{faults}/help\n  data               {}\nPress Ctrl-C to stop.\n",

@@ -65,6 +65,7 @@ impl ControlCommand {
         let Some((verb, rest)) = segments.split_first() else { return Some(Self::Show) };
         let numbers: Vec<u32> =
             rest.iter().map(|segment| segment.parse().ok()).collect::<Option<_>>()?;
+
         let action = match *verb {
             "kill" => Some(NodeAction::Kill),
             "stop" => Some(NodeAction::Stop),
@@ -77,9 +78,11 @@ impl ControlCommand {
             let [node] = numbers[..] else { return None };
             return Some(Self::Node(NodeId(node), action));
         }
+
         if let ("slow", [ms, node]) = (*verb, &numbers[..]) {
             return Some(Self::Node(NodeId(*node), NodeAction::Slow(millis(*ms))));
         }
+
         let (change, nodes) = match (*verb, &numbers[..]) {
             ("heal", []) => (RouteChange::Heal, &[][..]),
             ("cut" | "mute", nodes) => (RouteChange::SetState(RouteState::Held), nodes),
@@ -93,6 +96,7 @@ impl ControlCommand {
             [first, second] if first != second => (Some(NodeId(*first)), Some(NodeId(*second))),
             _ => return None,
         };
+
         Some(Self::Routes(
             PairSelector { first, second, is_bidirectional: *verb != "mute" },
             change,

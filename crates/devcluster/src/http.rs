@@ -40,15 +40,18 @@ async fn respond(
     if uri.path() == "/help" {
         return text(StatusCode::OK, HELP.to_owned());
     }
+
     let Some(command) = ControlCommand::parse(uri.path()) else {
         return text(StatusCode::NOT_FOUND, HELP.to_owned());
     };
+
     // Browsers send `Origin`. Reject such requests, so that a web page open on this machine cannot inject faults.
     let is_from_browser = headers.contains_key(header::ORIGIN);
     if command != ControlCommand::Show && (method != Method::POST || is_from_browser) {
         let advice = format!("curl -X POST {}\n", uri.path());
         return text(StatusCode::METHOD_NOT_ALLOWED, advice);
     }
+
     let (reply_tx, reply_rx) = oneshot::channel();
     let sent = commands.send((command, reply_tx)).await;
     match reply_rx.await {

@@ -50,11 +50,13 @@ pub async fn run(
         Some(()) = stops.recv() => return Ok(cluster.stop(stops).await),
         ready = cluster.wait_until_ready() => ready?,
     }
+
     let (command_tx, mut command_rx) = mpsc::channel(1);
     let faults = http::listen(command_tx).await;
     let faults =
         faults.map_err(|error| failure("failed to open the fault injection port", &error))?;
     cluster.print_addresses(args.format, data, &faults);
+
     loop {
         tokio::select! {
             biased;

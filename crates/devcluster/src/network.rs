@@ -126,12 +126,7 @@ impl Network {
             };
             match accepted {
                 Ok((inbound, peer)) => {
-                    tokio::spawn(self.clone().forward(
-                        inbound,
-                        peer,
-                        (to, target),
-                        refused.clone(),
-                    ));
+                    tokio::spawn(self.clone().forward(inbound, peer, to, target, refused.clone()));
                 }
                 // The client disconnected, or file descriptors are temporarily exhausted.
                 Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
@@ -144,7 +139,8 @@ impl Network {
         self,
         inbound: TcpStream,
         peer: SocketAddr,
-        (to, target): (NodeId, u16),
+        to: NodeId,
+        target: u16,
         refused: Arc<Notify>,
     ) {
         let processes = self.processes.clone();
@@ -153,17 +149,20 @@ impl Network {
             tokio::task::spawn_blocking(move || find_source_node(&processes, peer, proxy.ok()?))
                 .await;
         let from = origin.ok().flatten();
+
         let request_link =
             Link { pair: from.map(|from| (from, to)), routes: self.routes.subscribe() };
         let response_link =
             Link { pair: from.map(|from| (to, from)), routes: self.routes.subscribe() };
         let mut watched = request_link.clone();
+
         let forwarding = async {
             request_link.clone().wait_for_delivery(Instant::now()).await?;
             let outbound = TcpStream::connect(("127.0.0.1", target)).await;
             let outbound = outbound.inspect_err(|_| refused.notify_one())?;
             inbound.set_nodelay(true)?;
             outbound.set_nodelay(true)?;
+
             let (inbound_read, inbound_write) = inbound.into_split();
             let (outbound_read, outbound_write) = outbound.into_split();
             tokio::try_join!(
@@ -171,6 +170,7 @@ impl Network {
                 copy_through_link(outbound_read, inbound_write, response_link)
             )
         };
+
         // Ignore the result: an error on one side closes the other, which is all that the nodes need to see.
         tokio::select! {
             _ = forwarding => {}

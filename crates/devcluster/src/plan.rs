@@ -76,6 +76,7 @@ pub(crate) fn plan_nodes(
         let id = NodeId(number);
         let is_broker = number <= size.brokers;
         let is_controller = !is_broker || size.controllers == 0;
+
         let mut listener = |is_needed: bool| {
             let open = |ports: &mut _| {
                 let bound = PortAllocator::allocate_port(ports)?;
@@ -88,6 +89,7 @@ pub(crate) fn plan_nodes(
         };
         let broker = listener(is_broker)?;
         let controller = listener(is_controller)?;
+
         let client_port = match port {
             _ if !is_broker => None,
             None => Some(ports.allocate_port()?),
@@ -97,6 +99,7 @@ pub(crate) fn plan_nodes(
                 Some(next.ok_or_else(overflow)?)
             }
         };
+
         specs.push(NodeSpec {
             id,
             roles: match (is_broker, is_controller) {
@@ -165,10 +168,12 @@ fn node_properties(spec: &NodeSpec, all: &[NodeSpec]) -> Vec<(&'static str, Stri
             advertised.push(at(name, listener.proxy));
         }
     }
+
     let voter = |voter: &NodeSpec| {
         voter.controller.map(|listener| format!("{}@127.0.0.1:{}", voter.id, listener.proxy))
     };
     let voters: Vec<_> = all.iter().filter_map(voter).collect();
+
     let mut properties = vec![
         ("process.roles", spec.roles.to_owned()),
         ("node.id", spec.id.to_string()),

@@ -53,23 +53,28 @@ impl NodeProcess {
         if self.child.is_some() {
             return Err(io::Error::other("already running"));
         }
+
         let log = File::options().create(true).append(true).open(self.spec.log_file())?;
         let mut command = Command::new(program);
         std::os::unix::process::CommandExt::arg0(&mut command, "ottla");
         command.arg("server").arg(self.spec.properties_file());
         command.args(["--parent", &std::process::id().to_string()]);
+
         // `KAFKA_*` variables would override the node's properties file.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"KAFKA_") {
                 command.env_remove(name);
             }
         }
+
         // Use a separate process group, so that Ctrl-C reaches only the parent, which then stops the nodes.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
+
         // Pipe standard input, over which `set_sync_delay` sends the fsync delay to the node.
         let child = command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log).spawn()?;
         let pid = child.id();
         self.child = Some(child);
+
         if !self.sync_delay.is_zero() {
             self.set_sync_delay(self.sync_delay)?;
         }

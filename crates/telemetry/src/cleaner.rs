@@ -23,6 +23,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             s.replicas.cleaner.last_passes().iter().map(metric).fold(0.0, f64::max).trunc()
         });
     }
+
     register_gauge(telemetry, &names::CLEANER_RECOPY, &[], |s| {
         let passes = s.replicas.cleaner.last_passes();
         let written = passes.iter().map(|pass| pass.stats.written_bytes).sum();
@@ -39,6 +40,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         let since = s.replicas.cleaner.last_scan_time().map(|at| s.node.clock.now().since(at));
         since.map_or(0.0, |since| (1000.0 * since.as_secs_f64()).trunc())
     });
+
     register_gauge(telemetry, &names::SCRUB_BYTES, &[], |s| {
         u64_to_f64(s.replicas.scrub.bytes_verified())
     });
@@ -48,6 +50,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::SCRUB_DAMAGED, &[], |s| {
         u64_to_f64(s.replicas.scrub.corrupt_partition_count())
     });
+
     for (dir_index, path) in telemetry.replicas.directories.paths().enumerate() {
         let labels = label::Directory { path }.pairs();
         register_gauge(telemetry, &names::UNCLEANABLE_PARTITIONS, &labels, move |s| {

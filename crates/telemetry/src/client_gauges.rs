@@ -15,6 +15,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::CLIENT_INSTANCES, &[], |s| {
         usize_to_f64(s.client_metrics.counts().clients)
     });
+
     let counters: [(_, CounterMetric); 4] = [
         (&names::CLIENT_THROTTLES, |counts| counts.throttled),
         (&names::CLIENT_UNKNOWN_SUBSCRIPTIONS, |counts| counts.unknown_subscriptions),
@@ -26,6 +27,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             u64_to_f64(counter(&s.client_metrics.counts()))
         });
     }
+
     register_gauge_table(telemetry, &[&names::CLIENT_SOFTWARE], |s| {
         let mut software: BTreeMap<Labels, usize> = BTreeMap::new();
         for client in s.clients.all() {

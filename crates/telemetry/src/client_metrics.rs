@@ -141,6 +141,7 @@ impl ClientMetrics {
         if std::mem::replace(&mut client.terminated, terminating) {
             return Err(ErrorCode::InvalidRequest);
         }
+
         // A client may push immediately after fetching its subscription, and may send its final push at any time.
         let early =
             client.last_push.is_some_and(|last_push| now.since(last_push) < effective.interval);
@@ -148,6 +149,7 @@ impl ClientMetrics {
             counts.throttled += 1;
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
+
         client.last_push = Some(now);
         if subscription != effective.subscription {
             client.may_resubscribe = true;

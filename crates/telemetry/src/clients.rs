@@ -128,10 +128,15 @@ impl ClientConnection {
         let (name, version) = self.software.get().cloned().unwrap_or_default();
         let used = self.used_versions.iter().zip(0_i16..).filter_map(|(used, key)| {
             let used = used.load(Relaxed);
+            if used == 0 {
+                return None;
+            }
+
+            let api = ApiKey::from_key(key)?;
             let versions: Vec<u32> = (0..u32::BITS).filter(|bit| used >> bit & 1 == 1).collect();
-            let api = ApiKey::from_key(key).filter(|_| used != 0)?;
             Some(json!({"key": key, "name": api.name(), "versions": versions}))
         });
+
         json!({
             "clientId": self.id.get().map(Str::as_str).unwrap_or_default(),
             "softwareName": name.as_str(),

@@ -22,6 +22,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     if !telemetry.node.config.load().roles.controller {
         return;
     }
+
     let metrics: [(_, ImageMetric); 7] = [
         (&names::ACTIVE_BROKERS, |it| it.active_brokers),
         (&names::FENCED_BROKERS, |it| it.fenced_brokers),
@@ -36,6 +37,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             usize_to_f64(metric(&s.node.image.load().stats()))
         });
     }
+
     register_gauge(telemetry, &names::LAST_APPLIED_OFFSET, &[], last_applied_offset);
     register_gauge(telemetry, &names::LAST_APPLIED_TIMESTAMP, &[], last_timestamp);
     register_gauge(telemetry, &names::LAST_APPLIED_LAG, &[], |s| match stats(s).active {
@@ -46,11 +48,13 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         let end = s.quorum.status().high_watermark;
         u64_to_f64(end.max(Offset(1)).0 - 1)
     });
+
     register_gauge(telemetry, &names::ACTIVE_CONTROLLERS, &[], |s| bool_to_f64(stats(s).active));
     register_gauge(telemetry, &names::NEW_CONTROLLERS, &[], |s| {
         u64_to_f64(s.quorum.metrics().leader_changes.get())
     });
     register_gauge(telemetry, &names::IGNORED_STATIC_VOTERS, &[], static_voters_ignored_gauge);
+
     register_request_metrics(telemetry);
     register_gauge_table(telemetry, &[&names::BROKER_REGISTRATION_STATE], |s| {
         let image = s.node.image.load();

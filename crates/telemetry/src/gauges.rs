@@ -63,6 +63,7 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::OFFLINE_REPLICAS, &[], |s| {
         usize_to_f64(crate::storage::offline_replica_count(s))
     });
+
     let leader: [(_, LeaderPredicate); 4] = [
         (&names::UNDER_REPLICATED_PARTITIONS, |leader| leader.isr < leader.replicas),
         (&names::UNDER_MIN_ISR, |leader| leader.isr < leader.min_isr),
@@ -79,6 +80,7 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
             )
         });
     }
+
     for definition in [&names::PURGATORY_SIZE, &names::DELAYED_OPERATIONS] {
         let purgatory = label::DelayedOperation { operation: "Produce" }.pairs();
         register_gauge(telemetry, definition, &purgatory, |s| {
@@ -89,6 +91,7 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
             sum_over_partitions(s, |f| f.waiting_fetch)
         });
     }
+
     register_gauge(
         telemetry,
         &names::MOVE_LAG,
@@ -100,10 +103,12 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
             )
         },
     );
+
     // Register eagerly so that dashboards show zero before the first change.
     for changes in [&names::ISR_SHRINKS, &names::ISR_EXPANDS, &names::FAILED_ISR_UPDATES] {
         let _ = telemetry.node.metrics.meter(changes, &[]);
     }
+
     let fetchers = label::Fetcher { client: "Replica" }.pairs();
     register_gauge(telemetry, &names::FETCHER_MAX_LAG, &fetchers, |s| {
         u64_to_f64(
@@ -124,12 +129,14 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::FETCHER_DEAD, &fetchers, |s| {
         usize_to_f64(s.replicas.fetchers.dead_fetcher_count())
     });
+
     register_gauge_table(telemetry, &PARTITIONS.definitions(), |s| {
         PARTITIONS.columns(&PartitionOverview::current(s).partitions, Scrape::current(s).detail)
     });
     register_gauge_table(telemetry, &FOLLOWERS.definitions(), |s| {
         FOLLOWERS.columns(&followers(s), Scrape::current(s).detail)
     });
+
     let rates = [
         (&names::LEADER_REPLICATION_RATE, QuotaSide::Leader),
         (&names::FOLLOWER_REPLICATION_RATE, QuotaSide::Follower),
@@ -139,11 +146,13 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
             s.replicas.throttles.rate(side, &s.node.config.load().replication, s.node.clock.now())
         });
     }
+
     // Register eagerly so that alerts see a zero.
     let _ = telemetry.node.metrics.counter(&names::LEADERS_WITH_LOSSES, &[]);
     register_gauge(telemetry, &names::PRODUCER_IDS, &[], |s| {
         sum_over_partitions(s, |stats| stats.producers)
     });
+
     register_gauge(telemetry, &names::FETCH_SESSIONS, &[], |s| {
         usize_to_f64(s.server.fetch_sessions().open)
     });

@@ -15,6 +15,7 @@ type CounterMetric = fn(&Counters) -> u64;
 
 pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_legacy_names(telemetry);
+
     let partitions: [(_, GroupMetric); 3] = [
         ("loading", |metrics| metrics.loading),
         ("active", |metrics| metrics.active),
@@ -26,6 +27,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             usize_to_f64(metric(&group_metrics(s)))
         });
     }
+
     let groups: [(_, GroupMetric); 4] = [
         ("Empty", |metrics| metrics.empty),
         ("PreparingRebalance", |metrics| metrics.preparing_rebalance),
@@ -44,6 +46,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         &label::Protocol { protocol: "classic" }.pairs(),
         move |s| usize_to_f64(group_metrics(s).classic_group_count()),
     );
+
     let groups: [(_, GroupMetric); 4] = [
         ("Empty", |metrics| metrics.consumer_empty),
         ("Assigning", |metrics| metrics.consumer_assigning),
@@ -62,13 +65,16 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         &label::Protocol { protocol: "consumer" }.pairs(),
         move |s| usize_to_f64(group_metrics(s).consumer_group_count()),
     );
+
     register_share_groups(telemetry);
     register_streams_groups(telemetry);
     crate::shares::register(telemetry);
+
     register_gauge(telemetry, &names::OFFSET_COUNT, &[], move |s| {
         usize_to_f64(group_metrics(s).offsets)
     });
     register_load_problems(telemetry);
+
     let loads = |s: &Telemetry| s.coordinators.groups.load_times();
     // Kafka reports NaN if no coordinator partition was loaded recently.
     register_gauge(telemetry, &names::COORDINATOR_LOAD_AVG, &[], move |s| {
@@ -77,6 +83,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::COORDINATOR_LOAD_MAX, &[], move |s| {
         loads(s).map_or(f64::NAN, |(_, max)| max)
     });
+
     let counters: [(_, CounterMetric); 5] = [
         (&names::OFFSET_COMMITS, |counters| counters.offset_commits),
         (&names::OFFSET_EXPIRATIONS, |counters| counters.offset_expirations),

@@ -110,15 +110,18 @@ impl BoundHttpPort {
     ) -> Result<Option<Self>, HttpError> {
         let Some(endpoint) = &config.http_listener else { return Ok(None) };
         let (rules, credentials) = read_files(config)?;
+
         let mut options = ListenerOptions::new("HTTP", endpoint.host.clone(), endpoint.port);
         options.backlog = BACKLOG;
         options.receive_buffer = None;
         options.send_buffer = None;
+
         let source = match BoundListener::bind(options) {
             Ok(listener) => return Ok(Some(Self { listener, tls, credentials, rules })),
             Err(BindError::Unresolved { source, .. } | BindError::Refused { source, .. }) => source,
             Err(other) => io::Error::other(other),
         };
+
         let address = endpoint.to_string();
         if optional {
             tracing::warn!(
@@ -445,6 +448,7 @@ async fn in_sync_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, 
     if ready.0 != StatusCode::OK {
         return ready;
     }
+
     let id = telemetry.node.id();
     let image = telemetry.node.image.load();
     // A controller-only node is caught up once it has replayed the registration record of its current incarnation.
@@ -460,6 +464,7 @@ async fn in_sync_probe(State(telemetry): State<Arc<Telemetry>>) -> (StatusCode, 
             "the controller is catching up with the cluster metadata\n",
         );
     }
+
     let mut partitions = image.topics().values().flat_map(|topic| topic.partitions.values());
     // Ignore replicas that a reassignment is still adding, because the partition is fully replicated without them.
     if partitions.any(|partition| {

@@ -110,7 +110,11 @@ fn partition_counts(telemetry: &Telemetry) -> Columns {
     let image = telemetry.node.image.load();
     let row = |(entry, _): (&PartitionSnapshot, &LeaderSnapshot)| {
         let name = entry.partition.topic_partition();
-        let topic = image.topic(&name.topic).filter(|_| name.partition == PartitionIndex(0))?;
+        if name.partition != PartitionIndex(0) {
+            return None;
+        }
+
+        let topic = image.topic(&name.topic)?;
         let labels = label::Topic { topic: Arc::from(name.topic.as_str()) };
         Some((labels.pairs().into(), vec![usize_to_f64(topic.partitions.len())]))
     };

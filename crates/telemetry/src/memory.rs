@@ -38,10 +38,12 @@ impl MemoryReleaser {
 
     /// The time for a new release; `None` if the amount is small or a scheduled release covers it.
     fn schedule(&self, bytes: usize, now: Instant) -> Option<Instant> {
-        let (mut latest, earliest) = (self.latest.lock(), now + DELAY);
+        let mut latest = self.latest.lock();
+        let earliest = now + DELAY;
         if bytes < LARGE_BYTES || latest.is_some_and(|latest| earliest <= latest) {
             return None;
         }
+
         *latest = Some(latest.map_or(earliest, |latest| earliest.max(latest + INTERVAL)));
         *latest
     }

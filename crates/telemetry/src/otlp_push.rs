@@ -48,24 +48,29 @@ async fn run(telemetry: Weak<Telemetry>, endpoint: HostPort, interval: Duration)
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut is_failing = false;
+
     loop {
         ticks.tick().await;
         // The collector may have requested a backoff longer than the interval.
         tokio::time::sleep_until(collector.earliest_retry_time()).await;
         let Some(telemetry) = telemetry.upgrade() else { return };
+
         // The sampling rate is a dynamic config.
         let every = telemetry.node.config.load().trace_every;
         telemetry.requests.traces.set_sample_rate(every);
+
         // Use a blocking thread, because rendering many partitions is slow.
         let compressed = collector.accepts_gzip();
         let encoded =
             tokio::task::spawn_blocking(move || encode_parts(&telemetry, part_bytes, compressed))
                 .await;
         let Ok(parts) = encoded else { return };
+
         let outcome = collector.push(parts, Instant::now() + interval).await;
         if outcome == PushOutcome::TooLarge {
             part_bytes = (part_bytes / 2).max(MIN_PART_BYTES);
         }
+
         match outcome.error_message() {
             None if is_failing => {
                 tracing::info!(uri, "pushes to the OTLP collector are succeeding again")
@@ -90,6 +95,7 @@ fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> V
     let now = scrape.now;
     let time = scrape.unix_time;
     let started = ottla_sys::process_usage().map_or(time, |usage| usage.started);
+
     let instance = telemetry.node.identity.instance_id();
     let resource = [
         ("service.name", "ottla"),
@@ -99,6 +105,7 @@ fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> V
     ];
     let metrics = write_otlp_parts(&scrape.registry, &resource, now, (started, time), part_bytes);
     drop(scrape);
+
     let mut encoded_bytes = 0;
     let metrics = metrics.inspect(|body| encoded_bytes += body.len());
     let spans = telemetry.requests.traces.take_spans();
@@ -106,6 +113,7 @@ fn encode_parts(telemetry: &Telemetry, part_bytes: usize, compressed: bool) -> V
     let metrics = metrics.map(|body| ExportRequest::new("metrics", body, compressed));
     let traces = traces.map(|body| ExportRequest::new("traces", body, compressed));
     let requests = metrics.chain(traces).collect();
+
     telemetry.memory.note_freed(encoded_bytes);
     requests
 }

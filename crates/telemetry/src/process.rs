@@ -76,9 +76,11 @@ fn register_socket_metrics(telemetry: &Arc<Telemetry>) {
             u64_to_f64(metric(&s.requests.net.snapshot()))
         });
     }
+
     register_gauge(telemetry, &names::EXPIRED_CONNECTIONS, &[], |s| {
         u64_to_f64(s.requests.net.snapshot().expired)
     });
+
     let pool: [(_, PoolMetric); 2] = [
         (&names::MEMORY_POOL_AVAILABLE, |pool| pool.total().saturating_sub(pool.used())),
         (&names::MEMORY_POOL_USED, MemoryBudget::used),
@@ -131,6 +133,7 @@ impl Sample {
 fn register_idle_ratios(telemetry: &Arc<Telemetry>) {
     // Unit tests have no tokio runtime; nothing is measured in that case.
     let Ok(runtime) = Handle::try_current() else { return };
+
     let idleness = Arc::new(IdleRatio::default());
     for definition in [&names::NETWORK_IDLE, &names::HANDLER_IDLE] {
         let runtime = runtime.clone();
@@ -143,6 +146,7 @@ fn register_idle_ratios(telemetry: &Arc<Telemetry>) {
             idleness.read(s.node.clock.now(), busy, workers)
         });
     }
+
     for worker in 0..runtime.metrics().num_workers() {
         let runtime = runtime.clone();
         let idleness = IdleRatio::default();
@@ -156,6 +160,7 @@ fn register_idle_ratios(telemetry: &Arc<Telemetry>) {
             )
         });
     }
+
     register_gauge(telemetry, &names::REQUEST_QUEUE, &[], move |_| {
         usize_to_f64(runtime.metrics().global_queue_depth())
     });

@@ -34,11 +34,13 @@ fn register_raft_state(telemetry: &Arc<Telemetry>) {
         let role = weak.upgrade().map(|s| s.quorum.status().quorum.role);
         role.map_or("unattached", role_name).to_owned()
     });
+
     let weak = Arc::downgrade(telemetry);
     registry.register_state(&names::RAFT_VOTE_DIRECTORY, &[], move || {
         let vote = weak.upgrade().and_then(|s| s.quorum.status().quorum.vote);
         vote.and_then(|vote| vote.directory).unwrap_or_default().to_string()
     });
+
     let metrics: [(_, f64, StatusMetric); 10] = [
         (&names::RAFT_VOTE, -1.0, |it| node_id_value(it.quorum.vote.map(|key| key.node))),
         (&names::RAFT_LEADER, -1.0, |it| node_id_value(it.leader)),
@@ -155,6 +157,7 @@ fn register_metadata(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::SNAPSHOT_AGE, &[], |s| {
         snapshot_size_and_age(s).map_or(0.0, |(_, age)| age)
     });
+
     register_gauge(telemetry, &names::METADATA_APPLIED_OFFSET, &[], last_applied_offset);
     register_gauge(telemetry, &names::METADATA_APPLIED_TIMESTAMP, &[], last_timestamp);
     register_gauge(telemetry, &names::METADATA_APPLIED_LAG, &[], metadata_lag_ms);
@@ -162,10 +165,12 @@ fn register_metadata(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::CURRENT_METADATA_VERSION, &[], |s| {
         s.node.image.load().metadata_version().map_or(0.0, |version| f64::from(version.level()))
     });
+
     // Cached, because metrics are rendered more often than the metadata changes.
     let last = Mutex::new((Offset::ZERO, 0));
     register_gauge(telemetry, &names::METADATA_HASH, &[], move |s| {
-        let (image, mut last) = (s.node.image.load(), last.lock());
+        let image = s.node.image.load();
+        let mut last = last.lock();
         if last.0 != image.end() {
             *last = (image.end(), image.hash().short());
         }

@@ -42,6 +42,7 @@ impl Scrape {
         let evictions = node.metrics.meter(&names::FETCH_SESSION_EVICTIONS, &[]);
         evictions
             .mark(telemetry.server.fetch_sessions().evictions.saturating_sub(evictions.count()));
+
         let detail = MetricsDetail::read(node.layers.load().texts());
         let unix_ms = u64::try_from(node.clock.wall().as_millis()).unwrap_or_default();
         let scrape = Arc::new(Self {
@@ -58,6 +59,7 @@ impl Scrape {
             quotas: OnceLock::new(),
             memory: telemetry.memory.clone(),
         });
+
         CURRENT.set(Arc::downgrade(&scrape));
         scrape
     }

@@ -19,12 +19,14 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::SHARE_SESSION_PARTITIONS, &[], move |s| {
         usize_to_f64(sessions(s).1)
     });
+
     for definition in [&names::PURGATORY_SIZE, &names::DELAYED_OPERATIONS] {
         let purgatory = label::DelayedOperation { operation: "ShareFetch" }.pairs();
         register_gauge(telemetry, definition, &purgatory, |s| {
             usize_to_f64(s.coordinators.shares.partitions.meters.waiting_fetches())
         });
     }
+
     register_store(telemetry);
     for (index, state) in ["loading", "active", "failed"].into_iter().enumerate() {
         register_gauge(
@@ -38,6 +40,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             },
         );
     }
+
     for table in [IN_FLIGHT, LAG] {
         register_gauge_table(telemetry, &table.definitions(), move |s| {
             let mut rows = s.coordinators.shares.partitions.metrics();

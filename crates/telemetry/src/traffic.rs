@@ -72,10 +72,12 @@ pub fn sample_traffic(telemetry: &Arc<Telemetry>) -> JoinHandle<()> {
         let mut fetch = IntervalReader::default();
         let mut counts = [0_u64; 3];
         let mut counted_at = clock.now();
+
         loop {
             let wait_ms = INTERVAL_MS - clock.wall().as_millis().rem_euclid(INTERVAL_MS);
             // One more millisecond, so that rounding cannot end the wait before the interval.
             tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs() + 1)).await;
+
             let now = clock.now();
             let wall_ms = clock.wall().as_millis();
             let seconds = now.since(std::mem::replace(&mut counted_at, now)).as_secs_f64();
@@ -84,6 +86,7 @@ pub fn sample_traffic(telemetry: &Arc<Telemetry>) -> JoinHandle<()> {
                 let before = std::mem::replace(count, meter.count());
                 *rate = u64_to_f64(count.saturating_sub(before)) / seconds.max(0.001);
             }
+
             let [produced, fetched] =
                 [ApiKey::Produce, ApiKey::Fetch].map(|api| telemetry.requests.if_used(api));
             let sample = Sample {

@@ -23,12 +23,14 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     register_gauge(telemetry, &names::TRANSACTION_LOAD_MAX, &[], move |s| {
         loads(s).map_or(f64::NAN, |(_, max)| max)
     });
+
     register_gauge(telemetry, &names::MARKERS_WITHOUT_LEADER, &[], |s| {
         usize_to_f64(s.coordinators.transactions.markers_without_leader())
     });
     register_gauge(telemetry, &names::ENDS_TO_WRITE, &[], |s| {
         usize_to_f64(s.coordinators.transactions.pending_completions())
     });
+
     register_gauge(telemetry, &names::LATE_TRANSACTIONS, &[], |s| {
         let max_age = s.node.config.load().transactions.timeout_max + LATE_TRANSACTION_PADDING;
         let cutoff = s.node.clock.wall().minus(max_age);
@@ -40,6 +42,7 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         let age = |last: Timestamp| s.node.clock.wall().as_millis().saturating_sub(last.0).max(0);
         Duration::from_millis(last.map_or(0, age).unsigned_abs()).as_secs_f64()
     });
+
     // Register eagerly so that dashboards show zero.
     let _ = telemetry.node.metrics.meter(&names::VERIFICATION_FAILURES, &[]);
     let _ = telemetry.node.metrics.histogram(&names::VERIFICATION_TIME, &[]);

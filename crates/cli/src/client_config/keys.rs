@@ -37,6 +37,7 @@ pub(super) fn normalize(key: &str, value: &str) -> Result<(String, String), Stri
     if let Some(reason) = unsupported_reason(key) {
         return Err(format!("{key} is not supported: {reason}"));
     }
+
     // The client rejects a misspelt CRL key, which must not be reduced to a warning.
     let is_passed_on = key.starts_with("config.providers")
         || key.contains("ottla.ssl.")
@@ -44,18 +45,20 @@ pub(super) fn normalize(key: &str, value: &str) -> Result<(String, String), Stri
     if !is_passed_on && !all().any(|known| known == key) {
         return Err(describe_unknown(key));
     }
+
     let value = expand_units(key, librdkafka::java_value(key, value)?);
     // References are resolved later, and security configs can only be validated together. Invalid brokers must
     // not be ignored, or the command would go to the default address.
     if !value.contains("${") && !["security.protocol", "bootstrap.servers"].contains(&key) {
         let entry = Properties::from([(key.to_owned(), value.clone())]);
         Settings::new(ClientOptions::new(Vec::new()), &entry).map_err(
-            |error| match describe_units(key).filter(|_| value.contains(char::is_alphabetic)) {
-                Some(units) => format!("{error}; {units}"),
-                None => error.to_string(),
+            |error| match describe_units(key) {
+                Some(units) if value.contains(char::is_alphabetic) => format!("{error}; {units}"),
+                _ => error.to_string(),
             },
         )?;
     }
+
     Ok((key.to_owned(), value))
 }
 

@@ -204,9 +204,11 @@ impl Render for BrokerDescription {
         text.field("leaders", broker.leaders.to_string());
         text.field("replicas", broker.replicas.to_string());
         text.field("lagging", broker.lagging.to_string());
+
         if self.directories.is_empty() {
             return;
         }
+
         text.blank_line();
         let mut table = Table::new(&["directory", "replicas", "used", "free", "state"]);
         for directory in &self.directories {
@@ -250,17 +252,20 @@ async fn unregister(
     let metadata = admin.client().metadata(None, false).await?;
     let replica_count = Broker::new(&node, &metadata).replicas;
     let replicas = pluralize(replica_count, "replica");
+
     if args.dry_run {
         let state = if node.fenced { "is down" } else { "is live and must be stopped first" };
         terminal.info(format!("broker {id} {state}; it is assigned {replicas}"));
         return Ok(Exit::Ok);
     }
+
     if !node.fenced {
         let message = format!("cannot unregister broker {id}: the broker is live");
         return Err(Failure::new(Exit::Conflict, message).with_hint(format!(
             "Reassign its replicas with `ottla broker drain {id}`, then stop it."
         )));
     }
+
     let warning = (replica_count > 0).then(|| {
         format!(
             "broker {id} is still assigned {replicas}, which will remain offline; run `ottla broker drain {id}` \
@@ -272,6 +277,7 @@ async fn unregister(
         warning.as_deref(),
         &format!("Unregister broker {id}?"),
     )?;
+
     admin.unregister_broker(id).await?;
     terminal.info(format!("unregistered broker {id}"));
     Ok(Exit::Ok)

@@ -123,6 +123,7 @@ impl Render for ClientDetails {
             }
         }
         text.table(&table);
+
         text.blank_line();
         let mut table = Table::new(&["api", "versions used"]);
         for (name, versions) in apis.values() {
@@ -130,6 +131,7 @@ impl Render for ClientDetails {
             table.row([(*name).to_owned(), versions.join(", ")]);
         }
         text.table(&table);
+
         if !self.metrics.is_empty() {
             text.blank_line();
             let mut table = Table::new(&["client metric", "value"]);
@@ -197,11 +199,13 @@ fn group_by_client(connections: &[Connection]) -> Vec<Client> {
                 received_bytes: 0,
                 sent_bytes: 0,
             });
+
         client.connections += 1;
         client.connected_seconds = client.connected_seconds.max(it.connected_seconds);
         client.received_bytes += it.received_bytes;
         client.sent_bytes += it.sent_bytes;
     }
+
     let mut clients: Vec<_> = clients.into_values().collect();
     clients.sort_by_key(|client| std::cmp::Reverse(client.received_bytes + client.sent_bytes));
     clients

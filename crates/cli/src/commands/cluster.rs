@@ -301,6 +301,7 @@ async fn show_log_dirs(
         Some(id) => vec![NodeId(id)],
         None => admin.describe_cluster().await?.brokers.into_iter().map(|node| node.id).collect(),
     };
+
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for id in &brokers {
@@ -311,6 +312,7 @@ async fn show_log_dirs(
                 continue;
             }
         };
+
         for dir in dirs {
             let replica = |replica: ottla_client::LogDirReplica| Replica {
                 topic: replica.topic,
@@ -329,6 +331,7 @@ async fn show_log_dirs(
             });
         }
     }
+
     if failures.len() < brokers.len() {
         terminal.print(&rows)?;
     }

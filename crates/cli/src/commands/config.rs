@@ -261,16 +261,19 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
         changes.extend(pairs.iter().map(|(name, value)| change(op, name, Some(value))));
     }
     changes.extend(args.delete.iter().map(|name| change(AlterOp::Delete, name, None)));
+
     if changes.is_empty() {
         return Err(Failure::usage(
             "nothing to alter: specify --set, --delete, --append or --subtract",
         ));
     }
+
     let resource = resolve_resource(admin, args.kind, args.name.as_deref()).await?;
     admin.alter_configs(&resource, &changes, args.dry_run).await.map_err(|error| {
         let failure = Failure::from(error);
         suggest_key(args.kind, &changes, failure)
     })?;
+
     if args.kind == ResourceKind::Group {
         super::group::warn_if_misspelt(admin, &resource.name, terminal).await;
     }
@@ -280,6 +283,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
             .filter_map(|change| unknown_key_warning(&change.name))
             .for_each(|warning| terminal.warn(warning));
     }
+
     let would = if args.dry_run { "would be " } else { "" };
     terminal.info(format!("{resource}: {} {would}changed", pluralize(changes.len(), "config")));
     Ok(Exit::Ok)
@@ -464,6 +468,7 @@ fn check(
         }
         Err(rejected) => (rejected.problems, rejected.notices, Ok(Vec::new())),
     };
+
     let mut report = CheckReport {
         file: file.display().to_string(),
         problems: problems.iter().map(ToString::to_string).collect(),
@@ -476,6 +481,7 @@ fn check(
         }
         Err(failure) => report.problems.push(failure.message),
     }
+
     terminal.print(&report)?;
     Ok(if report.problems.is_empty() { Exit::Ok } else { Exit::Failed })
 }

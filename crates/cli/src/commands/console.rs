@@ -80,13 +80,16 @@ impl ConnectionArgs {
     /// Fails if the configs are unreadable or invalid.
     pub fn into_console_client(mut self, terminal: Terminal) -> Result<ConsoleClient, Failure> {
         self.load_configs(false, terminal)?;
+
         let properties = &mut self.configs.properties;
         let text = |key: &str| properties.get(key).map(|it| it.trim().to_uppercase());
         let transport =
             text("security.protocol").and_then(|it| Some(it.strip_prefix("SASL_")?.to_owned()));
         let mechanism = text("sasl.mechanism");
+
         let mut mechanisms = Vec::new();
-        if let Some(transport) = transport.filter(|_| !properties.contains_key("sasl.jaas.config"))
+        if let Some(transport) = transport
+            && !properties.contains_key("sasl.jaas.config")
         {
             let is_selected = |it: &&str| mechanism.as_ref().is_none_or(|selected| selected == it);
             mechanisms
@@ -95,6 +98,7 @@ impl ConnectionArgs {
                 properties.insert("security.protocol".to_owned(), transport);
             }
         }
+
         let has_key = properties.keys().any(|key| key.starts_with("ssl.keystore."));
         let options = build_client_options(&self)?;
         let has_credentials = has_key || options.connection.login.is_some();

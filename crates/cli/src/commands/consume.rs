@@ -190,6 +190,7 @@ impl<'a> ConsumeRun<'a> {
                 "consuming starts at the end of the log; add --from-beginning for existing records",
             );
         }
+
         let read_committed = settings.consumer.read_committed;
         let source = if let Some(name) = &args.group {
             let member = group::join(admin, name, subscription, settings, terminal);
@@ -201,6 +202,7 @@ impl<'a> ConsumeRun<'a> {
                 Standalone::new(admin, subscription, partitions, range, options, terminal);
             RecordSource::Standalone(Box::new(standalone.await?))
         };
+
         // A bounded command must terminate, so outages are limited by the timeout.
         let outage =
             Outage::new(args.is_bounded(range).then(|| admin.client().options().api_timeout));
@@ -240,6 +242,7 @@ impl<'a> ConsumeRun<'a> {
         while remaining > 0 && !self.source.is_finished() {
             // With a backlog the poll never waits, and a signal would not be seen.
             tokio::task::yield_now().await;
+
             let polled = self.poll().await?;
             let (wanted, excess) = polled.split_at(polled.len().min(remaining));
             let printed = printer.print(wanted.iter().map(|record| (record, None)));
@@ -253,12 +256,14 @@ impl<'a> ConsumeRun<'a> {
             }
             printed?;
             remaining -= wanted.len();
+
             if let (RecordSource::Standalone(standalone), []) = (&self.source, &*polled) {
                 standalone.check_range_exists(self.admin).await?;
             }
             if self.args.exit_at_end && self.source.has_reached_end(&mut ends).await? {
                 break;
             }
+
             match self.source.stall_reason() {
                 Some(stall) if self.outage.has_timed_out(stall.since.into_std()) => {
                     return Err(Failure::new(Exit::Connection, format!("gave up {stall}")));
@@ -307,9 +312,10 @@ impl<'a> ConsumeRun<'a> {
             RecordSource::Standalone(it) => (it.consumer.take_resets(), it.has_range()),
             RecordSource::GroupMember(member) => (member.take_resets(), false),
         };
-        if let Some(reset) = resets.first().filter(|_| has_range) {
+        if has_range && let Some(reset) = resets.first() {
             return Err(Failure::new(Exit::Failed, format!("the range is incomplete: {reset}")));
         }
+
         resets.iter().for_each(|reset| self.terminal.warn(reset.to_string()));
         Ok(())
     }

@@ -120,10 +120,12 @@ pub(crate) async fn run(
                 groups.iter().for_each(|id| terminal.info(format!("{id} would be deleted")));
                 return Ok(Exit::Ok);
             }
+
             terminal.confirm(
                 yes,
                 &format!("Delete {}, including all committed offsets?", groups.join(", ")),
             )?;
+
             let mut failures = Vec::new();
             for id in &groups {
                 match admin.delete_group(id).await {
@@ -143,6 +145,7 @@ pub(crate) async fn run(
         GroupCommand::DeleteOffsets { group, topic, yes } => {
             terminal
                 .confirm(yes, &format!("Delete the offsets of group {group} for topic {topic}?"))?;
+
             let offsets = GroupOffsets::read(&admin, &group).await?;
             let topic_keys = offsets.offsets.keys().filter(|(name, _)| *name == topic);
             let indexes: Vec<_> = topic_keys.map(|(_, index)| *index).collect();
@@ -151,6 +154,7 @@ pub(crate) async fn run(
                 let topics = offsets.offsets.keys().map(|(name, _)| name.as_str());
                 return Err(with_suggestion(&topic, topics, Failure::new(Exit::NotFound, message)));
             }
+
             offsets.delete(&admin, &group, &topic, &indexes).await?;
             terminal.info(format!(
                 "{group}: {} in {topic} deleted",
@@ -282,6 +286,7 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
         Some(path) => load_offsets_file(admin, path, &args.group, terminal).await?,
         None => PartitionOffsets::new(),
     };
+
     let partitions: Vec<_> = if args.from_file.is_some() {
         from_file.keys().cloned().collect()
     } else if args.topics.is_empty() {
@@ -295,9 +300,11 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
             .with_hint("Use --topic to specify the topics to set offsets for.");
         return Err(add_group_hint(admin, &args.group, failure).await);
     }
+
     if committed.is_empty() {
         report_new_group(admin, &args.group, "the reset creates it", terminal).await;
     }
+
     let target = match *args {
         ResetArgs { from_file: Some(_), .. } => ResetTarget::Explicit(from_file),
         ResetArgs { to_earliest: true, .. } => ResetTarget::Earliest,
@@ -311,6 +318,7 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
             })?,
         _ => ResetTarget::Latest,
     };
+
     let (targets, _) = offset_reset::plan(admin, &partitions, target).await?;
     let moves = targets.iter().map(|((topic, index), to)| OffsetChange {
         topic: topic.clone(),
@@ -320,12 +328,14 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
     });
     let mut moves =
         OffsetReset { group: args.group.clone(), applied: !args.dry_run, moves: moves.collect() };
+
     if !args.dry_run {
         if !args.yes {
             moves.applied = false;
             terminal.print(&moves)?;
             terminal.confirm(false, &format!("Reset group {} to these offsets?", args.group))?;
         }
+
         offsets.alter(admin, &args.group, &targets).await.map_err(|error| match error.code() {
             // The coordinator accepts a commit from a non-member only while the group is empty.
             Some(ErrorCode::UnknownMemberId) => {
@@ -334,11 +344,13 @@ async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Ex
             }
             _ => error.into(),
         })?;
+
         moves.applied = true;
         if !args.yes {
             return Ok(Exit::Ok);
         }
     }
+
     terminal.print(&moves)?;
     Ok(Exit::Ok)
 }

@@ -83,6 +83,7 @@ impl Render for Vec<GroupReport> {
             }
             text.field("members", group.members.len().to_string());
             text.field("lag", group.describe_lag());
+
             if !group.offsets.is_empty() {
                 text.blank_line();
                 let columns = ["topic", "partition", "committed", "end", "lag", "client", "member"];
@@ -103,8 +104,10 @@ impl Render for Vec<GroupReport> {
                 }
                 text.table(&table);
             }
+
             group_records::render_in_flight(&group.in_flight, text);
             render_tasks(&group.members, text);
+
             let idle = group.members.iter().filter(|member| member.partitions == 0).count();
             if idle > 0 {
                 text.blank_line();
@@ -241,18 +244,23 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
             None => (admin.describe_group(id).await?, Vec::new()),
         },
     };
+
     // Before KIP-1043, a nonexistent group was described as `Dead`.
     if group.state == "Dead" && committed.is_empty() {
         return Err(Failure::new(Exit::NotFound, format!("group {id} does not exist")));
     }
+
     let owners = owners(&group);
     let keys: BTreeSet<&(String, PartitionIndex)> = committed.keys().chain(owners.keys()).collect();
     let LogOffsets { starts, ends, denied } = Box::pin(log_offsets(admin, &keys)).await;
 
     let mut in_flight = Vec::new();
-    for (topic, indexes) in partitions_by_topic(committed.keys().filter(|_| is_share)) {
-        in_flight.extend(group_records::fetch_in_flight(admin, &group, topic, &indexes).await);
+    if is_share {
+        for (topic, indexes) in partitions_by_topic(committed.keys()) {
+            in_flight.extend(group_records::fetch_in_flight(admin, &group, topic, &indexes).await);
+        }
     }
+
     let offsets: Vec<OffsetRow> = keys
         .into_iter()
         .map(|key| {
@@ -267,7 +275,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
                 _ => None,
             };
             // In a share group, a partition has no single owner.
-            let owner = owners.get(key).filter(|_| !is_share);
+            let owner = if is_share { None } else { owners.get(key) };
             OffsetRow {
                 topic: key.0.clone(),
                 partition: key.1.0,
@@ -281,6 +289,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
             }
         })
         .collect();
+
     Ok(GroupReport {
         group: group.id.clone(),
         state: group.state.clone(),
@@ -291,7 +300,7 @@ async fn describe_group(admin: &Admin, id: &str) -> Result<GroupReport, Failure>
             .members
             .iter()
             .enumerate()
-            .map(|(at, it)| member_row(it, threads.get(at)))
+            .map(|(at, member)| member_row(member, threads.get(at)))
             .collect(),
         in_flight,
         total_lag: if offsets.is_empty() { None } else { offsets.iter().map(|row| row.lag).sum() },

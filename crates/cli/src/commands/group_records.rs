@@ -100,6 +100,7 @@ pub(super) async fn release_or_archive(
         return Err(add_group_hint(admin, group, failure).await);
     }
     requested_partitions(&require_topic(admin, topic).await?, &[*partition])?;
+
     let record = format!("offset {offset} of {topic}-{partition}");
     let index = PartitionIndex(*partition);
     if !admin.share_group_offsets(group).await?.contains_key(&(topic.clone(), index)) {
@@ -108,6 +109,7 @@ pub(super) async fn release_or_archive(
             format!("group {group} has not consumed from {topic}-{partition}"),
         ));
     }
+
     let (warning, question) = match archive {
         true => (
             "the record will never be delivered to this group again",
@@ -119,6 +121,7 @@ pub(super) async fn release_or_archive(
         ),
     };
     terminal.confirm_with_warning(*yes, Some(warning), &question)?;
+
     if let Err(error) =
         admin.release_or_archive_record(group, (topic, index, Offset(*offset)), archive).await
     {
@@ -141,6 +144,7 @@ pub(super) async fn release_or_archive(
             _ => error.into(),
         });
     }
+
     terminal.info(format!("{record} {}", if archive { "archived" } else { "released" }));
     Ok(Exit::Ok)
 }

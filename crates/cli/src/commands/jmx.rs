@@ -90,10 +90,12 @@ pub(crate) async fn run(command: JmxCommand, terminal: Terminal) -> Result<Exit,
         JmxCommand::Search { pattern, http } => (http, json!({"type": "search", "mbean": pattern})),
         JmxCommand::List(ListArgs { http }) => (http, json!({"type": "list"})),
     };
+
     let response = http.send("/jolokia/", Some(request.to_string())).await?;
     let mut response: Value = serde_json::from_slice(&response).map_err(|error| {
         Failure::new(Exit::Failed, format!("invalid response from /jolokia/: {error}"))
     })?;
+
     match response.get("status").and_then(Value::as_u64) {
         Some(200) => {
             terminal.print(&JolokiaValue(

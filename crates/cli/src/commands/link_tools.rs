@@ -68,12 +68,14 @@ pub fn link_tools(args: &LinkArgs, names: &[&str], terminal: Terminal) -> Result
         };
         links.push(Link { path, outcome });
     }
+
     if !args.dry_run {
         fs::create_dir_all(&args.directory)?;
         for link in links.iter().filter(|link| link.outcome == "made") {
             symlink(&target, &link.path)?;
         }
     }
+
     terminal.print(&LinkReport { target, links })?;
     Ok(Exit::Ok)
 }

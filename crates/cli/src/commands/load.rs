@@ -103,6 +103,7 @@ pub(crate) fn escape_tool_flags(arguments: &mut Vec<OsString>) {
     if matches!(&arguments[..], [_, load, tool, ..] if load == "load" && is_tool(tool)) {
         arguments.insert(3, "--".into());
     }
+
     let is_load = arguments
         .get(1)
         .is_some_and(|first| first == "load" || first.as_encoded_bytes().starts_with(b"-"));
@@ -110,6 +111,7 @@ pub(crate) fn escape_tool_flags(arguments: &mut Vec<OsString>) {
     else {
         return;
     };
+
     let is_output = |value: &str| OutputFormat::from_str(value, false).is_err();
     let mut words = arguments.iter_mut().skip(start).take_while(|word| *word != "--").peekable();
     while let Some(word) = words.next() {
@@ -148,17 +150,23 @@ fn add_connection_flags(words: &mut Vec<String>, connection: &ConnectionArgs, te
         .iter_mut()
         .filter(|word| *word == "-b" || *word == "--brokers")
         .for_each(|word| *word = "--bootstrap-server".to_owned());
+
     let takes_flags = words.first().is_some_and(|first| first.starts_with('-'));
     let has_file = words.iter().any(|word| word.starts_with("--") && word.contains("config"));
     let has_brokers =
         words.iter().any(|word| word.trim_start_matches('-').starts_with("bootstrap"));
     let origins = connection.origins;
+
     if takes_flags && !has_brokers && (connection.brokers_given || !has_file) {
         words.extend(["--bootstrap-server".to_owned(), connection.brokers.clone()]);
     } else if origins.brokers == Origin::CommandLine {
         terminal.warn("--brokers has no effect: the tool's own arguments name the brokers");
     }
-    if let Some(file) = connection.command_config.as_ref().filter(|_| takes_flags && !has_file) {
+
+    if takes_flags
+        && !has_file
+        && let Some(file) = &connection.command_config
+    {
         words.extend(["--command-config".to_owned(), file.display().to_string()]);
     } else if origins.file.max(origins.profile) == Origin::CommandLine {
         terminal.warn(

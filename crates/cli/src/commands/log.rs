@@ -313,12 +313,14 @@ fn record_to_json(record: &Record, is_control: bool) -> Value {
     let mut object = serde_json::Map::new();
     object.insert("offset".to_owned(), Value::from(record.offset.0));
     object.insert("timestamp_ms".to_owned(), Value::from(record.timestamp.0));
+
     if is_control {
         let kind =
             ControlType::of(record).map_or_else(|_| "unknown".to_owned(), |k| format!("{k:?}"));
         object.insert("control".to_owned(), Value::String(kind));
         return Value::Object(object);
     }
+
     for (name, part) in [("key", &record.key), ("value", &record.value)] {
         match part.as_deref().map(|bytes| (bytes, std::str::from_utf8(bytes))) {
             None => object.insert(name.to_owned(), Value::Null),
@@ -329,6 +331,7 @@ fn record_to_json(record: &Record, is_control: bool) -> Value {
             }
         };
     }
+
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let headers: Vec<Value> = record
         .headers
@@ -343,6 +346,7 @@ fn record_to_json(record: &Record, is_control: bool) -> Value {
     if !headers.is_empty() {
         object.insert("headers".to_owned(), Value::Array(headers));
     }
+
     Value::Object(object)
 }
 

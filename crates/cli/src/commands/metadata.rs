@@ -84,6 +84,7 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
         if inner.is_dir() {
             found.extend(list_files(&inner)?);
         }
+
         let is_metadata_file = |path: &PathBuf| {
             path.extension()
                 .is_some_and(|extension| extension == "log" || extension == "checkpoint")
@@ -93,6 +94,7 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
     if files.is_empty() {
         return Err(Failure::new(Exit::NotFound, "no .log or .checkpoint files found"));
     }
+
     let mut failures = Vec::new();
     let only = args.only.map(|text| text.to_lowercase());
     for path in &files {
@@ -110,6 +112,7 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
                 continue;
             }
         }
+
         if let Some(only) = &only {
             dumped.records.retain(|row| row.kind.to_lowercase().contains(only));
         }
@@ -119,6 +122,7 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
             failures.push(Failure::new(Exit::Unhealthy, message));
         }
     }
+
     Ok(report_failures(terminal, files.len(), failures))
 }
 
@@ -131,16 +135,19 @@ fn append_record_rows(batch: &Batch, rows: &mut Vec<RecordRow>) {
         version: None,
         data: Value::String(error),
     };
+
     let base = batch.header().base_offset.0;
     let records = match batch.records(&DecompressLimits::default()) {
         Ok(records) => records,
         Err(error) => return rows.push(unreadable(base, error.to_string())),
     };
+
     for record in records {
         let record = match record {
             Ok(record) => record,
             Err(error) => return rows.push(unreadable(base, error.to_string())),
         };
+
         let offset = record.offset.0;
         if batch.header().attributes.is_control() {
             let kind = ControlType::of(&record);
@@ -148,6 +155,7 @@ fn append_record_rows(batch: &Batch, rows: &mut Vec<RecordRow>) {
             rows.push(RecordRow { offset, epoch, kind, version: None, data: Value::Null });
             continue;
         }
+
         match decode_record(record.value.unwrap_or_default()) {
             Ok((record, data)) => {
                 let name = record.message().name();

@@ -54,6 +54,7 @@ pub(crate) fn run(args: &HashArgs, terminal: Terminal) -> Result<Exit, Failure> 
         Failure::new(exit, failure.to_string())
     });
     let image = read?.image;
+
     if let Some(limit) = limit.filter(|limit| image.end() != *limit) {
         let text = format!(
             "offset {limit} is beyond this log or not a batch boundary; the last batch before it ends at offset {}",
@@ -61,6 +62,7 @@ pub(crate) fn run(args: &HashArgs, terminal: Terminal) -> Result<Exit, Failure> 
         );
         return Err(Failure::new(Exit::NotFound, text));
     }
+
     let hash = image.hash();
     terminal.print(&HashReport {
         hash: hash.to_string(),

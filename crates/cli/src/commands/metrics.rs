@@ -112,11 +112,13 @@ pub(crate) async fn run(command: MetricsCommand, terminal: Terminal) -> Result<E
                     matching_series(&chosen.read().await?, &chosen.parts),
                     &chosen.parts,
                 )?;
+
                 for sample in &mut now {
                     let old = previous.insert(sample.series.clone(), sample.value);
                     let seconds = Duration::from_secs(interval).as_secs_f64();
                     sample.per_second = old.map(|old: f64| (sample.value - old) / seconds);
                 }
+
                 if iteration > 0 {
                     terminal.info("");
                 }

@@ -157,6 +157,7 @@ async fn list_partitions(
 ) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
     let moving = fetch_reassignments(admin).await?;
+
     let mut rows = Vec::new();
     for topic in select_topics(&metadata, &args.topics)? {
         for partition in &topic.partitions {
@@ -166,6 +167,7 @@ async fn list_partitions(
             if (args.unhealthy && healthy) || (args.moving && moving.is_none()) {
                 continue;
             }
+
             let reassignment_ids = |ids: fn(&Reassignment) -> &Vec<NodeId>| {
                 moving.map(|moving| raw_ids(ids(moving))).unwrap_or_default()
             };
@@ -186,6 +188,7 @@ async fn list_partitions(
             });
         }
     }
+
     let if_empty = match (args.unhealthy, args.moving) {
         (true, true) => "No offline or under-replicated partitions are being reassigned.",
         (true, false) => "No offline or under-replicated partitions.",
@@ -274,6 +277,7 @@ async fn move_partitions(
         snapshot::add_disks(admin, &mut cluster, leaders).await;
         cluster
     };
+
     let metadata = admin.client().metadata(None, false).await?;
     let selected = select_partitions(&metadata, args)?.into_iter();
     let names = selected.filter_map(|it| {
@@ -289,6 +293,7 @@ async fn move_partitions(
         None => Goal::Assign(names.enumerate().map(rotated).collect()),
     };
     let plan = ottla_planner::plan(&cluster, &goal);
+
     let is_resized = |it: &&Move| {
         cluster.partitions.get(&it.partition).is_some_and(|old| old.target().count() != it.to.len())
     };
@@ -304,6 +309,7 @@ async fn move_partitions(
         let factor = args.to.len();
         terminal.warn(format!("--to changes the replication factor of {partitions} to {factor}"));
     }
+
     let mut execution = Execution::new(admin, args.execution, terminal);
     execution.allow_factor_change = true;
     execution.run(&cluster, &plan).await?;
@@ -330,6 +336,7 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
         .filter(|topic_partition| moving.contains_key(topic_partition))
         .map(|topic_partition| (topic_partition, None))
         .collect();
+
     if cancellations.is_empty() {
         terminal.info("No reassignments to cancel.");
         return Ok(Exit::Ok);
@@ -339,10 +346,12 @@ async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Ex
         terminal.info(format!("{count} would be cancelled"));
         return Ok(Exit::Ok);
     }
+
     let mut failures = Vec::new();
     for (_, result) in admin.alter_reassignments(&cancellations, true).await? {
         failures.extend(result.err().map(Failure::from));
     }
+
     throttles::clean_up(admin, false, terminal).await;
     let done = cancellations.len() - failures.len();
     terminal.info(format!("cancelled {}", pluralize(done, "reassignment")));
@@ -380,6 +389,7 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
     let metadata = admin.client().metadata(None, false).await?;
     let defaults = snapshot::fetch_defaults(admin).await?;
     let may_lead = |id: NodeId| !snapshot::has_mode(&defaults, BrokerMode::Maintenance, id);
+
     let needs_election = |it: &&PartitionMetadata| match args.unclean {
         true => it.leader.is_none(),
         false => it.replicas.first().is_some_and(|id| it.leader != Some(*id) && may_lead(*id)),
@@ -389,11 +399,13 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
         let partitions = topic.partitions.iter().filter(needs_election);
         targets.extend(partitions.map(|it| TopicPartition::new(topic.name.as_str(), it.index)));
     }
+
     let row = |topic_partition: &TopicPartition, result: &str| ElectionRow {
         topic: topic_partition.topic.clone(),
         partition: topic_partition.partition.0,
         result: result.to_owned(),
     };
+
     if args.dry_run || targets.is_empty() {
         let rows: Vec<_> = targets
             .iter()
@@ -409,6 +421,7 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
         terminal.print_rows(rows, if_empty)?;
         return Ok(Exit::Ok);
     }
+
     let mut election = Election::Preferred;
     if args.unclean {
         let count = pluralize(targets.len(), "partition");
@@ -417,6 +430,7 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
         terminal.confirm_with_warning(args.yes, Some(warning), &question)?;
         election = Election::Unclean;
     }
+
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for (topic_partition, result) in admin.elect_leaders(election, Some(&targets)).await? {
@@ -431,6 +445,7 @@ async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Ex
             }
         }
     }
+
     terminal.print(&rows)?;
     Ok(report_failures(terminal, targets.len(), failures))
 }

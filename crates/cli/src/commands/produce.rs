@@ -146,17 +146,20 @@ pub(crate) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     args.check_input_format()?;
+
     let settings = build_settings(connection)?;
     let request_timeout = settings.client.connection.request_timeout;
     let client = start_client(settings.client, connection);
     let options = apply_options(&args, settings.producer);
     // A request sent just before the delivery timeout may take another full request timeout.
     let timeout = options.delivery_timeout + request_timeout + request_timeout / 4;
+
     let acks = options.acks;
     if acks == Acks::None && args.acks.is_none() {
         terminal
             .warn("the client configs set acks=0, so rejected or lost records are not reported");
     }
+
     let (lines, bar) = open_input(&args, terminal)?;
     let mut sender = LineProducer {
         admin: Admin::new(client.clone()),
@@ -172,11 +175,13 @@ pub(crate) async fn run(
         unacknowledged: 0,
         summary: ProduceSummary { topic: args.topic.clone(), records: 0, bytes: 0 },
     };
+
     let mut signals = Signals::new()?;
     let send_result = tokio::select! {
         send_result = sender.send_lines(&args, lines, &bar) => Some(send_result),
         _ = signals.next() => None,
     };
+
     // Flush the records read before EOF, an invalid line or Ctrl-C; a second Ctrl-C stops waiting for them.
     tokio::select! {
         () = sender.await_all(timeout) => {
@@ -187,6 +192,7 @@ pub(crate) async fn run(
         _ = signals.next() => {}
     }
     bar.finish_and_clear();
+
     let interrupted = send_result.is_none();
     if let Some(failure) = sender.failure(args.whole, send_result.unwrap_or(Ok(()))) {
         let is_not_found = failure.exit == Exit::NotFound;
@@ -196,6 +202,7 @@ pub(crate) async fn run(
             failure
         });
     }
+
     if !matches!(terminal.format(), crate::args::OutputFormat::Text) {
         terminal.print(&sender.summary)?;
     } else if interrupted || terminal.shows_progress() {
@@ -428,11 +435,13 @@ impl LineProducer {
                 Failure::new(Exit::Connection, "some records were not acknowledged"),
             ),
         };
+
         // Omit the line number and the count if the cluster or the topic was unavailable from the start.
         let has_started = self.summary.records > 0
             || self.first_error.is_some()
             || self.unacknowledged > 0
             || [Exit::Usage, Exit::Failed].contains(&failure.exit) && line > 0;
+
         if has_started && !whole {
             failure.message = format!("line {line}: {}", failure.message);
         }
@@ -447,6 +456,7 @@ impl LineProducer {
         if let Some((first, _)) = self.first_error.as_ref().filter(|(first, _)| *first < line) {
             failure.message = format!("{}, the first of them on line {first}", failure.message);
         }
+
         if line < self.line_number {
             let hint = failure.hint.take().map(|hint| format!("{hint} ")).unwrap_or_default();
             let last = self.line_number;
@@ -509,11 +519,13 @@ fn open_input(args: &ProduceArgs, terminal: Terminal) -> Result<(Lines, Progress
             Box::new(file)
         }
     };
+
     let delimiter = match &args.delimiter {
         _ if args.whole => Delimiter::None,
         Some(text) => Delimiter::Bytes(unescape(text)),
         None => Delimiter::Detect,
     };
+
     // Each message may hold a line of the maximum size, so the capacity bounds the memory use.
     let (sender, lines) = tokio::sync::mpsc::channel(2);
     let limit = args.max_line_size;

@@ -86,6 +86,7 @@ pub(crate) fn run(
             let profiles = Profiles::locate()?;
             profiles.existing_path(&name)?;
             terminal.confirm(yes, &format!("Delete profile {name}?"))?;
+
             profiles.delete(&name)?;
             terminal.info(format!("profile {name} deleted"));
         }
@@ -99,6 +100,7 @@ pub(crate) fn run(
             terminal.print(&rows)?;
         }
     }
+
     Ok(Exit::Ok)
 }
 

@@ -152,6 +152,7 @@ impl Render for QuorumReport {
         text.field("leader", format_or_dash(self.leader));
         text.field("epoch", format_or_dash(self.leader_epoch));
         text.field("high watermark", format_or_dash(self.high_watermark));
+
         text.blank_line();
         let mut table = Table::new(&["node", "role", "log end", "lag", "directory"]);
         for replica in &self.replicas {
@@ -164,6 +165,7 @@ impl Render for QuorumReport {
             ]);
         }
         text.table(&table);
+
         if !self.endpoints.is_empty() {
             text.blank_line();
             let mut table = Table::new(&["node", "listener", "address"]);
@@ -354,6 +356,7 @@ async fn describe(connection: &ConnectionArgs, terminal: Terminal) -> Result<Exi
     let leader = quorum.leader;
     let end = quorum.voters.iter().find(|voter| Some(voter.id) == leader);
     let end = end.and_then(|voter| voter.log_end);
+
     let replica = |replica: &QuorumReplica, voter: bool| ReplicaRow {
         id: replica.id.0,
         directory: replica.directory.to_string(),
@@ -367,6 +370,7 @@ async fn describe(connection: &ConnectionArgs, terminal: Terminal) -> Result<Exi
         last_fetch_ms: replica.last_fetch.map(|time| time.0),
         last_caught_up_ms: replica.last_caught_up.map(|time| time.0),
     };
+
     let voters = quorum.voters.iter().map(|it| replica(it, true));
     let observers = quorum.observers.iter().map(|it| replica(it, false));
     let endpoints = quorum.endpoints.iter().map(|(id, listener, address)| EndpointRow {
@@ -374,6 +378,7 @@ async fn describe(connection: &ConnectionArgs, terminal: Terminal) -> Result<Exi
         listener: listener.clone(),
         address: address.to_string(),
     });
+
     terminal.print(&QuorumReport {
         leader: leader.map(|id| id.0),
         leader_epoch: quorum.leader_epoch.map(|epoch| epoch.0),

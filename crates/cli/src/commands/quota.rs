@@ -172,6 +172,7 @@ pub(crate) async fn run(
                     "missing arguments: specify --user, --client or --ip, and --set or --delete";
                 return Err(Failure::new(Exit::Usage, message).with_hint(hint));
             }
+
             let altered = create_admin(connection)?.alter_client_quotas(&entity, &changes).await;
             let unknown_key =
                 changes.iter().map(|(key, _)| *key).find(|key| !QUOTA_KEYS.contains(key));
@@ -193,12 +194,14 @@ pub(crate) async fn run(
                 serde_json::from_slice(&response).map_err(|error| {
                     Failure::new(Exit::Failed, format!("failed to parse the quota usage: {error}"))
                 })?;
+
             usages.sort_by(|one, other| {
                 (other.rate / other.limit).total_cmp(&(one.rate / one.limit))
             });
             terminal.print_rows(usages, "No client with a quota is active on this node.")?;
         }
     }
+
     Ok(Exit::Ok)
 }
 
@@ -210,6 +213,7 @@ fn explain_rejection(error: ClientError, args: &AlterArgs) -> Failure {
     if !is_invalid {
         return failure;
     }
+
     let is_ip = args.ip.is_some() || args.ip_defaults;
     let mut keys = args.delete.iter().chain(args.set.iter().map(|(key, _)| key));
     let misplaced_key = keys.find(|key| (*key == IP_QUOTA) != is_ip);
@@ -226,6 +230,7 @@ fn explain_rejection(error: ClientError, args: &AlterArgs) -> Failure {
         (_, Some(key)) => format!("{key} applies only to IP addresses; use --ip or --ip-defaults"),
         _ => return failure,
     };
+
     Failure { message, ..failure }
 }
 

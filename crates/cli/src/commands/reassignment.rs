@@ -78,6 +78,7 @@ impl<'a> Execution<'a> {
             self.terminal
                 .info(format!("{} already in progress.", pluralize(running, "reassignment")));
         }
+
         let mut executor = Executor::new(self, plan.moves.clone());
         if !self.args.dry_run && !plan.moves.is_empty() {
             if running < plan.moves.len() {
@@ -88,6 +89,7 @@ impl<'a> Execution<'a> {
             }
             executor.run(cluster).await?;
         }
+
         let Executor { scheduler, rejections, .. } = executor;
         self.outcomes.extend(
             scheduler.moves().map(|(it, state)| (it.partition.clone(), (it.clone(), state))),
@@ -120,6 +122,7 @@ impl<'a> Execution<'a> {
                  again without --no-wait.",
             );
         }
+
         let total = self.outcomes.len() + usize::from(unplanned.is_some());
         let mut failures = self.rejections;
         failures.extend(self.outcomes.iter().filter_map(|(name, (_, state))| {
@@ -138,6 +141,7 @@ impl<'a> Execution<'a> {
             Some(Failure::new(Exit::Failed, format!("{name} {problem}")))
         }));
         failures.extend(unplanned);
+
         self.terminal
             .print_rows(Vec::from_iter(self.outcomes.values().map(MoveRow::new)), if_empty)?;
         Ok(report_failures(self.terminal, total, failures))
@@ -155,20 +159,24 @@ pub(super) fn warn_about_side_effects(
     leaving: &BTreeSet<NodeId>,
     terminal: Terminal,
 ) {
-    for (id, _) in cluster
-        .brokers
-        .iter()
-        .filter(|(id, it)| it.is_cordoned && !it.is_draining && !leaving.contains(id))
-        .filter(|_| !cluster.keeps_cordoned_replicas)
-    {
-        if plan.moves.iter().any(|it| !it.is_running && it.from.contains(id) && !it.to.contains(id))
-        {
-            terminal.warn(format!(
+    if !cluster.keeps_cordoned_replicas {
+        let cordoned = cluster.brokers.iter().filter(|(id, broker)| {
+            broker.is_cordoned && !broker.is_draining && !leaving.contains(id)
+        });
+        for (id, _) in cordoned {
+            if plan
+                .moves
+                .iter()
+                .any(|it| !it.is_running && it.from.contains(id) && !it.to.contains(id))
+            {
+                terminal.warn(format!(
                 "the reassigned partitions also leave broker {id}, because the controller rejects a target that \
                  includes a cordoned broker"
             ));
+            }
         }
     }
+
     if let Some(first) = plan.fewer_racks.first() {
         terminal.warn(format!(
             "{}, such as {first}, will span fewer racks, because no broker in another rack can take the replica",
@@ -184,6 +192,7 @@ pub(super) fn blocked_failure(cluster: &Cluster, plan: &Plan) -> Option<Failure>
         0 => String::new(),
         count => format!(" and {count} more"),
     };
+
     let TopicPartition { topic, partition } = name;
     let hint = match obstacle {
         Obstacle::NoLeader => format!(
@@ -211,6 +220,7 @@ pub(super) fn blocked_failure(cluster: &Cluster, plan: &Plan) -> Option<Failure>
             format!("{}.", remedies.join(", or "))
         }
     };
+
     Some(
         Failure::new(Exit::Conflict, format!("cannot reassign {name}{others}: {obstacle}"))
             .with_hint(hint),

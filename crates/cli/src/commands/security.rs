@@ -114,6 +114,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
              issue new node certificates in an existing one.";
         return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
     }
+
     let hosts = node_hosts(args.nodes, &args.hosts)?;
     let cluster_id = random_uuid()?.to_string();
     let authority = Authority::new(
@@ -121,6 +122,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
         backdated_validity(CA_VALIDITY_DAYS.into()),
     );
     let authority = authority.map_err(tls_failure)?;
+
     let mut plan = SecurityPlan {
         directory: path_for_properties(&directory)?,
         cluster_id,
@@ -129,6 +131,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
         nodes: Vec::new(),
         users: Vec::new(),
     };
+
     for (id, (host, port)) in (1..).zip(files::assign_ports(&hosts)) {
         let issued = authority.issue(
             &format!("node-{id}"),
@@ -138,6 +141,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
         let log_dir = log_dir(&directory, args.data_dir.as_deref(), id)?;
         plan.nodes.push(Node { id, host, port, log_dir, identity: issued.map_err(tls_failure)? });
     }
+
     for name in validate_users(&args.users)? {
         let store_password = random_password();
         let salt: [u8; 20] = ottla_sys::random_bytes();
@@ -150,6 +154,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
             store_password,
         });
     }
+
     write_files(&directory, &plan.files())?;
     Ok(InitReport::new(plan, args.days))
 }
@@ -159,8 +164,12 @@ fn parse_days(text: &str) -> Result<u32, String> {
     let with_units = || {
         let millis = u128::from(parse_duration(text)?);
         let day = DAY.as_millis();
-        u32::try_from(millis / day).ok().filter(|_| millis % day == 0)
+        if millis % day != 0 {
+            return None;
+        }
+        u32::try_from(millis / day).ok()
     };
+
     let days = text.parse().ok().or_else(with_units);
     days.filter(|days| (1..=CA_VALIDITY_DAYS).contains(days)).ok_or_else(|| {
         format!("expected 1 to {CA_VALIDITY_DAYS} whole days, such as 90, 90d or 12w")
@@ -338,6 +347,7 @@ impl Render for InitReport {
         if let Some(log_dir) = self.log_dirs.first() {
             text.field("log.dirs", format!("{log_dir} on node-1"));
         }
+
         text.blank_line();
         text.line("Copy each node's directory to the same path on its machine and start the node. For node-1:");
         if self.is_for_service {
@@ -350,6 +360,7 @@ impl Render for InitReport {
             files::INITIAL_USERS_FILE
         ));
         text.line("  ottla server server.properties");
+
         text.blank_line();
         text.line(format!(
             "Then connect as {ADMIN}, a super user, and grant permissions to other users:"
@@ -365,6 +376,7 @@ impl Render for InitReport {
             text.line(format!("  ottla user add {other} < FILE-WITH-PASSWORD"));
         }
         text.line(format!("  ottla acl grant {other} read describe --topic orders"));
+
         text.blank_line();
         text.line(format!("Move {directory}/ca-key.pem to a safe place: it can issue certificates that all nodes and clients trust."));
     }

@@ -54,6 +54,7 @@ impl Render for TopReport {
     fn text(&self, text: &mut Text) {
         let cell =
             |value: Option<u64>, show: fn(u64) -> String| value.map_or_else(String::new, show);
+
         let mut table = Table::new(&["topic", "records/s", "written/s", "read/s"]);
         for it in &self.topics {
             table.row([
@@ -64,12 +65,14 @@ impl Render for TopReport {
             ]);
         }
         text.table(&table);
+
         text.blank_line();
         let mut table = Table::new(&["partition", "records/s"]);
         for it in &self.partitions {
             table.row([it.name.clone(), cell(it.records, |count| count.to_string())]);
         }
         text.table(&table);
+
         text.blank_line();
         let mut table = Table::new(&["client", "sends/s", "reads/s"]);
         for it in &self.clients {
@@ -153,11 +156,13 @@ fn build_report(
         // Saturate, because a client's counters are sums over its open connections and drop when one closes.
         value(after).saturating_sub(value(before)) / seconds.max(1)
     };
+
     let all = |kinds: &[CounterKind], traffic: &dyn Fn(&str) -> Traffic| {
         let mut names: Vec<_> =
             after.keys().filter(|(kind, _)| kinds.contains(kind)).map(|(_, name)| name).collect();
         names.sort_unstable();
         names.dedup();
+
         let weight = |it: &Traffic| {
             let bytes = it.bytes_in.unwrap_or_default() + it.bytes_out.unwrap_or_default();
             (bytes, it.records.unwrap_or_default())
@@ -168,6 +173,7 @@ fn build_report(
         all.truncate(limit);
         all
     };
+
     let client = |name: &str| Traffic {
         name: name.to_owned(),
         records: None,
@@ -185,6 +191,7 @@ fn build_report(
         records: Some(rate(CounterKind::Partition, name)),
         ..Traffic::default()
     };
+
     TopReport {
         topics: all(&[CounterKind::TopicIn, CounterKind::TopicOut], &topic),
         partitions: all(&[CounterKind::Partition], &partition),

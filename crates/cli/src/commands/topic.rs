@@ -282,6 +282,7 @@ async fn describe_topic(
 ) -> Result<TopicReport, Failure> {
     let topic = require_topic(admin, name).await?;
     let configs = config_overrides(admin, name, terminal).await?;
+
     let ids = |nodes: &[ottla_types::NodeId]| nodes.iter().map(|id| id.0).collect();
     let mut partitions: Vec<_> = topic
         .partitions
@@ -296,6 +297,7 @@ async fn describe_topic(
             end_offset: None,
         })
         .collect();
+
     if offsets {
         let indexes: Vec<_> = topic.partitions.iter().map(|it| it.index).collect();
         let starts = admin.list_offsets(name, &indexes, OffsetSpec::Earliest).await?;
@@ -309,6 +311,7 @@ async fn describe_topic(
             it.end_offset = offset_in(&ends);
         }
     }
+
     Ok(TopicReport {
         name: name.to_owned(),
         id: topic.id.to_string(),
@@ -384,6 +387,7 @@ async fn create(admin: &Admin, args: &CreateArgs, terminal: Terminal) -> Result<
     };
     let topics: Vec<_> = args.topics.iter().map(new_topic).collect();
     let results = admin.create_topics(&topics, args.dry_run).await?;
+
     let mut created = Vec::new();
     let mut failures = Vec::new();
     for (topic, result) in topics.iter().zip(results) {
@@ -399,9 +403,10 @@ async fn create(admin: &Admin, args: &CreateArgs, terminal: Terminal) -> Result<
                 continue;
             }
         };
+
         created.push(CreateResult {
             name: topic.name.clone(),
-            id: info.as_ref().filter(|_| !args.dry_run).map(|info| info.id.to_string()),
+            id: if args.dry_run { None } else { info.as_ref().map(|info| info.id.to_string()) },
             partitions: info.as_ref().and_then(|info| info.partitions),
             replication_factor: info.as_ref().and_then(|info| info.replication_factor),
             outcome: match (&info, args.dry_run) {
@@ -411,6 +416,7 @@ async fn create(admin: &Admin, args: &CreateArgs, terminal: Terminal) -> Result<
             },
         });
     }
+
     let new = created.iter().filter(|it| it.id.is_some()).map(|it| it.name.as_str());
     wait_until_listed(admin, new.collect(), terminal).await;
     if !created.is_empty() {
@@ -503,10 +509,12 @@ async fn delete(admin: &Admin, args: &DeleteArgs, terminal: Terminal) -> Result<
             Err(failure) => failures.push(failure),
         }
     }
+
     if args.dry_run {
         present.iter().for_each(|name| terminal.info(format!("{name} would be deleted")));
         return Ok(report_failures(terminal, args.topics.len(), failures));
     }
+
     if !present.is_empty() {
         let question = format!("Delete {}, including all records?", present.join(", "));
         terminal.confirm(args.yes, &question)?;

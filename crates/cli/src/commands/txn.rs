@@ -87,6 +87,7 @@ pub(crate) async fn run(
             let question =
                 format!("Abort the transaction that starts at offset {offset} in {partition}?");
             terminal.confirm(yes, &question)?;
+
             admin.abort_in_partition(&partition, &hanging).await?;
             terminal.info(format!(
                 "aborted the transaction that starts at offset {offset} in {partition}"
@@ -95,6 +96,7 @@ pub(crate) async fn run(
         }
         TxnCommand::Fence { ids, yes } => {
             terminal.confirm(yes, &format!("Fence the producers of {}?", ids.join(", ")))?;
+
             let mut failures = Vec::new();
             for id in &ids {
                 match admin.fence_producer(id).await {
@@ -195,7 +197,7 @@ fn to_report(txn: TransactionDescription) -> TransactionReport {
         coordinator: txn.coordinator.0,
         timeout_ms: txn.timeout.as_millis(),
         started_ms: txn.started.map(|at| at.0),
-        open_for_seconds: txn.started.filter(|_| is_open).map(seconds_since),
+        open_for_seconds: if is_open { txn.started.map(seconds_since) } else { None },
         partitions: txn.partitions.iter().map(ToString::to_string).collect(),
     }
 }
@@ -286,6 +288,7 @@ async fn find_candidates(
     for name in BTreeSet::from_iter(names) {
         topics.push(require_topic(admin, name).await?);
     }
+
     let mut candidates = Vec::new();
     let mut unchecked = Vec::new();
     let mut is_outage = false;
@@ -308,6 +311,7 @@ async fn find_candidates(
             }
         }
     }
+
     let failure = unchecked.first().map(|(first, error)| {
         let failure = Failure::from(&**error);
         let count = pluralize(unchecked.len(), "partition");
@@ -336,21 +340,25 @@ async fn list_open(admin: &Admin, topics: &[String], terminal: Terminal) -> Resu
             });
         }
     }
+
     // Describe the producers before listing the transactions; otherwise, a transaction that starts between the two
     // requests would be reported as hanging.
     let listed = if open_txns.is_empty() { Vec::new() } else { admin.list_transactions().await? };
     let by_producer: BTreeMap<ProducerId, TransactionListing> =
         listed.into_iter().map(|it| (it.producer, it)).collect();
-    for it in &mut open_txns {
-        if let Some(id) = by_producer.get(&ProducerId(it.producer_id)) {
-            it.transactional_id = Some(id.id.clone());
+
+    for txn in &mut open_txns {
+        if let Some(id) = by_producer.get(&ProducerId(txn.producer_id)) {
+            txn.transactional_id = Some(id.id.clone());
+
             let described = admin.describe_transaction(&id.id).await?;
-            let index = PartitionIndex(it.partition);
-            let topic_partition = TopicPartition::new(it.topic.as_str(), index);
+            let index = PartitionIndex(txn.partition);
+            let topic_partition = TopicPartition::new(txn.topic.as_str(), index);
             let is_tracked = described.partitions.contains(&topic_partition);
-            it.open_for_seconds = described.started.filter(|_| is_tracked).map(seconds_since);
-            it.hangs = !is_tracked
-                && !has_completed(admin, &topic_partition, Offset(it.from_offset)).await?;
+            txn.open_for_seconds =
+                if is_tracked { described.started.map(seconds_since) } else { None };
+            txn.hangs = !is_tracked
+                && !has_completed(admin, &topic_partition, Offset(txn.from_offset)).await?;
         }
     }
 

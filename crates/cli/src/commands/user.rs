@@ -110,6 +110,7 @@ pub(crate) async fn run(
                 let hint = format!("Run `ottla user password {user}` to change the password.");
                 return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
             }
+
             set_password(&admin, &user, &[(mechanism, iterations)], terminal).await?;
             terminal.info(format!("user {user} added, with {}", mechanism.name()));
         }
@@ -125,6 +126,7 @@ pub(crate) async fn run(
                 let warning = format!("you are authenticated as {user} and will be locked out");
                 terminal.confirm_with_warning(yes, Some(&warning), "Delete this user?")?;
             }
+
             // A request may alter only one credential per user.
             for (mechanism, _) in fetch_user_mechanisms(&admin, &user).await? {
                 let deletion = [ScramAlteration::Delete(mechanism)];
@@ -133,6 +135,7 @@ pub(crate) async fn run(
             terminal.info(format!("user {user} deleted"));
         }
     }
+
     Ok(Exit::Ok)
 }
 
@@ -201,7 +204,9 @@ fn read_password(user: &str) -> Result<Secret, Failure> {
             Failure::usage("the password must be piped or redirected to stdin").with_hint(hint)
         );
     }
-    let (mut input, mut bytes) = (stdin.lock().take(MAX_PASSWORD_INPUT_BYTES), Vec::new());
+
+    let mut input = stdin.lock().take(MAX_PASSWORD_INPUT_BYTES);
+    let mut bytes = Vec::new();
     input.read_until(b'\n', &mut bytes)?;
     // In UTF-16, that byte may be half of any character.
     if bytes.contains(&0) || std::str::from_utf8(&bytes).is_err() {
@@ -210,6 +215,7 @@ fn read_password(user: &str) -> Result<Secret, Failure> {
     if input.limit() == 0 {
         return Err(Failure::usage("the password is too long: the limit is 64 KiB"));
     }
+
     let text = decode_text(&bytes).ok().filter(|text| !text.contains('\0')).ok_or_else(|| {
         Failure::usage("the password is not UTF-8 or UTF-16 text")
             .with_hint("Save the file as UTF-8.")

@@ -99,7 +99,9 @@ fn check_brokers(cluster: &Cluster, has_disks: bool, has_balancer: bool) -> Vec<
 /// A warning such as "2 brokers draining", unless `applies` to no broker.
 fn broker_warning(
     cluster: &Cluster,
-    (problem, state, advice): (&'static str, &str, &'static str),
+    problem: &'static str,
+    state: &str,
+    advice: &'static str,
     applies: impl Fn(NodeId, &Broker) -> bool,
 ) -> Option<Finding> {
     let brokers = cluster.brokers.iter().filter(|(id, it)| applies(**id, it));
@@ -116,17 +118,25 @@ fn check_broker_modes(cluster: &Cluster, has_balancer: bool) -> impl Iterator<It
     } else {
         "Run `ottla broker drain ID` to complete the drain, or `ottla broker undrain ID` to end it."
     };
-    let draining = broker_warning(cluster, ("draining_brokers", "draining", advice), |id, it| {
-        it.is_draining && has_replicas(id)
+    let draining = broker_warning(cluster, "draining_brokers", "draining", advice, |id, broker| {
+        broker.is_draining && has_replicas(id)
     });
+
     let advice = "Stop the broker and run `ottla broker unregister ID`, or reuse it with `ottla broker undrain ID`.";
-    let drained = broker_warning(cluster, ("drained_brokers", "drained", advice), |id, it| {
+    let drained = broker_warning(cluster, "drained_brokers", "drained", advice, |id, broker| {
         // A stopped broker has the `fenced_brokers` finding instead.
-        (it.is_draining || it.is_cordoned) && !has_replicas(id) && it.liveness != Liveness::Down
+        (broker.is_draining || broker.is_cordoned)
+            && !has_replicas(id)
+            && broker.liveness != Liveness::Down
     });
+
     let advice = "When the work is done, run `ottla broker maintenance ID --off`.";
-    let text = ("maintenance_brokers", "in maintenance mode", advice);
-    let in_maintenance = broker_warning(cluster, text, |_, it| it.in_maintenance);
+    let state = "in maintenance mode";
+    let in_maintenance =
+        broker_warning(cluster, "maintenance_brokers", state, advice, |_, broker| {
+            broker.in_maintenance
+        });
+
     [draining, drained, in_maintenance].into_iter().flatten()
 }
 
@@ -140,6 +150,7 @@ fn check_empty_brokers(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Op
     let is_filled = |(id, it): (&NodeId, &Broker)| {
         is_empty(*id, it) && balanced.get(id).is_some_and(|load| load.replicas > 0)
     };
+
     let can_fill = cluster.brokers.iter().any(is_filled);
     let advice = if can_fill && has_balancer {
         "The balancer fills a new broker once the cluster has been stable for ottla.balancer.delay.ms. To fill it \
@@ -150,7 +161,7 @@ fn check_empty_brokers(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Op
         "Balancing would not change this: there are too few replicas, or too little free space. Check `ottla cluster \
          log-dirs`, or add partitions."
     };
-    broker_warning(cluster, ("empty_brokers", "empty", advice), is_empty)
+    broker_warning(cluster, "empty_brokers", "empty", advice, is_empty)
 }
 
 fn check_imbalance(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Option<Finding> {
@@ -160,20 +171,22 @@ fn check_imbalance(cluster: &Cluster, plan: &Plan, has_balancer: bool) -> Option
     for planned in plan.moves.iter().filter(|it| !it.is_running) {
         planned.relocated().for_each(|id| *relocated_bytes.entry(id).or_default() += planned.bytes);
     }
+
     let is_large =
         |change: u64, total: u64, min: u64| min <= change && total / CHANGE_DIVISOR < change;
     let differs = |old: u64, new: u64, min| is_large(old.abs_diff(new), old.max(new), min);
+
     let advice = if has_balancer {
         "The balancer acts after a broker joins, but not on an imbalance alone. Run `ottla cluster balance --dry-run` \
          to see what would move."
     } else {
         "Run `ottla cluster balance --dry-run` to see what would move."
     };
-    let text = ("imbalance", "with an imbalance of replicas, leaders or bytes", advice);
-    broker_warning(cluster, text, |id, it| {
+    let state = "with an imbalance of replicas, leaders or bytes";
+    broker_warning(cluster, "imbalance", state, advice, |id, broker| {
         let [old, new] = [&loads, &balanced].map(|it| it.get(&id).copied().unwrap_or_default());
         let relocated = relocated_bytes.get(&id).copied().unwrap_or_default();
-        it.is_balanced()
+        broker.is_balanced()
             && (differs(old.replicas, new.replicas, COUNT_CHANGE_MIN)
                 || differs(old.leaders, new.leaders, COUNT_CHANGE_MIN)
                 || differs(old.bytes, new.bytes, BYTES_CHANGE_MIN)

@@ -32,6 +32,7 @@ pub(super) async fn find_standbys(
         Some(known) => Some(*known),
         None => identify_controller(admin, quorum, id).await,
     };
+
     let mut standbys = BTreeSet::new();
     let Some(leader) = quorum.leader else { return standbys };
     for voter in quorum.voters.iter().filter(|it| brokers.contains_key(&it.id) || lags(quorum, it))
@@ -44,6 +45,7 @@ pub(super) async fn find_standbys(
                     || voter.directory.is_zero())
         };
         let is_observer = quorum.observers.iter().filter(is_same).any(|it| !lags(quorum, it));
+
         let is_standby = match runs_ottla(voter.id).await {
             Some(own) => runs_ottla(leader).await.is_some_and(|leader| leader != own),
             None => is_observer,

@@ -72,6 +72,7 @@ impl HttpArgs {
         let entries =
             admin.describe_configs(&resource, Some(&[LISTENER_KEY, KEY_STORE_KEY]), false).await?;
         let value = |key: &str| entries.iter().find(|it| it.name == key)?.value.as_deref();
+
         let listener = value(LISTENER_KEY).and_then(|text| text.parse::<HostPort>().ok());
         let mut listener = listener.ok_or_else(|| {
             Failure::new(
@@ -79,6 +80,7 @@ impl HttpArgs {
                 format!("broker {id} has no HTTP listener ({LISTENER_KEY})"),
             )
         })?;
+
         let ip = listener.host.parse::<IpAddr>().ok();
         let is_wildcard = ip.is_some_and(|ip| ip.is_unspecified())
             || value(LISTENER_KEY).is_some_and(|text| text.starts_with(':'));
@@ -87,6 +89,7 @@ impl HttpArgs {
         }
         let scheme = if value(KEY_STORE_KEY).is_some() { "https://" } else { "" };
         self.http = format!("{scheme}{listener}");
+
         // A loopback address may be on another machine, and the default port may belong to another node.
         let metrics = self.send("/metrics", None).await?;
         match reported_broker_id(&String::from_utf8_lossy(&metrics)) {

@@ -107,12 +107,16 @@ pub(super) async fn replica_sizes(
 pub(super) async fn disks(session: &Caller<'_>) -> ApiResult {
     let admin = session.admin();
     let brokers = admin.client().metadata(Some(&[]), false).await?.brokers;
+
     let mut disks = Vec::new();
     let mut errors = Vec::new();
     for (id, response) in describe_log_dirs(admin.client(), &brokers, Some(Vec::new())).await {
         match response {
             Ok(response) => disks.extend(response.results.iter().map(|dir| {
-                let error = ErrorCode::from_code(dir.error_code).filter(|_| dir.error_code != 0);
+                let error = match dir.error_code {
+                    0 => None,
+                    code => ErrorCode::from_code(code),
+                };
                 json!({
                     "broker": id.0,
                     "path": dir.log_dir.as_str(),
@@ -124,6 +128,7 @@ pub(super) async fn disks(session: &Caller<'_>) -> ApiResult {
             Err(failure) => errors.push(failure),
         }
     }
+
     Ok(json!({"disks": disks, "errors": errors}))
 }
 
@@ -133,12 +138,14 @@ pub(super) async fn reassignments(session: &Caller<'_>) -> ApiResult {
     let total = moves.len();
     moves.sort_by(|one, other| one.partition.cmp(&other.partition));
     moves.truncate(REASSIGNMENTS_MAX);
+
     let mut partitions = BTreeMap::<&str, Vec<_>>::new();
     moves.iter().for_each(|it| {
         partitions.entry(&it.partition.topic).or_default().push(it.partition.partition)
     });
     let brokers = admin.client().metadata(Some(&[]), false).await?.brokers;
     let (sizes, failure) = replica_sizes(admin.client(), &brokers, Some(partitions)).await;
+
     let rows = moves.iter().map(|it| -> Value {
         let topic = it.partition.topic.as_str();
         let index = it.partition.partition;
@@ -156,5 +163,6 @@ pub(super) async fn reassignments(session: &Caller<'_>) -> ApiResult {
             "copiedBytes": it.adding.iter().filter_map(size).sum::<u64>(),
         })
     });
+
     Ok(json!({"total": total, "moves": Vec::from_iter(rows), "errors": Vec::from_iter(failure)}))
 }

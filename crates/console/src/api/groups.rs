@@ -287,6 +287,7 @@ pub(super) async fn of_topics(session: &Caller<'_>, request: TopicsRequest) -> A
     let topics = admin.client().metadata(Some(&names), false).await?.topics;
     let groups = admin.list_groups().await?;
     let total = groups.len();
+
     let selected = Arc::new(request.topics.clone());
     let read = |group: GroupListing| {
         let admin = admin.clone();
@@ -299,6 +300,7 @@ pub(super) async fn of_topics(session: &Caller<'_>, request: TopicsRequest) -> A
     };
     let results = for_each_bounded(groups, read).await;
     let ends = list_offsets(admin.client(), &topics, OffsetSpec::Latest, false).await;
+
     let mut rows = Vec::new();
     for (group, offsets) in results.iter().flatten() {
         rows.extend(offsets.iter().map(|((topic, index), offset)| {
@@ -306,6 +308,7 @@ pub(super) async fn of_topics(session: &Caller<'_>, request: TopicsRequest) -> A
             json!({"group": group.id, "state": group.state, "topic": topic, "partition": index.0, "committed": offset.map(|it| it.0), "end": end})
         }));
     }
+
     let errors = Vec::from_iter(results.iter().find_map(|it| it.as_ref().err()).map(Failure::from));
     Ok(
         json!({"offsets": rows, "unchecked": total - results.iter().flatten().count(), "errors": errors}),

@@ -139,8 +139,7 @@ pub(super) async fn scan(
             // The partitions that are read up to their end, where an open transaction can hide records.
             let mut read_to_end = ends.offsets.clone();
             if let Some(until) = request.until {
-                Box::pin(shorten_ranges(console, &client, (&topic, until), &mut cursor.ranges))
-                    .await;
+                Box::pin(shorten_ranges(console, &client, &topic, until, &mut cursor.ranges)).await;
 
                 for range in &cursor.ranges {
                     if read_to_end.get(&range.partition).is_some_and(|end| range.end < *end) {
@@ -236,29 +235,34 @@ async fn find_ranges(
         Start::Time(millis) => (Direction::Forward, OffsetSpec::At(Timestamp((*millis).max(0)))),
         _ => (Direction::Forward, OffsetSpec::Earliest),
     };
+
     let previous: Option<Ends> =
         if let Start::Since(text) = &request.from { Some(parse_position(text)?) } else { None };
     let topic_id = topic.id.to_string();
     let is_tail = previous.is_some();
     let mut ends = previous.filter(|it| it.topic_id == topic_id).unwrap_or_default().offsets;
     let lowest = if let Start::Offset(text) = &request.from { parse_offset(text)?.0 } else { 0 };
+
     let topics = std::slice::from_ref(topic);
     let (starts, latest) = tokio::join!(
         list_offsets(client, topics, spec, request.committed),
         list_offsets(client, topics, OffsetSpec::Latest, request.committed),
     );
+
     let mut ranges = Vec::new();
     let mut unavailable = Vec::new();
     for index in topic.partitions.iter().map(|it| it.index) {
         let error = [&starts, &latest]
             .into_iter()
             .find_map(|all| all.get(&topic.name)?.get(&index)?.as_ref().err());
-        let Some(end) = offset_of(&latest, &topic.name, index).filter(|_| error.is_none()) else {
+        let end = if error.is_none() { offset_of(&latest, &topic.name, index) } else { None };
+        let Some(end) = end else {
             unavailable.extend(error.map(|error| (index, Failure::from(&**error))));
             // When the partition returns, a tail must not take its old records for new ones.
             ends.entry(index.0).or_insert(if is_tail { 0 } else { u64::MAX });
             continue;
         };
+
         // An end offset decreases if the log is truncated. The tail then continues from there.
         let previous_end = ends.insert(index.0, end).unwrap_or(0);
         let start =
@@ -282,7 +286,8 @@ async fn find_ranges(
 async fn shorten_ranges(
     console: &Console,
     client: &Client,
-    (topic, until): (&TopicMetadata, i64),
+    topic: &TopicMetadata,
+    until: i64,
     ranges: &mut [Range],
 ) {
     let after = OffsetSpec::At(Timestamp(until.saturating_add(1).max(0)));
@@ -296,9 +301,9 @@ async fn shorten_ranges(
         let Some(first_later) = offset_of(&found, &topic.name, index) else { continue };
 
         if first_later < range.end {
-            let offsets = (first_later.max(range.start), range.end);
+            let from = first_later.max(range.start);
             range.end =
-                find_stop((client, &console.scans), (&topic.name, index), offsets, until).await;
+                find_stop(client, &console.scans, &topic.name, index, from, range.end, until).await;
         }
     }
 }

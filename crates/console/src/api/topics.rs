@@ -33,6 +33,7 @@ pub(super) struct DescribeRequest {
 pub(super) async fn list(session: &Caller<'_>, request: ListRequest) -> ApiResult {
     let client = session.admin().client().clone();
     let metadata = client.metadata(None, false).await?;
+
     let (mut starts, mut ends, mut sizes, mut failure) = Default::default();
     if request.statistics {
         (starts, ends, (sizes, failure)) = tokio::join!(
@@ -41,10 +42,12 @@ pub(super) async fn list(session: &Caller<'_>, request: ListRequest) -> ApiResul
             replica_sizes(&client, &metadata.brokers, None),
         );
     }
+
     let row = |topic: &TopicMetadata| {
         let start = sum(&starts, topic);
         let end = sum(&ends, topic);
-        let size = sizes.get(&Str::from(topic.name.as_str())).filter(|_| failure.is_none());
+        let size =
+            if failure.is_none() { sizes.get(&Str::from(topic.name.as_str())) } else { None };
         json!({
             "name": topic.name,
             "internal": topic.internal,
@@ -57,6 +60,7 @@ pub(super) async fn list(session: &Caller<'_>, request: ListRequest) -> ApiResul
             "bytes": size.map(|replicas| replicas.values().sum::<u64>()),
         })
     };
+
     let topics = Vec::from_iter(metadata.topics.iter().map(row));
     let errors = Vec::from_iter(failure.or_else(|| first_failure(&ends)));
     Ok(json!({"atMs": now_ms(), "topics": topics, "errors": errors}))
@@ -82,6 +86,7 @@ pub(super) async fn describe(session: &Caller<'_>, request: DescribeRequest) -> 
     let client = admin.client();
     let topic = require_topic(&admin, &request.name).await?;
     let brokers = client.metadata(Some(&[]), false).await?.brokers;
+
     let topics = std::slice::from_ref(&topic);
     let selected = BTreeMap::from([(
         topic.name.as_str(),
@@ -95,6 +100,7 @@ pub(super) async fn describe(session: &Caller<'_>, request: DescribeRequest) -> 
         replica_sizes(client, &brokers, Some(selected)),
     );
     let sizes = sizes.remove(&Str::from(topic.name.as_str())).unwrap_or_default();
+
     let ids = |ids: &[NodeId]| Vec::from_iter(ids.iter().map(|id| id.0));
     let partitions = topic.partitions.iter().map(|it| {
         let replica_sizes =
@@ -109,6 +115,7 @@ pub(super) async fn describe(session: &Caller<'_>, request: DescribeRequest) -> 
             "bytes": replica_sizes.reduce(u64::saturating_add),
         })
     });
+
     Ok(json!({
         "atMs": now_ms(),
         "id": topic.id.to_string(),

@@ -196,6 +196,7 @@ impl<'a> Decoder<'a> {
                     ));
                 }
             };
+
         let mut key = serde_json::Map::from_iter([(
             "type".to_owned(),
             json!(decoded.name.trim_end_matches("Key")),

@@ -15,9 +15,12 @@ const LATER_BATCHES_MIN: usize = 3;
 
 /// An offset in `first_later..=end`. It is `end` unless the log shows that the records after it are later.
 pub(crate) async fn find_stop(
-    (client, limiter): (&Client, &ScanLimiter),
-    (topic, partition): (&str, PartitionIndex),
-    (first_later, end): (u64, u64),
+    client: &Client,
+    limiter: &ScanLimiter,
+    topic: &str,
+    partition: PartitionIndex,
+    first_later: u64,
+    end: u64,
     until_ms: i64,
 ) -> u64 {
     let mut next = first_later;
@@ -25,8 +28,11 @@ pub(crate) async fn find_stop(
 
     for _ in 0..FETCHES_MAX {
         // The scan reports the error, if it lasts.
-        let position = (topic, partition, Offset(next));
-        let Ok(fetched) = fetch(client, position, FETCH_BYTES_MIN, false).await else { break };
+        let Ok(fetched) =
+            fetch(client, topic, partition, Offset(next), FETCH_BYTES_MIN, false).await
+        else {
+            break;
+        };
         limiter.pace(fetched.batches.size()).await;
 
         for batch in fetched.batches.map_while(Result::ok) {

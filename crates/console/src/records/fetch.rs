@@ -48,7 +48,9 @@ pub(super) struct Fetched {
 /// Only a `read_committed` fetch tells which transactions were aborted, so that is tried first.
 pub(super) async fn fetch(
     client: &Client,
-    (topic, partition, offset): (&str, PartitionIndex, Offset),
+    topic: &str,
+    partition: PartitionIndex,
+    offset: Offset,
     max_bytes: u64,
     read_committed: bool,
 ) -> Result<Fetched, ClientError> {
@@ -101,7 +103,7 @@ pub(crate) async fn read_record(
 
     for _ in 0..3 {
         let Fetched { batches, is_stable } =
-            match fetch(client, (topic, *index, next), FETCH_BYTES_MIN, false).await {
+            match fetch(client, topic, *index, next, FETCH_BYTES_MIN, false).await {
                 Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => return Ok(None),
                 other => other?,
             };

@@ -93,6 +93,7 @@ impl Expression {
             Self::Not(inner) => return !inner.matches(record, decoded),
             Self::Test(field, predicate) => (field, predicate),
         };
+
         let in_payload = |payload: &Payload, path: &[Step]| match &payload.content {
             Some(json) if !path.is_empty() => {
                 any_value(json, path, &|text| predicate.accepts(Some(text)))
@@ -105,6 +106,7 @@ impl Expression {
                 predicate.accepts(Some(name)) || predicate.accepts(value.as_deref())
             })
         };
+
         match field {
             Field::Key(path) => in_payload(&decoded.key, path),
             Field::Value(path) => in_payload(&decoded.value, path),
@@ -209,6 +211,7 @@ impl Parser<'_> {
                 "it has more than {TERMS_MAX} terms; put a phrase in double quotes"
             ));
         }
+
         if self.keyword("not") {
             return Ok(Expression::Not(Box::new(self.term()?)));
         }
@@ -222,10 +225,12 @@ impl Parser<'_> {
                 Err("a ( has no ); to search for it, put the text in double quotes".to_owned())
             };
         }
+
         let (field, operator) = self.field_and_operator()?.unwrap_or((Field::Anywhere, ":"));
         let literal = self.literal()?;
         literal.check(operator)?;
         self.has_regex |= operator == "~";
+
         let predicate = match operator {
             ":" => Predicate::Contains(compile(
                 RegexBuilder::new(&regex::escape(&literal.text)).case_insensitive(true),
@@ -241,6 +246,7 @@ impl Parser<'_> {
             ">=" => Predicate::Compares(&[Ordering::Greater, Ordering::Equal], literal),
             _ => Predicate::Compares(&[Ordering::Equal], literal),
         };
+
         let test = Expression::Test(field, predicate);
         Ok(if operator == "!=" { Expression::Not(Box::new(test)) } else { test })
     }
@@ -256,6 +262,7 @@ impl Parser<'_> {
         let Some(operator) = OPERATORS.into_iter().find(|it| after.starts_with(it)) else {
             return Ok(None);
         };
+
         let (root, path) = name.split_at(name.find(['.', '[']).unwrap_or(name.len()));
         let field = match root {
             "key" => Field::Key(parse_path(path)?),
@@ -280,6 +287,7 @@ impl Parser<'_> {
             }
             _ => return Ok(None),
         };
+
         self.rest = after;
         self.symbol(operator);
         Ok(Some((field, operator)))
@@ -302,6 +310,7 @@ impl Parser<'_> {
                 _ => Ok(Literal { text: text.to_owned(), is_quoted: false }),
             };
         };
+
         let mut text = String::new();
         let mut chars = quoted.chars();
         loop {
@@ -311,6 +320,7 @@ impl Parser<'_> {
                 other => text.push(other),
             }
         }
+
         self.rest = chars.as_str().trim_start();
         Ok(Literal { text, is_quoted: true })
     }

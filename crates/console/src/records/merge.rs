@@ -131,21 +131,24 @@ impl<T> Merge<T> {
     pub(super) fn add(&mut self, at: usize, chunk: Chunk<T>) {
         let Range { mut bound, start, end, .. } = self.ranges[at];
         assert!((start..=end).contains(&chunk.reached), "a read left its range");
+
         for found in chunk.matches {
             bound = bound.max(self.key(found.timestamp));
             self.size += found.size;
             self.arrivals += 1;
             self.page.insert((bound, self.arrivals), (at, found));
         }
+
         bound = chunk.last_timestamp.map_or(bound, |it| bound.max(self.key(it)));
         self.ranges[at].window = chunk.window;
         self.reposition(at, chunk.reached, bound);
+
         let (records_max, size_max) = self.limits;
         while records_max < self.page.len() || (size_max < self.size && self.page.len() > 1) {
             self.put_back_last();
         }
-        if let Some(((key, _), _)) =
-            self.page.last_key_value().filter(|_| self.page.len() == records_max)
+        if self.page.len() == records_max
+            && let Some(((key, _), _)) = self.page.last_key_value()
         {
             self.cutoff = Some(self.cutoff.map_or(*key, |cutoff| cutoff.min(*key)));
         }

@@ -40,7 +40,7 @@ impl Output {
             Self::Preview => {
                 let cells = Vec::from_iter(columns.iter().map(|it| it.cell(record, decoded)));
                 return Ok((
-                    render(record, decoded, batch, &cells, (PREVIEW_BYTES, 0)),
+                    render(record, decoded, batch, &cells, PREVIEW_BYTES, 0),
                     4 * PREVIEW_BYTES,
                 ));
             }
@@ -73,7 +73,7 @@ pub(crate) fn render_detail(
     decoded: &Decoded,
     batch: &BatchInfo,
 ) -> Value {
-    render(record, decoded, batch, &[], (DETAIL_BYTES, DETAIL_HEADERS_MAX))
+    render(record, decoded, batch, &[], DETAIL_BYTES, DETAIL_HEADERS_MAX)
 }
 
 fn render(
@@ -81,7 +81,8 @@ fn render(
     decoded: &Decoded,
     batch: &BatchInfo,
     cells: &[Option<String>],
-    (bytes_max, headers_max): (usize, usize),
+    bytes_max: usize,
+    headers_max: usize,
 ) -> Value {
     let part = |bytes: Option<&Bytes>| payload(bytes, &Payload::raw(bytes.cloned()), HEADER_BYTES);
     let headers = record
@@ -89,6 +90,7 @@ fn render(
         .iter()
         .take(headers_max)
         .map(|(name, value)| [part(Some(name)), part(value.as_ref())]);
+
     json!({
         "partition": record.partition.0,
         "offset": record.offset.0,

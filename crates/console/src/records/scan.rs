@@ -126,8 +126,10 @@ impl Scan<'_> {
         let mut merge = Merge::new(direction, self.order, ranges, (self.limit, PAGE_BYTES));
         let mut page = Page::default();
         let deadline = Instant::now() + STEP_TIME;
-        while let Some((at, range)) =
-            merge.next_read().filter(|_| Instant::now() < deadline && page.waiting.is_none())
+
+        while let Some((at, range)) = merge.next_read()
+            && Instant::now() < deadline
+            && page.waiting.is_none()
         {
             let result = match direction {
                 Direction::Forward => self.read_forward(range, &mut page).await,
@@ -140,6 +142,7 @@ impl Scan<'_> {
                 }
                 Err(interruption) => interruption,
             };
+
             if let Some((start, end)) = self.shortened_log(range, &interruption).await {
                 let cause = if range.start < start {
                     "oldest records were deleted"
@@ -150,6 +153,7 @@ impl Scan<'_> {
                 merge.restrict(at, start, end);
                 continue;
             }
+
             let Range { partition, start, end, .. } = range;
             let reason = match interruption {
                 Interruption::Empty => "its leader returns no records".to_owned(),
@@ -173,10 +177,10 @@ impl Scan<'_> {
             };
             page.waiting = Some(format!("waiting for partition {partition}: {reason}"));
         }
-        self.decoder
-            .first_error()
-            .into_iter()
-            .for_each(|error| page.warn(format!("some records were not decoded: {error}")));
+
+        if let Some(error) = self.decoder.first_error() {
+            page.warn(format!("some records were not decoded: {error}"));
+        }
         (page.records, page.ranges) =
             if self.is_tail { merge.finish_unordered() } else { merge.finish() };
         Ok(page)
@@ -233,6 +237,7 @@ impl Scan<'_> {
         };
         let mut floor = read.start.saturating_sub(extension).max(range.start);
         let mut max_bytes = fetch_bytes(window);
+
         let smaller = Chunk {
             reached: range.end,
             matches: Vec::new(),
@@ -244,12 +249,14 @@ impl Scan<'_> {
             if read.is_over_budget() && window > 1 {
                 return Ok(smaller);
             }
+
             let before = read.next;
             let fetched = self.fetch(range.partition, read.next, max_bytes, page).await;
             // A window that needs several fetches may never fit in a quota.
             if matches!(fetched, Err(Interruption::Throttled)) && first < before {
                 return Ok(smaller);
             }
+
             // An entry that cannot be parsed must not take the valid records after it along.
             match self.scan_batches(fetched?, &mut read, Some(floor), page).await {
                 Err(_) if window > 1 => return Ok(smaller),
@@ -258,9 +265,11 @@ impl Scan<'_> {
             if read.next == before && (window == 1 || !read.is_over_budget()) {
                 return Err(Interruption::Empty);
             }
+
             floor = read.next;
             max_bytes = (max_bytes * 4).min(FETCH_BYTES_MAX);
         }
+
         // The next window, with its extension, must fit in the budget.
         let is_fast = read.decode_time * if window == 1 { 64 } else { 8 } < DECODE_TIME;
         let is_small =
@@ -280,8 +289,10 @@ impl Scan<'_> {
         max_bytes: u64,
         page: &mut Page,
     ) -> Result<Fetched, Interruption> {
-        let position = (self.topic, PartitionIndex(partition), Offset(offset));
-        let fetched = fetch(self.client, position, max_bytes, self.read_committed).await;
+        let index = PartitionIndex(partition);
+        let fetched =
+            fetch(self.client, self.topic, index, Offset(offset), max_bytes, self.read_committed)
+                .await;
         let fetched = fetched.map_err(Interruption::Failed)?;
 
         let batches = &fetched.batches;
@@ -314,10 +325,8 @@ impl Scan<'_> {
                 read.next = read.start;
             }
             let batch_end = batch.next_offset().0.clamp(read.next, read.end);
-            match self
-                .scan_batch((&batch, BatchInfo::of(&batch, is_stable)), read, floor.is_some(), page)
-                .await
-            {
+            let info = BatchInfo::of(&batch, is_stable);
+            match self.scan_batch(&batch, info, read, floor.is_some(), page).await {
                 Ok(ControlFlow::Break(())) => break,
                 Ok(ControlFlow::Continue(())) => {}
                 Err(error) => page
@@ -335,7 +344,8 @@ impl Scan<'_> {
     /// Breaks if the read must end before the batch does.
     async fn scan_batch(
         &mut self,
-        (batch, info): (&FetchedBatch, BatchInfo),
+        batch: &FetchedBatch,
+        info: BatchInfo,
         read: &mut Read,
         is_backward: bool,
         page: &mut Page,

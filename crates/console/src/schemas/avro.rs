@@ -44,6 +44,7 @@ impl AvroSchema {
         if matches!(self.root, Schema::Bytes) {
             return Ok(json!(STANDARD.encode(bytes)).to_string());
         }
+
         let invalid = |error: apache_avro::Error| {
             // The library's text has advice for programmers, and its own limit even if the process has reached another.
             match error.to_string() {
@@ -53,6 +54,7 @@ impl AvroSchema {
                 text => format!("invalid Avro data: {text}"),
             }
         };
+
         let schemas = Vec::from_iter(self.referenced.iter().chain([&self.root]));
         let resolved = ResolvedSchema::new_with_schemata(schemas).map_err(invalid)?;
         let names = resolved.get_names().clone();
@@ -60,6 +62,7 @@ impl AvroSchema {
             .resolved_writer_schemata(resolved)
             .build()
             .map_err(invalid)?;
+
         let datum = reader.read_value(&mut bytes).map_err(invalid)?;
         if !bytes.is_empty() {
             return Err(format!("invalid Avro data: {} bytes follow the record", bytes.len()));

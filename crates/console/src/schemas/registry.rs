@@ -79,6 +79,7 @@ impl SchemaRegistry {
                 "it must be one URL without credentials or a query; credentials have their own setting",
             ));
         }
+
         let mut endpoint = Endpoint::parse(&config.url).map_err(|error| invalid(error.reason))?;
         if endpoint.is_file() {
             return Err(invalid("the scheme must be http or https"));
@@ -93,6 +94,7 @@ impl SchemaRegistry {
         } else if config.ca_file.is_some() {
             return Err(invalid("a CA file is set, but the scheme is not https"));
         }
+
         let authorization = config
             .user_info
             .as_ref()
@@ -196,6 +198,7 @@ impl SchemaRegistry {
         let unreachable =
             |error: &dyn std::error::Error| self.record_outage(&format_with_causes(error));
         let mut connection = self.endpoint.connect().await.map_err(|error| unreachable(&error))?;
+
         let mut headers =
             vec![("accept", "application/vnd.schemaregistry.v1+json, application/json")];
         headers.extend(self.authorization.as_ref().map(|it| ("authorization", it.expose())));
@@ -203,6 +206,7 @@ impl SchemaRegistry {
             .send("GET", &path, &headers, Bytes::new())
             .await
             .map_err(|error| unreachable(&error))?;
+
         match response.status() {
             200 => {}
             404 => return Err("not found in the schema registry".to_owned()),
@@ -213,6 +217,7 @@ impl SchemaRegistry {
                 ));
             }
         }
+
         let body = response
             .body(RESPONSE_BYTES_MAX)
             .await

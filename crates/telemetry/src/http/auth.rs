@@ -45,8 +45,9 @@ impl HttpCredentials {
             "bearer" => (self.user.clone(), Secret::from(provided.trim()), &self.token),
             _ => return false,
         };
+
         // The comparison takes constant time, even for an unknown user or an unconfigured secret.
-        let expected = expected.as_ref().filter(|_| user == self.user);
+        let expected = if user == self.user { expected.as_ref() } else { None };
         PlainMessage::new(&user, provided).check(expected).is_ok()
     }
 

@@ -53,6 +53,7 @@ impl axum::serve::Listener for HttpAcceptor {
                 },
                 accepted = self.listener.accept() => accepted,
             };
+
             match (accepted, &self.tls) {
                 (Ok((stream, peer)), None) => return (Box::new(stream), peer),
                 (Ok((stream, peer)), Some(tls)) => {
@@ -60,6 +61,7 @@ impl axum::serve::Listener for HttpAcceptor {
                     if self.handshake_order.len() >= MAX_HANDSHAKES {
                         self.handshake_order.pop_front().inspect(AbortHandle::abort);
                     }
+
                     let tls = tls.clone();
                     let task = self.handshakes.spawn(async move {
                         match TlsStream::accept(stream, &tls, HANDSHAKE_TIMEOUT).await {

@@ -92,6 +92,7 @@ impl TextStream {
             let part;
             (part, unsent) = tokio::task::spawn_blocking(move || stream.step()).await??;
             let Err(error) = sender.send_timeout(part, stall_timeout).await else { continue };
+
             // Freeing a large snapshot is slow too.
             tokio::task::spawn_blocking(move || drop(unsent));
             return match error {

@@ -70,6 +70,7 @@ impl Collector {
             let uri = format!("{}/{}", self.uri, part.signal);
             let body = Bytes::from(part.body);
             let mut backoff = INITIAL_BACKOFF;
+
             let error_message = loop {
                 let (wait, reason) = match self.send(&uri, body.clone(), part.is_compressed).await {
                     CollectorResponse::Accepted(error_message) => break error_message,
@@ -87,6 +88,7 @@ impl Collector {
                     }
                     CollectorResponse::Retry(wait, reason) => (wait, reason),
                 };
+
                 let retry_at = Instant::now() + wait.unwrap_or_else(|| with_jitter(backoff));
                 backoff *= 2;
                 if wait.is_some() {
@@ -97,6 +99,7 @@ impl Collector {
                 }
                 tokio::time::sleep_until(retry_at).await;
             };
+
             if let (PushOutcome::Accepted, Some(reason)) = (&outcome, error_message) {
                 outcome = PushOutcome::Failed(reason);
             }
@@ -109,6 +112,7 @@ impl Collector {
             Ok(endpoint) => endpoint,
             Err(error) => return CollectorResponse::Rejected(error.to_string()),
         };
+
         let mut headers = vec![("content-type", "application/x-protobuf")];
         headers.extend(is_compressed.then_some(("content-encoding", "gzip")));
         let exchange = async {
@@ -119,6 +123,7 @@ impl Collector {
             let response = connection.send("POST", endpoint.path(), &headers, body).await?;
             let status = StatusCode::from_u16(response.status())?;
             let retry_after = response.header("retry-after").map(str::to_owned);
+
             // The body may explain the status; it is ignored if it cannot be read.
             let body = response.body(MAX_RESPONSE_BYTES).await.unwrap_or_default();
             self.idle = Some((connection, Instant::now()));
@@ -126,6 +131,7 @@ impl Collector {
             let parsed = response::parse(status, retry_after.as_deref(), &body, now);
             Ok::<_, Box<dyn Error + Send + Sync>>(parsed)
         };
+
         match tokio::time::timeout(REQUEST_TIMEOUT, exchange).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => CollectorResponse::Retry(None, format_with_causes(&*error)),

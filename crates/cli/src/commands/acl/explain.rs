@@ -196,10 +196,12 @@ impl AccessQuery {
         let hidden =
             [(super_users.is_none(), SUPER_USERS), (allows_without_acl.is_none(), ALLOW_IF_NO_ACL)];
         let has_host_acls = self.ignores_host_acls(&acls);
+
         let users = super_users.unwrap_or_default();
         let mut authorizer = Authorizer::new(users, allows_without_acl.unwrap_or_default());
         let numbered = (1..).zip(acls).map(|(id, acl)| (Uuid::from_parts(0, id), acl));
         authorizer.apply_changes([], numbered);
+
         let decision = self.decide(&authorizer);
         let reason = match decision {
             Decision::SuperUser => "super user",
@@ -208,10 +210,12 @@ impl AccessQuery {
             Decision::AllowedByDefault => "no ACL is for it",
             Decision::DeniedByDefault => "no ACL allows it",
         };
+
         let mut explanation = self.new_explanation(decision.is_allowed(), reason);
         if let Decision::Allowed(acl) = decision {
             explanation.acls.push(AclRow::new(acl));
         }
+
         if !decision.is_allowed() {
             let obstacles = authorizer.denial_reasons(self.client(), self.action());
             explanation.acls.extend(obstacles.denials.iter().map(|acl| AclRow::new(acl)));
@@ -221,10 +225,12 @@ impl AccessQuery {
             explanation.commands = revoked.chain(granted).collect();
             explanation.notes.extend(hidden_configs_note(&hidden));
         }
+
         if has_host_acls {
             let note = "Host-specific ACLs were ignored; use --host ADDRESS to include them.";
             explanation.notes.push(note.to_owned());
         }
+
         explanation
     }
 
@@ -284,6 +290,7 @@ fn format_acl_command(verb: &str, acl: &Acl) -> String {
             format!("--{option}{separator}{}", shell_quote(&acl.resource_name))
         }
     };
+
     let mut line = format!("ottla acl {verb} {user} {} {resource}", operation_name(acl.operation));
     if acl.pattern_type == PatternType::Prefixed {
         line.push_str(" --prefixed");
@@ -308,6 +315,7 @@ impl Render for Explanation {
         let from =
             if self.host == WILDCARD { String::new() } else { format!(" from {}", self.host) };
         text.line(format!("{verdict}: {principal}, {operation} on {resource}{from}."));
+
         text.line(match self.reason {
             "super user" => "The user is listed in the brokers' super.users.".to_owned(),
             "no authorizer" => {
@@ -321,17 +329,20 @@ impl Render for Explanation {
             _ if self.acls.len() == 1 => "This ACL denies it, overriding any ACL that allows it:".to_owned(),
             _ => "These ACLs deny it, overriding any ACL that allows it:".to_owned(),
         });
+
         if !self.acls.is_empty() {
             let mut table = Table::new(AclRow::HEADER);
             self.acls.iter().for_each(|rule| table.row(rule.cells()));
             text.blank_line();
             text.table(&table);
         }
+
         if !self.commands.is_empty() {
             text.blank_line();
             text.line("To allow it:");
             self.commands.iter().for_each(|command| text.line(format!("  {command}")));
         }
+
         if !self.notes.is_empty() {
             text.blank_line();
             self.notes.iter().for_each(|note| text.line(note));

@@ -43,6 +43,7 @@ pub(super) async fn drain(
     let unplanned = |cluster: &Cluster, plan: &Plan| {
         blocked_failure(cluster, plan).or_else(|| hidden.as_deref().map(hidden_topic_failure))
     };
+
     for id in
         leaving.iter().filter(|id| !cluster.partitions.values().any(|it| it.replicas.contains(id)))
     {
@@ -51,21 +52,29 @@ pub(super) async fn drain(
             terminal.info(format!("broker {id} has no replicas"));
         }
     }
+
     let goal = Goal::Drain(leaving.clone());
     let mut plan = ottla_planner::plan(&cluster, &goal);
     // An impossible drain changes nothing. Offline partitions must not keep the others from regaining their replicas.
     let is_impossible = plan.blocked.iter().any(|(_, obstacle)| *obstacle != Obstacle::NoLeader);
-    blocked_failure(&cluster, &plan).filter(|_| is_impossible).map_or(Ok(()), Err)?;
+    if let Some(failure) = blocked_failure(&cluster, &plan)
+        && is_impossible
+    {
+        return Err(failure);
+    }
+
     let mut execution = Execution::new(admin, args.execution, terminal);
     if !args.execution.dry_run {
         execution.draining = mark_as_draining(admin, &cluster, &leaving, terminal).await?;
     }
+
     for _ in 0..PLANS_MAX {
         warn_about_side_effects(&cluster, &plan, &leaving, terminal);
         execution.run(&cluster, &plan).await?;
         if !execution.may_continue() {
             return execution.finish("Nothing to reassign.", unplanned(&cluster, &plan)).await;
         }
+
         cluster = snapshot::fetch_for_planning(admin, terminal).await?;
         plan = ottla_planner::plan(&cluster, &goal);
         if plan.moves.is_empty() {
@@ -73,6 +82,7 @@ pub(super) async fn drain(
             return execution.finish("Nothing to reassign.", unplanned(&cluster, &plan)).await;
         }
     }
+
     let failure = Failure::new(
         Exit::Failed,
         format!("the brokers still have replicas after {PLANS_MAX} plans"),
@@ -149,10 +159,12 @@ async fn mark_as_draining(
     if ids.is_empty() {
         return Ok(ids);
     }
+
     let has_state = match set_mode(admin, BrokerMode::Draining, &ids, true).await {
         Err(failure) if failure.exit == Exit::Denied => false,
         result => result?,
     };
+
     for id in &ids {
         let marked = if has_state {
             Ok("draining")
@@ -168,6 +180,7 @@ async fn mark_as_draining(
             )),
         }
     }
+
     let defaults = snapshot::fetch_defaults(admin).await?;
     Ok(ids
         .into_iter()
@@ -184,6 +197,7 @@ async fn set_cordon(
     let verb = if is_cordoned { "cordon" } else { "uncordon" };
     let conflict =
         |reason| Err(Failure::new(Exit::Conflict, format!("cannot {verb} broker {id}: {reason}")));
+
     // Only the broker itself can validate a new value of the config.
     if !cluster.is_up(id) {
         return conflict("the broker is down");
@@ -192,6 +206,7 @@ async fn set_cordon(
     if !supports_cordoning(admin).await? {
         return conflict("cordoning needs metadata.version 4.3-IV0");
     }
+
     let op = if is_cordoned { AlterOp::Set } else { AlterOp::Delete };
     let change = ConfigAlteration {
         name: "cordoned.log.dirs".to_owned(),
@@ -201,6 +216,7 @@ async fn set_cordon(
     admin
         .alter_configs(&ConfigResource::new(ResourceType::Broker, id.to_string()), &[change], false)
         .await?;
+
     let started = Instant::now();
     while started.elapsed() < BROKER_TIMEOUT {
         let responses = snapshot::describe_log_dirs(admin, vec![id], false).await;
@@ -209,6 +225,7 @@ async fn set_cordon(
         }
         tokio::time::sleep(SETTLE_INTERVAL).await;
     }
+
     conflict(
         "the change has had no effect; check cordoned.log.dirs in the broker's properties file",
     )

@@ -38,6 +38,7 @@ pub(super) async fn maintenance(
              also moves a broker's leaderships.",
         ));
     }
+
     let is_named = |id: Option<NodeId>| id.is_some_and(|id| ids.contains(&id));
     let started = Instant::now();
     let cluster = loop {
@@ -45,20 +46,20 @@ pub(super) async fn maintenance(
         let may_lead = |id: &NodeId| {
             !ids.contains(id) && cluster.brokers.get(id).is_some_and(|it| !it.in_maintenance)
         };
-        let is_pending =
-            |it: &Partition| match args.off {
-                true => is_named(it.replicas.first().copied().filter(|id| {
-                    it.isr.contains(id) && it.leader.is_some_and(|leader| leader != *id)
-                })),
-                false => is_named(it.leader) && it.isr.iter().any(may_lead),
-            };
+        let is_pending = |partition: &Partition| match args.off {
+            true => is_named(partition.replicas.first().copied().filter(|id| {
+                partition.isr.contains(id) && partition.leader.is_some_and(|leader| leader != *id)
+            })),
+            false => is_named(partition.leader) && partition.isr.iter().any(may_lead),
+        };
         let pending = Vec::from_iter(
             cluster
                 .partitions
                 .iter()
-                .filter(|(_, it)| is_pending(it))
+                .filter(|(_, partition)| is_pending(partition))
                 .map(|(name, _)| snapshot::to_client(name)),
         );
+
         if pending.is_empty() {
             break cluster;
         }
@@ -68,21 +69,26 @@ pub(super) async fn maintenance(
             return Err(Failure::new(Exit::Connection, message)
                 .with_hint("The mode is stored. Run the same command again to keep waiting."));
         }
+
         if args.off {
             admin.elect_leaders(Election::Preferred, Some(&pending)).await?;
         }
         tokio::time::sleep(2 * SETTLE_INTERVAL).await;
     };
-    for id in ids.iter().filter(|_| !args.off) {
-        let led =
-            Vec::from_iter(cluster.partitions.iter().filter(|(_, it)| it.leader == Some(*id)));
-        if let Some((first, _)) = led.first() {
-            let count = pluralize(led.len(), "partition");
-            terminal.warn(format!(
+
+    if !args.off {
+        for id in &ids {
+            let led =
+                Vec::from_iter(cluster.partitions.iter().filter(|(_, it)| it.leader == Some(*id)));
+            if let Some((first, _)) = led.first() {
+                let count = pluralize(led.len(), "partition");
+                terminal.warn(format!(
                 "broker {id} still leads {count}, such as {first}, that no other broker can take over"
             ));
+            }
         }
     }
+
     list(admin, Some(&ids), terminal).await
 }
 
@@ -112,6 +118,7 @@ pub(super) async fn set_mode(
         Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => return Ok(false),
         result => result?,
     }
+
     // Wait until the change is visible, for the next command. It is committed even if this times out.
     let started = Instant::now();
     while started.elapsed() < BROKER_TIMEOUT {

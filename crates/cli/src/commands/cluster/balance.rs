@@ -95,6 +95,7 @@ fn summarize(cluster: &Cluster, plan: &Plan, rate: Option<u64>) -> String {
         ]);
     }
     text.table(&table);
+
     let new = || plan.moves.iter().filter(|it| !it.is_running);
     let throttle = rate.map_or_else(
         || "unthrottled".to_owned(),

@@ -86,10 +86,12 @@ pub(super) async fn run(
         admin: admin_for_brokers(admin, &nodes),
         waiter: Waiter { timeout_secs: args.wait, terminal },
     };
+
     let downtime = safety::expected_downtime(admin, &nodes).await?;
     let Some(command) = &args.command else {
         downtime.iter().for_each(|text| terminal.warn(text));
         terminal.print(&restart_rows(&nodes, &progress))?;
+
         // Three seconds is long enough for every voter to fetch from the leader.
         let waiter = Waiter { timeout_secs: 3, terminal };
         let result = RollingRestart { waiter, ..roll }.wait_in_sync(admin).await;
@@ -97,12 +99,17 @@ pub(super) async fn run(
         terminal.info("All nodes are in sync. Pass --command to restart them in this order.");
         return Ok(Exit::Ok);
     };
-    if let Some(text) = downtime.filter(|_| !args.allow_downtime) {
+
+    if let Some(text) = downtime
+        && !args.allow_downtime
+    {
         return Err(Failure::new(Exit::Conflict, text)
             .with_hint("Add replicas, or pass --allow-downtime to proceed anyway."));
     }
+
     progress.write(&args.state)?;
     roll.wait_in_sync(&roll.admin).await?;
+
     while let Some(node) = nodes.iter().find(|node| !progress.is_restarted(node.id)) {
         terminal.info(format!(
             "[{}/{}] restarting node {} ({})",
@@ -114,6 +121,7 @@ pub(super) async fn run(
         roll.restart(node, command).await?;
         progress.done.push(node.id.0);
         progress.write(&args.state)?;
+
         if node.is_broker {
             // Ask the restarted broker, because other brokers may still list it as in sync from before the restart.
             roll.wait_in_sync(&admin_for_brokers(admin, std::slice::from_ref(node))).await?;
@@ -121,12 +129,14 @@ pub(super) async fn run(
         roll.wait_in_sync(&roll.admin).await?;
         nodes = nodes_in_restart_order(&roll.admin, &progress).await?;
     }
+
     // Restore the preferred leaders, since the broker that was restarted last leads no partitions.
     if let Err(error) = roll.admin.elect_leaders(Election::Preferred, None).await {
         terminal.warn(format!(
             "preferred leader election failed; run `ottla partition elect` to retry: {error}"
         ));
     }
+
     std::fs::remove_file(&args.state)?;
     terminal.print(&restart_rows(&nodes, &progress)).map(|()| Exit::Ok)
 }
@@ -166,14 +176,17 @@ impl RollingRestart {
                 "cannot monitor node {id} ({reason}); the --command script must itself wait for the node to restart"
             ));
         }
+
         run_command(node, build_command(node, command)).await?;
         let Ok(old_connection) = old_connection else { return Ok(()) };
+
         let still_running = || Err(format!("node {id} has not stopped"));
         self.waiter
             .poll_until_ok(
                 async || if is_open(&old_connection).await { still_running() } else { Ok(()) },
             )
             .await?;
+
         self.waiter
             .poll_until_ok(async || {
                 node.connect(&self.admin)

@@ -93,8 +93,10 @@ struct UpgradeStatus {
 }
 
 pub(crate) fn format_level(feature: &str, level: i16) -> String {
-    let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
-    version.map_or_else(|| level.to_string(), |version| version.to_string())
+    match MetadataVersion::from_level(level) {
+        Some(version) if feature == METADATA_VERSION => version.to_string(),
+        _ => level.to_string(),
+    }
 }
 
 impl Render for UpgradeStatus {
@@ -113,11 +115,13 @@ impl Render for UpgradeStatus {
             ]);
         }
         text.table(&table);
+
         for (id, error) in
             self.nodes.iter().filter_map(|node| Some((node.id, node.error.as_ref()?)))
         {
             text.line(format!("Failed to query node {id}: {error}"));
         }
+
         text.blank_line();
         if self.changes.is_empty() {
             let level = self
@@ -129,6 +133,7 @@ impl Render for UpgradeStatus {
                 format_or_dash(level)
             ));
         }
+
         let is_downgrade = self.changes.iter().any(|change| change.to < change.from);
         let effect = if is_downgrade { "disables" } else { "enables" };
         let mut table =
@@ -164,30 +169,37 @@ pub(super) async fn run(
             (Some(to), FeatureUpgrade::SafeDowngrade, Some(how))
         }
     };
+
     let features = admin.describe_features().await?.into_iter();
     let levels = features.filter_map(|feature| Some((feature.name, feature.finalized?))).collect();
     let mut nodes = Vec::new();
     for member in list_nodes(admin).await? {
         nodes.push(query_node(admin, &member).await);
     }
+
     let mut changes = plan_level_changes(&levels, &nodes, to.unwrap_or(MetadataVersion::LATEST));
     changes.retain(|change| (change.from < change.to) == (direction == FeatureUpgrade::Upgrade));
     let status = UpgradeStatus { nodes, levels, changes };
     terminal.print(&status)?;
-    let Some(confirmation) = confirmation.filter(|_| !status.changes.is_empty()) else {
+
+    let Some(confirmation) = confirmation else { return Ok(()) };
+    if status.changes.is_empty() {
         return Ok(());
-    };
+    }
+
     status.changes.iter().try_for_each(LevelChange::check)?;
     if status.changes.iter().any(|change| change.feature == Feature::Group.name() && change.to == 0)
     {
         check_consumer_protocol_unused(admin).await?;
     }
+
     let updates: Vec<_> = status.changes.iter().map(|change| (change.feature, change.to)).collect();
     admin.update_features(&updates, direction, true).await?;
     if confirmation.dry_run {
         terminal.info("The controller would accept this change. Nothing was changed.");
         return Ok(());
     }
+
     terminal.confirm(confirmation.yes, "Change these feature levels?")?;
     admin.update_features(&updates, direction, false).await?;
     terminal.info("Feature levels updated.");
@@ -246,6 +258,7 @@ fn plan_level_changes(
             waits_for,
         }
     };
+
     let current = levels
         .get(METADATA_VERSION)
         .copied()
@@ -257,6 +270,7 @@ fn plan_level_changes(
         differing_capabilities(current, release),
         current.formats_differ(release),
     )];
+
     for feature in Feature::ALL {
         let effect = match feature {
             // A `kraft.version` upgrade needs config changes on every node, so it is done separately (docs/quorum.md).
@@ -283,6 +297,7 @@ fn plan_level_changes(
         };
         all.push(change(feature.name(), feature.default_level(release), effect.to_owned(), false));
     }
+
     all.retain(|change| change.from != change.to);
     all
 }
@@ -309,7 +324,8 @@ impl LevelChange {
         let feature = self.feature;
         let to = format_level(self.feature, self.to);
         if let Some(current) = MetadataVersion::from_level(self.from)
-            .filter(|_| self.irreversible && self.to < self.from)
+            && self.irreversible
+            && self.to < self.from
         {
             let lowest = MetadataVersion::supported()
                 .find(|older| !older.formats_differ(current))
@@ -322,6 +338,7 @@ impl LevelChange {
                  individual features."
             )));
         }
+
         if self.waits_for.is_empty() {
             return Ok(());
         }

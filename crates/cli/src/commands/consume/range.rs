@@ -38,6 +38,7 @@ impl OffsetRange {
             };
             Failure::usage(format!("invalid position or range {text:?}")).with_hint(hint)
         })?;
+
         let is_reversed = match (&range.start, &range.end) {
             (Position::Offset(start), Some(Position::Offset(end)))
             | (Position::AfterStart(start), Some(Position::AfterStart(end))) => end < start,
@@ -54,6 +55,7 @@ impl OffsetRange {
                 _ => failure,
             });
         }
+
         Ok(range)
     }
 

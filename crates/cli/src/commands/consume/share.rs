@@ -44,6 +44,7 @@ impl ShareRun<'_> {
                 options.max_records.min(u32::try_from(count).unwrap_or(u32::MAX)).max(1);
             options.is_record_limit = true;
         }
+
         let mut signals = EnforcedSignals::new()?;
         let client = self.admin.client().clone();
         let mut consumer =
@@ -52,6 +53,7 @@ impl ShareRun<'_> {
             result = self.print_records(&mut consumer, printer) => result,
             _ = signals.next() => Ok(Exit::Interrupted),
         };
+
         tokio::select! {
             closed = consumer.close() => match closed {
                 // The error may be old: a leader may have failed at any time during the run.

@@ -44,6 +44,7 @@ impl Standalone {
             // If retention overtakes the consumer, it must not skip the records that remain.
             options.reset = Some(OffsetSpec::Earliest);
         }
+
         let mut consumer = Consumer::new(admin.client().clone(), options);
         let mut assigned = Vec::new();
         for topic in &subscription.topics {
@@ -53,6 +54,7 @@ impl Standalone {
                 consumer.auto_assign_new_partitions(topic);
             }
         }
+
         let lookup = Lookup { admin, partitions: &assigned, terminal };
         let starts = match (&range.start, &range.end) {
             // These are looked up while polling, so that a partition without a leader does not delay the others.
@@ -69,6 +71,7 @@ impl Standalone {
                 assigned.iter().for_each(|(topic, index)| consumer.assign_from(topic, *index, spec))
             }
         }
+
         let ends = match &range.end {
             Some(end) => Some(lookup.end_offsets(end).await?),
             None => None,
@@ -77,6 +80,7 @@ impl Standalone {
             .then(|| Instant::now() + admin.client().options().metadata_max_age);
         let ends_existed =
             !matches!(range.end, Some(Position::Offset(_) | Position::AfterStart(_)));
+
         let assigned = assigned.into_iter().collect();
         let mut this = Self { consumer, ends, ends_existed, next_refresh, assigned };
         this.unassign_finished();
@@ -113,13 +117,18 @@ impl Standalone {
     /// Fails if a log has been truncated below the end of the range, which would then never be reached.
     pub(super) async fn check_range_exists(&self, admin: &Admin) -> Result<(), Failure> {
         let is_waiting = self.ends_existed && !self.is_finished() && self.consumer.is_at_end();
-        let Some(ends) = self.ends.as_ref().filter(|_| is_waiting) else { return Ok(()) };
+        if !is_waiting {
+            return Ok(());
+        }
+        let Some(ends) = &self.ends else { return Ok(()) };
+
         let partitions = Vec::from_iter(ends.keys().cloned());
         let lookup = lookup_offsets(admin, &partitions, OffsetSpec::Latest, LeaderlessPolicy::Fail);
         // The polls report connection errors.
         let Ok(Ok(latest)) = tokio::time::timeout(POLL_TIMEOUT, lookup).await else {
             return Ok(());
         };
+
         for (key @ (topic, index), end) in ends {
             if let Some(latest) = latest.get(key).filter(|latest| *latest < end) {
                 let message = format!(
@@ -235,6 +244,7 @@ impl Lookup<'_> {
             Position::Time(time) => lookup(OffsetSpec::At(time.timestamp(self.terminal))).await?,
             _ => PartitionOffsets::new(),
         };
+
         let resolve = |key: &Partition| {
             let [start, end] =
                 [&starts, &ends].map(|all| all.get(key).copied().unwrap_or(Offset::ZERO));

@@ -91,11 +91,13 @@ impl TlsListener<'_> {
     ) {
         const RENEW_ADVICE: &str =
             "Replace the file with a new certificate; a running node reloads it within a minute.";
+
         for crl in tls.crls().iter().filter(|crl| crl.next_update().is_none_or(|it| it < now)) {
             let detail = format!("{}: the CRL of {} has expired", self.listener, crl.issuer());
             let advice = "All certificates of this CA are rejected: replace the file in ottla.ssl.crl.location.";
             report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
         }
+
         let Some(certificate) = tls.certificate() else { return };
         let listener = self.listener;
         let days = certificate.days_left(now);
@@ -126,6 +128,7 @@ impl TlsListener<'_> {
         } else {
             report.add(CHECK, Verdict::Ok, format!("{subject} is valid for {days} days"));
         }
+
         if let Some(host) = self.host.filter(|host| !tls.is_for_host(host)) {
             let names = if certificate.hosts.is_empty() {
                 "no host".to_owned()
@@ -140,6 +143,7 @@ impl TlsListener<'_> {
             );
             report.add_with_advice(CHECK, verdict, detail, advice);
         }
+
         if self.is_inter_node
             && days >= 0
             && let Err(error) = settings.check_own_certificate(now)

@@ -21,6 +21,7 @@ pub(super) async fn check(
     report: &mut Report,
 ) {
     const CHECK: &str = "partitions";
+
     let topics = metadata.topics.iter().filter_map(|topic| {
         let led = topic.partitions.iter().filter(|partition| partition.leader == Some(node.id));
         let partitions = Vec::from_iter(led.map(|partition| ListOffsetsPartition {
@@ -33,16 +34,17 @@ pub(super) async fn check(
     });
     let request =
         ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-    let response =
-        match async { admin.client().connect_to_broker(node.id).await?.send(&request).await }.await
-        {
-            Ok(response) => response,
-            Err(error) => {
-                let detail = format!("failed to check the logs of broker {}: {error}", node.id);
-                report.add(CHECK, Verdict::Skipped, detail);
-                return;
-            }
-        };
+
+    let exchange = async { admin.client().connect_to_broker(node.id).await?.send(&request).await };
+    let response = match exchange.await {
+        Ok(response) => response,
+        Err(error) => {
+            let detail = format!("failed to check the logs of broker {}: {error}", node.id);
+            report.add(CHECK, Verdict::Skipped, detail);
+            return;
+        }
+    };
+
     let mut failed = response.topics.iter().flat_map(|topic| {
         let failed = topic
             .partitions

@@ -96,12 +96,14 @@ pub(super) async fn check_open_files(node: &Node, report: &mut Report) {
         report.add(OPEN_FILES, Verdict::Skipped, detail);
         return;
     }
+
     let holder = ottla_sys::port_holder(node.address.port).ok().flatten();
     let Some((pid, name)) = holder.and_then(|holder| holder.process) else {
         let detail = format!("no permission to inspect the process of broker {}", node.id);
         report.add(OPEN_FILES, Verdict::Skipped, detail).reason = Some(GapKind::NotPermitted);
         return;
     };
+
     let files = match ottla_sys::open_files(pid) {
         Ok(files) => files,
         Err(error) => {
@@ -110,6 +112,7 @@ pub(super) async fn check_open_files(node: &Node, report: &mut Report) {
             return;
         }
     };
+
     let open = files.open.map_or_else(|| "unknown".to_owned(), |open| open.to_string());
     let max = files.max.map_or_else(|| "unlimited".to_owned(), |max| max.to_string());
     let detail = format!("broker {}, process {pid} ({name}): {open} of {max}", node.id);
@@ -123,8 +126,8 @@ pub(super) async fn check_open_files(node: &Node, report: &mut Report) {
 
 fn open_files_verdict(open: u64, max: Option<u64>) -> Verdict {
     match max {
-        Some(max) if max < FILE_LIMIT_FAIL || max - max / 10 < open => Verdict::Failed,
-        Some(max) if max < FILE_LIMIT_WARN || max / 2 < open => Verdict::Warning,
+        Some(max) if max < FILE_LIMIT_FAIL || open > max - max / 10 => Verdict::Failed,
+        Some(max) if max < FILE_LIMIT_WARN || open > max / 2 => Verdict::Warning,
         _ => Verdict::Ok,
     }
 }

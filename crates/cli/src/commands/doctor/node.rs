@@ -221,11 +221,13 @@ fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> O
         report.add_with_advice(CHECK, Verdict::Failed, detail, unformatted_dir_advice(node));
         return None;
     };
+
     let entries = properties::parse(&text).unwrap_or_default();
     let value = |key: &str| {
         let entry = entries.iter().rev().find(|entry| entry.key == key);
         entry.map(|entry| entry.value.clone())
     };
+
     let node_id = node.config.node_id;
     if value("version").is_none_or(|version| version == "0")
         && !Path::new(&node.config.dirs.metadata_log_dir).join("__cluster_metadata-0").exists()
@@ -238,6 +240,7 @@ fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> O
              log.dirs to a new directory.",
         );
     }
+
     // Before KRaft, `meta.properties` stored the node ID as `broker.id`.
     let stored_id = value("node.id").or_else(|| value("broker.id")).unwrap_or_default();
     if stored_id != node_id.to_string() {
@@ -248,6 +251,7 @@ fn check_meta_properties(dir: &Path, node: &LocalNode, report: &mut Report) -> O
             "Fix node.id or log.dirs.",
         );
     }
+
     value("cluster.id")
 }
 

@@ -118,6 +118,7 @@ fn panel(panel: &Panel, id: usize, grid_pos: &Json) -> Json {
             "instant": is_stat, "range": !is_stat,
         })
     };
+
     let thresholds = json!({"mode": "absolute", "steps": threshold_steps(panel.healthy_range)});
     let (kind, defaults, options) = if is_stat {
         let defaults = json!({
@@ -145,6 +146,7 @@ fn panel(panel: &Panel, id: usize, grid_pos: &Json) -> Json {
         });
         ("timeseries", defaults, options)
     };
+
     json!({
         "id": id, "type": kind, "title": panel.title, "description": panel.description,
         "datasource": datasource(), "gridPos": grid_pos,

@@ -32,6 +32,7 @@ impl<S: Storage> OfflinePartition<S> {
             Some((parent, name)) => parent.join(".").canonicalize().map_err(to_failure)?.join(name),
             None => resolved,
         };
+
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let Some(partition) = TopicPartition::parse(&name) else {
             let message = format!("{} is not a partition directory", dir.display());
@@ -40,6 +41,7 @@ impl<S: Storage> OfflinePartition<S> {
                  directories.",
             ));
         };
+
         let parent = dir.parent().unwrap_or(&dir);
         let directory = LogDirectory::open(Arc::new(storage), parent)?;
         let entries = directory.storage().list(&dir).map_err(to_failure)?;
@@ -51,6 +53,7 @@ impl<S: Storage> OfflinePartition<S> {
                 "Specify the partition by its path inside that log directory, even if the path is a symbolic link.",
             ));
         }
+
         let recovery_points = directory.read_checkpoint(Checkpoint::RecoveryPoints)?;
         Ok(Self { partition, dir, directory, recovery_points })
     }

@@ -158,19 +158,22 @@ pub(super) fn compact(args: &CompactArgs, terminal: Terminal) -> Result<Exit, Fa
     let (mut log, _) = offline.recover(offline.recovery_point(), false, config)?;
     log.flush().map_err(log_error_to_failure)?;
     let before = log.size_bytes();
+
     // Compact only committed records; later ones may still be truncated.
     let committed = match offline.read_checkpoint(Checkpoint::HighWatermarks)? {
         Some(high_watermark) => high_watermark.min(log.end_offset()),
         None => log.end_offset(),
     };
     let from = offline.read_checkpoint(Checkpoint::CleanerOffsets)?;
-    let cleaned = run_compaction_passes(&mut log, from, committed, (args.memory, terminal));
+    let cleaned = run_compaction_passes(&mut log, from, committed, args.memory, terminal);
+
     // Segments compacted before an error are kept, so close the log even on failure.
     let end = offline.close(&mut log)?;
     let (cleaned_to, invalid_records) = cleaned?;
     if let Some(cleaned_to) = cleaned_to {
         offline.write_checkpoint(Checkpoint::CleanerOffsets, cleaned_to)?;
     }
+
     terminal.print(&CompactionReport {
         partition: offline.partition.to_string(),
         end_offset: end.0,
@@ -188,16 +191,19 @@ fn run_compaction_passes(
     log: &mut PartitionLog<FsStorage>,
     mut from: Option<Offset>,
     committed: Offset,
-    (memory, terminal): (usize, Terminal),
+    memory: usize,
+    terminal: Terminal,
 ) -> Result<(Option<Offset>, u64), Failure> {
     let mut cleaned_up_to = None;
     let mut invalid = 0;
+
     // Each segment is read twice: once to build the offset map, and once to clean it.
     let bar = terminal.byte_progress_bar(2 * log.size_bytes() as u64);
     let mut on_progress = |bytes| {
         bar.inc(bytes as u64);
         ControlFlow::Continue(())
     };
+
     loop {
         let cleanable = log.cleanable(from, committed, now()).map_err(log_error_to_failure)?;
         let Some(mut job) =
@@ -205,6 +211,7 @@ fn run_compaction_passes(
         else {
             break;
         };
+
         let mut map = job.offset_map(MapSettings { memory, load: 0.9, seed: 0 });
         job.build_offset_map(&mut map, &mut on_progress).map_err(compaction_failure)?;
         while let Some(cleaned) =
@@ -212,6 +219,7 @@ fn run_compaction_passes(
         {
             log.complete_compaction(cleaned).map_err(compaction_failure)?.remove()?;
         }
+
         invalid += job.stats().invalid_records;
         let reached = Some(job.cleaned_to());
         if reached == from {
@@ -220,6 +228,7 @@ fn run_compaction_passes(
         from = reached;
         cleaned_up_to = reached;
     }
+
     bar.finish_and_clear();
     Ok((cleaned_up_to, invalid))
 }

@@ -164,9 +164,12 @@ pub(super) fn to_ottla(inventory: &Inventory) -> Vec<Obstacle> {
             configs::check_kafka_controller(id, &report.configs, &mut found);
         }
     }
+
     for (feature, level) in inventory.finalized() {
-        let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
-        if let Some(version) = version.filter(|it| !it.supports_directory_assignment()) {
+        if feature == METADATA_VERSION
+            && let Some(version) = MetadataVersion::from_level(level)
+            && !version.supports_directory_assignment()
+        {
             found.add(
                 OLD_METADATA,
                 format!("{feature} is {version}, but must be at least 3.7-IV2"),
@@ -176,6 +179,7 @@ pub(super) fn to_ottla(inventory: &Inventory) -> Vec<Obstacle> {
             found.add(NEW_FEATURE, format!("Ottla does not support {feature}={level}"), None);
         }
     }
+
     inventory.topics.iter().for_each(|topic| configs::check_kafka_topic(topic, &mut found));
     found.into_sorted()
 }

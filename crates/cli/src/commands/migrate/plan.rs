@@ -57,6 +57,7 @@ pub(super) fn steps(inventory: &Inventory, target: Software) -> Vec<Step> {
     let voters = || inventory.nodes.iter().filter(|it| it.node.is_voter);
     let total = voters().count();
     let mut replaced = voters().filter(|it| it.runs(target)).count();
+
     let mut steps = Vec::new();
     for node in inventory.steps(target) {
         let mut effects = Vec::from_iter(
@@ -79,6 +80,7 @@ pub(super) fn steps(inventory: &Inventory, target: Software) -> Vec<Step> {
                 false => "the quorum is mixed, and tolerates fewer failures",
             });
         }
+
         steps.push(Step { node: node.id.0, roles: node.roles(), effects, reversible: true });
     }
     steps
@@ -102,12 +104,14 @@ impl Render for Plan {
         if self.steps.is_empty() {
             return text.line("Every node runs Ottla.");
         }
+
         text.table(&steps_table(&self.steps));
         text.blank_line();
         text.line(
             "`ottla migrate back` undoes every step. What cannot be undone comes only afterwards:",
         );
         self.irreversible.iter().for_each(|it| text.line(format!("  - {it}")));
+
         if !self.write_load.is_empty() {
             text.blank_line();
             text.line("Ottla fsyncs before it acknowledges, which adds the disk's latency to produce requests.");
@@ -127,6 +131,7 @@ impl Render for Plan {
             }
             text.table(&table);
         }
+
         text.blank_line();
         self.obstacles.iter().for_each(|it| it.render(text));
         let count = |severity| self.obstacles.iter().filter(|it| it.severity == severity).count();

@@ -73,6 +73,7 @@ pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, F
     }
     partitions.sort();
     partitions.dedup();
+
     let mut metadata_logs = partitions.iter().filter(|it| it.ends_with(METADATA_DIRECTORY));
     if let Some((first, second)) = metadata_logs.next().zip(metadata_logs.next()) {
         let message =
@@ -80,6 +81,7 @@ pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, F
         return Err(Failure::new(Exit::Usage, message)
             .with_hint("Pass the directories of one node at a time."));
     }
+
     let progress =
         terminal.progress_bar(partitions.len() as u64, "{bar:30} {pos}/{len} partitions");
     for path in progress.wrap_iter(partitions.iter()) {
@@ -92,6 +94,7 @@ pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, F
         }
     }
     progress.finish_and_clear();
+
     if rehearsal.metadata_end_offset.is_none() {
         return Err(Failure::new(
             Exit::NotFound,
@@ -99,6 +102,7 @@ pub(super) fn run(directories: &[PathBuf], terminal: Terminal) -> Result<Exit, F
         )
         .with_hint("Pass every directory of the node's log.dirs and metadata.log.dir."));
     }
+
     terminal.print(&rehearsal).map(|()| Exit::Ok)
 }
 
@@ -130,12 +134,14 @@ impl Rehearsal {
     fn read_partition(&mut self, topic: &str, path: &Path) -> Result<(), Failure> {
         let segments = list_segments(path)?;
         segments.iter().try_for_each(|it| check_message_format(it))?;
+
         let check = record_checker(topic)
             .or_else(|| (topic == ottla_tier::METADATA_TOPIC).then_some(check_tier_record));
         let Some(check) = check else {
             self.other_segments += segments.len();
             return Ok(());
         };
+
         self.internal_partitions += 1;
         for segment in &segments {
             let mut result = Ok(());
@@ -208,9 +214,14 @@ fn check_message_format(segment: &Path) -> Result<(), Failure> {
     let read = File::open(segment)
         .and_then(|file| file.take(MAGIC_POSITION as u64 + 1).read_to_end(&mut start));
     read.map_err(|error| not_understood(segment, error))?;
+
     // Zeros are preallocated space.
-    match start.get(MAGIC_POSITION).filter(|_| start.iter().any(|byte| *byte != 0)) {
-        Some(old @ (0 | 1)) => Err(Failure {
+    if start.iter().all(|byte| *byte == 0) {
+        return Ok(());
+    }
+
+    match start.get(MAGIC_POSITION) {
+Some(old @ (0 | 1)) => Err(Failure {
             hint: Some("Wait until retention has deleted the segment, or copy the topic's records to a new topic.".to_owned()),
             ..not_understood(segment, format!("Ottla cannot read message format {old}"))
         }),

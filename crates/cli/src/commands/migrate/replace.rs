@@ -62,15 +62,18 @@ impl Migration<'_> {
                 format!("node {id} is neither a broker nor a voter"),
             ));
         }
+
         // The migration also takes down the broker that the user has named.
         self.surveyor.admin = admin_for_brokers(&self.surveyor.admin, &nodes);
         let mut inventory = self.surveyor.query_all(&nodes).await?;
         self.state.warn_if_missing(&self.args.state.state, &inventory, self.terminal);
         self.state.record_release(&self.args.state);
         self.state.record(&inventory);
+
         let down = urgent.filter(|id| inventory.steps(self.target).iter().any(|it| it.id.0 == *id));
         let total = self.confirm(&inventory, down)?;
         exit_on_signal(self.terminal)?;
+
         for number in 1..=total {
             let urgent = nodes.iter().find(|it| number == 1 && Some(it.id.0) == down);
             let node = match urgent {
@@ -78,6 +81,7 @@ impl Migration<'_> {
                 _ => {
                     let settled = self.wait_until_settled(&nodes).await;
                     inventory = settled.map_err(|failure| self.explain_wait(failure))?;
+
                     // An urgent node that has come up meanwhile keeps its step, so that `--count` adds no other node.
                     let chosen = urgent.map(|it| it.id.0).or(self.args.node);
                     let mut steps = inventory.steps(self.target).into_iter();
@@ -88,6 +92,7 @@ impl Migration<'_> {
                     next
                 }
             };
+
             let id = node.id;
             let roles = node.roles();
             let target = self.target;
@@ -95,10 +100,15 @@ impl Migration<'_> {
                 .info(format!("[{number}/{total}] starting {target} on node {id} ({roles})"));
             self.replace(&node).await?;
         }
-        let is_also_down = |it: &&SurveyedNode| it.report.is_err() && Some(it.node.id.0) != down;
-        if let Some(other) = inventory.nodes.iter().find(is_also_down).filter(|_| total > 0) {
+
+        let is_also_down =
+            |surveyed: &&SurveyedNode| surveyed.report.is_err() && Some(surveyed.node.id.0) != down;
+        if total > 0
+            && let Some(other) = inventory.nodes.iter().find(is_also_down)
+        {
             return self.finish_without_settling(&nodes, other.node.id).await;
         }
+
         if total > 0 || self.state.pending.is_some() {
             self.wait_until_settled(&nodes).await?;
             if let Err(error) = self.surveyor.admin.elect_leaders(Election::Preferred, None).await {
@@ -106,6 +116,7 @@ impl Migration<'_> {
                 self.terminal.warn(format!("preferred leader election failed; {retry}: {error}"));
             }
         }
+
         let inventory = self.surveyor.query_all(&self.surveyor.list_nodes().await?).await?;
         match inventory.steps(self.target).first() {
             Some(left) if self.args.count.is_none() && self.args.node.is_none() => {
@@ -144,11 +155,14 @@ impl Migration<'_> {
         let chosen = self.args.node.or(pending);
         let stored = self.state.nodes();
         let find = |nodes: &[ClusterNode]| nodes.iter().find(|it| Some(it.id.0) == chosen).cloned();
-        if let Some(node) = find(&stored).filter(|_| chosen == pending)
+
+        if let Some(node) = find(&stored)
+            && chosen == pending
             && self.surveyor.connect(&node).await.is_err()
         {
             return Ok((stored, chosen));
         }
+
         let nodes = match self.surveyor.try_list_nodes(&stored).await? {
             None if find(&stored).is_some_and(|it| it.is_voter) => return Ok((stored, chosen)),
             None => {
@@ -163,13 +177,15 @@ impl Migration<'_> {
                 None => listed,
             },
         };
+
         let is_down = match find(&nodes) {
             Some(node) => {
                 self.surveyor.connect(&node).await.is_err() && self.is_missed_soon(&node).await?
             }
             None => false,
         };
-        Ok((nodes, chosen.filter(|_| is_down)))
+        let urgent = if is_down { chosen } else { None };
+        Ok((nodes, urgent))
     }
 
     /// A node that responds is restarted without the checks only if there is no controller within the full timeout.
@@ -239,6 +255,7 @@ impl Migration<'_> {
     fn confirm(&self, inventory: &Inventory, down: Option<u32>) -> Result<usize, Failure> {
         let mut steps = plan::steps(inventory, self.target);
         steps.retain(|step| self.args.node.is_none_or(|id| id == step.node));
+
         // An interrupted step counts, so that repeating the command does not add a second canary.
         let has_finished = |step: PendingStep| {
             step.target == self.target && steps.iter().all(|it| it.node != step.node)
@@ -248,6 +265,7 @@ impl Migration<'_> {
         if steps.is_empty() {
             return Ok(0);
         }
+
         let mut obstacles = match self.target {
             Software::Ottla => obstacles::to_ottla(inventory),
             Software::Kafka => {
@@ -263,6 +281,7 @@ impl Migration<'_> {
                 steps.len() == 1,
             );
         }
+
         let allowed = if self.args.allow_downtime { Severity::Downtime } else { Severity::Warning };
         if let Some(first) = obstacles.first().filter(|it| it.severity < allowed) {
             let others = obstacles.iter().skip(1).filter(|it| it.severity < allowed);
@@ -271,18 +290,23 @@ impl Migration<'_> {
             });
             return Err(self.refusal(first));
         }
+
         obstacles.iter().for_each(|it| self.terminal.warn(it.summary()));
-        if let Some(id) = down.filter(|_| self.target == Software::Kafka) {
+        if let Some(id) = down
+            && self.target == Software::Kafka
+        {
             self.terminal.warn(format!(
                 "make sure that the disks of node {id} are not full; and if Ottla has crashed there, Kafka may refuse its \
                  directories until Ottla has been started and shut down cleanly"
             ));
         }
+
         if !self.args.yes && self.args.node.is_none() && down.is_none() {
             let mut text = Text::default();
             text.table(&plan::steps_table(&steps));
             text.into_string().split('\n').for_each(|line| self.terminal.info(line));
         }
+
         let question = format!("Restart {} with {}?", pluralize(steps.len(), "node"), self.target);
         self.terminal.confirm(self.args.yes, &question).map(|()| steps.len())
     }
@@ -293,6 +317,7 @@ impl Migration<'_> {
         self.state.pending = Some(PendingStep { node: id.0, target });
         self.state.write(&self.args.state.state)?;
         self.hook.run(node, target, self.terminal).await?;
+
         let runs_target = async || match self.surveyor.query_node(node).await {
             Ok(report) if report.software == target => Ok(()),
             Ok(report) => Err(format!(
@@ -301,6 +326,7 @@ impl Migration<'_> {
             )),
             Err(reason) => Err(format!("node {id} has not come back up: {reason}")),
         };
+
         let hint = match target {
             Software::Ottla => {
                 "See the node's log. Fix the problem, then run the same command to resume."
@@ -321,6 +347,7 @@ impl Migration<'_> {
         let restarted = nodes.iter().find(|it| it.is_broker && Some(it.id.0) == pending);
         let restarted =
             restarted.map(|it| admin_for_brokers(&self.surveyor.admin, std::slice::from_ref(it)));
+
         let mut since = None;
         let mut inventory = Inventory::default();
         let mut have_voters_changed = false;
@@ -332,13 +359,15 @@ impl Migration<'_> {
             if have_voters_changed {
                 return Ok(());
             }
+
             inventory = surveyor.query_nodes(nodes).await;
-            for it in &mut inventory.nodes {
-                it.node.is_quorum_leader = quorum.leader == Some(it.node.id);
-                it.report
-                    .as_ref()
-                    .map_err(|reason| format!("node {} is down: {reason}", it.node.id))?;
+            for surveyed in &mut inventory.nodes {
+                surveyed.node.is_quorum_leader = quorum.leader == Some(surveyed.node.id);
+                if let Err(reason) = &surveyed.report {
+                    return Err(format!("node {} is down: {reason}", surveyed.node.id));
+                }
             }
+
             check_followers(surveyor, &inventory, &mut quorum).await?;
             check_quorum(&quorum, &mut since)?;
             for admin in restarted.iter().chain([admin]) {
@@ -346,6 +375,7 @@ impl Migration<'_> {
             }
             Ok(())
         };
+
         self.waiter.poll_until_ok(is_settled).await?;
         if have_voters_changed {
             return Err(Failure::new(Exit::Conflict, "the quorum's voters have changed")

@@ -53,6 +53,7 @@ impl Render for Status {
             ]);
         }
         text.table(&table);
+
         text.blank_line();
         let on_ottla = self.nodes.iter().filter(|it| it.software == Some(Software::Ottla)).count();
         text.line(format!("Ottla runs on {on_ottla} of {}.", pluralize(self.nodes.len(), "node")));
@@ -63,6 +64,7 @@ impl Render for Status {
         if !self.has_controller {
             text.line(format!("There is no active controller. {LEADERLESS_ADVICE}"));
         }
+
         for (applies, advice) in
             [(self.mixed_brokers, MIXED_BROKERS_ADVICE), (self.mixed_quorum, MIXED_QUORUM_ADVICE)]
         {
@@ -70,6 +72,7 @@ impl Render for Status {
                 text.line(advice);
             }
         }
+
         match self.back_blockers.is_empty() {
             true if on_ottla == 0 || !self.has_controller => {}
             true => text.line("`ottla migrate back` can return the cluster to Kafka."),
@@ -105,12 +108,14 @@ pub(super) fn print(
     });
     // `back` first starts the node of an interrupted step.
     back_blockers.retain(|it| state.pending.is_none_or(|step| !it.is_outage_of(step.node)));
+
     let software = |it: &SurveyedNode| it.report.as_ref().ok().map(|report| report.software);
     let leader = inventory.nodes.iter().find(|it| it.node.is_quorum_leader).and_then(software);
     let is_mixed = |has_role: fn(&SurveyedNode) -> bool| {
         let runs = |software| inventory.nodes.iter().any(|it| has_role(it) && it.runs(software));
         runs(Software::Kafka) && runs(Software::Ottla)
     };
+
     let row = |it: &SurveyedNode| NodeRow {
         id: it.node.id.0,
         roles: it.node.roles(),
@@ -123,6 +128,7 @@ pub(super) fn print(
         }),
         error: it.report.as_ref().err().cloned(),
     };
+
     terminal.print(&Status {
         nodes: inventory.nodes.iter().map(row).collect(),
         pending: state.pending,

@@ -44,18 +44,21 @@ pub(super) fn read_lines(
     let mut decoder = Decoder { encoding, may_be_binary, undecoded: Vec::new() };
     let mut splitter = Splitter { delimiter, limit, buffer: Vec::new(), searched: 0 };
     let mut chunk = vec![0; CHUNK_BYTES];
+
     loop {
         let mut items = Vec::new();
         let read = match input.read(&mut chunk) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             read => read,
         };
+
         let is_end = matches!(read, Ok(0));
         let decoded = read.and_then(|len| {
             decoder.decode(chunk.get(..len).unwrap_or_default(), &mut splitter.buffer, &mut items)
         });
         splitter.split(is_end && decoded.is_ok(), &mut items);
         items.extend(decoded.err().map(Item::Error));
+
         let has_failed = items.iter().any(|it| matches!(it, Item::TooLarge | Item::Error(_)));
         if (!items.is_empty() && !on_items(items)) || is_end || has_failed {
             return;
@@ -118,6 +121,7 @@ impl Decoder {
         if !is_end && marks.into_iter().any(is_incomplete) {
             return Ok(());
         }
+
         let (encoding, mark_len) = match start {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
                 return Err(io::Error::other("the input is UTF-32; save the file as UTF-8"));
@@ -134,6 +138,7 @@ impl Decoder {
         if self.may_be_binary && matches!(encoding, Encoding::Utf16(_)) {
             items.push(Item::Warning(CONVERTED_UTF16));
         }
+
         self.encoding = encoding;
         self.undecoded.drain(..mark_len);
         Ok(())
@@ -155,11 +160,13 @@ impl Splitter {
         if self.delimiter == Delimiter::Detect {
             self.detect(is_end, items);
         }
+
         let delimiter: &[u8] = match &self.delimiter {
             Delimiter::Detect | Delimiter::None => b"",
             Delimiter::LineFeed => b"\n",
             Delimiter::Bytes(bytes) => bytes,
         };
+
         let mut ranges = Vec::new();
         let mut start = 0;
         while !delimiter.is_empty()
@@ -172,10 +179,12 @@ impl Splitter {
             start = end + delimiter.len();
             self.searched = start;
         }
+
         if is_end && start < self.buffer.len() {
             ranges.push(start..self.buffer.len());
             start = self.buffer.len();
         }
+
         if start > 0 {
             let rest = self.buffer.split_off(start);
             let lines = Bytes::from(std::mem::replace(&mut self.buffer, rest));
@@ -186,6 +195,7 @@ impl Splitter {
                 items.push(Item::Line(lines.slice(range)));
             }
         }
+
         // The buffer may end with the first part of a delimiter, or with the CR of a CRLF.
         let slack = delimiter.len().max(1);
         self.searched =

@@ -53,6 +53,7 @@ impl<'a> RecordParser<'a> {
                 None => return Err(missing_separator(line, separator)),
             },
         }
+
         record.value = record.value.filter(|value| !(args.null && value.is_empty()));
         let header = |(key, value): &(String, String)| {
             (Bytes::from(key.clone()), Some(Bytes::from(value.clone())))
@@ -155,23 +156,27 @@ impl JsonRecord {
         if keep_partition && self.partition.is_none() {
             return Err("the record has no `partition`, which --keep-partition requires".to_owned());
         }
+
         let timestamp = match self.timestamp_ms.map(Timestamp) {
             Some(Timestamp::NONE) => None,
             Some(Timestamp(..0)) => return Err("`timestamp_ms` is negative".to_owned()),
             timestamp => timestamp,
         };
+
         let is_base64 = self.headers_base64.is_some();
         let bytes = |text: String| match is_base64 {
             true => decode_base64("headers", &text),
             false => Ok(Bytes::from(text)),
         };
-        let header = |it: JsonHeader| Ok((bytes(it.key)?, it.value.map(bytes).transpose()?));
+        let header =
+            |header: JsonHeader| Ok((bytes(header.key)?, header.value.map(bytes).transpose()?));
         let headers = self.headers_base64.or(self.headers).unwrap_or_default();
+
         Ok(OutgoingRecord {
             key: text_or_base64("key", self.key, self.key_base64)?,
             value: text_or_base64("value", self.value.flatten(), self.value_base64)?,
             headers: headers.into_iter().map(header).collect::<Result<_, String>>()?,
-            partition: self.partition.filter(|_| keep_partition).map(PartitionIndex),
+            partition: if keep_partition { self.partition.map(PartitionIndex) } else { None },
             timestamp,
         })
     }

@@ -44,12 +44,14 @@ impl<'a> Executor<'a> {
             let adopted = self.scheduler.moves().filter(|(it, _)| it.is_running);
             throttles::release(admin, adopted.map(|(it, _)| &it.partition).collect()).await?;
         }
+
         let total = self.scheduler.moves().count();
         let bar = terminal.progress_bar(total as u64, "{bar:20} {elapsed} {wide_msg}");
         let start = Instant::now();
         let mut failing_since = None;
         let mut last_report = start;
         let mut pause = POLL_INTERVALS.0;
+
         loop {
             let before = self.scheduler.progress();
             let note = match self.step(MonoTime::ZERO.after(start.elapsed())).await {
@@ -76,6 +78,7 @@ impl<'a> Executor<'a> {
                 }
                 Err(error) => return Err(with_resume_hint(error.into())),
             };
+
             let progress = self.scheduler.progress();
             if failing_since.is_none()
                 && (progress.is_finished() || (args.no_wait && progress.pending == 0))
@@ -83,6 +86,7 @@ impl<'a> Executor<'a> {
                 bar.finish_and_clear();
                 return Ok(());
             }
+
             let done = progress.done;
             let running = progress.running;
             let left = format_bytes(progress.remaining_bytes);
@@ -98,6 +102,7 @@ impl<'a> Executor<'a> {
             }
             bar.set_position((done + progress.failed) as u64);
             bar.set_message(crate::escape::escape_controls(&status).into_owned());
+
             pause = if progress == before {
                 (pause * 5 / 4).min(POLL_INTERVALS.1)
             } else {
@@ -113,12 +118,15 @@ impl<'a> Executor<'a> {
         if self.is_undrained(&cluster) {
             return Ok(cluster);
         }
+
         // The scheduler ends a move whose broker does not describe its log directories for too long.
         snapshot::add_disks(admin, &mut cluster, self.scheduler.watched_brokers()).await;
         let mut actions = self.scheduler.step(now, &cluster);
         actions.throttle.retain(|it| !it.is_running || self.execution.args.throttle.is_some());
+
         self.throttle(&cluster, &actions).await?;
         self.place(&cluster, &actions).await?;
+
         for chunk in actions.reassign.chunks(MAX_PARTITIONS_PER_REQUEST) {
             let targets =
                 Vec::from_iter(chunk.iter().map(|(name, to)| (to_client(name), Some(to.clone()))));
@@ -131,6 +139,7 @@ impl<'a> Executor<'a> {
                     }
                     other => other?,
                 };
+
             for ((name, _), (_, result)) in chunk.iter().zip(results) {
                 match result {
                     // The scheduler notices by itself that a topic was deleted.
@@ -142,6 +151,7 @@ impl<'a> Executor<'a> {
                 }
             }
         }
+
         for chunk in actions.elect.chunks(MAX_PARTITIONS_PER_REQUEST) {
             // The scheduler repeats an election until it sees the new leader.
             admin
@@ -151,17 +161,16 @@ impl<'a> Executor<'a> {
                 )
                 .await?;
         }
+
         Ok(cluster)
     }
 
     async fn throttle(&self, cluster: &Cluster, actions: &Actions) -> Result<(), ClientError> {
-        let Some(rate) = self
-            .execution
-            .rate()
-            .filter(|_| !actions.throttle.is_empty() || !actions.ended.is_empty())
-        else {
+        let Some(rate) = self.execution.rate() else { return Ok(()) };
+        if actions.throttle.is_empty() && actions.ended.is_empty() {
             return Ok(());
-        };
+        }
+
         let admin = self.execution.admin;
         let mut in_use = snapshot::reassigning(cluster);
         let names = in_use
@@ -169,6 +178,7 @@ impl<'a> Executor<'a> {
             .chain(&actions.ended)
             .chain(actions.throttle.iter().map(|it| &it.partition));
         let current = throttles::fetch(admin, names.map(|it| &it.topic).collect()).await?;
+
         let is_foreign = |name: &TopicPartition| !self.scheduler.contains(name);
         let adopted = self
             .scheduler
@@ -185,6 +195,7 @@ impl<'a> Executor<'a> {
                 .iter()
                 .any(|(name, it)| it.logs.iter().any(|log| log.is_future) && has_other_rate(name)),
         });
+
         // Another client may be about to start the moves that it has listed.
         in_use.extend(current.managed_partitions().into_iter().filter(is_foreign));
         throttles::alter(admin, current.release_replicas(&in_use)).await?;

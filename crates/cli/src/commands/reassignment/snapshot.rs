@@ -69,6 +69,7 @@ pub(crate) async fn fetch_assignments(admin: &Admin) -> Result<Cluster, ClientEr
     let mut cluster = Cluster::default();
     let defaults = fetch_defaults(admin).await?;
     cluster.disk_threshold_percent = balancer_config(&defaults).disk_threshold_percent;
+
     for node in admin.describe_cluster().await?.brokers {
         let mut broker = Broker::default();
         broker.rack = node.rack;
@@ -77,6 +78,7 @@ pub(crate) async fn fetch_assignments(admin: &Admin) -> Result<Cluster, ClientEr
         broker.in_maintenance = has_mode(&defaults, BrokerMode::Maintenance, node.id);
         cluster.brokers.insert(node.id, broker);
     }
+
     // List the reassignments first, to recognize one that completes between the two requests.
     let running = fetch_reassignments(admin).await?;
     for topic in admin.client().metadata(None, false).await?.topics {
@@ -91,13 +93,17 @@ pub(crate) async fn fetch_assignments(admin: &Admin) -> Result<Cluster, ClientEr
             cluster.partitions.insert(TopicPartition::new(name.clone(), state.index), partition);
         }
     }
+
     for (name, moving) in running {
-        if let Some(it) = from_client(&name).and_then(|name| cluster.partitions.get_mut(&name)) {
-            it.replicas = moving.replicas;
-            it.adding = moving.adding;
-            it.removing = moving.removing;
+        if let Some(partition) =
+            from_client(&name).and_then(|name| cluster.partitions.get_mut(&name))
+        {
+            partition.replicas = moving.replicas;
+            partition.adding = moving.adding;
+            partition.removing = moving.removing;
         }
     }
+
     Ok(cluster)
 }
 
@@ -137,6 +143,7 @@ pub(crate) async fn add_disks(
     let mut warnings = Vec::new();
     let mut hidden_topics = BTreeSet::new();
     let live = Vec::from_iter(brokers.into_iter().filter(|id| cluster.is_up(*id)));
+
     for (id, response) in describe_log_dirs(admin, live, true).await {
         let Some(broker) = cluster.brokers.get_mut(&id) else { continue };
         let response = match response {
@@ -149,6 +156,7 @@ pub(crate) async fn add_disks(
                 continue;
             }
         };
+
         broker.is_cordoned = is_cordoned(&response);
         let size = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
         // Kafka lists the directories in no particular order.
@@ -171,6 +179,7 @@ pub(crate) async fn add_disks(
                     }
                 }
             }
+
             let mut disk =
                 Disk::new(dir.log_dir.as_str(), size(dir.total_bytes), size(dir.usable_bytes));
             disk.is_cordoned = dir.is_cordoned;
@@ -178,6 +187,7 @@ pub(crate) async fn add_disks(
             broker.disks.push(disk);
         }
     }
+
     warnings.extend(hidden_topics.first().map(|topic| {
         format!("some topics, such as {topic}, are not planned: they have just changed, or you lack the Describe \
             permission")

@@ -49,7 +49,7 @@ pub(crate) async fn set_rate(
         // Kafka's tool sets per-broker rates, which would take precedence.
         let keys = Traffic::Replication.rate_keys();
         let changes = Vec::from_iter(
-            keys.iter().map(|key| to_alteration((key, Change::Set(rate.to_string())))),
+            keys.iter().map(|key| to_alteration(key, Change::Set(rate.to_string()))),
         );
         for id in brokers_with_own_rate(admin, &cluster).await {
             admin.alter_configs(&broker_resource(id), &changes, false).await?;
@@ -209,7 +209,9 @@ pub(super) async fn alter(admin: &Admin, changes: Changes) -> Result<(), ClientE
         match admin
             .alter_configs(
                 &resource,
-                &Vec::from_iter(changes.into_iter().map(to_alteration)),
+                &Vec::from_iter(
+                    changes.into_iter().map(|(key, change)| to_alteration(key, change)),
+                ),
                 false,
             )
             .await
@@ -221,7 +223,7 @@ pub(super) async fn alter(admin: &Admin, changes: Changes) -> Result<(), ClientE
     Ok(())
 }
 
-fn to_alteration((key, change): (&str, Change)) -> ConfigAlteration {
+fn to_alteration(key: &str, change: Change) -> ConfigAlteration {
     let (op, value) = match change {
         Change::Set(value) => (AlterOp::Set, Some(value)),
         Change::Delete => (AlterOp::Delete, None),

@@ -91,6 +91,7 @@ impl SecurityPlan {
             public_file("ca.pem".to_owned(), ca),
             secret_file("ca-key.pem".to_owned(), self.authority.key.expose().to_owned()),
         ];
+
         for node in &self.nodes {
             let name = |file: &str| format!("node-{}/{file}", node.id);
             let pem = format!("{}{}", node.identity.key.expose(), node.identity.certificate);
@@ -105,6 +106,7 @@ impl SecurityPlan {
                 public_file(name("ca.pem"), ca),
             ]);
         }
+
         for user in &self.users {
             let name = |file: &str| format!("user-{}/{file}", user.name);
             files.extend([
@@ -123,6 +125,7 @@ impl SecurityPlan {
                 public_file(name("ca.p12"), &user.trust_store_bytes),
             ]);
         }
+
         files
     }
 

@@ -46,6 +46,7 @@ pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
         &key.display().to_string(),
     );
     let authority = authority.map_err(tls_failure)?;
+
     let nodes =
         fs::read_dir(directory)?.filter_map(|entry| Some(entry.ok()?.path().join("node.pem")));
     let mut nodes: Vec<PathBuf> = nodes.filter(|path| path.is_file()).collect();
@@ -54,6 +55,7 @@ pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
         let message = format!("no node-N/node.pem found in {}", directory.display());
         return Err(Failure::new(Exit::NotFound, message));
     }
+
     let mut files = Vec::new();
     for path in nodes {
         let CertificateInfo { name, hosts, .. } = read_certificate(&path)?;
@@ -64,6 +66,7 @@ pub(super) fn run(args: &RenewArgs) -> Result<RenewReport, Failure> {
         replace_secret_file(&path, &format!("{}{}", issued.key.expose(), issued.certificate))?;
         files.push(path.display().to_string());
     }
+
     Ok(RenewReport { days: args.days, files })
 }
 

@@ -35,6 +35,7 @@ impl CatalogReader {
             self.consumer = create_consumer(admin).await?;
         }
         let Some(consumer) = &mut self.consumer else { return Ok(()) };
+
         let ends = consumer.fetch_end_offsets().await?;
         let mut progressed = Instant::now();
         while !consumer.has_read_up_to(&ends) {
@@ -44,6 +45,7 @@ impl CatalogReader {
                     format!("timed out reading {METADATA_TOPIC}"),
                 ));
             }
+
             for record in consumer.poll(POLL_TIMEOUT).await? {
                 progressed = Instant::now();
                 match Event::decode(record.value.unwrap_or_default()) {

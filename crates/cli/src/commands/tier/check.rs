@@ -117,9 +117,11 @@ impl Store {
             .find(|it| it.name == METADATA_TOPIC)
             .map(|it| Backup::key(&self.layout.key_prefix, TopicId(it.id)));
         let Some(key) = key.filter(|key| listed.contains(key)) else { return Ok(None) };
+
         let decoded = Backup::decode(
             &self.bucket.get(&key, None).await.map_err(|error| store_failure(&error))?,
         );
+
         let report = |reason| {
             problems.push(Problem {
                 kind: Kind::Corrupt,
@@ -154,6 +156,7 @@ impl Render for Report {
             text.table(&table);
             text.blank_line();
         }
+
         let segments = pluralize(self.segments, "segment");
         let problems = pluralize(self.problems.len(), "problem");
         let depth = if self.checksums_verified { "with" } else { "without" };
@@ -161,15 +164,16 @@ impl Render for Report {
             "Checked {segments} ({}) {depth} checksums: {problems}.",
             format_bytes(self.bytes)
         ));
+
         text.line(self.backup.as_ref().map_or_else(
             || "The bucket has no backup of the topic configs, ACLs and offsets.".to_owned(),
-            |it| {
-                let topics = pluralize(it.topics, "topic");
-                let acls = pluralize(it.acls, "ACL");
-                let groups = pluralize(it.groups, "group");
+            |backup| {
+                let topics = pluralize(backup.topics, "topic");
+                let acls = pluralize(backup.acls, "ACL");
+                let groups = pluralize(backup.groups, "group");
                 format!(
                     "The backup has {topics}, {acls} and the offsets of {groups}; last change: {}",
-                    format_time(it.time_ms)
+                    format_time(backup.time_ms)
                 )
             },
         ));

@@ -124,6 +124,7 @@ impl Render for Report {
             ]);
         }
         text.table(&table);
+
         text.blank_line();
         text.line(format!(
             "{} {}.",
@@ -159,7 +160,7 @@ pub(super) async fn run(
         terminal.warn(format!("ignoring {} that a rollback has discarded; if it was undone, delete the *.superseded objects", pluralize(superseded, "segment")));
     }
 
-    let plan = Plan::new(admin, (&store, &source), args, (&existing, &catalog), terminal).await?;
+    let plan = Plan::new(admin, &store, &source, args, &existing, &catalog, terminal).await?;
     let report = Report::new(&plan, args.dry_run);
     let mut exit = Exit::Ok;
     for topic in plan.topics.iter().filter(|it| it.is_imported()) {

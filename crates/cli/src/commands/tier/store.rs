@@ -31,9 +31,11 @@ impl Store {
     /// Takes validated settings, and returns `None` unless they are a broker's with tiered storage. Sends no request.
     pub(crate) fn open(texts: &RawConfigs) -> Result<Option<Self>, Failure> {
         let is_broker = texts.get("process.roles").is_none_or(|roles| roles.contains("broker"));
-        let Some(config) = TieringConfig::read(texts).ok().flatten().filter(|_| is_broker) else {
+        let Ok(Some(config)) = TieringConfig::read(texts) else { return Ok(None) };
+        if !is_broker {
             return Ok(None);
-        };
+        }
+
         let unusable =
             |error| Failure::usage(format!("cannot use the store for tiered storage: {error}"));
         let bucket =

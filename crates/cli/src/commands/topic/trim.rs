@@ -59,8 +59,10 @@ async fn trim_targets(
         let time = format_time(time.millis);
         return Err(invalid(&format!("{time} is in the future; use `end` to delete all records")));
     }
+
     let before = (time.is_none() && text != "end").then(|| text.parse().map(Offset)).transpose();
     let before = before.map_err(|_| invalid("expected an offset, @TIME or `end`"))?;
+
     let indexes =
         requested_partitions(&require_topic(admin, &args.topic).await?, &args.partitions)?;
     let Some(time) = time else {
@@ -68,6 +70,7 @@ async fn trim_targets(
             .map_or_else(|| "all records".to_owned(), |o| format!("records before offset {o}"));
         return Ok((indexes.into_iter().map(|index| (index, before)).collect(), scope));
     };
+
     // Look up the end first, so that records that are produced in the meantime are kept.
     let partitions = Vec::from_iter(indexes.into_iter().map(|index| (args.topic.clone(), index)));
     let lookup = |spec| lookup_offsets(admin, &partitions, spec, LeaderlessPolicy::Fail);

@@ -27,10 +27,12 @@ impl Progress {
             }
             read => read.map_err(|error| state_file_error(path, error))?,
         };
+
         let text = ottla_cli_support::decode_text(&bytes)
             .map_err(|error| state_file_error(path, error))?;
         let progress: Self =
             serde_json::from_str(&text).map_err(|error| state_file_error(path, error))?;
+
         if progress.version > VERSION {
             return Err(state_file_error(
                 path,

@@ -15,7 +15,8 @@ use crate::terminal::Terminal;
 /// Returns the ACLs that this cluster lacks: all for a whole cluster, and otherwise those of the topics.
 pub(super) async fn select(
     admin: &Admin,
-    (backup, topics): (&Backup, &[TopicPlan]),
+    backup: &Backup,
+    topics: &[TopicPlan],
     args: &RestoreArgs,
     terminal: Terminal,
 ) -> Result<Vec<Acl>, Failure> {
@@ -23,6 +24,7 @@ pub(super) async fn select(
         Failure::new(Exit::Failed, "the backup has an ACL that this release does not know")
             .with_hint("Use a newer release, or --skip-acls.")
     })?;
+
     // A topic that is skipped may be unrelated to the source's.
     let names: BTreeSet<_> = topics
         .iter()
@@ -38,6 +40,7 @@ pub(super) async fn select(
         terminal.info("only the ACLs on these topics are restored, not those on groups, transactional ids or the cluster");
     }
     let mut selected = if is_whole_cluster { all } else { narrowed.clone() };
+
     let current: HashSet<_> = match admin.describe_acls(&AclFilter::default()).await {
         Ok(current) => current.into_iter().collect(),
         Err(error) if error.code() != Some(ErrorCode::SecurityDisabled) => return Err(error.into()),
@@ -48,6 +51,7 @@ pub(super) async fn select(
                 .with_hint("Set authorizer.class.name, or use --skip-acls."));
         }
     };
+
     // An earlier command may have copied them. They are not deleted, because they may also be this cluster's own.
     let narrowed: HashSet<_> = narrowed.into_iter().collect();
     let is_on_topic = |acl: &&Acl| {
@@ -62,6 +66,7 @@ pub(super) async fn select(
     for (topic, principal) in unknown {
         terminal.warn(format!("{principal} has an ACL on topic {topic} that is not in the backup; revoke it if the other cluster has done so"));
     }
+
     let restored: HashSet<_> = selected.iter().collect();
     let copies = current.intersection(&narrowed).filter(|acl| !restored.contains(acl));
     let copies: BTreeSet<_> =
@@ -69,6 +74,7 @@ pub(super) async fn select(
     for (topic, principal) in copies {
         terminal.warn(format!("{principal} has an ACL on topic {topic} that repeats a prefixed or wildcard one; revoke it, or it stays in force when that one is revoked"));
     }
+
     selected.retain(|acl| !current.contains(acl));
     Ok(selected)
 }

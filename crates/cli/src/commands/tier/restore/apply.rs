@@ -36,11 +36,13 @@ pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Resul
             .collect::<Result<(), _>>()
             .map_err(ClientError::from)?;
     }
+
     create_topics(admin, plan, false).await?;
     let (topics, ends) = wait_for_imports(admin, plan, terminal).await?;
     for topic in plan.topics.iter().filter(|it| it.is_imported()) {
         move_log_starts(admin, topic, &ends).await?;
     }
+
     let starts = Offsets::look_up(admin, &topics, OffsetSpec::Earliest).await;
     let ends = Offsets::look_up(admin, &topics, OffsetSpec::Latest).await;
     for topic in plan.topics.iter().filter(|it| it.action == Action::Restore) {
@@ -49,13 +51,14 @@ pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Resul
                 .get(&topic.new.name, **index)
                 .is_ok_and(|it| Some(topic.offsets(**index).start) < it)
         };
-        if let Some(index) =
-            topic.imports.keys().find(is_cut).filter(|_| topic.unfinished.is_some())
+        if topic.unfinished.is_some()
+            && let Some(index) = topic.imports.keys().find(is_cut)
         {
             terminal.warn(format!("{}-{index} starts later than the bucket does; to get the earlier records, delete the topic and restore it again", topic.new.name));
             exit = Exit::PartialFailure;
         }
     }
+
     let skipped = plan
         .topics
         .iter()
@@ -64,7 +67,7 @@ pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Resul
         .collect();
     let mut lowered = 0;
     for (id, group) in &plan.groups {
-        let restored = restore_group(admin, (id, group), &skipped, [&starts, &ends]).await;
+        let restored = restore_group(admin, id, group, &skipped, &starts, &ends).await;
         lowered += usize::from(restored.map_err(|failure| {
             failure.with_hint(format!("Stop the members of group {id}, and repeat the command."))
         })?);
@@ -75,6 +78,7 @@ pub(super) async fn run(admin: &Admin, plan: &Plan, terminal: Terminal) -> Resul
             pluralize(lowered, "group")
         ));
     }
+
     make_writable(admin, plan.topics.iter().filter(|it| it.action == Action::Restore)).await?;
     Ok(exit)
 }
@@ -104,6 +108,7 @@ async fn move_log_starts(admin: &Admin, topic: &TopicPlan, ends: &Offsets) -> Re
         };
         starts.extend((start > Offset::ZERO).then_some((index, Some(start))));
     }
+
     if starts.is_empty() {
         return Ok(());
     }
@@ -121,12 +126,14 @@ async fn update_topic(
     if let Some(count) = new.partitions.filter(|count| old.partitions < *count) {
         admin.create_partitions(&new.name, count, validate_only).await?;
     }
+
     let set = new.configs.iter().filter(|(name, value)| old.configs.get(name) != Some(value));
     let set = set.map(|(name, value)| ConfigAlteration {
         name: name.clone(),
         op: AlterOp::Set,
         value: Some(value.clone()),
     });
+
     let removed = old.configs.keys().filter(|name| {
         new.configs.iter().all(|it| it.0 != **name) && !name.ends_with(".throttled.replicas")
     });
@@ -135,6 +142,7 @@ async fn update_topic(
         op: AlterOp::Delete,
         value: None,
     });
+
     let changes: Vec<_> =
         set.chain(removed).filter(|it| it.name != TopicTieringConfig::SOURCE).collect();
     if changes.is_empty() {
@@ -170,12 +178,14 @@ pub(super) async fn create_topics(
             }
         }
     }
+
     for batch in batches {
         let Some(error) =
             admin.create_topics(&batch, validate_only).await?.into_iter().find_map(Result::err)
         else {
             continue;
         };
+
         let is_about_replicas = error.code == ErrorCode::InvalidReplicationFactor;
         let failure = Failure::from(ClientError::from(error));
         return Err(if is_about_replicas {
@@ -198,6 +208,7 @@ async fn wait_for_imports(
     let total = partitions().count();
     let progress =
         terminal.progress_bar(total as u64, "importing {wide_bar} {pos}/{len} partitions");
+
     let mut fewest = total;
     let mut progressed = Instant::now();
     loop {
@@ -206,6 +217,7 @@ async fn wait_for_imports(
             plan.topics.binary_search_by_key(&&topic.name, |it| &it.new.name).is_ok()
         });
         let ends = Offsets::look_up(admin, &topics, OffsetSpec::Latest).await;
+
         let is_pending = |(topic, index): &(&TopicPlan, PartitionIndex)| {
             let expected =
                 topic.imports.get(index).map_or(Offset::ZERO, |import| import.end.offset());
@@ -213,10 +225,12 @@ async fn wait_for_imports(
         };
         let pending: Vec<_> = partitions().filter(is_pending).collect();
         progress.set_position((total - pending.len()) as u64);
+
         let Some((topic, index)) = pending.first() else {
             progress.finish_and_clear();
             return Ok((topics, ends));
         };
+
         if pending.len() < fewest {
             fewest = pending.len();
             progressed = Instant::now();
@@ -231,6 +245,7 @@ async fn wait_for_imports(
             let hint = "The brokers keep trying, and log the cause. They need the same bucket and key pairs as the file, and the permission to list and read. Repeat the command to continue.";
             return Err(Failure::new(Exit::Connection, text).with_hint(hint));
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -238,9 +253,11 @@ async fn wait_for_imports(
 /// Commits the offsets that the group does not have in this cluster, and returns whether one was beyond the end.
 async fn restore_group(
     admin: &Admin,
-    (id, group): (&str, &GroupBackup),
+    id: &str,
+    group: &GroupBackup,
     skipped: &BTreeSet<&str>,
-    [starts, ends]: [&Offsets; 2],
+    starts: &Offsets,
+    ends: &Offsets,
 ) -> Result<bool, Failure> {
     let current: Result<BTreeSet<_>, _> = match group.is_share_group {
         true => admin.share_group_offsets(id).await.map(|it| it.into_keys().collect()),
@@ -253,6 +270,7 @@ async fn restore_group(
             Err(error)
         }
     })?;
+
     let mut offsets = BTreeMap::new();
     let mut is_lowered = false;
     for (topic, partitions) in &group.offsets {
@@ -265,6 +283,7 @@ async fn restore_group(
             if is_unrelated || current.contains(&(topic.clone(), index)) {
                 continue;
             }
+
             let look_up = |offsets: &Offsets| {
                 offsets
                     .get(topic, index)
@@ -277,6 +296,7 @@ async fn restore_group(
             offsets.insert((topic.clone(), index), offset.min(end).max(start));
         }
     }
+
     match (offsets.is_empty(), group.is_share_group) {
         (true, _) => {}
         (false, true) => admin.alter_share_group_offsets(id, &offsets).await?,
@@ -301,6 +321,7 @@ async fn make_writable<'a>(
             .alter_configs(&ConfigResource::new(ResourceType::Topic, *name), &change, false)
             .await?;
     }
+
     let Some(last) = names.last() else { return Ok(()) };
     let configuration_keys = Some(vec![Str::from(TopicTieringConfig::SOURCE)]);
     let resource = DescribeConfigsResource {
@@ -309,6 +330,7 @@ async fn make_writable<'a>(
         configuration_keys,
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let started = Instant::now();
     for broker in admin.client().metadata(Some(&[]), false).await?.brokers {
         // A broker that is down or stuck has the change before it leads a partition again.

@@ -26,8 +26,10 @@ async fn overrides(admin: &Admin, topic: &str) -> Result<RawConfigs, Failure> {
 pub(super) async fn find_unfinished(
     admin: &Admin,
     topic: &TopicMetadata,
-    (planned, directories): (&TopicPlan, &[String]),
-    (store, catalog): (&Store, &Catalog),
+    planned: &TopicPlan,
+    directories: &[String],
+    store: &Store,
+    catalog: &Catalog,
 ) -> Result<Option<Unfinished>, Failure> {
     let name = &topic.name;
     let id = TopicId(topic.id);
@@ -60,6 +62,7 @@ pub(super) async fn find_unfinished(
     if planned.imports.is_empty() || imported.iter().any(|it| directories.contains(it)) {
         return Ok(None);
     }
+
     // The imported segments may have expired since.
     let starts = Offsets::look_up(admin, std::slice::from_ref(topic), OffsetSpec::Earliest).await;
     if planned
@@ -69,6 +72,7 @@ pub(super) async fn find_unfinished(
     {
         return Ok(None);
     }
+
     let text = format!("topic {name} already exists, and does not have the records in the bucket");
     Err(Failure::new(Exit::Conflict, text).with_hint(
         "Name only the other topics, or delete this one if a client has created it automatically.",

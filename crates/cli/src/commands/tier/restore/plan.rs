@@ -77,9 +77,11 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) async fn new(
         admin: &Admin,
-        (store, source): (&Store, &Source),
+        store: &Store,
+        source: &Source,
         args: &RestoreArgs,
-        (existing, catalog): (&[TopicMetadata], &Catalog),
+        existing: &[TopicMetadata],
+        catalog: &Catalog,
         terminal: Terminal,
     ) -> Result<Self, Failure> {
         let backup = &source.backup;
@@ -88,6 +90,7 @@ impl Plan {
         let mut imports = scan::scan(store, source, terminal).await?;
         let mut existing: BTreeMap<_, _> =
             existing.iter().map(|topic| (&topic.name, topic)).collect();
+
         let mut topics = Vec::new();
         for (name, saved) in &backup.topics {
             let action = match (saved.directories.is_empty(), args.read_only) {
@@ -104,25 +107,30 @@ impl Plan {
                 imports,
                 log_starts,
             };
+
             if let Some(found) = existing.remove(name) {
                 topic.unfinished = existing::find_unfinished(
                     admin,
                     found,
-                    (&topic, &saved.directories),
-                    (store, catalog),
+                    &topic,
+                    &saved.directories,
+                    store,
+                    catalog,
                 )
                 .await?;
                 topic.action = if topic.unfinished.is_some() { action } else { Action::Skip };
             }
             topics.push(topic);
         }
+
         if args.topics.is_empty() && !args.read_only {
             existing::warn_of_read_only(admin, existing.into_values(), terminal).await?;
         }
+
         let acls = if args.skip_acls {
             Vec::new()
         } else {
-            acls::select(admin, (backup, &topics), args, terminal).await?
+            acls::select(admin, backup, &topics, args, terminal).await?
         };
         Ok(Self { groups: select_groups(backup, &topics), topics, acls })
     }

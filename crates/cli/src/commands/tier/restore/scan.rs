@@ -30,6 +30,7 @@ pub(super) async fn scan<'a>(
         {
             keys.entry(*index).or_default().extend_from_slice(found);
         }
+
         for (index, keys) in keys.into_iter().filter(|(index, _)| index.0 < topic.partitions) {
             let partition = TopicIdPartition::new(
                 TopicId::default(),
@@ -44,6 +45,7 @@ pub(super) async fn scan<'a>(
             });
         }
     }
+
     let progress = terminal
         .progress_bar(scans.len() as u64, "reading manifests {wide_bar} {pos}/{len} partitions");
     let mut scans = stream::iter(scans).buffer_unordered(CONCURRENT_SCANS);
@@ -60,6 +62,7 @@ pub(super) async fn scan<'a>(
         imports.entry(name).or_default().extend(import.map(|import| (index, import)));
         progress.inc(1);
     }
+
     progress.finish_and_clear();
     Ok(imports)
 }

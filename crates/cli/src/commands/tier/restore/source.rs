@@ -72,6 +72,7 @@ impl Source {
             let hint = "For s3://BUCKET/production, use --from production. The bucket must be the one in the file.";
             return Err(Failure::usage("--from takes a path inside the bucket").with_hint(hint));
         }
+
         let mut listing = Listing::default();
         let listed = prefix.clone();
         listing.add(store, &prefix).await?;
@@ -80,6 +81,7 @@ impl Source {
         if keys.iter().chain(manifests.keys()).any(|key| key.starts_with(&format!("{prefix}/"))) {
             prefix.push('/');
         }
+
         let backups = keys.iter().filter_map(|key| Some((Backup::parse_key(&prefix, key)?, key)));
         let (own_backups, backups): (Vec<_>, Vec<_>) =
             backups.partition(|(id, _)| own.contains(id));
@@ -88,6 +90,7 @@ impl Source {
             .iter_mut()
             .flat_map(|it| &mut it.topics)
             .for_each(|(name, topic)| rebase(name, topic, &prefix));
+
         let known: BTreeSet<_> = backup
             .iter()
             .flat_map(|it| it.topics.values())
@@ -101,6 +104,7 @@ impl Source {
             },
         );
         let others: Vec<_> = others.collect();
+
         if backup.is_none() && others.is_empty() {
             let hint = match own_backups.is_empty() {
                 true => {
@@ -116,8 +120,9 @@ impl Source {
             )
             .with_hint(hint));
         }
+
         let backup =
-            select_topics(backup.clone(), (&others, &prefix), manifests, &args.topics, terminal)?;
+            select_topics(backup.clone(), &others, &prefix, manifests, &args.topics, terminal)?;
         // A read-only topic in the other cluster may refer to this cluster's objects.
         let is_own = |it: &String| split_directory(it).is_some_and(|(_, id)| own.contains(&id));
         if let Some((name, _)) =
@@ -127,6 +132,7 @@ impl Source {
             let hint = "A cluster deletes the objects of its deleted topics, so those cannot be restored. Name only the other topics.";
             return Err(Failure::new(Exit::Conflict, text).with_hint(hint));
         }
+
         let mut source = Self { backup, listing };
         source.complete(store, &listed, args, terminal).await.map(|()| source)
     }
@@ -142,11 +148,14 @@ impl Source {
         let topics = &mut self.backup.topics;
         let untiered =
             topics.extract_if(.., |_, topic| args.read_only && topic.directories.is_empty()).last();
-        if let Some((name, _)) = untiered.filter(|_| !args.topics.is_empty()) {
+        if let Some((name, _)) = untiered
+            && !args.topics.is_empty()
+        {
             return Err(Failure::usage(format!(
                 "topic {name} is not tiered, so it cannot be a read-only topic"
             )));
         }
+
         for topic in topics.values_mut() {
             for (at, directory) in topic.directories.iter().enumerate() {
                 if !directory.starts_with(listed) {
@@ -204,6 +213,7 @@ async fn choose_backup(
         let object = store.bucket.get(key, None).await.map_err(|error| store_failure(&error))?;
         found.push((id, key, Backup::decode(&object)));
     }
+
     if found.len() <= 1 && has_wanted == wanted.is_some() {
         let Some((_, key, backup)) = found.pop() else { return Ok(None) };
         let hint = "Bring back an earlier version of the object, or move it away to restore only the records.";
@@ -212,6 +222,7 @@ async fn choose_backup(
                 .with_hint(hint)
         });
     }
+
     let choices = found.iter().map(|(id, _, backup)| match backup {
         Ok(it) => format!(
             "--backup {id} for cluster {}, last changed at {}",
@@ -237,7 +248,8 @@ async fn choose_backup(
 /// `others` are the topic directories that the backup does not know, each with its topic's name.
 fn select_topics(
     backup: Option<Backup>,
-    (others, prefix): (&[(&str, &str)], &str),
+    others: &[(&str, &str)],
+    prefix: &str,
     manifests: &Manifests,
     names: &[String],
     terminal: Terminal,
@@ -259,6 +271,7 @@ fn select_topics(
         (None, []) => others.iter().map(|(name, _)| (*name).to_owned()).collect(),
         (_, names) => names.iter().cloned().collect::<BTreeSet<_>>(),
     };
+
     let mut backup = backup.unwrap_or_default();
     let saved = std::mem::take(&mut backup.topics);
     for name in names {
