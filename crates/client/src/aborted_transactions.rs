@@ -35,10 +35,12 @@ impl AbortedTransactions {
         {
             self.open.insert(producer);
         }
-        let Some(producer) = header.producer_id.filter(|_| header.attributes.is_transactional())
-        else {
+
+        let Some(producer) = header.producer_id else { return false };
+        if !header.attributes.is_transactional() {
             return false;
-        };
+        }
+
         if header.attributes.is_control() {
             let records = batch.records(&DecompressLimits::default());
             let first = records.ok().and_then(|mut records| records.next()?.ok());
@@ -49,6 +51,7 @@ impl AbortedTransactions {
             }
             return false;
         }
+
         self.open.contains(&producer)
     }
 }

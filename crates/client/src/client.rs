@@ -141,8 +141,10 @@ impl Client {
                 allow_auto_topic_creation: create_missing,
                 ..MetadataRequest::default()
             };
+
             let response = self.send_to_any_broker(&request).await?;
             BrokerError::check(response.error_code, None, || "metadata".to_owned())?;
+
             let metadata = ClusterMetadata::from_wire(response, create_missing);
             if !metadata.brokers.is_empty() {
                 // A broker that is missing from the response is gone and must no longer be contacted.
@@ -150,6 +152,7 @@ impl Client {
                 self.state().addresses.retain(|id, _| exists(id));
             }
             self.cache_addresses(&metadata.brokers);
+
             let fetched_at = Instant::now();
             let mut state = self.state();
             for topic in &metadata.topics {
@@ -157,6 +160,7 @@ impl Client {
                 state.topics.insert(topic.name.clone(), cached);
             }
             drop(state);
+
             Ok(metadata)
         })
     }

@@ -67,6 +67,7 @@ impl Client {
                     }
                 }
             });
+
             let errors = match first_success(attempts.collect(), NEXT_BROKER_DELAY).await {
                 Ok(connection) => {
                     self.state().bootstrap = Some(connection.clone());
@@ -74,6 +75,7 @@ impl Client {
                 }
                 Err(errors) => errors,
             };
+
             let tried: Vec<_> =
                 candidates.into_iter().zip(errors.into_iter().map(Box::new)).collect();
             // If there was only one address and it failed after connecting, return its error instead of `NoBroker`.
@@ -148,6 +150,7 @@ impl Client {
         {
             return Ok(open.clone());
         }
+
         let cached = self.state().addresses.get(&id).cloned();
         let advertised = match cached {
             Some(address) => address,
@@ -161,6 +164,7 @@ impl Client {
                 })?
             }
         };
+
         let open = self.find_open_connection(&advertised).filter(|_| is_shared);
         let connection = match open {
             Some(open) => open,
@@ -171,6 +175,7 @@ impl Client {
                 }
             },
         };
+
         let mut state = self.state();
         state.has_reached_advertised = true;
         if is_shared {
@@ -193,10 +198,12 @@ impl Client {
                 state.addresses.remove(&node);
                 state.topics.clear();
             }
+
             let bootstrap = match self.connect_to_any_broker().await {
                 Ok(bootstrap) => bootstrap,
                 Err(error) => return error,
             };
+
             let state = self.state();
             let bootstrap_is = |address: &HostPort| {
                 address == bootstrap.address() || *address == HostPort::from(bootstrap.peer())
@@ -207,6 +214,7 @@ impl Client {
             if others_are_reachable || bootstrap_is(&advertised) {
                 return source;
             }
+
             let bootstrap = bootstrap.address().clone();
             ClientError::Advertised { node, advertised, bootstrap, source: Box::new(source) }
         })

@@ -95,9 +95,11 @@ impl Connection {
                 port: address.port,
                 timeout: options.outbound.connect_timeout,
             };
+
             let addresses =
                 tokio::time::timeout(options.outbound.connect_timeout, resolve(&address));
             let addresses = addresses.await.map_err(|_| timed_out())??;
+
             let attempts = addresses.into_iter().map(|socket| {
                 let address = address.clone();
                 let options = options.clone();
@@ -133,6 +135,7 @@ impl Connection {
                 return Err(ConnectError::TimedOut { host, port, timeout }.into());
             }
         };
+
         let outbound =
             Outbound::from_connected_stream(stream, &address.host, &options.outbound).await?;
         let mut connection = Self {
@@ -146,6 +149,7 @@ impl Connection {
             throttled_until: Arc::default(),
             replace_at: None,
         };
+
         let api_versions = connection.negotiate_api_versions().await?;
         let ranges = api_versions
             .api_keys
@@ -153,12 +157,14 @@ impl Connection {
             .map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.ranges = Arc::new(ranges.collect());
         connection.offered = Arc::new(api_versions);
+
         if let Some(login) = &options.login {
             let start = Instant::now();
             let lifetime = authenticate(&connection, login).await?;
             connection.replace_at =
                 lifetime.map(|lifetime| start + lifetime.mul_f64(SESSION_LIFETIME_FRACTION));
         }
+
         Ok(connection)
     }
 
@@ -353,12 +359,14 @@ impl Connection {
             client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
             ..ApiVersionsRequest::default()
         };
+
         let mut version = PREFERRED_API_VERSIONS_VERSION;
         loop {
             let encode =
                 |id| encode_request(ApiKey::ApiVersions, version, id, &self.client_id, &request);
             let _wait = self.register_wait(ApiKey::ApiVersions, self.request_timeout);
             let frame = self.outbound.call(self.request_timeout, encode).await?;
+
             let decoded =
                 decode_response::<ApiVersionsResponse>(ApiKey::ApiVersions, version, frame.clone());
             let unsupported = ErrorCode::UnsupportedVersion.code();
@@ -375,6 +383,7 @@ impl Connection {
                     continue;
                 }
             };
+
             let what = || format!("ApiVersions request to {}", self.address);
             BrokerError::check(response.error_code, None, what)?;
             return Ok(response);

@@ -366,8 +366,12 @@ impl Consumer {
     /// # Errors
     /// Fails if a lookup fails.
     pub async fn fetch_end_offsets(&self) -> Result<EndOffsets, ClientError> {
+        if self.options.read_committed {
+            return Ok(EndOffsets(BTreeMap::new()));
+        }
+
         let mut ends = BTreeMap::new();
-        for key in self.positions.keys().filter(|_| !self.options.read_committed) {
+        for key in self.positions.keys() {
             let end = look_up_offset(&self.client, &key.0, key.1, OffsetSpec::Latest).await?;
             ends.insert(key.clone(), end);
         }
@@ -410,6 +414,7 @@ impl Consumer {
                 tokio::time::sleep_until(deadline).await;
                 return Ok(Vec::new());
             }
+
             let Ok(result) = tokio::time::timeout_at(deadline, self.tasks.join_next()).await else {
                 return Ok(Vec::new());
             };

@@ -321,6 +321,7 @@ impl ClientError {
                     )
                 )
         };
+
         match self {
             Self::TimedOut { what, last } => {
                 what.contains(VIA_CONTROLLER) && last.as_deref().is_none_or(is_unhandled)

@@ -285,15 +285,18 @@ impl GroupConsumer {
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
         let deadline = Instant::now() + timeout;
         self.check_not_fenced()?;
+
         let rebalances_before = self.rebalances;
         loop {
             while let Some(result) = self.tasks.try_next() {
                 self.handle_task_result(result)?;
             }
+
             let wake_at = self.spawn_due_tasks().map_or(deadline, |due| due.min(deadline));
             if rebalances_before != self.rebalances && self.is_consuming() {
                 return Ok(Vec::new());
             }
+
             let timeout = wake_at.saturating_duration_since(Instant::now());
             tokio::select! {
                 biased;
@@ -329,25 +332,30 @@ impl GroupConsumer {
         let what = format!("committing the offsets of group {}", member.coordinator.key);
         let policy = RetryPolicy { missing_topic: false, outage: true };
         let mut retrier = Retrier::new(&member.coordinator.client, &what, policy);
+
         loop {
             // Cancel any in-flight auto-commit, so that its older offsets do not overwrite the ones committed here.
             self.tasks.cancel_commit();
             retrier.run(self.finish_join()).await?;
+
             let mut offsets = self.uncommitted_offsets();
             offsets.extend(self.revoked_offsets.clone());
             if offsets.is_empty() {
                 return Ok(());
             }
+
             let Err(error) = retrier.run(member.commit(&offsets)).await else {
                 self.committed.extend(offsets);
                 return Ok(());
             };
             match &error {
                 // A concurrent heartbeat has bumped the member epoch.
-                ClientError::Refused(it) if it.code == ErrorCode::StaleMemberEpoch => {
+                ClientError::Refused(rejection)
+                    if rejection.code == ErrorCode::StaleMemberEpoch =>
+                {
                     retrier.back_off_if(error, true).await?
                 }
-                ClientError::Refused(it) if !it.code.retriable() => {
+                ClientError::Refused(rejection) if !rejection.code.retriable() => {
                     return self.handle_coordinator_error(error);
                 }
                 _ => retrier.back_off(error).await?,
@@ -377,9 +385,11 @@ impl GroupConsumer {
             Some(_) => self.commit().await,
             None => Ok(()),
         };
+
         // Stop the tasks first, so that none of them rejoins the group after the member has left.
         self.tasks.shutdown().await;
         self.listener.notify_removed(RebalanceEvent::Revoked, &self.owned);
+
         // Leave even after a rejected commit, which would otherwise block the partitions and the instance id.
         let is_reachable = !committed.as_ref().is_err_and(ClientError::is_connection_failure);
         if is_reachable && self.fenced_by.is_none() && !self.member.membership().id.is_empty() {
@@ -393,6 +403,7 @@ impl GroupConsumer {
             // If the coordinator is unreachable, it removes the member when the session expires.
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, leave).await;
         }
+
         committed
     }
 

@@ -158,6 +158,7 @@ fn uses_identity_provider(setting: SettingLookup<'_, '_>) -> Result<bool, LoginE
         let inner = class.strip_prefix("org.apache.kafka.common.security.oauthbearer.")?;
         inner.rsplit('.').next().map(str::to_owned)
     };
+
     let handler = class_of("sasl.login.callback.handler.class");
     let uses_provider = match handler.map(|found| (found, kafka_class_name(found.1))) {
         None => setting("sasl.oauthbearer.token.endpoint.url").is_some(),
@@ -165,6 +166,7 @@ fn uses_identity_provider(setting: SettingLookup<'_, '_>) -> Result<bool, LoginE
         Some((_, Some(class))) if class == "OAuthBearerUnsecuredLoginCallbackHandler" => false,
         Some((found, _)) => return Err(unsupported(found)),
     };
+
     const RETRIEVERS: [&str; 4] = [
         "DefaultJwtRetriever",
         "ClientCredentialsJwtRetriever",
@@ -175,11 +177,12 @@ fn uses_identity_provider(setting: SettingLookup<'_, '_>) -> Result<bool, LoginE
         kafka_class_name(class)
             .is_some_and(|kafka_class_name| RETRIEVERS.contains(&&*kafka_class_name))
     };
+
     let retriever = class_of("sasl.oauthbearer.jwt.retriever.class");
     let unknown = retriever.filter(|(_, class)| !is_known(class));
-    match unknown.filter(|_| uses_provider) {
-        Some(found) => Err(unsupported(found)),
-        None => Ok(uses_provider),
+    match unknown {
+        Some(found) if uses_provider => Err(unsupported(found)),
+        _ => Ok(uses_provider),
     }
 }
 
@@ -202,6 +205,7 @@ pub(crate) async fn authenticate(
     // close the connection if it had to wait for that after the handshake.
     let (mut message, mut state) =
         initial_message(login, &connection.address().host.to_string()).await.map_err(failed)?;
+
     let what = || format!("authentication with {}", connection.address());
     let mechanism = Str::from_static(login.mechanism());
     let response = connection.send(&SaslHandshakeRequest { mechanism }).await?;
@@ -210,17 +214,22 @@ pub(crate) async fn authenticate(
         format!("{}: the broker supports {}, not {}", what(), names.join(", "), login.mechanism())
     };
     BrokerError::check(response.error_code, None, describe_mechanisms)?;
+
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
         let response = connection.send(&request).await?;
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)?;
+
         let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|time| *time > 0);
         let lifetime = lifetime.map(Duration::from_millis);
         let scram_failed = |error: ScramError| failed(error.to_string());
         match state {
             SaslState::AwaitingResult if response.auth_bytes.is_empty() => return Ok(lifetime),
             // A non-empty response is an OAUTHBEARER error, which the client acknowledges with 0x01 (RFC 7628).
-            SaslState::AwaitingResult => (message, state) = (vec![1], SaslState::AwaitingResult),
+            SaslState::AwaitingResult => {
+                message = vec![1];
+                state = SaslState::AwaitingResult;
+            }
             SaslState::ScramFinal(verifier) => {
                 verifier.verify(&response.auth_bytes).map_err(scram_failed)?;
                 return Ok(lifetime);

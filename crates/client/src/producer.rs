@@ -105,10 +105,12 @@ impl Producer {
             options.idempotent = true;
             options.acks = Acks::All;
         }
+
         options.idempotent &= options.acks == Acks::All;
         let in_flight_limit =
             if options.idempotent { MAX_IDEMPOTENT_IN_FLIGHT } else { usize::MAX };
         options.in_flight_max = options.in_flight_max.clamp(1, in_flight_limit);
+
         let shared = SharedProducer {
             client,
             options: Arc::new(options),
@@ -308,6 +310,7 @@ impl Producer {
         let shared = &*self.shared;
         let route = self.routes.get_mut(self.last_route).expect("a route was selected");
         let bytes = record.encoded_len(0, 0) + RECORD_DELTA_BYTES;
+
         let mut state = shared.state();
         let fixed = route.fixed_partition(partition, record);
         let last = route.queues.get(fixed.unwrap_or(route.sticky)).copied().flatten();
@@ -323,14 +326,17 @@ impl Producer {
                 route.ensure_queue_with_room(index, bytes, &mut state, &shared.options)?
             }
         };
+
         state.send_state.stats.buffered_bytes += state.queue(queue).push(record, tag, waiter);
         self.is_full = shared.options.buffer_bytes <= state.send_state.stats.buffered_bytes;
         drop(state);
+
         self.bytes_since_yield += bytes;
         self.transaction.mark_ongoing();
         if open.is_none() {
             shared.wake_sender.notify_one();
         }
+
         Ok(())
     }
 }
@@ -385,6 +391,7 @@ impl TopicRoute {
                 message: Some(partition_range_message(&self.name, self.metadata.partitions.len())),
             });
         };
+
         let now = Instant::now();
         let queue_index = *slot.get_or_insert_with(|| {
             let mut queue = PartitionQueue::new(
@@ -397,6 +404,7 @@ impl TopicRoute {
             state.queues.push(queue);
             state.queues.len() - 1
         });
+
         state.active.insert(queue_index);
         let queue = state.queue(queue_index);
         if options.acks == Acks::None {
@@ -406,6 +414,7 @@ impl TopicRoute {
         if !queue.has_room(bytes) {
             queue.open_batch(now);
         }
+
         Ok(queue_index)
     }
 }

@@ -116,8 +116,11 @@ impl Retrier {
     fn timeout_error(&mut self) -> ClientError {
         let last_error = self.last_error.take();
         // Without an earlier error, report the operation in progress.
-        let pending = self.wait.innermost_operation().filter(|_| last_error.is_none());
-        let pending = pending.map(|part| format!(" ({part})")).unwrap_or_default();
+        let pending = match self.wait.innermost_operation() {
+            Some(part) if last_error.is_none() => format!(" ({part})"),
+            _ => String::new(),
+        };
+
         // A request that reached no broker says nothing about the controllers.
         let has_connected = self.client.state().has_connected;
         let what =

@@ -122,6 +122,7 @@ impl Settings {
             group: GroupOptions::default(),
             share: ShareOptions::default(),
         };
+
         for (key, set) in KEYS {
             let Some(value) = properties.get(*key) else { continue };
             set(&mut settings, value.trim()).map_err(|expected| SettingError::Value {
@@ -130,9 +131,11 @@ impl Settings {
                 takes: expected,
             })?;
         }
+
         if properties.contains_key("security.protocol") {
             Security::from_properties(properties)?.apply(&mut settings.client.connection);
         }
+
         Ok(settings)
     }
 

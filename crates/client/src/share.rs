@@ -139,11 +139,13 @@ impl ShareConsumer {
         let deadline = Instant::now() + timeout;
         while self.received.is_empty() {
             self.failure.take().map_or(Ok(()), Err)?;
+
             let Ok(leaders) =
                 tokio::time::timeout_at(deadline, self.find_partition_leaders()).await
             else {
                 break;
             };
+
             let (mut leaders, all_have_leaders) = leaders?;
             for node in self.unsent.keys() {
                 leaders.entry(*node).or_default();
@@ -151,9 +153,10 @@ impl ShareConsumer {
             for (node, to_fetch) in leaders {
                 self.send(node, Some(to_fetch));
             }
+
             tokio::select! {
                 biased;
-                Some(Ok(finished)) = self.requests.join_next() => self.handle_outcome(finished),
+                Some(Ok((session, outcome))) = self.requests.join_next() => self.handle_outcome(session, outcome),
                 Ok(()) = self.assignment.changed() => {}
                 ended = self.heartbeats.join_next() => {
                     let already_failed = || ClientError::Invalid("the member is no longer in its group because of an earlier error".to_owned());
@@ -163,6 +166,7 @@ impl ShareConsumer {
                 () = sleep_until(deadline) => break,
             }
         }
+
         Ok(std::mem::take(&mut self.received))
     }
 
@@ -183,8 +187,8 @@ impl ShareConsumer {
             for node in Vec::from_iter(self.unsent.keys().copied()) {
                 self.send(node, None);
             }
-            let Some(Ok(finished)) = self.requests.join_next().await else { break };
-            self.handle_outcome(finished);
+            let Some(Ok((session, outcome))) = self.requests.join_next().await else { break };
+            self.handle_outcome(session, outcome);
         }
         self.unconfirmed.take().map_or(Ok(()), Err)
     }
@@ -239,7 +243,7 @@ impl ShareConsumer {
         });
     }
 
-    fn handle_outcome(&mut self, (session, outcome): (ShareSession, ExchangeOutcome)) {
+    fn handle_outcome(&mut self, session: ShareSession, outcome: ExchangeOutcome) {
         self.busy.remove(&session.node);
         self.idle.insert(session.node, session);
         self.received.extend(outcome.records);

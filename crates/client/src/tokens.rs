@@ -99,6 +99,7 @@ impl AccessTokens {
         #[cfg(not(feature = "tls"))]
         let fetches = false;
         let mut endpoint = identity_provider_with_crls(url, Some(module), fetches)?;
+
         let millis = |name| parse_number(setting, name).map(|ms| ms.map(Duration::from_millis));
         let seconds = |name| parse_number(setting, name).map(|time| time.map(Duration::from_secs));
         // In Java, 0 means no timeout; use the default instead, so that authentication cannot hang.
@@ -109,6 +110,7 @@ impl AccessTokens {
         endpoint.connect_timeout =
             limit("sasl.login.connect.timeout.ms", endpoint.connect_timeout)?;
         endpoint.answer_timeout = limit("sasl.login.read.timeout.ms", endpoint.answer_timeout)?;
+
         let defaults = TokenRenewal::default();
         let default_retry = LoginRetry::default();
         let factor = "sasl.login.refresh.window.factor";
@@ -124,6 +126,7 @@ impl AccessTokens {
             first: millis("sasl.login.retry.backoff.ms")?.unwrap_or(default_retry.first),
             total: millis("sasl.login.retry.backoff.max.ms")?.unwrap_or(default_retry.total),
         };
+
         let credentials = if endpoint.is_file() {
             None
         } else {
@@ -132,6 +135,7 @@ impl AccessTokens {
         let extensions = module.options().filter_map(|(name, value)| {
             Some((name.strip_prefix("extension_")?.to_owned(), value.expose().to_owned()))
         });
+
         Ok(Self(Arc::new(TokenSource {
             endpoint,
             credentials,
@@ -213,13 +217,14 @@ impl TokenSource {
                 Ok(token) => break token,
                 Err(error) => error,
             };
+
             failures += 1;
-            let pause = self.retry.next_backoff(failures, start.elapsed());
-            match pause.filter(|_| !error.is_permanent()) {
-                Some(pause) => tokio::time::sleep(pause).await,
-                None => return Err(error),
+            match self.retry.next_backoff(failures, start.elapsed()) {
+                Some(pause) if !error.is_permanent() => tokio::time::sleep(pause).await,
+                _ => return Err(error),
             }
         };
+
         let lifetime =
             TokenLifetime::of(&token).map_err(|error| self.unusable_token_error(error))?;
         Ok((token, lifetime))

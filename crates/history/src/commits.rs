@@ -29,6 +29,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
             Outcome::Failed => continue,
             Outcome::Unknown => MonoTime::from_nanos(u64::MAX),
         };
+
         for (partition, offset) in offsets {
             let latest = effective_until.entry((*partition, *offset)).or_default();
             *latest = until.max(*latest);
@@ -38,6 +39,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
             }
         }
     }
+
     // Compute a running maximum: replace each commit with the highest commit acknowledged up to its end time.
     for commits in acked.values_mut() {
         commits.sort_by_key(|commit| commit.ended);
@@ -49,6 +51,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
             *commit = AckedCommit { ended: commit.ended, ..best };
         }
     }
+
     for Operation { client, begun, deed, .. } in operations {
         let OperationKind::Committed(offsets) = deed else { continue };
         for (partition, offset) in offsets {
@@ -57,6 +60,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
             let Some(highest) = before.checked_sub(1).and_then(|at| commits.get(at)) else {
                 continue;
             };
+
             let since = effective_until.get(&(*partition, *offset));
             if *offset < highest.offset && since.is_none_or(|until| *until < highest.begun) {
                 report.add_finding(Finding {

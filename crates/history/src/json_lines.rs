@@ -36,6 +36,7 @@ impl Operation {
             begun.as_nanos(),
             ended.as_nanos()
         );
+
         let offset = |offset: Option<Offset>| match offset {
             Some(offset) => offset.to_string(),
             None => "null".to_owned(),
@@ -43,6 +44,7 @@ impl Operation {
         let partition_offset = |partition_offset: &(PartitionIndex, Offset)| {
             format!("[{},{}]", partition_offset.0, partition_offset.1)
         };
+
         let outcome = match deed {
             OperationKind::Send(sent, outcome) => {
                 let row =
@@ -68,6 +70,7 @@ impl Operation {
                 None
             }
         };
+
         if let Some(outcome) = outcome {
             let _ = write!(line, r#","outcome":"{}""#, outcome_name(outcome));
         }
@@ -120,6 +123,7 @@ fn parse(line: &str) -> Result<Operation, &'static str> {
     let mut ended = None;
     let mut deed: Option<(&str, Vec<Row>)> = None;
     let mut outcome = None;
+
     rest.expect_char('{')?;
     loop {
         let key = rest.parse_string()?;
@@ -136,10 +140,12 @@ fn parse(line: &str) -> Result<Operation, &'static str> {
             break;
         }
     }
+
     rest.expect_char('}')?;
     if !rest.0.is_empty() {
         return Err("trailing characters after the operation");
     }
+
     let client =
         client.and_then(|id| u32::try_from(id).ok()).ok_or("missing or invalid client field")?;
     let (key, rows) = deed.ok_or("missing operation field")?;
@@ -163,12 +169,14 @@ fn to_operation_kind(
         Some(_) => return Err("unknown outcome value"),
         None => None,
     };
+
     let partition_offset = |row: &Row| match row {
         ([Some(partition), Some(offset), _], 2) => {
             Some((to_partition_index(*partition)?, Offset(*offset)))
         }
         _ => None,
     };
+
     let deed = match (key, outcome) {
         ("send", Some(outcome)) => {
             let sent = |row: &Row| match row {
@@ -206,6 +214,7 @@ fn to_operation_kind(
         }
         _ => return Err("unknown operation, or unexpected or missing outcome"),
     };
+
     deed.ok_or("a row has the wrong fields for this operation")
 }
 
@@ -257,6 +266,7 @@ impl<'a> Cursor<'a> {
         if self.eat(']') {
             return Ok(rows);
         }
+
         loop {
             let mut row = ([None; 3], 0);
             self.expect_char('[')?;
@@ -268,12 +278,14 @@ impl<'a> Cursor<'a> {
                     break;
                 }
             }
+
             self.expect_char(']')?;
             rows.push(row);
             if !self.eat(',') {
                 break;
             }
         }
+
         self.expect_char(']')?;
         Ok(rows)
     }

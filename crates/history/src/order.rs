@@ -19,6 +19,7 @@ pub(crate) fn check(
 ) {
     let mut last_sent = LastOffsets::new();
     let mut last_read = LastOffsets::new();
+
     for (at, Operation { client, deed, .. }) in operations.iter().enumerate() {
         let client = *client;
         match deed {
@@ -33,8 +34,8 @@ pub(crate) fn check(
                         } else {
                             Anomaly::NonmonotonicSend
                         };
-                        let record = (sent.partition, offset, sent.value);
-                        report.add_finding(finding(anomaly, client, record));
+                        let found = finding(anomaly, client, sent.partition, offset, sent.value);
+                        report.add_finding(found);
                     }
                 }
             }
@@ -42,6 +43,7 @@ pub(crate) fn check(
                 for read in read {
                     let previous = last_read.insert((client, read.partition), (read.offset, at));
                     let Some((last, last_operation)) = previous else { continue };
+
                     let same_operation = last_operation == at;
                     let anomaly = if read.offset <= last {
                         if same_operation {
@@ -59,8 +61,9 @@ pub(crate) fn check(
                     } else {
                         continue;
                     };
-                    let record = (read.partition, read.offset, read.value);
-                    report.add_finding(finding(anomaly, client, record));
+
+                    let found = finding(anomaly, client, read.partition, read.offset, read.value);
+                    report.add_finding(found);
                 }
             }
             OperationKind::Assign => last_read.retain(|(id, _), _| *id != client),
@@ -72,7 +75,9 @@ pub(crate) fn check(
 fn finding(
     anomaly: Anomaly,
     client: ClientId,
-    (partition, offset, value): (PartitionIndex, Offset, Value),
+    partition: PartitionIndex,
+    offset: Offset,
+    value: Value,
 ) -> Finding {
     Finding { anomaly, client, partition, offset: Some(offset), value: Some(value) }
 }

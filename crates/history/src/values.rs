@@ -42,6 +42,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) -> ObservedOf
             observations.entry(sent.partition).or_default().push(observation);
         }
     }
+
     let mut last_read: BTreeMap<PartitionIndex, Offset> = BTreeMap::new();
     for (client, read) in reads(operations) {
         record_read(&mut states, client, read, report);
@@ -50,11 +51,13 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) -> ObservedOf
         let observation = Observation { offset: read.offset, value: read.value, client };
         observations.entry(read.partition).or_default().push(observation);
     }
+
     for (client, sent, outcome) in sends(operations) {
         let is_read = states.get(&sent.value).is_some_and(|state| state.read_times > 0);
         if outcome != Outcome::Acked || is_read {
             continue;
         }
+
         let later_was_read = sent.offset.is_some_and(|offset| {
             last_read.get(&sent.partition).is_some_and(|last| offset < *last)
         });
@@ -66,9 +69,11 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) -> ObservedOf
             value: Some(sent.value),
         });
     }
+
     for state in states.values().filter(|state| state.read_times > 0) {
         *report.read_times.entry(state.read_times).or_default() += 1;
     }
+
     observations
         .into_iter()
         .map(|(partition, observations)| {
@@ -141,6 +146,7 @@ fn check_offsets(
 ) -> Vec<Offset> {
     // This sort is cheap: each client's observations are already in offset order.
     observations.sort_by_key(|observation| observation.offset);
+
     let mut offsets: Vec<Offset> = Vec::new();
     let mut first: Option<&Observation> = None;
     let mut reported = false;
@@ -165,5 +171,6 @@ fn check_offsets(
             }
         }
     }
+
     offsets
 }

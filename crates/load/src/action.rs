@@ -103,6 +103,7 @@ impl Worker {
         if let WorkerKind::Produce(writer) = self.0 {
             return writer.run(inbox).await;
         }
+
         while let Some(iteration) = inbox.recv().await {
             let result = tokio::select! {
                 result = self.run_iteration(&runner, iteration) => result,
@@ -113,12 +114,14 @@ impl Worker {
                 // Back off, so that immediate errors do not cause a busy loop.
                 sleep(POLL_INTERVAL).await;
             }
+
             let is_rebalance = result.as_ref().is_err_and(is_caused_by_rebalance);
             runner.records.lock().rebalance_aborts += u64::from(is_rebalance);
             let has_failed = result.is_err() && !is_rebalance;
             runner.finish_iterations(&[(iteration, has_failed)], runner.now());
             tokio::task::coop::consume_budget().await;
         }
+
         let _ = match self.0 {
             WorkerKind::Transaction(transactor) => timeout(CLOSE_TIMEOUT, transactor.close()).await,
             WorkerKind::Member(Some(reader), _) => timeout(CLOSE_TIMEOUT, reader.close()).await,
@@ -139,6 +142,7 @@ impl Worker {
                 &runner.scenario.topics,
             ))
         };
+
         match &mut self.0 {
             WorkerKind::Produce(_) => {}
             WorkerKind::Transaction(transactor) => transactor.run_transaction(iteration).await?,
@@ -162,11 +166,13 @@ impl Worker {
                 while !reader.has_joined() {
                     reader.poll().await?;
                 }
+
                 let joined = runner.now();
                 runner.meter.lock().record_latency(Metric::Join, joined, iteration.due, 1);
                 while runner.now() < joined + *stay && !runner.is_ending() {
                     reader.poll().await?;
                 }
+
                 if let Some(reader) = slot.take() {
                     reader.leave().await?;
                 }
@@ -219,6 +225,7 @@ async fn run_admin_call(
             topics::delete(admin, &[name]).await?;
         }
     }
+
     Ok(())
 }
 

@@ -98,7 +98,9 @@ impl Aggregate {
     pub(crate) fn add(&mut self, value: f64, times: u64) {
         self.count += times;
         self.sum += value * times as f64;
-        (self.last, self.min, self.max) = (value, self.min.min(value), self.max.max(value));
+        self.last = value;
+        self.min = self.min.min(value);
+        self.max = self.max.max(value);
         if let Some(micros) = &mut self.micros {
             // The histogram resizes automatically, so no value is out of range.
             let _ = micros.record_n((value * 1e3 + 0.5) as u64, times);
@@ -109,8 +111,9 @@ impl Aggregate {
     pub(crate) fn append(&mut self, later: &Self) {
         self.count += later.count;
         self.sum += later.sum;
-        (self.last, self.min, self.max) =
-            (later.last, self.min.min(later.min), self.max.max(later.max));
+        self.last = later.last;
+        self.min = self.min.min(later.min);
+        self.max = self.max.max(later.max);
         if let Some((histogram, later)) = self.micros.as_mut().zip(later.micros.as_ref()) {
             let _ = histogram.add(later);
         }

@@ -120,8 +120,9 @@ impl ScenarioRunner {
     ) -> Arc<Self> {
         let pacer = Pacer::new(scenario.executor.clone(), scenario.grace, shared.segment);
         // Other machines, or other scenarios in the same group, receive some of the records.
-        let readers =
-            scenario.readers().filter(|_| shared.segment.is_full() && !scenario.shares_group);
+        let receives_all = shared.segment.is_full() && !scenario.shares_group;
+        let readers = if receives_all { scenario.readers() } else { None };
+
         Arc::new(Self {
             records: Mutex::default(),
             deliveries: readers.map(|it| Mutex::new(Deliveries::new(it.subscriptions))),
@@ -237,14 +238,17 @@ impl ScenarioRunner {
 
     /// Counts the records that the consumers have not received, with their current age as the end-to-end latency.
     fn record_missing_deliveries(&self) {
+        let Some(deliveries) = &self.deliveries else { return };
         // Consumers do not drain the log if the run is stopped early.
-        let Some(deliveries) = self.deliveries.as_ref().filter(|_| !self.is_stopped.load(Relaxed))
-        else {
+        if self.is_stopped.load(Relaxed) {
             return;
-        };
-        let (deliveries, now) = (deliveries.lock(), self.now());
+        }
+
+        let deliveries = deliveries.lock();
+        let now = self.now();
         let undelivered = deliveries.total_undelivered();
         self.records.lock().undelivered = undelivered;
+
         let mut meter = self.meter.lock();
         meter.increment_counter(Metric::Undelivered, now, undelivered);
         deliveries
@@ -333,19 +337,24 @@ impl ScenarioRunner {
         iterations: &[(Iteration, bool)],
         now: Duration,
     ) {
-        let (mut state, mut complete, mut failed) = (self.state.lock(), 0, 0);
+        let mut state = self.state.lock();
         let mut meter = self.meter.lock();
+
+        let mut complete = 0;
+        let mut failed = 0;
         for (iteration, has_failed) in iterations.iter().filter(|it| state.pacer.complete(it.0)) {
             meter.record_latency(Metric::IterationDuration, now, iteration.due, 1);
             complete += 1;
             failed += u64::from(*has_failed);
         }
+
         state.outcomes.succeeded += complete - failed;
         state.outcomes.failed += failed;
         meter.increment_counter(Metric::Iterations, now, complete);
         meter.add((Metric::IterationFailed, None), now, 0.0, complete - failed);
         meter.add((Metric::IterationFailed, None), now, 1.0, failed);
         drop(meter);
+
         if complete > 0 && self.dispatch_due_iterations(&mut state).is_none() {
             self.timer_wakeup.notify_one();
         }
@@ -365,10 +374,13 @@ impl ScenarioRunner {
     /// Advances the scenario's backlog cycle, if it has one, and postpones the end until the backlog is drained.
     pub(crate) fn advance_backlog_cycle(&self) {
         let Some(cycle) = &self.scenario.backlog_cycle else { return };
-        let (now, backlog, mut phase) =
-            (self.scenario_time(), self.backlog(), self.backlog_phase.lock());
+        let now = self.scenario_time();
+        let backlog = self.backlog();
+
+        let mut phase = self.backlog_phase.lock();
         let was_drained = *phase == BacklogPhase::Drained;
         *phase = cycle.next_phase(*phase, now, backlog);
+
         let mut state = self.state.lock();
         // After a failure the backlog may never be drained.
         if !was_drained && state.outcomes.failed == 0 && !state.pacer.is_ending(now) {
@@ -383,7 +395,8 @@ impl ScenarioRunner {
     }
 
     pub(crate) fn record_error(&self, error: &ClientError) {
-        let (code, mut meter) = (error_tag(error), self.meter.lock());
+        let code = error_tag(error);
+        let mut meter = self.meter.lock();
         meter.add((Metric::Errors, Some(code)), self.now(), 1.0, 1);
         meter.errors.entry(code).or_insert_with(|| error.to_string());
     }

@@ -47,14 +47,17 @@ impl Fault {
         {
             return Ok(None);
         }
+
         let start = clock.elapsed();
         send_command(&address, &format!("{}/{}", self.kind, self.node)).await?;
         let _ = timeout(self.duration, ended.wait_for(|it| *it)).await;
+
         let revert_command = match self.kind {
             "pause" => format!("continue/{}", self.node),
             "cut" => "heal".to_owned(),
             _ => format!("start/{}", self.node),
         };
+
         // Retry, because a node that is still shutting down cannot be started.
         let deadline = Instant::now() + REVERT_TIMEOUT;
         while let Err(reason) = send_command(&address, &revert_command).await {
@@ -63,6 +66,7 @@ impl Fault {
             }
             sleep(Duration::from_millis(100)).await;
         }
+
         Ok(Some(Self { start, duration: clock.elapsed() - start, ..self }))
     }
 }

@@ -96,7 +96,8 @@ impl Metric {
             Self::Lag => Some("kafka_reader_lag"),
             _ => None,
         };
-        std::iter::once(self.name()).chain(alias.filter(|_| with_xk6))
+
+        std::iter::once(self.name()).chain(if with_xk6 { alias } else { None })
     }
 }
 

@@ -77,6 +77,7 @@ impl FromStr for Output {
         let found = FORMATS.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name));
         let (_, format, default_target) =
             found.ok_or_else(|| unknown_name_error("output", name, FORMATS.map(|it| it.0)))?;
+
         let from_environment = std::env::var(REMOTE_WRITE_URL_ENV_VAR).ok();
         let from_environment =
             from_environment.filter(|url| *format == OutputFormat::RemoteWrite && !url.is_empty());
@@ -85,9 +86,11 @@ impl FromStr for Output {
             target: from_environment.unwrap_or_else(|| (*default_target).to_owned()),
             time_format: TimeFormat::default(),
         };
+
         if *format == OutputFormat::Csv {
             output.apply_csv_variables(|name| std::env::var(name).ok())?;
         }
+
         // A path such as `out/day=1.csv` is not a list of options.
         let has_options = target.split_once('=').is_some_and(|(key, _)| !key.contains(['/', '.']));
         if *format == OutputFormat::Csv && has_options {
@@ -95,6 +98,7 @@ impl FromStr for Output {
         } else if !target.is_empty() {
             target.clone_into(&mut output.target);
         }
+
         Ok(output)
     }
 }
@@ -164,6 +168,7 @@ impl Outputs {
             series: SeriesExporter::new(options.xk6_names),
             reports: Vec::new(),
         };
+
         for (at, output @ Output { format, target, .. }) in options.outputs.iter().enumerate() {
             let is_target = |path: &Path| output.is_file() && is_same_file(target, path);
             if let Some(input) =
@@ -174,6 +179,7 @@ impl Outputs {
                     input.display()
                 ));
             }
+
             if options
                 .outputs
                 .iter()
@@ -182,6 +188,7 @@ impl Outputs {
             {
                 return Err("two outputs write to the same file or address".to_owned());
             }
+
             match format {
                 OutputFormat::Json | OutputFormat::Csv => all.lines.push(LineOutput::new(
                     output,
@@ -198,6 +205,7 @@ impl Outputs {
                 }
             }
         }
+
         Ok(all)
     }
 

@@ -122,6 +122,7 @@ impl Pacer {
             }
             _ => None,
         };
+
         Self {
             end: executor.duration(),
             executor,
@@ -139,7 +140,9 @@ impl Pacer {
 
     /// Stops the scenario early. Iterations that were not yet due are not counted as dropped.
     pub(crate) fn stop(&mut self, now: Duration, grace: Duration) {
-        (self.end, self.grace, self.planned) = (self.end.min(now), self.grace.min(grace), None);
+        self.end = self.end.min(now);
+        self.grace = self.grace.min(grace);
+        self.planned = None;
     }
 
     /// Moves the end to a later time by lengthening the last ramp, which must be constant.
@@ -207,19 +210,23 @@ impl Pacer {
                 now + RAMP_STEP
             }
         };
+
         if now < self.end && self.planned != Some(self.counts.complete) {
             return Some(next.min(self.end));
         }
         if self.counts.running() > 0 && now < self.end + self.grace {
             return Some(self.end + self.grace);
         }
+
         for iteration in self.vus.iter_mut().filter_map(|vu| vu.running.take()) {
             self.counts.interrupted += 1;
             emit(PacerCommand::Interrupt { iteration, is_ramp_down: false });
         }
         if let Some(planned) = self.planned {
-            (self.counts.scheduled, self.counts.dropped) = (planned, planned - self.counts.started);
+            self.counts.scheduled = planned;
+            self.counts.dropped = planned - self.counts.started;
         }
+
         None
     }
 
@@ -230,6 +237,7 @@ impl Pacer {
         emit: &mut impl FnMut(PacerCommand),
     ) -> Option<Duration> {
         let (_, max_vus) = self.executor.vu_limits(self.segment);
+
         // Bound the loop, so that a rate this machine cannot sustain does not starve the caller.
         for _ in 0..MAX_ARRIVALS_PER_CALL {
             let Executor::Arrivals { ramps, .. } = &self.executor else { break };
@@ -238,6 +246,7 @@ impl Pacer {
                 if now < due {
                     return Some(due);
                 }
+
                 self.counts.scheduled += 1;
                 match self.idle.pop_back() {
                     Some(vu) => self.start_iteration(vu, due, emit),
@@ -250,6 +259,7 @@ impl Pacer {
             }
             self.next_arrival += 1;
         }
+
         Some(now)
     }
 
@@ -280,14 +290,16 @@ impl Pacer {
         emit: &mut impl FnMut(PacerCommand),
     ) {
         while let Some((_, index, number)) = self.retiring.pop_front_if(|(by, ..)| *by <= now) {
-            let vu = self.vus.get_mut(index).filter(|_| self.target_vus <= index);
-            if let Some(iteration) = vu.and_then(|vu| vu.running.take_if(|it| it.number == number))
+            if let Some(vu) = self.vus.get_mut(index)
+                && self.target_vus <= index
+                && let Some(iteration) = vu.running.take_if(|running| running.number == number)
             {
                 self.counts.interrupted += 1;
                 emit(PacerCommand::Interrupt { iteration, is_ramp_down: true });
                 emit(PacerCommand::Retire(index));
             }
         }
+
         while let Some(index) = self.idle.pop_front() {
             let Some(vu) = self.vus.get(index).filter(|vu| vu.running.is_none()) else { continue };
             if index < self.target_vus

@@ -90,12 +90,14 @@ pub(crate) fn parse_template(text: &str) -> Result<Vec<TemplatePart>, String> {
             }
             _ => None,
         };
+
         let known = ["number", "key", "time", "uuid", "int LOW HIGH", "letters COUNT"];
         pieces.extend([
             piece.ok_or_else(|| unknown_name_error("field", field.trim(), known))?,
             TemplatePart::Text(text.to_owned()),
         ]);
     }
+
     Ok(pieces)
 }
 
@@ -111,6 +113,7 @@ impl RecordGenerator {
         value.clear();
         // Writing to a Vec cannot fail.
         let _ = keys.map(|keys| write!(key, "{}", keys.key(number)));
+
         let value = match values {
             ValueSource::Fixed(all) => all.get(random.usize(..all.len())).unwrap_or(value),
             ValueSource::Generated { size, compressibility } => {
@@ -140,6 +143,7 @@ impl RecordGenerator {
                 value
             }
         };
+
         (keys.map(|_| &key[..]), value)
     }
 }

@@ -238,6 +238,7 @@ impl Scenario {
             self.action,
             Action::Consume | Action::Churn { .. } | Action::Produce { readers: Some(_), .. }
         );
+
         match metric {
             Metric::Checks => !self.checks().is_empty(),
             Metric::Produce

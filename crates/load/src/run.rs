@@ -120,6 +120,7 @@ async fn run_plan(
             "fault scenarios need --faults ADDRESS; `ottla dev --nodes 3` prints it".to_owned(),
         ));
     }
+
     let setup_timeout = plan.setup_timeout;
     let mut run = Run {
         admin: Admin::new(Client::new(client_settings(&options, &plan.client)?.client)),
@@ -133,11 +134,13 @@ async fn run_plan(
         on_event: &mut on_event,
     };
     run.summary.omb_series = run.outputs.wants_omb_series().then(OmbSeries::default);
+
     let mut interrupt = pin!(interrupt);
     let prepared = tokio::select! {
         prepared = timeout(setup_timeout, run.set_up()) => prepared.unwrap_or_else(|_| Err(LoadError::SetupTimeout(format_duration(millis(setup_timeout))))),
         () = &mut interrupt => Err(LoadError::Interrupted),
     };
+
     if let Ok(shared) = &prepared {
         // The user must learn about an existing topic before it gets records.
         run.report_warnings();
@@ -153,12 +156,14 @@ async fn run_plan(
             () = run.run_checks(shared) => {}
         }
     }
+
     run.scenarios.iter().for_each(|scenario| drop(scenario.shut_down()));
     run.reset_share_groups().await;
     run.tear_down().await;
     if prepared.is_ok() {
         run.outputs.finish(&mut run.summary).await;
     }
+
     run.report_warnings();
     prepared.map(|_| run.summary)
 }
@@ -191,12 +196,16 @@ impl Run<'_> {
     async fn set_up(&mut self) -> Result<Arc<RunContext>, LoadError> {
         let Summary { plan, warnings, .. } = &mut self.summary;
         let cluster = self.admin.client().metadata(Some(&[]), false).await?.cluster_id;
-        if let Some(address) = self.options.faults.as_ref().filter(|_| !plan.faults.is_empty()) {
+        if let Some(address) = &self.options.faults
+            && !plan.faults.is_empty()
+        {
             faults::check_fault_targets(&plan.faults, address, cluster.as_deref())
                 .await
                 .map_err(LoadError::Invalid)?;
         }
+
         self.created.create(&self.admin, plan, warnings).await?;
+
         let id = ottla_cli_support::random_uuid()
             .map_err(|error| ClientError::Invalid(error.to_string()))?;
         let shared = Arc::new(RunContext {
@@ -221,6 +230,7 @@ impl Run<'_> {
             configure_share_group(&self.admin, &shared, scenario, AlterOp::Set).await?;
             runner.prepare().await?;
         }
+
         Ok(shared)
     }
 
@@ -233,8 +243,9 @@ impl Run<'_> {
         self.summary.started = shared.clock.to_unix_time(Duration::ZERO);
         self.outputs.start(&self.scenarios, self.summary.started);
         let mut tasks: JoinSet<_> = self.scenarios.iter().map(|it| Arc::clone(it).run()).collect();
+
         let ended = watch::Sender::new(false);
-        let address = self.options.faults.as_ref().filter(|_| shared.segment.is_first());
+        let address = if shared.segment.is_first() { self.options.faults.as_ref() } else { None };
         let inject = |fault: &faults::Fault| {
             Some(fault.clone().inject(
                 address?.clone(),
@@ -243,6 +254,7 @@ impl Run<'_> {
             ))
         };
         let faults: JoinSet<_> = self.summary.plan.faults.iter().filter_map(inject).collect();
+
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut end = Duration::ZERO;
@@ -256,11 +268,13 @@ impl Run<'_> {
                 () = &mut interrupt, if self.summary.early_ending.is_none() => self.stop(RunOutcome::Interrupted),
             }
         }
+
         self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
         self.collect_measurements(end);
         if let Some(series) = &mut self.summary.omb_series {
             series.finish(&self.summary.totals, total_backlog(&self.scenarios));
         }
+
         // Omit a final period shorter than half a second, which would show as a dip in every rate chart, unless it has
         // the records that never got a response.
         if self.period.ends_with_failures(&self.summary.totals) {
@@ -270,6 +284,7 @@ impl Run<'_> {
             self.summary.timeline.push(self.period.to_timeline_point());
         }
         self.report_progress(end);
+
         ended.send_replace(true);
         for fault in faults.join_all().await {
             match fault {
@@ -285,12 +300,14 @@ impl Run<'_> {
 
     fn tick(&mut self, now: Duration) {
         self.scenarios.iter().for_each(|scenario| scenario.advance_backlog_cycle());
+
         let Summary { plan, totals, timeline, .. } = &self.summary;
         let warmup_ends = totals.from < plan.warmup && plan.warmup <= now;
         let is_new_second = totals.to.as_secs() < now.as_secs();
         // Double the interval between timeline points after every 500 points, so that a week-long run needs only about
         // 5,000 points.
         let period = 1 << (timeline.len() / 500);
+
         if is_new_second || warmup_ends {
             self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
             self.collect_measurements(now);
@@ -300,6 +317,7 @@ impl Run<'_> {
                         .to_timeline_point(),
                 );
             }
+
             self.outputs.publish(&self.summary);
             let Summary { plan, totals, omb_series, .. } = &mut self.summary;
             if let Some(series) = omb_series {
@@ -308,6 +326,7 @@ impl Run<'_> {
                 }
                 series.close_period_if_due(total_backlog(&self.scenarios));
             }
+
             if warmup_ends {
                 *totals = Measurements::starting_at(now);
             } else if let Some(crossed) =
@@ -317,10 +336,13 @@ impl Run<'_> {
                     "stopping the run early: a threshold on {} with abortOnFail was crossed",
                     crossed.name
                 );
-                self.summary.warnings.extend(self.summary.early_ending.is_none().then_some(reason));
+                if self.summary.early_ending.is_none() {
+                    self.summary.warnings.push(reason);
+                }
                 self.stop(RunOutcome::Crossed);
             }
         }
+
         self.report_progress(now);
     }
 
@@ -346,7 +368,8 @@ impl Run<'_> {
 
     fn judge_scenarios(&mut self) {
         for runner in &self.scenarios {
-            let (progress, records) = (runner.progress(), *runner.records.lock());
+            let progress = runner.progress();
+            let records = *runner.records.lock();
             let named = |text| format!("scenario {}: {text}", runner.scenario.name);
             let warnings = verdict::warnings(&runner.scenario, &progress, records);
             self.summary.warnings.extend(warnings.into_iter().map(named));
@@ -390,6 +413,7 @@ impl Run<'_> {
             if !(scenario.is_checked && scenario.owns_share_group() && has_received) {
                 continue;
             }
+
             let plan = &self.summary.plan;
             let end = self.summary.totals.to;
             let counted = share_group::count_skipped(runner, &self.admin, plan.teardown_timeout);
@@ -400,6 +424,7 @@ impl Run<'_> {
                 }
                 Err(error) => Some(format!("failed to verify the share group: {error}")),
             };
+
             if let Some(reason) = failure {
                 let reason = format!("scenario {}: {reason}", scenario.name);
                 self.summary.fail(RunOutcome::Failed, reason);
@@ -409,6 +434,7 @@ impl Run<'_> {
 
     async fn run_checks(&mut self, shared: &RunContext) {
         self.check_share_groups().await;
+
         let plan = &self.summary.plan;
         let end = self.summary.totals.to;
         let mut progress = |read, sent| (self.on_event)(Event::Checking(read, sent));
@@ -418,6 +444,7 @@ impl Run<'_> {
         let CheckResults { counts, examples, warnings } =
             read_back(&self.admin, shared, &plan.scenarios, plan.teardown_timeout, &mut progress)
                 .await;
+
         for ((scenario, check), (checked, failed)) in
             counts.into_iter().filter(|(_, counts)| counts.0 > 0)
         {
@@ -429,6 +456,7 @@ impl Run<'_> {
             meter.add_unsampled(key, 0.0, failed);
             meter.buffer_sample(Sample { key, time: end, value: f64::from(failed == 0), times: 1 });
         }
+
         self.summary.examples = examples;
         self.summary.warnings.extend(warnings);
         self.collect_measurements(end);
@@ -473,6 +501,7 @@ impl Run<'_> {
                 "not deleting the topics, so that the failed checks can be investigated".to_owned(),
             );
         }
+
         match timeout(self.summary.plan.teardown_timeout, self.created.delete(&self.admin)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {

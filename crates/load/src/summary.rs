@@ -151,6 +151,7 @@ impl Summary {
             let mut submetrics: BTreeMap<_, _> = thresholds
                 .map(|it| (it.name.clone(), it.matching_aggregate(&self.totals)))
                 .collect();
+
             for code in self
                 .totals
                 .series
@@ -163,12 +164,14 @@ impl Summary {
                     self.totals.merge_selected(metric, |_, tag| tag == Some(code)),
                 );
             }
+
             let total = self.totals.total(metric);
             if total.count > 0 || !submetrics.is_empty() {
                 submetrics.insert(metric.name().to_owned(), total);
             }
             rows.extend(submetrics.into_iter().map(|(name, values)| Row { metric, name, values }));
         }
+
         rows
     }
 
@@ -204,10 +207,12 @@ impl Summary {
             (true, true) => "\x1b[32m✓\x1b[0m",
             (false, true) => "\x1b[31m✗\x1b[0m",
         };
+
         let thresholds = self.threshold_results();
         let mut text =
             String::from(if self.failures().is_empty() { "" } else { "\n  █ FAILURES\n\n" });
         text.extend(self.failures().iter().map(|it| format!("    {} {it}\n", mark(false))));
+
         text += if thresholds.is_empty() { "" } else { "\n  █ THRESHOLDS\n" };
         for group in thresholds.chunk_by(|one, next| one.name == next.name) {
             text.extend(group.first().map(|it| format!("\n    {}\n", it.name)));
@@ -217,6 +222,7 @@ impl Summary {
                     .map(|it| format!("    {} '{}' {}\n", mark(it.holds), it.condition, it.actual)),
             );
         }
+
         text += "\n  █ TOTAL RESULTS\n";
         let checks = self.totals.total(Metric::Checks);
         if checks.count > 0 {
@@ -233,6 +239,7 @@ impl Summary {
                 all - passed
             );
         }
+
         for (check, passed, failed) in self.checks() {
             text += &format!("    {} {}\n", mark(failed == 0), check.name());
             if failed > 0 {
@@ -249,6 +256,7 @@ impl Summary {
                     .map(|it| format!("         {it}\n")),
             );
         }
+
         text + &self.format_metrics()
     }
 
@@ -259,6 +267,7 @@ impl Summary {
                 |(_, tags)| format!("  {{ {} }}", tags.trim_end_matches('}')),
             )
         };
+
         let rows = self.rows();
         let rows: Vec<_> = rows
             .iter()
@@ -267,6 +276,7 @@ impl Summary {
             .collect();
         let dots =
             rows.iter().map(|(_, label, _)| label.chars().count() + 3).max().unwrap_or_default();
+
         let mut text = String::new();
         let mut last = "";
         for (metric, label, cells) in &rows {
@@ -278,6 +288,7 @@ impl Summary {
             if std::mem::replace(&mut last, section) != section {
                 text += &format!("\n    {section}\n");
             }
+
             let aligned_rows = || {
                 rows.iter().filter(|(other, ..)| {
                     (other.kind() == MetricKind::Trend) == (metric.kind() == MetricKind::Trend)
@@ -296,16 +307,18 @@ impl Summary {
                 .collect();
             text += &format!("    {label:.<dots$}:{}\n", cells.trim_end());
         }
+
         text
     }
 
     /// Formats the summary like k6's `--summary-export`. As in k6, a threshold is `true` if it failed.
     pub fn json(&self) -> Value {
         let thresholds = self.threshold_results();
+
         let metric = |Row { name, values, .. }: Row| {
-            let stats = Stat::for_kind(values.kind)
-                .iter()
-                .chain(self.plan.trend_stats.iter().filter(|_| values.kind == MetricKind::Trend));
+            let trend_stats: &[Stat] =
+                if values.kind == MetricKind::Trend { &self.plan.trend_stats } else { &[] };
+            let stats = Stat::for_kind(values.kind).iter().chain(trend_stats);
             let mut fields: Map<_, _> = stats
                 .map(|it| {
                     (
@@ -314,8 +327,9 @@ impl Summary {
                     )
                 })
                 .collect();
-            if let Some(rate) =
-                (values.kind == MetricKind::Rate).then(|| fields.remove("rate")).flatten()
+
+            if values.kind == MetricKind::Rate
+                && let Some(rate) = fields.remove("rate")
             {
                 let all = [
                     ("passes", json_number(values.sum)),
@@ -324,17 +338,18 @@ impl Summary {
                 ];
                 fields.extend(all.map(|(field, value)| (field.to_owned(), value)));
             }
+
             let threshold_results: Map<_, _> = thresholds
                 .iter()
                 .filter(|it| it.name == name)
                 .map(|it| (it.condition.to_owned(), json!(!it.holds)))
                 .collect();
-            fields.extend(
-                (!threshold_results.is_empty())
-                    .then(|| ("thresholds".to_owned(), threshold_results.into())),
-            );
+            if !threshold_results.is_empty() {
+                fields.insert("thresholds".to_owned(), threshold_results.into());
+            }
             (name, Value::from(fields))
         };
+
         let check = |(check, passes, fails): (Check, u64, u64)| {
             let name = check.name();
             let examples = self.examples.get(&check).cloned().unwrap_or_default();
@@ -343,10 +358,12 @@ impl Summary {
                 json!({"name": name, "path": format!("::{name}"), "passes": passes, "fails": fails, "examples": examples}),
             )
         };
+
         let scenario = |progress: &Progress| {
             let counts = [("scheduled", progress.scheduled)].into_iter().chain(progress.outcomes());
             (progress.name.clone(), counts.collect::<Value>())
         };
+
         json!({
             "root_group": {"name": "", "path": "", "groups": {}, "checks": self.checks().map(check).collect::<Value>()},
             "metrics": self.rows().into_iter().map(metric).collect::<Value>(),

@@ -39,11 +39,13 @@ impl Threshold {
         let metric = metric.ok_or_else(|| {
             unknown_name_error("metric", metric_name, Metric::ALL.iter().map(|it| it.name()))
         })?;
+
         let clean = |text: &str| text.trim().trim_matches(['"', '\'']).to_owned();
         let pair = |pair: &str| pair.split_once(':').map(|(tag, value)| (clean(tag), clean(value)));
         let tags =
             tags.strip_suffix('}').and_then(|all| all.split_terminator(',').map(pair).collect());
         let tags: Tags = tags.ok_or("tags must have the form {name:value,name:value}")?;
+
         for (tag, value) in &tags {
             let known: Vec<&str> = match metric.specific_tag().filter(|specific| specific == tag) {
                 Some("check") => Check::ALL.map(Check::name).into(),
@@ -68,6 +70,7 @@ impl Threshold {
                 return Err(unknown_name_error(tag, value, known));
             }
         }
+
         let is_match = |scenario: &Scenario| {
             let has_tag = |(tag, value): (&String, &String)| match metric
                 .specific_tag()
@@ -84,6 +87,7 @@ impl Threshold {
         if scenarios.is_empty() {
             return Err("cannot evaluate the threshold: no scenario reports this metric".to_owned());
         }
+
         Ok(Self { name: name.to_owned(), metric, tags, conditions: Vec::new(), scenarios })
     }
 
@@ -160,6 +164,7 @@ impl Condition {
             ("<", &[Less]),
             (">", &[Greater]),
         ];
+
         let found = OPERATORS
             .iter()
             .find_map(|(operator, holds_if)| Some((text.split_once(operator)?, *holds_if)));
@@ -167,6 +172,7 @@ impl Condition {
             found.ok_or_else(|| format!("`{text}` is not a comparison such as p(99)<200"))?;
         let stat = stat.trim();
         let limit = limit.trim();
+
         let known: Vec<String> = Stat::for_kind(kind).iter().map(Stat::to_string).collect();
         let unknown_stat = || {
             unknown_name_error(
@@ -177,10 +183,14 @@ impl Condition {
         };
         let stat =
             Stat::parse(stat).filter(|stat| stat.applies_to(kind)).ok_or_else(unknown_stat)?;
+
         let number = limit.parse().ok().filter(|limit: &f64| limit.is_finite());
-        let number = number
-            .or_else(|| parse_duration(limit).filter(|_| kind == MetricKind::Trend).map(millis));
+        let number = number.or_else(|| match kind {
+            MetricKind::Trend => parse_duration(limit).map(millis),
+            _ => None,
+        });
         let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is not a number"))?;
+
         Ok(Self { text: text.to_owned(), stat, holds_if, limit, abort_after: None })
     }
 

@@ -39,12 +39,16 @@ fn parse_with_units(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     let letters: Vec<char> = text.to_lowercase().chars().collect();
     let tokens = letters.chunk_by(|one, next| one.is_alphabetic() == next.is_alphabetic());
     let tokens: Vec<String> = tokens.map(String::from_iter).collect();
+    if tokens.is_empty() {
+        return None;
+    }
+
     let part = |pair: &[String]| {
         let [number, unit] = pair else { return None };
         let number = number.trim().parse().ok().filter(|number: &f64| *number >= 0.0)?;
         Some(number * units.iter().find(|(name, _)| name == unit)?.1)
     };
-    tokens.chunks(2).map(part).sum::<Option<f64>>().filter(|_| !tokens.is_empty())
+    tokens.chunks(2).map(part).sum::<Option<f64>>()
 }
 
 /// Formats a number without trailing zeros.

@@ -36,9 +36,11 @@ pub(crate) fn failures(
     records: RecordCounts,
 ) -> Vec<String> {
     let Some(scenario) = plan.scenarios.get(index) else { return Vec::new() };
+
     let is_judged = |metric| plan.thresholds.iter().any(|it| it.judges(metric, index));
     let allows_failures = is_judged(Metric::IterationFailed)
         || (matches!(scenario.action, Action::Produce { .. }) && is_judged(Metric::ProduceFailed));
+
     let Progress { scheduled, failed, unfinished, dropped, .. } = *progress;
     let RecordCounts { undelivered, lagging_consumers, .. } = records;
     let hint = "; to tolerate some, set a threshold on";
@@ -76,6 +78,7 @@ pub(crate) fn failures(
             ),
         ),
     ];
+
     let broken = rules.into_iter().filter(|(is_broken, _)| *is_broken).map(|(_, reason)| reason);
     total_failure(scenario, progress, records)
         .map(str::to_owned)
@@ -130,9 +133,11 @@ pub(crate) fn warnings(
         }
         _ => "`maxDuration` was reached",
     };
+
     let cancelled = progress.cancelled();
     let reads_only =
         matches!(scenario.action, Action::Consume) || scenario.source_topic().is_some();
+
     [
         (dropped > 0)
             .then(|| format!("{dropped} of {scheduled} iterations were dropped because {cause}")),

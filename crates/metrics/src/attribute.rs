@@ -19,6 +19,7 @@ impl Series {
     pub(crate) fn attributes(&self) -> Vec<(&'static str, AttributeValue)> {
         let definition = self.definition;
         let attribute_name = if definition.is_attribute { definition.name } else { "Value" };
+
         match &self.reading {
             Reading::Meter { count, rates } => {
                 let mut all = vec![("Count", AttributeValue::Integer(count.cast_signed()))];

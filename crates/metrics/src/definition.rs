@@ -103,17 +103,20 @@ impl Definition {
         if self.domain.is_empty() {
             return self.name.to_owned();
         }
+
         let domain = self.domain.strip_prefix("kafka.").unwrap_or(self.domain);
         let prefix = match self.domain.starts_with("kafka.") {
             true => "kafka_",
             false => "",
         };
+
         let kind = match self.kind {
             "raft-metrics" | "raft-channel-metrics" | "broker-metadata-metrics" => {
                 self.kind.replace('-', "")
             }
             other => other.to_owned(),
         };
+
         let name = match (self.shape, self.name) {
             (MetricType::Meter, name) => match name.strip_suffix("PerSec") {
                 Some(events) => format!("{events}_total"),
@@ -124,6 +127,7 @@ impl Definition {
                 None => name.to_owned(),
             },
         };
+
         format!("{prefix}{domain}_{kind}_{name}").to_lowercase().replace(['-', '.'], "_")
     }
 

@@ -17,6 +17,7 @@ pub fn page() -> String {
             "\n## {}\n\n| Prometheus name | Labels | Type | MBean | Description |\n|---|---|---|---|---|\n",
             area.title
         );
+
         for definition in area.metrics {
             let cells = [
                 format!("`{}`", definition.prometheus_name()),
@@ -28,6 +29,7 @@ pub fn page() -> String {
             let _ = writeln!(out, "| {} |", cells.join(" | "));
         }
     }
+
     out
 }
 

@@ -86,6 +86,7 @@ impl MovingRates {
             moving.last_tick = now;
             moving.last_count = count;
         }
+
         let steps = now.saturating_sub(moving.last_tick).as_secs() / TICK_INTERVAL.as_secs();
         if steps > 0 {
             let elapsed = TICK_INTERVAL.as_secs_f64() * steps as f64;
@@ -101,6 +102,7 @@ impl MovingRates {
             moving.last_count = count;
             moving.last_tick += TICK_INTERVAL * u32::try_from(steps).unwrap_or(u32::MAX);
         }
+
         let age = now.saturating_sub(start).as_secs_f64();
         let mean = if age > 0.0 { count as f64 / age } else { 0.0 };
         let [one_minute, five_minutes, fifteen_minutes] = moving.per_second.unwrap_or_default();

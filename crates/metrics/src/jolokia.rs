@@ -87,8 +87,12 @@ impl Jolokia {
         query: &[(String, String)],
     ) -> JolokiaReply {
         // The path may be in the `p` parameter, for proxies that do not preserve slashes.
-        let in_query = query.iter().find(|(name, _)| name == "p").filter(|_| path.is_empty());
-        let path = in_query.map_or(path, |(_, path)| path);
+        let in_query = query.iter().find(|(name, _)| name == "p");
+        let path = match in_query {
+            Some((_, from_query)) if path.is_empty() => from_query,
+            _ => path,
+        };
+
         let request = Options::default()
             .with_query(query)
             .and_then(|options| Request::from_path(path, options));
@@ -127,6 +131,7 @@ impl Jolokia {
             Ok(options) => options,
             Err(message) => return bad_request(&message),
         };
+
         let Ok(body) = serde_json::from_slice::<Value>(body) else {
             return bad_request("Invalid JSON request");
         };
@@ -136,11 +141,13 @@ impl Jolokia {
                 "A bulk request may contain at most {MAX_BULK_REQUESTS} requests"
             ));
         }
+
         let requests = requests.iter().map(|request| Request::from_json(request, options));
         let requests = match requests.collect::<Result<Vec<_>, _>>() {
             Ok(requests) => requests,
             Err(message) => return bad_request(&message),
         };
+
         let beans = Beans::new(registry, now, &requests);
         let mut responses = String::new();
         for request in &requests {
@@ -154,6 +161,7 @@ impl Jolokia {
                 );
             }
         }
+
         reply(options, if body.is_array() { format!("[{responses}]") } else { responses })
     }
 
@@ -163,6 +171,7 @@ impl Jolokia {
         if options.includes_request() {
             fields.insert("request".into(), request.to_json());
         }
+
         match self.execute(request, beans) {
             Ok(value) => {
                 fields.insert(
@@ -177,6 +186,7 @@ impl Jolokia {
                 fields.insert("status".into(), failure.status.into());
             }
         }
+
         Value::Object(fields)
     }
 
@@ -249,6 +259,7 @@ fn read(
             .ok_or_else(|| JavaException::instance_not_found(name.display_name()))?;
         return select_attributes(bean, attributes, options.ignores_errors);
     }
+
     let mut found = Map::new();
     let mut has_match = false;
     for bean in beans.matching(name) {
@@ -259,9 +270,11 @@ fn read(
             found.insert(bean.display_name(options.canonical), Value::Object(values));
         }
     }
+
     if has_match {
         return Ok(Value::Object(found));
     }
+
     let text = name.display_name();
     Err(JavaException::instance_not_found(format!(
         "No MBean with pattern {text} found for READ request"
@@ -307,11 +320,13 @@ fn list_mbeans(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     if depth <= path.len().min(2) {
         return json!(1);
     }
+
     if let [domain, properties, rest @ ..] = path {
         let name = ObjectName::parse(&format!("{domain}:{properties}")).ok();
         let bean = name.and_then(|name| beans.get(&name));
         return bean.map_or_else(|| json!({}), |bean| value_at_path(bean.description(), rest));
     }
+
     let mut tree = Map::new();
     for bean in beans.all() {
         let domain = bean.name.domain();
@@ -333,6 +348,7 @@ fn list_mbeans(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
             }
         }
     }
+
     Value::Object(tree)
 }
 

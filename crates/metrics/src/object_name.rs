@@ -130,12 +130,14 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
     if !pattern.contains(['*', '?']) {
         return pattern == text;
     }
+
     let pattern = tokenize(pattern);
     let text = text.chars().collect::<Vec<_>>();
     let mut pattern_pos = 0;
     let mut text_pos = 0;
     // Backtracking point: where to resume if the last `*` has to match one more character.
     let mut backtrack = None;
+
     while text_pos < text.len() {
         match (pattern.get(pattern_pos), backtrack) {
             (Some(GlobToken::Star), _) => {
@@ -156,6 +158,7 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
             (_, None) => return false,
         }
     }
+
     pattern[pattern_pos..].iter().all(|token| *token == GlobToken::Star)
 }
 

@@ -75,6 +75,7 @@ pub fn read_otlp(bytes: &[u8], limit: usize) -> Result<Vec<Point>, OtlpError> {
             resource.resource.map(|resource| resource.attributes).unwrap_or_default();
         for metric in resource.scope_metrics.into_iter().flat_map(|scope| scope.metrics) {
             let name = sanitize_name(&metric.name);
+
             let mut push = |suffix: &str, is_counter, labels: &[KeyValue], value| {
                 let name = format!("{name}{suffix}");
                 let labels =
@@ -84,6 +85,7 @@ pub fn read_otlp(bytes: &[u8], limit: usize) -> Result<Vec<Point>, OtlpError> {
                 points.push(point);
                 if size <= limit { Ok(()) } else { Err(OtlpError::TooLarge { limit }) }
             };
+
             match metric.data {
                 Some(Data::Gauge(Gauge { data_points })) => {
                     for point in data_points {
@@ -105,6 +107,7 @@ pub fn read_otlp(bytes: &[u8], limit: usize) -> Result<Vec<Point>, OtlpError> {
             }
         }
     }
+
     Ok(points)
 }
 
@@ -127,6 +130,7 @@ pub fn render_points<'a>(
             family.series.push((format_labels(client_labels.chain(point_labels)), point.value));
         }
     }
+
     let mut text = TextWriter::new(format);
     for (name, Family { is_counter, series }) in families {
         let kind = if is_counter { FamilyKind::Counter } else { FamilyKind::Gauge };

@@ -118,6 +118,7 @@ impl SeriesWriter {
                 }
             }
         }
+
         None
     }
 

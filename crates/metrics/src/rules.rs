@@ -155,6 +155,7 @@ impl MetricsRules {
         let extra_labels =
             customizer::collect_extra_labels(&self.customizers, &mbean_series, &self.filter);
         let extras = self.extra_metric_samples(&mbean_series, &extra_labels);
+
         let mut cache = self.cache.lock();
         let mut beans = Vec::with_capacity(mbean_series.len());
         for series in mbean_series {
@@ -169,6 +170,7 @@ impl MetricsRules {
             self.refresh_results(&bean, &attributes, &mut outcomes);
             beans.push((series, length, attributes, key, outcomes));
         }
+
         let mut families: BTreeMap<&str, Vec<SampleLine<'_>>> = BTreeMap::new();
         for (series, length, attributes, key, outcomes) in &beans {
             for ((attribute, value), outcome) in attributes.iter().zip(outcomes) {
@@ -185,18 +187,24 @@ impl MetricsRules {
                 families.entry(&sample.name).or_default().push(line);
             }
         }
+
         for (series, text, extra, sample) in &extras {
             let Some(value) = sample.value.or(extra.number) else { continue };
             let bean = Bean::new(series, text, &extra_labels);
-            let attribute = extra.name.as_str();
-            let doc = extra.description.as_str();
-            let value = value * sample.factor;
-            let line = SampleLine { bean, attribute, doc, sample, value };
+            let line = SampleLine {
+                bean,
+                attribute: extra.name.as_str(),
+                doc: extra.description.as_str(),
+                sample,
+                value: value * sample.factor,
+            };
             families.entry(&sample.name).or_default().push(line);
         }
+
         let mut text = TextWriter::new(format);
         families.into_iter().for_each(|(name, lines)| write_family(&mut text, name, &lines));
         let mut text = prometheus::write_all_series(text, other_series);
+
         // Evict the cached results of series that no longer exist.
         *cache = beans.into_iter().map(|(_, _, _, key, outcomes)| (key, outcomes)).collect();
         text.write_eof();
@@ -215,11 +223,13 @@ impl MetricsRules {
             let Some(customizer) = customizer::find_customizer(&self.customizers, series) else {
                 continue;
             };
+
             let (mut text, length) = cache_key(series);
             text.truncate(length);
             if customizer.extras.is_empty() || !seen.insert(text.clone()) {
                 continue;
             }
+
             for extra in &customizer.extras {
                 let outcome = self.apply_rules(
                     &Bean::new(series, &text, extra_labels),
@@ -229,6 +239,7 @@ impl MetricsRules {
                 extras.extend(outcome.map(|sample| (*series, text.clone(), extra, sample)));
             }
         }
+
         extras
     }
 
@@ -344,6 +355,7 @@ fn write_family(text: &mut TextWriter, name: &str, lines: &[SampleLine<'_>]) {
         kind,
         &help.unwrap_or_else(|| first.bean.help(first.attribute, first.doc)),
     );
+
     let mut seen = HashSet::with_capacity(lines.len());
     let labels_are_unique = lines.iter().all(|line| seen.insert(&line.sample.labels));
     for line in lines {
@@ -351,6 +363,7 @@ fn write_family(text: &mut TextWriter, name: &str, lines: &[SampleLine<'_>]) {
             text.write_series(&name, &line.sample.labels, line.value);
             continue;
         }
+
         // The rules gave several series the same labels, so add an `_objectname` label to every series of the family to
         // tell them apart.
         let origin = format!("{}{}", line.bean.text, line.attribute);

@@ -23,6 +23,7 @@ impl Format {
         for range in accept.split(',') {
             let mut parts = range.split(';').map(str::trim);
             let media = parts.next().unwrap_or_default().to_ascii_lowercase();
+
             let mut quality = 1.0;
             let mut version = "1.0.0";
             for (name, value) in parts.filter_map(|part| part.split_once('=')) {
@@ -32,6 +33,7 @@ impl Format {
                     _ => {}
                 }
             }
+
             let format = match media.as_str() {
                 "application/openmetrics-text" if version == "1.0.0" => Self::OpenMetrics,
                 "text/plain" | "text/*" | "*/*" => Self::Prometheus,
@@ -42,6 +44,7 @@ impl Format {
                 best_quality = quality;
             }
         }
+
         best
     }
 
@@ -159,11 +162,13 @@ pub(crate) fn write_labels<'a>(
             false => out.push_str(name),
         }
         out.push_str("=\"");
+
         if !value.contains(['\\', '"', '\n']) {
             out.push_str(value);
             out.push('"');
             continue;
         }
+
         for char in value.chars() {
             match char {
                 '\\' => out.push_str("\\\\"),
@@ -174,6 +179,7 @@ pub(crate) fn write_labels<'a>(
         }
         out.push('"');
     }
+
     if start < out.len() {
         out.push('}');
     }

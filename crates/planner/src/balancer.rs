@@ -130,8 +130,10 @@ impl Balancer {
         let mut output = BalancerOutput::default();
         let hosts = BTreeSet::from_iter(cluster.partitions.values().flat_map(Partition::target));
         let has_changed = self.observe(now, cluster, &hosts);
+
         let mut new_known = known.clone();
         new_known.retain(|id| cluster.brokers.get(id).is_some_and(|broker| !broker.is_draining));
+
         let triggers = self.find_triggers(now, cluster, &hosts, known, rules);
         // A plan must not delay an evacuation, and may even be waiting for the dead broker.
         let is_preempted =
@@ -145,14 +147,17 @@ impl Balancer {
                     (_, first) => matches!(first, Trigger::Dead(_)) && !is_blocked,
                 }
             });
+
         if (has_changed || is_preempted)
             && let Some((trigger, progress)) = self.end_execution()
         {
             output.events.push(BalancerEvent::Abandoned(trigger, progress));
         }
+
         if self.execution.is_none() && self.retry_at <= now {
             self.start_first(now, cluster, triggers, rules, &mut output.events);
         }
+
         if let Some(Execution { trigger, scheduler }) = &mut self.execution {
             self.stable_since = now;
             output.actions = scheduler.step(now, cluster);
@@ -165,6 +170,7 @@ impl Balancer {
                 }
                 _ => {}
             }
+
             if progress.is_finished()
                 && let Some((trigger, progress)) = self.end_execution()
             {
@@ -172,6 +178,7 @@ impl Balancer {
                 output.events.push(BalancerEvent::Finished(trigger, progress));
             }
         }
+
         output.known_brokers = (new_known != *known).then_some(new_known);
         output
     }
@@ -200,6 +207,7 @@ impl Balancer {
         });
         let previous = std::mem::replace(&mut self.membership, states.collect());
         let has_changed = previous != self.membership;
+
         // A reassignment that waits for a broker to return must not hold up the balancer for ever.
         let is_copying = |it: &Partition| {
             it.is_moving() && it.leader.is_some() && it.target().all(|id| cluster.is_up(id))
@@ -207,13 +215,18 @@ impl Balancer {
         if has_changed || cluster.partitions.values().any(is_copying) {
             self.stable_since = now;
         }
+
         let since = |id: &NodeId| {
             // Time in maintenance mode does not count, because that downtime is planned.
             let is_planned = cluster.brokers.get(id).is_some_and(|broker| broker.in_maintenance);
-            self.down_since.get(id).copied().filter(|_| !is_planned).unwrap_or(now)
+            match self.down_since.get(id) {
+                Some(since) if !is_planned => *since,
+                _ => now,
+            }
         };
         self.down_since =
             hosts.iter().filter(|id| !cluster.is_up(**id)).map(|id| (*id, since(id))).collect();
+
         has_changed
     }
 
@@ -253,12 +266,14 @@ impl Balancer {
     ) {
         let reported = std::mem::take(&mut self.blocked);
         let is_stable = rules.delay <= now.since(self.stable_since);
+
         for trigger in triggers.into_iter().filter(|it| is_stable || matches!(it, Trigger::Dead(_)))
         {
             if let Some(reason) = self.find_objection(cluster, &trigger, rules) {
                 self.blocked.push(BalancerEvent::Blocked(trigger, reason));
                 continue;
             }
+
             let goal = match &trigger {
                 Trigger::Dead(ids) | Trigger::Draining(ids) => Goal::Drain(ids.clone()),
                 Trigger::FullDisk(_) => Goal::FreeDisks,
@@ -266,6 +281,7 @@ impl Balancer {
             };
             let mut plan = plan(cluster, &goal);
             plan.moves.retain(|it| !it.is_running);
+
             // New brokers are balanced only once, so most partitions must be able to take part.
             let is_premature =
                 goal == Goal::Balance && cluster.partitions.len() < 10 * plan.skipped;
@@ -283,6 +299,7 @@ impl Balancer {
             };
             self.blocked
                 .extend(reason.map(|reason| BalancerEvent::Blocked(trigger.clone(), reason)));
+
             if !is_premature && (!plan.moves.is_empty() || goal == Goal::Balance) {
                 let scheduler = Scheduler::new(plan.moves, Some(rules.moves_per_broker));
                 events.push(BalancerEvent::Started(trigger.clone(), scheduler.progress()));
@@ -294,6 +311,7 @@ impl Balancer {
                 break;
             }
         }
+
         events.extend(self.blocked.iter().filter(|it| !reported.contains(it)).cloned());
     }
 

@@ -333,6 +333,7 @@ impl Layout {
         let Slot { item, location: Some(location), position, .. } = self.slots[slot] else {
             return;
         };
+
         let Item { group, bytes, is_movable, .. } = self.items[item];
         let is_copied = self.is_copied(slot);
         let bins = self.bins.len();
@@ -340,14 +341,22 @@ impl Layout {
         let is_indexed = self.by_load.remove(&(bin.replicas, bin.bytes, location.bin()));
         let in_group = self.groups[group].count_mut(location.bin, bins);
         let disk = location.disk().map(|disk| &mut bin.disks[disk]);
+
         if is_added {
-            (bin.replicas, bin.bytes, *in_group) =
-                (bin.replicas + 1, bin.bytes + bytes, *in_group + 1);
-            disk.into_iter().for_each(|disk| disk.add(bytes, is_copied));
+            bin.replicas += 1;
+            bin.bytes += bytes;
+            *in_group += 1;
+            if let Some(disk) = disk {
+                disk.add(bytes, is_copied);
+            }
         } else {
-            (bin.replicas, bin.bytes, *in_group) =
-                (bin.replicas - 1, bin.bytes - bytes, *in_group - 1);
-            disk.into_iter().for_each(|disk| disk.remove(bytes, is_copied));
+            bin.replicas -= 1;
+            bin.bytes -= bytes;
+            *in_group -= 1;
+            if let Some(disk) = disk {
+                disk.remove(bytes, is_copied);
+            }
+
             if is_movable {
                 assert_eq!(
                     bin.movable.swap_remove(position).slot,
@@ -359,10 +368,12 @@ impl Layout {
                 }
             }
         }
+
         bin.version += 1;
         if is_indexed {
             self.by_load.insert((bin.replicas, bin.bytes, location.bin()));
         }
+
         if is_added && is_movable {
             self.list_as_movable(item, slot..slot + 1);
         }

@@ -22,11 +22,14 @@ pub fn plan(cluster: &Cluster, goal: &Goal) -> Plan {
         });
         return Plan { moves: moves.collect(), ..Plan::default() };
     }
+
     let mut planner = Planner::new(cluster, goal);
     let mut plan = Plan::default();
     planner.make_required_moves(&mut plan);
+
     let skipped = planner.select_movable();
     let lagging = planner.find_lagging(&skipped);
+
     let layout = &mut planner.layout;
     let leaders = match goal {
         Goal::Balance => {
@@ -43,8 +46,9 @@ pub fn plan(cluster: &Cluster, goal: &Goal) -> Plan {
         Goal::Drain(_) => layout.balance_leaders(),
         Goal::Resize(..) | Goal::Assign(_) => layout.leaders(),
     };
+
     plan.skipped =
-        skipped.iter().filter(|it| layout.locations(**it).eq(layout.origins(**it))).count();
+        skipped.iter().filter(|item| layout.locations(**item).eq(layout.origins(**item))).count();
     let moves =
         leaders.into_iter().enumerate().filter_map(|(item, leader)| planner.to_move(item, leader?));
     Plan { moves: moves.collect(), ..plan }
@@ -79,17 +83,22 @@ impl<'a> Planner<'a> {
         for id in cluster.partitions.values().flat_map(|partition| &partition.replicas) {
             brokers.entry(*id).or_insert(&UNREGISTERED);
         }
+
         let leaving = match goal {
             Goal::Drain(ids) => ids.clone(),
-            Goal::Balance => brokers.iter().filter(|it| it.1.is_draining).map(|it| *it.0).collect(),
+            Goal::Balance => {
+                brokers.iter().filter(|(_, broker)| broker.is_draining).map(|(id, _)| *id).collect()
+            }
             _ => BTreeSet::new(),
         };
+
         let brokers = Vec::from_iter(brokers);
         let partitions = Vec::from_iter(&cluster.partitions);
         let is_rejected = Vec::from_iter(brokers.iter().map(|(id, broker)| {
             !cluster.brokers.contains_key(id)
                 || (broker.is_cordoned && !cluster.keeps_cordoned_replicas)
         }));
+
         let mut planner =
             Self { goal, brokers, partitions, leaving, is_rejected, layout: Layout::default() };
         planner.add_bins(cluster);
@@ -124,6 +133,7 @@ impl<'a> Planner<'a> {
         for item in 0..self.partitions.len() {
             let (name, partition) = self.partitions[item];
             topic += usize::from(item > 0 && self.partitions[item - 1].0.topic != name.topic);
+
             for id in partition.target() {
                 let bin = self.bin_of(id).expect("every replica has a bin");
                 let log = partition.final_log(id);
@@ -138,15 +148,18 @@ impl<'a> Planner<'a> {
                 }
                 slots.push(Some(Location::new(bin, disk)));
             }
-            for log in partition.logs.iter().filter(|_| partition.is_moving()) {
-                if (partition.removing.contains(&log.broker)
-                    || partition.final_log(log.broker) != Some(log))
+
+            for log in &partition.logs {
+                if partition.is_moving()
+                    && (partition.removing.contains(&log.broker)
+                        || partition.final_log(log.broker) != Some(log))
                     && let Some(bin) = self.bin_of(log.broker)
                     && let Some(disk) = self.layout.bins[bin].disks.get_mut(log.disk)
                 {
                     disk.release(log.bytes);
                 }
             }
+
             slots.resize(slots.len().max(self.factor(item)), None);
             self.layout.add_item(topic, partition.bytes(), slots.drain(..).map(|it| (it, it)));
         }
@@ -178,6 +191,7 @@ impl<'a> Planner<'a> {
             Vec::from_iter((0..self.partitions.len()).filter(|item| self.must_change(*item)));
         // Place the largest first, while there is most choice.
         items.sort_by_key(|item| Reverse(self.layout.items[*item].bytes));
+
         for item in items {
             let (name, partition) = self.partitions[item];
             let factor = self.factor(item);
@@ -190,6 +204,7 @@ impl<'a> Planner<'a> {
             };
             let rule =
                 Requirement { factor, must_leave: &must_leave, is_undesirable: &is_undesirable };
+
             let layout = &mut self.layout;
             let result = partition
                 .leader
@@ -202,6 +217,7 @@ impl<'a> Planner<'a> {
                 plan.fewer_racks.push(name.clone());
             }
         }
+
         plan.blocked.sort_by(|a, b| a.0.cmp(&b.0));
         plan.fewer_racks.sort();
     }
@@ -259,6 +275,7 @@ impl<'a> Planner<'a> {
             Vec::from_iter([leader].into_iter().chain(followers).map(|bin| self.brokers[bin].0));
         let placements =
             Vec::from_iter(layout.locations(item).filter_map(|it| self.to_placement(item, it)));
+
         let is_changed = !partition.target().eq(to.iter().copied());
         let is_included = match self.goal {
             Goal::Balance => {
@@ -273,6 +290,7 @@ impl<'a> Planner<'a> {
         if !is_changed && !is_included && placements.is_empty() {
             return None;
         }
+
         assert!(
             !is_changed || to.len() == self.factor(item),
             "wrong replication factor for {name}"
@@ -294,7 +312,11 @@ impl<'a> Planner<'a> {
 
     fn to_placement(&self, item: usize, location: Location) -> Option<Placement> {
         let (id, broker) = self.brokers[location.bin()];
-        let disk = broker.disks.get(location.disk()?).filter(|_| broker.disks.len() > 1)?;
+        let disk = broker.disks.get(location.disk()?)?;
+        if broker.disks.len() <= 1 {
+            return None;
+        }
+
         let is_running = *self.goal == Goal::Balance
             && self.partitions[item].1.final_log(id).is_some_and(|log| log.is_future);
         let is_new = self.layout.origins(item).all(|origin| origin != location);

@@ -142,6 +142,7 @@ impl Scheduler {
                 actions.ended.push(task.planned.partition.clone());
             }
         }
+
         // An operator can cancel only the moves that have started, but means the rest of the topic too.
         for task in &mut self.tasks {
             if task.state == MoveState::Pending
@@ -150,9 +151,11 @@ impl Scheduler {
                 task.state = MoveState::Cancelled;
             }
         }
+
         ready.retain(|(index, _)| self.tasks[*index].is_active());
         // Partitions that have lost redundancy go first.
         ready.sort_by_key(|(_, partition)| partition.replicas.len() <= partition.isr.len());
+
         let mut busy = self.busy_brokers(cluster);
         let mut running = self.progress().running;
         for (index, partition) in ready {
@@ -170,6 +173,7 @@ impl Scheduler {
                 task.start(partition, &mut actions);
             }
         }
+
         actions
     }
 
@@ -280,11 +284,13 @@ impl Task {
         let is_unchanged = partition.target().eq(planned.planned_from.iter().copied());
         // The response to an earlier attempt was lost, or another client has made the same move.
         let has_started = !is_unchanged && self.has_target(partition);
+
         if planned.necessity != Necessity::Explicit && !has_started {
             if !is_unchanged {
                 self.expire(now, MoveState::Outdated, METADATA_LAG_MAX);
                 return false;
             }
+
             let accepts = |id| cluster.brokers.get(&id).is_some_and(Broker::accepts_replicas);
             let is_in_sync = partition.replicas.iter().all(|id| partition.isr.contains(id));
             if partition.leader.is_none()
@@ -295,6 +301,7 @@ impl Task {
                 return false;
             }
         }
+
         self.expiry = None;
         true
     }
@@ -327,6 +334,7 @@ impl Task {
         if !self.has_target(partition) {
             return self.expire(now, MoveState::Cancelled, METADATA_LAG_MAX);
         }
+
         let name = &self.planned.partition;
         let mut is_copying = partition.is_reassigning();
         let mut is_misplaced = false;
@@ -356,15 +364,18 @@ impl Task {
                 }
             }
         }
+
         if (is_copying || is_misplaced) && !std::mem::replace(&mut self.is_throttle_repeated, true)
         {
             self.request_throttle(actions);
         }
+
         let should_lead = |id: &NodeId| {
             partition.leader != Some(*id)
                 && partition.isr.contains(id)
                 && cluster.brokers.get(id).is_some_and(|broker| !broker.in_maintenance)
         };
+
         if is_copying {
             self.expiry = None;
         } else if is_misplaced {

@@ -234,6 +234,7 @@ impl Throttles {
                     .extend(ids.iter().map(|id| format!("{partition}:0{id}")));
             }
         }
+
         let mut changes = Changes::new();
         for ((topic, key), entries) in lists {
             if !self.lists_all(topic, key) {
@@ -243,6 +244,7 @@ impl Throttles {
                     .push((key, Change::Append(entries.join(","))));
             }
         }
+
         changes
     }
 

@@ -53,6 +53,7 @@ impl Decoder<'_> {
             let is_inline = field.versions.contains(self.version) && self.tag(field).is_none();
             values.push(if is_inline { Some(self.read_field(field, reader)?) } else { None });
         }
+
         if self.flexible {
             for _ in 0..reader.uvarint(FIELD)? {
                 let tag = reader.uvarint(FIELD)?;
@@ -65,6 +66,7 @@ impl Decoder<'_> {
                 }
             }
         }
+
         let mut object = Map::new();
         for (field, value) in fields.iter().zip(values) {
             match self.style {
@@ -82,6 +84,7 @@ impl Decoder<'_> {
                 }
             }
         }
+
         Ok(Value::Object(object))
     }
 

@@ -204,6 +204,7 @@ pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
             reason,
         })?;
     }
+
     // Kafka keeps the definitions of removed APIs and fields, with no valid versions.
     messages.retain(|message| !message.versions.is_empty());
     for message in &mut messages {
@@ -219,6 +220,7 @@ pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
             };
         }
     }
+
     Ok(messages)
 }
 
@@ -234,15 +236,18 @@ fn add_line(
         *open = vec![(2, 0)];
         return Ok(());
     }
+
     let message = messages.last_mut().ok_or("field before the first message")?;
     while open.last().is_some_and(|(level, _)| *level > indent) {
         open.pop();
     }
+
     if words.first() == Some(&"struct") {
         let name = words.get(1).ok_or("struct has no name")?;
         open.push((indent + 2, find_or_add_struct(message, name)));
         return Ok(());
     }
+
     let field = parse_field(&words)?;
     let (_, struct_index) = *open.last().ok_or("field outside any struct")?;
     if let Some(name) = field.ty.struct_name() {
@@ -270,6 +275,7 @@ fn parse_message_header(words: &[&str]) -> ParseResult<Message> {
     if *first != "message" {
         return Err("an unindented line must start with `message`".to_owned());
     }
+
     let mut message = Message {
         name: (*name).to_owned(),
         kind: (*kind).to_owned(),
@@ -280,6 +286,7 @@ fn parse_message_header(words: &[&str]) -> ParseResult<Message> {
         latest_unstable: false,
         structs: vec![Struct { name: (*name).to_owned(), fields: Vec::new() }],
     };
+
     for attribute in attributes {
         match attribute.split_once('=') {
             Some(("key", key)) => message.key = Some(parse_number(key)?),
@@ -292,6 +299,7 @@ fn parse_message_header(words: &[&str]) -> ParseResult<Message> {
             _ => return Err(format!("unknown attribute {attribute}")),
         }
     }
+
     Ok(message)
 }
 
@@ -299,6 +307,7 @@ fn parse_field(words: &[&str]) -> ParseResult<Field> {
     let [name, ty, versions, attributes @ ..] = words else {
         return Err("expected `NAME TYPE VERSIONS`".to_owned());
     };
+
     let mut field = Field {
         name: (*name).to_owned(),
         ty: Type::parse(ty),
@@ -310,6 +319,7 @@ fn parse_field(words: &[&str]) -> ParseResult<Field> {
         classic: false,
         few: false,
     };
+
     for attribute in attributes {
         match attribute.split_once('=') {
             Some(("nullable", versions)) => field.nullable = Versions::parse(versions)?,
@@ -326,6 +336,7 @@ fn parse_field(words: &[&str]) -> ParseResult<Field> {
             _ => return Err(format!("unknown attribute {attribute}")),
         }
     }
+
     Ok(field)
 }
 

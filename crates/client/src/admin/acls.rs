@@ -29,11 +29,13 @@ impl Admin {
             operation: filter.operation.map_or(ANY, Operation::code),
             permission_type: filter.permission.map_or(ANY, Permission::code),
         };
+
         let (response, _) =
             self.send_to_any_broker("describing ACLs", &request, |r| r.error_code).await?;
         let message = response.error_message.as_deref();
         BrokerError::check(response.error_code, message, || "ACLs".to_owned())
             .requires(Operation::Describe, Resource::Cluster)?;
+
         let mut acls = Vec::new();
         for resource in &response.resources {
             for entry in &resource.acls {
@@ -51,6 +53,7 @@ impl Admin {
                 )?);
             }
         }
+
         Ok(acls)
     }
 
@@ -72,11 +75,13 @@ impl Admin {
             permission_type: acl.permission.code(),
         });
         let request = CreateAclsRequest { creations: creations.collect() };
+
         let (response, _) = self
             .send_to_any_broker(&via_controller("creating ACLs"), &request, |response| {
                 pick_error(response.results.iter().map(|result| result.error_code))
             })
             .await?;
+
         let results = response.results.iter().zip(acls).map(|(result, acl)| {
             let what = || format!("ACL for {}", acl.principal);
             BrokerError::check(result.error_code, result.error_message.as_deref(), what)
@@ -104,11 +109,13 @@ impl Admin {
             permission_type: filter.permission.map_or(ANY, Permission::code),
         });
         let request = DeleteAclsRequest { filters: entry.collect() };
+
         let (response, _) = self
             .send_to_any_broker(&via_controller("deleting ACLs"), &request, |response| {
                 pick_error(response.filter_results.iter().map(|result| result.error_code))
             })
             .await?;
+
         let mut results = Vec::with_capacity(filters.len());
         for result in &response.filter_results {
             let what = || "ACLs".to_owned();
@@ -119,6 +126,7 @@ impl Admin {
                 results.push(Err(rejection));
                 continue;
             }
+
             let deleted = result.matching_acls.iter().map(|matched| {
                 let codes = [
                     matched.resource_type,
@@ -130,6 +138,7 @@ impl Admin {
             });
             results.push(Ok(deleted.collect::<Result<_, _>>()?));
         }
+
         Ok(results)
     }
 }

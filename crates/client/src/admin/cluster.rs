@@ -156,12 +156,14 @@ impl Admin {
             };
             connection.send(&request).await
         };
+
         let (response, _) = self
             .retry_idempotent("describing the cluster", attempt, |response| response.error_code)
             .await?;
         let message = response.error_message.as_deref();
         BrokerError::check(response.error_code, message, || "cluster".to_owned())
             .requires(Operation::Alter, Resource::Cluster)?;
+
         let mut brokers: Vec<_> = response
             .brokers
             .iter()
@@ -175,6 +177,7 @@ impl Admin {
         if endpoint_type == CONTROLLER_ENDPOINTS {
             self.client.cache_addresses(&brokers);
         }
+
         Ok(ClusterDescription {
             id: response.cluster_id.as_str().to_owned(),
             controller: NodeId::from_wire(response.controller_id),
@@ -193,6 +196,7 @@ impl Admin {
                 partitions: vec![describe_quorum_request::PartitionData { partition_index: 0 }],
             }],
         };
+
         let attempt = || async { self.quorum_connection().await?.send(&request).await };
         let (response, _) = self
             .retry_idempotent(
@@ -204,6 +208,7 @@ impl Admin {
         let what = || "metadata quorum".to_owned();
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)
             .requires(Operation::Describe, Resource::Cluster)?;
+
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let partition = partitions.next().ok_or_else(|| missing_from_response(what()))?;
         let message = if partition.error_code == ErrorCode::NotLeaderOrFollower.code() {
@@ -214,6 +219,7 @@ impl Admin {
         };
         BrokerError::check(partition.error_code, message, what)
             .requires(Operation::Describe, Resource::Cluster)?;
+
         let endpoints = response.nodes.iter().flat_map(|node| {
             node.listeners.iter().filter_map(|listener| {
                 let address = HostPort::new(listener.host.as_str(), listener.port);
@@ -254,12 +260,14 @@ impl Admin {
             listeners: endpoints.iter().map(listener).collect(),
             ..Default::default()
         };
+
         let attempt = || async { self.quorum_connection().await?.send(&request).await };
         let (response, maybe_applied) = self
             .retry_idempotent(&via_controller("adding a voter"), attempt, |response| {
                 response.error_code
             })
             .await?;
+
         if maybe_applied && response.error_code == ErrorCode::DuplicateVoter.code() {
             return Ok(());
         }
@@ -352,12 +360,14 @@ impl Admin {
             feature_updates: levels.iter().map(update).collect(),
             validate_only,
         };
+
         let code = |response: &UpdateFeaturesResponse| {
             let results = response.results.iter().map(|result| result.error_code);
             pick_error([response.error_code].into_iter().chain(results))
         };
         let (response, _) =
             self.send_to_any_broker(&via_controller("updating features"), &request, code).await?;
+
         for result in &response.results {
             let what = || format!("feature {}", result.feature);
             BrokerError::check(result.error_code, result.error_message.as_deref(), what)

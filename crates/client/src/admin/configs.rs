@@ -238,17 +238,20 @@ impl Admin {
             include_synonyms: true,
             include_documentation: documentation,
         };
+
         let attempt =
             || async { self.connection_for_resource(resource, false).await?.send(&request).await };
         let code = |response: &DescribeConfigsResponse| {
             pick_error(response.results.iter().map(|result| result.error_code))
         };
         let (response, _) = self.retry_idempotent("describing configs", attempt, code).await?;
+
         let what = || format!("configs of {resource}");
         let result =
             response.results.into_iter().next().ok_or_else(|| missing_from_response(what()))?;
         BrokerError::check(result.error_code, result.error_message.as_deref(), what)
             .requires(Operation::DescribeConfigs, resource.acl_resource())?;
+
         let mut entries: Vec<_> = result.configs.into_iter().map(ConfigEntry::from_wire).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
@@ -283,6 +286,7 @@ impl Admin {
             }],
             validate_only,
         };
+
         let attempt =
             || async { self.connection_for_resource(resource, true).await?.send(&request).await };
         let code = |response: &IncrementalAlterConfigsResponse| {
@@ -293,6 +297,7 @@ impl Admin {
             _ => via_controller("altering configs"),
         };
         let (response, _) = self.retry_idempotent(&operation, attempt, code).await?;
+
         let what = || format!("configs of {resource}");
         let result = response.responses.first().ok_or_else(|| missing_from_response(what()))?;
         Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)
@@ -338,6 +343,7 @@ impl Admin {
             ResourceType::BrokerLogger => true,
             _ => false,
         };
+
         let active =
             if uses_controllers { self.describe_controllers().await?.controller } else { None };
         let id = if targets_node {
@@ -351,6 +357,7 @@ impl Admin {
         } else {
             active
         };
+
         match id {
             Some(id) => self.client.connect_to_broker(id).await,
             None => self.client.connect_to_any_broker().await,

@@ -103,6 +103,7 @@ impl Admin {
     /// Fails if a broker does not respond or rejects the request.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
+
         let mut groups = Vec::<GroupListing>::new();
         let mut index_by_id = HashMap::new();
         for broker in brokers {
@@ -115,6 +116,7 @@ impl Admin {
             BrokerError::check(response.error_code, None, || {
                 format!("groups on broker {}", broker.id)
             })?;
+
             for group in response.groups {
                 let listing = GroupListing {
                     id: group.group_id.as_str().to_owned(),
@@ -130,6 +132,7 @@ impl Admin {
                 }
             }
         }
+
         Ok(groups)
     }
 
@@ -145,6 +148,7 @@ impl Admin {
                 .await?;
             let coordinator =
                 Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
+
             if connection.supported_version_range(ApiKey::ConsumerGroupDescribe).is_some() {
                 let group_ids = vec![Str::from(id)];
                 let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
@@ -160,6 +164,7 @@ impl Admin {
                     return Ok(consumer_group_from_wire(&group, coordinator));
                 }
             }
+
             let request =
                 DescribeGroupsRequest { groups: vec![Str::from(id)], ..Default::default() };
             let response = connection.send(&request).await?;
@@ -169,6 +174,7 @@ impl Admin {
             BrokerError::check(group.error_code, group.error_message.as_deref(), what)
                 .requires(Operation::Describe, Resource::Group(id))
                 .requires(Operation::Describe, GROUP_TOPICS)?;
+
             Ok(GroupDescription {
                 id: id.to_owned(),
                 state: group.group_state.as_str().to_owned(),
@@ -179,6 +185,7 @@ impl Admin {
                 members: group.members.iter().map(classic_member_from_wire).collect(),
             })
         };
+
         self.client.retry(&format!("describing group {id}"), true, attempt).await
     }
 
@@ -204,6 +211,7 @@ impl Admin {
             let connection = self.client.connect_to_coordinator(id).await?;
             let version =
                 connection.version_of::<OffsetFetchRequest>(MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)?;
+
             let mut request = OffsetFetchRequest {
                 require_stable: assigned.is_some() && version >= 7,
                 ..Default::default()
@@ -236,12 +244,14 @@ impl Admin {
                     topics.collect()
                 });
             }
+
             let timeout = self.client.options().connection.request_timeout;
             let response = connection
                 .send_capped(&request, MAX_OFFSET_VERSION_WITH_TOPIC_NAMES, timeout)
                 .await?;
             committed_offsets(&response, id)
         };
+
         self.client.retry(&format!("fetching the offsets of group {id}"), true, attempt).await
     }
 
@@ -265,6 +275,7 @@ impl Admin {
                 },
             );
         }
+
         let topics = topics.into_iter().map(|(name, partitions)| {
             offset_commit_request::OffsetCommitRequestTopic {
                 name: Str::from(name),
@@ -277,6 +288,7 @@ impl Admin {
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
+
         let timeout = self.client.options().connection.request_timeout;
         let attempt = || async {
             let connection = self.client.connect_to_coordinator(id).await?;
@@ -287,6 +299,7 @@ impl Admin {
             pick_error(partitions.map(|partition| partition.error_code))
         };
         let (response, _) = self.retry_idempotent("committing offsets", attempt, code).await?;
+
         for topic in &response.topics {
             for partition in &topic.partitions {
                 let what = || {
@@ -297,6 +310,7 @@ impl Admin {
                     .requires(Operation::Read, Resource::Topic(&topic.name))?;
             }
         }
+
         Ok(())
     }
 
@@ -321,6 +335,7 @@ impl Admin {
                 partitions: partitions.iter().map(partition).collect(),
             }],
         };
+
         let attempt =
             || async { self.client.connect_to_coordinator(id).await?.send(&request).await };
         let (response, _) = self
@@ -328,12 +343,14 @@ impl Admin {
             .await?;
         BrokerError::check(response.error_code, None, || format!("offsets of group {id}"))
             .requires(Operation::Delete, Resource::Group(id))?;
+
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
             let what = || format!("offset of group {id} in {topic}-{index}");
             BrokerError::check(partition.error_code, None, what)
                 .requires(Operation::Read, Resource::Topic(topic))?;
         }
+
         Ok(())
     }
 
@@ -373,6 +390,7 @@ fn consumer_group_from_wire(
         });
         topics.collect()
     };
+
     let member = |member: &consumer_group_describe_response::Member| GroupMember {
         id: text(&member.member_id),
         instance_id: member.instance_id.as_ref().map(text),
@@ -385,6 +403,7 @@ fn consumer_group_from_wire(
             upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
         }),
     };
+
     GroupDescription {
         id: text(&group.group_id),
         state: text(&group.group_state),
@@ -433,6 +452,7 @@ fn committed_offsets(
     let what = || format!("offsets of group {id}");
     BrokerError::check(response.error_code, None, what)
         .requires(Operation::Describe, Resource::Group(id))?;
+
     let mut offsets = BTreeMap::new();
     let mut insert =
         |topic: &Str, index: i32, offset: i64, epoch: i32, raw_metadata: Option<&Str>| {
@@ -447,6 +467,7 @@ fn committed_offsets(
                 offsets.insert((topic.as_str().to_owned(), index), value);
             }
         };
+
     for group in &response.groups {
         BrokerError::check(group.error_code, None, what)
             .requires(Operation::Describe, Resource::Group(id))?;
@@ -460,6 +481,7 @@ fn committed_offsets(
             }
         }
     }
+
     for topic in &response.topics {
         for p in &topic.partitions {
             BrokerError::check(p.error_code, None, what)
@@ -470,6 +492,7 @@ fn committed_offsets(
             insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
         }
     }
+
     Ok(offsets)
 }
 

@@ -80,6 +80,7 @@ impl Admin {
         let mut retrier =
             Retrier::new(&self.client, what, RetryPolicy { missing_topic: false, outage: true });
         let mut maybe_applied = false;
+
         loop {
             match retrier.run(call()).await {
                 Ok(response) => {
@@ -89,6 +90,7 @@ impl Admin {
                     else {
                         return Ok((response, maybe_applied));
                     };
+
                     maybe_applied |= rejection.code == ErrorCode::RequestTimedOut;
                     if retrier.back_off(rejection.into()).await.is_err() {
                         return Ok((response, maybe_applied));

@@ -68,6 +68,7 @@ impl Admin {
             timestamp: spec.to_wire(),
             ..Default::default()
         };
+
         let send = |leader, partitions: Vec<PartitionIndex>| async move {
             let request = ListOffsetsRequest {
                 replica_id: -1,
@@ -79,6 +80,7 @@ impl Admin {
                 ..ListOffsetsRequest::default()
             };
             let response = self.client.connect_to_broker(leader).await?.send(&request).await?;
+
             let results = response.topics.iter().flat_map(|topic| &topic.partitions);
             let results = results.filter_map(|entry| {
                 let index = PartitionIndex::from_wire(entry.partition_index)?;
@@ -93,6 +95,7 @@ impl Admin {
             });
             Ok(results.collect())
         };
+
         self.send_to_leaders("looking up offsets", topic, partitions, send).await
     }
 
@@ -112,6 +115,7 @@ impl Admin {
                 offset: Offset::option_to_wire(offset),
             }
         };
+
         let send = |leader, partitions: Vec<PartitionIndex>| async move {
             let request = DeleteRecordsRequest {
                 topics: vec![delete_records_request::DeleteRecordsTopic {
@@ -121,6 +125,7 @@ impl Admin {
                 timeout_ms: self.timeout_ms(),
             };
             let response = self.client.connect_to_broker(leader).await?.send(&request).await?;
+
             let results = response.topics.iter().flat_map(|topic| &topic.partitions);
             let results = results.filter_map(|entry| {
                 let index = PartitionIndex::from_wire(entry.partition_index)?;
@@ -135,6 +140,7 @@ impl Admin {
             });
             Ok(results.collect())
         };
+
         let indexes: Vec<_> = before.keys().copied().collect();
         self.send_to_leaders("deleting records", topic, &indexes, send).await
     }
@@ -155,6 +161,7 @@ impl Admin {
         let mut retrier =
             Retrier::new(&self.client, &what, RetryPolicy { missing_topic: false, outage: true });
         let mut results = PartitionResults::new();
+
         loop {
             let is_pending = |index: &PartitionIndex| match results.get(index) {
                 Some(Err(rejection)) => is_transient(rejection.code),
@@ -162,6 +169,7 @@ impl Admin {
                 None => true,
             };
             let remaining: Vec<_> = partitions.iter().copied().filter(is_pending).collect();
+
             let round = async {
                 let mut round = Vec::new();
                 let (by_leader, leaderless) = self.group_by_leader(topic, &remaining).await?;
@@ -184,9 +192,11 @@ impl Admin {
                     continue;
                 }
             }
+
             if results.values().any(Result::is_err) {
                 self.client.forget_topic(topic);
             }
+
             let mut rejections = results.values().filter_map(|entry| entry.as_ref().err());
             let Some(transient) =
                 rejections.find(|rejection| is_transient(rejection.code)).cloned()

@@ -85,6 +85,7 @@ impl Admin {
             requested.collect()
         });
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics };
+
         let attempt = || async { self.controller_connection().await?.send(&request).await };
         let (response, _) = self
             .retry_idempotent(&via_controller("listing reassignments"), attempt, |response| {
@@ -94,6 +95,7 @@ impl Admin {
         let message = response.error_message.as_deref();
         BrokerError::check(response.error_code, message, || "reassignments".to_owned())
             .requires(Operation::Describe, Resource::Cluster)?;
+
         let reassignments = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter_map(|partition| {
                 let index = PartitionIndex::from_wire(partition.partition_index)?;
@@ -120,10 +122,10 @@ impl Admin {
         targets: &[(TopicPartition, Option<Vec<NodeId>>)],
         allow_factor_change: bool,
     ) -> Result<Vec<PartitionOutcome>, ClientError> {
-        let partitions = targets.iter().map(|(it, target)| {
+        let partitions = targets.iter().map(|(partition, target)| {
             let replicas = target.as_ref().map(|ids| ids.iter().map(|id| id.to_wire()).collect());
-            let partition_index = it.partition.to_wire();
-            (it, alter::ReassignablePartition { partition_index, replicas })
+            let partition_index = partition.partition.to_wire();
+            (partition, alter::ReassignablePartition { partition_index, replicas })
         });
         let topics = group_by_topic(partitions).into_iter().map(|(name, partitions)| {
             alter::ReassignableTopic { name: Str::from(name), partitions }
@@ -133,6 +135,7 @@ impl Admin {
             allow_replication_factor_change: allow_factor_change,
             topics: topics.collect(),
         };
+
         let attempt = || async { self.controller_connection().await?.send(&request).await };
         let (response, _) = self
             .retry_idempotent(&via_controller("altering reassignments"), attempt, |response| {
@@ -142,6 +145,7 @@ impl Admin {
         let message = response.error_message.as_deref();
         BrokerError::check(response.error_code, message, || "reassignments".to_owned())
             .requires(Operation::Alter, Resource::Cluster)?;
+
         let errors: PartitionErrors<'_> = response
             .responses
             .iter()
@@ -152,7 +156,7 @@ impl Admin {
                 })
             })
             .collect();
-        Ok(targets.iter().map(|(it, _)| partition_outcome(it, &errors)).collect())
+        Ok(targets.iter().map(|(partition, _)| partition_outcome(partition, &errors)).collect())
     }
 
     /// Elects leaders for the given partitions, or for all that need an election.
@@ -172,6 +176,7 @@ impl Admin {
             });
             requested.collect()
         });
+
         let request = ElectLeadersRequest {
             election_type: match election {
                 Election::Preferred => 0,
@@ -180,6 +185,7 @@ impl Admin {
             topic_partitions,
             timeout_ms: self.timeout_ms(),
         };
+
         let (response, _) = self
             .send_to_any_broker(&via_controller("electing leaders"), &request, |response| {
                 response.error_code
@@ -187,13 +193,14 @@ impl Admin {
             .await?;
         BrokerError::check(response.error_code, None, || "elections".to_owned())
             .requires(Operation::Alter, Resource::Cluster)?;
+
         let outcomes = response.replica_election_results.iter().flat_map(|topic| {
-            topic.partition_result.iter().filter_map(|it| {
-                let index = PartitionIndex::from_wire(it.partition_id)?;
+            topic.partition_result.iter().filter_map(|election| {
+                let index = PartitionIndex::from_wire(election.partition_id)?;
                 let partition = TopicPartition::new(topic.topic.as_str(), index);
-                let message = it.error_message.as_deref();
+                let message = election.error_message.as_deref();
                 let what = || format!("partition {partition}");
-                let result = BrokerError::check(it.error_code, message, what)
+                let result = BrokerError::check(election.error_code, message, what)
                     .requires(Operation::Alter, Resource::Cluster);
                 Some((partition, result))
             })
@@ -214,6 +221,7 @@ impl Admin {
             response_partition_limit: 2_000,
             cursor: None,
         };
+
         let mut replicas = Vec::new();
         loop {
             let code = |response: &DescribeTopicPartitionsResponse| {
@@ -221,6 +229,7 @@ impl Admin {
             };
             let (response, _) =
                 self.send_to_any_broker("describing partitions", &request, code).await?;
+
             for described in &response.topics {
                 BrokerError::check(described.error_code, None, || format!("topic {topic}"))
                     .requires(Operation::Describe, Resource::Topic(topic))?;
@@ -229,6 +238,7 @@ impl Admin {
                     Some((index, node_ids(it.eligible_leader_replicas.as_deref()?)))
                 }));
             }
+
             let Some(next) = response.next_cursor else { return Ok(replicas) };
             request.cursor = Some(describe::Cursor {
                 topic_name: next.topic_name,
@@ -247,9 +257,10 @@ impl Admin {
         moves: &[(TopicPartition, String)],
     ) -> Result<Vec<PartitionOutcome>, ClientError> {
         let mut paths: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
-        for (it, path) in moves {
-            paths.entry(path).or_default().push(it);
+        for (partition, path) in moves {
+            paths.entry(path).or_default().push(partition);
         }
+
         let dirs = paths.into_iter().map(|(path, moved)| {
             let grouped = group_by_topic(moved.into_iter().map(|it| (it, it.partition.to_wire())));
             let topics = grouped.into_iter().map(|(name, partitions)| {
@@ -258,9 +269,11 @@ impl Admin {
             dirs::AlterReplicaLogDir { path: Str::from(path), topics: topics.collect() }
         });
         let request = AlterReplicaLogDirsRequest { dirs: dirs.collect() };
+
         let attempt =
             || async { self.client.connect_to_broker(broker).await?.send(&request).await };
         let (response, _) = self.retry_idempotent("moving replicas", attempt, |_| 0).await?;
+
         let errors: PartitionErrors<'_> = response
             .results
             .iter()
@@ -270,7 +283,7 @@ impl Admin {
                 })
             })
             .collect();
-        Ok(moves.iter().map(|(it, _)| partition_outcome(it, &errors)).collect())
+        Ok(moves.iter().map(|(partition, _)| partition_outcome(partition, &errors)).collect())
     }
 }
 

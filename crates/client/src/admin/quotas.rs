@@ -77,12 +77,14 @@ impl Admin {
         };
         let components = filter.iter().map(component).collect();
         let request = DescribeClientQuotasRequest { components, strict };
+
         let (response, _) = self
             .send_to_any_broker("describing quotas", &request, |response| response.error_code)
             .await?;
         let what = || "quotas".to_owned();
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)
             .requires(Operation::DescribeConfigs, Resource::Cluster)?;
+
         let name = |name: Str| name.as_str().to_owned();
         let found = response.entries.unwrap_or_default().into_iter().map(|entry| {
             let entity = entry.entity.into_iter();
@@ -117,16 +119,19 @@ impl Admin {
             value: value.unwrap_or_default(),
             remove: value.is_none(),
         };
+
         let entry = alter_client_quotas_request::EntryData {
             entity: entity.iter().map(component).collect(),
             ops: changes.iter().map(change).collect(),
         };
         let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
+
         let code = |response: &AlterClientQuotasResponse| {
             response.entries.first().map_or(0, |entry| entry.error_code)
         };
         let (response, _) =
             self.send_to_any_broker(&via_controller("altering quotas"), &request, code).await?;
+
         let what = || "quotas".to_owned();
         let entry = response.entries.first().ok_or_else(|| missing_from_response(what()))?;
         Ok(BrokerError::check(entry.error_code, entry.error_message.as_deref(), what)

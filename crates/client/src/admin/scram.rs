@@ -123,6 +123,7 @@ impl Admin {
         };
         let requested = (!users.is_empty()).then(|| users.iter().map(name).collect());
         let request = DescribeUserScramCredentialsRequest { users: requested };
+
         let (response, _) = self
             .send_to_any_broker("describing SCRAM credentials", &request, |response| {
                 response.error_code
@@ -131,6 +132,7 @@ impl Admin {
         let what = || "SCRAM credentials".to_owned();
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)
             .requires(Operation::Describe, Resource::Cluster)?;
+
         let has_credentials = |code: i16| code != ErrorCode::ResourceNotFound.code();
         let found =
             response.results.into_iter().filter(|result| has_credentials(result.error_code));
@@ -185,17 +187,20 @@ impl Admin {
                 }
             }
         }
+
         let code = |response: &AlterUserScramCredentialsResponse| {
             pick_error(response.results.iter().map(|result| result.error_code))
         };
         let (response, _) = self
             .send_to_any_broker(&via_controller("altering SCRAM credentials"), &request, code)
             .await?;
+
         for result in &response.results {
             let what = || format!("SCRAM credentials of {}", result.user);
             BrokerError::check(result.error_code, result.error_message.as_deref(), what)
                 .requires(Operation::Alter, Resource::Cluster)?;
         }
+
         Ok(())
     }
 }

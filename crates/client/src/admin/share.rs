@@ -70,6 +70,7 @@ impl Admin {
         let request =
             ShareGroupDescribeRequest { group_ids: vec![Str::from(id)], ..Default::default() };
         let what = || format!("group {id}");
+
         let attempt = || async {
             let (node, connection) = self
                 .client
@@ -78,6 +79,7 @@ impl Admin {
             if connection.supported_version_range(ApiKey::ShareGroupDescribe).is_none() {
                 return Ok(None);
             }
+
             let response = connection.send(&request).await?;
             let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
             if [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion]
@@ -89,6 +91,7 @@ impl Admin {
             BrokerError::check(group.error_code, group.error_message.as_deref(), what)
                 .requires(Operation::Describe, Resource::Group(id))
                 .requires(Operation::Describe, GROUP_TOPICS)?;
+
             Ok(Some(GroupDescription {
                 id: id.to_owned(),
                 state: group.group_state.as_str().to_owned(),
@@ -104,6 +107,7 @@ impl Admin {
                 members: group.members.iter().map(member_from_wire).collect(),
             }))
         };
+
         self.client.retry(&format!("describing group {id}"), true, attempt).await
     }
 
@@ -118,25 +122,31 @@ impl Admin {
         let group = DescribeShareGroupOffsetsRequestGroup { group_id: Str::from(id), topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
         let what = || format!("fetching the offsets of group {id}");
+
         let attempt = || async {
             let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
             let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
             BrokerError::check(group.error_code, group.error_message.as_deref(), what)
                 .requires(Operation::Describe, Resource::Group(id))?;
+
             let mut offsets = BTreeMap::new();
             for topic in &group.topics {
-                for it in &topic.partitions {
-                    BrokerError::check(it.error_code, it.error_message.as_deref(), what)
-                        .requires(Operation::Describe, Resource::Topic(&topic.topic_name))?;
-                    let found = PartitionIndex::from_wire(it.partition_index)
-                        .zip(Offset::from_wire(it.start_offset));
+                for partition in &topic.partitions {
+                    BrokerError::check(
+                        partition.error_code,
+                        partition.error_message.as_deref(),
+                        what,
+                    )
+                    .requires(Operation::Describe, Resource::Topic(&topic.topic_name))?;
+                    let found = PartitionIndex::from_wire(partition.partition_index)
+                        .zip(Offset::from_wire(partition.start_offset));
                     offsets.extend(found.map(|(index, start)| {
                         (
                             (topic.topic_name.as_str().to_owned(), index),
                             ShareOffset {
                                 start,
-                                lag: it.lag.try_into().ok(),
-                                leader_epoch: LeaderEpoch::from_wire(it.leader_epoch),
+                                lag: partition.lag.try_into().ok(),
+                                leader_epoch: LeaderEpoch::from_wire(partition.leader_epoch),
                             },
                         )
                     }));
@@ -144,6 +154,7 @@ impl Admin {
             }
             Ok(offsets)
         };
+
         self.client.retry(&what(), true, attempt).await
     }
 
@@ -162,11 +173,13 @@ impl Admin {
         let mut leaders = BTreeMap::<_, Vec<_>>::new();
         let mut by_partition = BTreeMap::new();
         let topic_id = self.client.refreshed_topic(topic, false).await?.id;
+
         for index in indexes {
             let partition =
                 FetchPartition { partition_index: index.to_wire(), ..Default::default() };
             leaders.entry(self.client.leader_id(topic, *index).await?).or_default().push(partition);
         }
+
         for (leader, partitions) in leaders {
             let request = ShareFetchRequest {
                 group_id: Some(Str::from(id)),
@@ -175,18 +188,22 @@ impl Admin {
                 topics: vec![FetchTopic { topic_id, partitions }],
                 ..Default::default()
             };
+
             let response = self.client.connect_to_broker(leader).await?.send(&request).await?;
             let what = || format!("in-flight records of group {id} in {topic}");
             BrokerError::check(response.error_code, response.error_message.as_deref(), what)
                 .requires(Operation::Read, Resource::Group(id))?;
-            for it in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-                BrokerError::check(it.error_code, it.error_message.as_deref(), what)
+
+            for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+                BrokerError::check(partition.error_code, partition.error_message.as_deref(), what)
                     .requires(Operation::Read, Resource::Topic(topic))?;
                 by_partition.extend(
-                    PartitionIndex::from_wire(it.partition_index).zip(in_flight_from_wire(&it)),
+                    PartitionIndex::from_wire(partition.partition_index)
+                        .zip(in_flight_from_wire(&partition)),
                 );
             }
         }
+
         Ok(by_partition)
     }
 
@@ -203,17 +220,16 @@ impl Admin {
     ) -> Result<(), ClientError> {
         let acknowledgement =
             if archive { Acknowledgement::Reject } else { Acknowledgement::Release };
-        let first_offset = offset.to_wire();
-        let last_offset = offset.to_wire();
         let batch = AcknowledgementBatch {
-            first_offset,
-            last_offset,
+            first_offset: offset.to_wire(),
+            last_offset: offset.to_wire(),
             acknowledge_types: vec![acknowledgement as i8],
         };
         let partitions = vec![AcknowledgePartition {
             partition_index: index.to_wire(),
             acknowledgement_batches: vec![batch],
         }];
+
         let topic_id = self.client.refreshed_topic(topic, false).await?.id;
         let request = ShareAcknowledgeRequest {
             group_id: Some(Str::from(id)),
@@ -222,10 +238,12 @@ impl Admin {
             topics: vec![AcknowledgeTopic { topic_id, partitions }],
             ..Default::default()
         };
+
         let response = self.client.connect_to_leader(topic, index).await?.send(&request).await?;
         let what = || format!("offset {offset} of {topic}-{index} in group {id}");
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)
             .requires(Operation::Read, Resource::Group(id))?;
+
         let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
         Ok(all.try_for_each(|it| {
             BrokerError::check(it.error_code, it.error_message.as_deref(), what)
@@ -260,11 +278,13 @@ impl Admin {
                 start_offset: offset.to_wire(),
             });
         }
+
         let topics = topics.into_iter().map(|(name, partitions)| {
             AlterShareGroupOffsetsRequestTopic { topic_name: Str::from(name), partitions }
         });
         let request =
             AlterShareGroupOffsetsRequest { group_id: Str::from(id), topics: topics.collect() };
+
         let what = || format!("altering the offsets of group {id}");
         let attempt = || async {
             let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
@@ -276,6 +296,7 @@ impl Admin {
                     .requires(Operation::Read, GROUP_TOPICS)
             })?)
         };
+
         self.client.retry(&what(), true, attempt).await
     }
 

@@ -81,6 +81,7 @@ impl Admin {
         let request =
             StreamsGroupDescribeRequest { group_ids: vec![Str::from(id)], ..Default::default() };
         let what = || format!("group {id}");
+
         let attempt = || async {
             let (node, connection) = self
                 .client
@@ -89,6 +90,7 @@ impl Admin {
             if connection.supported_version_range(ApiKey::StreamsGroupDescribe).is_none() {
                 return Ok(None);
             }
+
             let response = connection.send(&request).await?;
             let group = response.groups.first().ok_or_else(|| missing_from_response(what()))?;
             let code = ErrorCode::from_code(group.error_code);
@@ -98,10 +100,12 @@ impl Admin {
             BrokerError::check(group.error_code, group.error_message.as_deref(), what)
                 .requires(Operation::Describe, Resource::Group(id))
                 .requires(Operation::Describe, GROUP_TOPICS)?;
+
             let coordinator =
                 Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
             Ok(Some(streams_group_from_wire(group, coordinator)))
         };
+
         self.client.retry(&format!("describing group {id}"), true, attempt).await
     }
 }
@@ -118,8 +122,9 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
             (it.subtopology_id.to_string(), subtopology)
         });
     let subtopologies: BTreeMap<_, _> = entries.collect();
-    let members = group.members.iter().map(|it| {
-        let tasks = tasks_from_wire(&it.assignment);
+
+    let members = group.members.iter().map(|described| {
+        let tasks = tasks_from_wire(&described.assignment);
         let inputs =
             tasks.active.iter().filter_map(|(id, indexes)| Some((subtopologies.get(id)?, indexes)));
         let inputs = inputs.flat_map(|(subtopology, indexes)| {
@@ -129,29 +134,27 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
                 .chain(&subtopology.repartitions)
                 .map(|topic| (topic.clone(), indexes.clone()))
         });
+
         let member = GroupMember {
-            id: it.member_id.to_string(),
-            instance_id: it.instance_id.as_ref().map(Str::to_string),
-            client_id: it.client_id.to_string(),
-            host: it.client_host.to_string(),
+            id: described.member_id.to_string(),
+            instance_id: described.instance_id.as_ref().map(Str::to_string),
+            client_id: described.client_id.to_string(),
+            host: described.client_host.to_string(),
             assigned: inputs.collect(),
             consumer: None,
         };
-        let epoch = it.member_epoch;
-        let topology_epoch = it.topology_epoch;
-        let process = it.process_id.to_string();
-        (
-            member,
-            StreamsMember {
-                epoch,
-                topology_epoch,
-                process,
-                tasks,
-                target: tasks_from_wire(&it.target_assignment),
-            },
-        )
+
+        let streams_member = StreamsMember {
+            epoch: described.member_epoch,
+            topology_epoch: described.topology_epoch,
+            process: described.process_id.to_string(),
+            tasks,
+            target: tasks_from_wire(&described.target_assignment),
+        };
+        (member, streams_member)
     });
     let (group_members, members) = members.unzip();
+
     let group = GroupDescription {
         id: group.group_id.to_string(),
         state: group.group_state.to_string(),

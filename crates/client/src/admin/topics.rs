@@ -58,10 +58,12 @@ impl Admin {
     ) -> Result<Vec<Result<CreatedTopic, BrokerError>>, ClientError> {
         let missing =
             if validate_only { BTreeSet::new() } else { self.find_missing_topics(topics).await? };
+
         let policy = RetryPolicy { missing_topic: false, outage: true };
         let mut retrier = Retrier::new(&self.client, &via_controller("creating topics"), policy);
         let mut results: BTreeMap<&str, Result<CreatedTopic, BrokerError>> = BTreeMap::new();
         let mut maybe_applied = false;
+
         loop {
             // Only topics with a transient error are retried.
             let is_pending = |name: &str| match results.get(name) {
@@ -75,6 +77,7 @@ impl Admin {
                 timeout_ms: self.timeout_ms(),
                 validate_only,
             };
+
             let error = match retrier.run(self.client.send_to_any_broker(&request)).await {
                 Ok(response) => {
                     for topic in remaining {
@@ -86,6 +89,7 @@ impl Admin {
                         }
                         results.insert(&topic.name, result);
                     }
+
                     let mut rejections =
                         results.values().filter_map(|result| result.as_ref().err());
                     match rejections.find(|rejection| is_transient(rejection.code)).cloned() {
@@ -95,6 +99,7 @@ impl Admin {
                 }
                 Err(error) => error,
             };
+
             maybe_applied |= error.code() == Some(ErrorCode::RequestTimedOut)
                 || matches!(error, ClientError::Call(_));
             if let Err(error) = retrier.back_off(error).await {
@@ -104,6 +109,7 @@ impl Admin {
                 break;
             }
         }
+
         let result_for = |topic: &NewTopic| {
             let found = results.get(&*topic.name).cloned();
             found.unwrap_or_else(|| Err(missing_from_response(format!("topic {}", topic.name))))
@@ -165,19 +171,23 @@ impl Admin {
             } else {
                 request.topic_names = names.iter().map(|name| Str::from(*name)).collect();
             }
+
             connection.send(&request).await
         };
+
         let code = |response: &DeleteTopicsResponse| {
             pick_error(response.responses.iter().map(|it| it.error_code))
         };
         let (response, maybe_applied) =
             self.retry_idempotent(&via_controller("deleting topics"), attempt, code).await?;
+
         let unknown_topic = ErrorCode::UnknownTopicOrPartition.code();
         let result_for = |name: &&str| {
             let what = || format!("topic {name}");
             let found = response.responses.iter().find(|it| it.name.as_deref() == Some(*name));
             let found = found.ok_or_else(|| missing_from_response(what()))?;
             self.client.forget_topic(name);
+
             if maybe_applied && found.error_code == unknown_topic {
                 return Ok(());
             }
@@ -208,16 +218,19 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             validate_only,
         };
+
         let code = |response: &CreatePartitionsResponse| {
             pick_error(response.results.iter().map(|result| result.error_code))
         };
         let (response, maybe_applied) =
             self.send_to_any_broker(&via_controller("adding partitions"), &request, code).await?;
+
         let what = || format!("topic {topic}");
         let found = response.results.first().ok_or_else(|| missing_from_response(what()))?;
         self.client.forget_topic(topic);
         let checked = BrokerError::check(found.error_code, found.error_message.as_deref(), what)
             .requires(Operation::Alter, Resource::Topic(topic));
+
         if maybe_applied && found.error_code == ErrorCode::InvalidPartitions.code() {
             // An earlier attempt whose response was lost may have added the partitions.
             let metadata = self.client.refreshed_topic(topic, false).await?;
@@ -225,6 +238,7 @@ impl Admin {
                 return Ok(());
             }
         }
+
         Ok(checked?)
     }
 }

@@ -112,6 +112,7 @@ impl Admin {
             transactional_id_pattern: pattern.map(Str::from),
             ..Default::default()
         };
+
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
         let mut listings = BTreeMap::new();
         for broker in brokers {
@@ -122,6 +123,7 @@ impl Admin {
                 .await?;
             let what = || format!("transactions on broker {}", broker.id);
             BrokerError::check(response.error_code, None, what)?;
+
             for found in response.transaction_states {
                 let Some(producer) = ProducerId::from_wire(found.producer_id) else { continue };
                 let id = found.transactional_id.as_str().to_owned();
@@ -132,6 +134,7 @@ impl Admin {
                     .insert(id.clone(), TransactionListing { id, producer, state, coordinator });
             }
         }
+
         Ok(listings.into_values().collect())
     }
 
@@ -153,12 +156,14 @@ impl Admin {
                     ConnectionMode::Shared,
                 )
                 .await?;
+
             let request = DescribeTransactionsRequest { transactional_ids: vec![Str::from(id)] };
             let response = connection.send(&request).await?;
             let found = response.transaction_states.into_iter().next();
             let found = found.ok_or_else(|| missing_from_response(what()))?;
             BrokerError::check(found.error_code, None, what)
                 .requires(Operation::Describe, Resource::TransactionalId(id))?;
+
             let partitions = found.topics.iter().flat_map(|topic| {
                 let indexes =
                     topic.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
@@ -178,6 +183,7 @@ impl Admin {
                 coordinator,
             })
         };
+
         self.client.retry(&format!("describing {}", what()), true, attempt).await
     }
 
@@ -208,6 +214,7 @@ impl Admin {
                     partition_indexes: vec![partition.partition.to_wire()],
                 }],
             };
+
             let connection = match broker {
                 Some(broker) => self.client.connect_to_broker(broker).await?,
                 None => {
@@ -215,6 +222,7 @@ impl Admin {
                 }
             };
             let response = connection.send(&request).await?;
+
             let what = || format!("producers of {partition}");
             let found = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
             let found = found.ok_or_else(|| missing_from_response(what()))?;
@@ -223,6 +231,7 @@ impl Admin {
             }
             BrokerError::check(found.error_code, found.error_message.as_deref(), what)
                 .requires(Operation::Read, Resource::Topic(&partition.topic))?;
+
             let producers = found.active_producers.into_iter().filter_map(|it| {
                 Some(PartitionProducer {
                     producer: ProducerId::from_wire(it.producer_id)?,
@@ -235,6 +244,7 @@ impl Admin {
             });
             Ok(producers.collect())
         };
+
         self.client.retry(&format!("describing the producers of {partition}"), true, attempt).await
     }
 
@@ -259,9 +269,11 @@ impl Admin {
             coordinator_epoch: producer.coordinator_epoch.max(0),
             ..WritableTxnMarker::default()
         };
+
         let connection =
             self.client.connect_to_leader(&partition.topic, partition.partition).await?;
         let response = connection.send(&WriteTxnMarkersRequest { markers: vec![marker] }).await?;
+
         let what = || format!("the transaction in {partition}");
         let results = response.markers.iter().flat_map(|marker| &marker.topics);
         let result = results.flat_map(|topic| &topic.partitions).next();
@@ -284,6 +296,7 @@ impl Admin {
                     ConnectionMode::Shared,
                 )
                 .await?;
+
             let request = InitProducerIdRequest {
                 transactional_id: Some(Str::from(id)),
                 // No transaction is started with the new epoch, so the timeout has no effect.
@@ -294,6 +307,7 @@ impl Admin {
             Ok(BrokerError::check(response.error_code, None, || format!("transactional id {id}"))
                 .requires(Operation::Write, Resource::TransactionalId(id))?)
         };
+
         self.client.retry(&format!("fencing the producer of {id}"), true, attempt).await
     }
 }

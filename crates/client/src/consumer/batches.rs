@@ -78,6 +78,7 @@ impl Client {
             .into(),
             ..FetchRequest::default()
         };
+
         let what = || format!("records of {topic}-{partition}");
         let timeout = self.options().connection.request_timeout + options.max_wait;
         let attempt = || async {
@@ -86,11 +87,13 @@ impl Client {
                 .send_capped(&request, MAX_FETCH_VERSION_WITH_TOPIC_NAMES, timeout)
                 .await?;
             BrokerError::check(response.error_code, None, what)?;
+
             // A throttled response has no partitions.
             let found = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
             let found = found.unwrap_or_default();
             BrokerError::check(found.error_code, None, what)
                 .requires(Operation::Read, Resource::Topic(topic))?;
+
             let bytes = match found.records {
                 Some(RecordData::Bytes(bytes)) => bytes,
                 _ => Bytes::new(),
@@ -107,6 +110,7 @@ impl Client {
                 ),
             })
         };
+
         let attempt = || async {
             attempt().await.inspect_err(|error: &ClientError| {
                 if error.is_retriable() {

@@ -23,8 +23,10 @@ pub(super) fn read_partition(
         what: format!("records of {}-{}", key.0, key.1),
         reason,
     };
+
     let Some(RecordData::Bytes(bytes)) = partition.records else { return Ok(()) };
     let mut aborted = AbortedTransactions::new(partition.aborted_transactions);
+
     for batch in Batches::new(bytes) {
         let batch = batch.map_err(|error| invalid(error.to_string()))?;
         let complete_len = records.len();
@@ -33,12 +35,14 @@ pub(super) fn read_partition(
             records.truncate(complete_len);
             return Err(invalid(reason));
         }
+
         let header = batch.header();
         if position.next < header.next_offset() {
             position.next = header.next_offset();
             position.last_epoch = header.leader_epoch;
         }
     }
+
     Ok(())
 }
 

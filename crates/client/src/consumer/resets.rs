@@ -55,7 +55,8 @@ impl Consumer {
     pub(super) fn record_reset(
         &mut self,
         key: &PartitionKey,
-        (cause, from): (ResetCause, Offset),
+        cause: ResetCause,
+        from: Offset,
         to: Offset,
     ) {
         let reset = PositionReset { topic: key.0.to_string(), partition: key.1, from, to, cause };

@@ -40,6 +40,7 @@ impl FetchSession {
         let previous = std::mem::replace(&mut self.requested, offsets);
         // A full fetch has epoch 0, which makes the broker replace the previous session with a new one.
         self.epoch = if is_full { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
+
         let mut request = FetchRequest {
             max_wait_ms: duration_to_wire_ms(options.max_wait),
             min_bytes: bytes_to_wire(options.min_bytes),
@@ -50,6 +51,7 @@ impl FetchSession {
             rack_id: options.rack.as_deref().map(Str::from).unwrap_or_default(),
             ..FetchRequest::default()
         };
+
         let mut changed: Vec<_> = self
             .requested
             .iter()
@@ -61,6 +63,7 @@ impl FetchSession {
             changed.rotate_left(rotation);
             self.full_fetches += 1;
         }
+
         for run in changed.chunk_by(|one, other| one.0.0 == other.0.0) {
             let partitions = run.iter().map(|((_, index), (next, epoch))| FetchPartition {
                 current_leader_epoch: LeaderEpoch::option_to_wire(*epoch),
@@ -76,6 +79,7 @@ impl FetchSession {
                 ..Default::default()
             });
         }
+
         for (topic, index) in
             previous.keys().filter(|key| !is_full && !self.requested.contains_key(key))
         {
@@ -87,6 +91,7 @@ impl FetchSession {
                 ..Default::default()
             });
         }
+
         request
     }
 

@@ -51,11 +51,13 @@ impl Consumer {
         let mut topics: Vec<_> = topics.cloned().collect();
         topics.sort_unstable();
         topics.dedup();
+
         for topic in topics {
             let Some((metadata, is_expired)) = self.client.cached_topic(&topic) else {
                 self.spawn_metadata_refresh(&topic);
                 continue;
             };
+
             self.reset_if_recreated(&topic, &metadata);
             self.assign_new_partitions(&topic, &metadata);
             self.validate_positions(&topic, &metadata);
@@ -63,9 +65,11 @@ impl Consumer {
                 self.spawn_metadata_refresh(&topic);
             }
         }
+
         for (leader, offsets) in by_leader {
             self.spawn_fetch(leader, offsets);
         }
+
         Ok(())
     }
 
@@ -83,6 +87,7 @@ impl Consumer {
         let all = (Arc::clone(topic), first)..=(Arc::clone(topic), last);
         let all: Vec<_> =
             self.positions.range(all).map(|(key, position)| (key.clone(), *position)).collect();
+
         for (key, position) in all {
             let index = metadata.partitions.binary_search_by_key(&key.1, |it| it.index);
             let Some(partition) = index.ok().and_then(|index| metadata.partitions.get(index))
@@ -91,6 +96,7 @@ impl Consumer {
                 let code = ErrorCode::UnknownTopicOrPartition;
                 return Err(BrokerError { what: partition_name(&key), code, message }.into());
             };
+
             match (position.state, partition.leader) {
                 (FetchState::Ready, Some(leader)) => {
                     let preferred =
@@ -118,6 +124,7 @@ impl Consumer {
                 (FetchState::Resetting(_) | FetchState::Validating, _) => {}
             }
         }
+
         Ok(is_stale)
     }
 
@@ -193,6 +200,7 @@ impl Consumer {
         let existing = session.connection.take().filter(|existing| !existing.is_closed());
         let request = session.build_request(offsets, &self.options);
         let timeout = client.options().connection.request_timeout + self.options.max_wait;
+
         self.tasks.spawn(async move {
             let start = Instant::now();
             let result = async {
@@ -248,8 +256,9 @@ impl Consumer {
                     match (&result, position.state) {
                         (Ok(next), _) => {
                             let ready = FetchPosition::new(*next, FetchState::Ready);
-                            if let Some(from) = std::mem::replace(position, ready).reset_from {
-                                self.record_reset(&key, from, *next);
+                            let previous = std::mem::replace(position, ready);
+                            if let Some((cause, from)) = previous.reset_from {
+                                self.record_reset(&key, cause, from, *next);
                             }
                         }
                         (Err(_), FetchState::Resetting(spec)) => {
@@ -258,6 +267,7 @@ impl Consumer {
                         (Err(_), _) => {}
                     }
                 }
+
                 match result {
                     Err(error) if error.is_retriable_at_leader() => {
                         self.block_partitions(&[key], &error);
@@ -285,6 +295,7 @@ impl Consumer {
             }
             return Ok(());
         };
+
         let mut all = self.positions.iter().filter(|(key, _)| is_in_topic(key));
         if self.client.cached_topic(name).is_some()
             && all.all(|(_, it)| it.state != FetchState::AwaitingMetadata)
@@ -292,6 +303,7 @@ impl Consumer {
             // The cached metadata is old but still usable.
             return Ok(());
         }
+
         // Block the partitions, so that the next request is sent after a backoff.
         let all: Vec<_> = self.positions.keys().filter(|key| is_in_topic(key)).cloned().collect();
         self.block_partitions(&all, &error);
@@ -316,6 +328,7 @@ impl Consumer {
                 Err(rejection.into())
             };
         }
+
         let mut records = Vec::new();
         let mut failure = None;
         for topic in response.responses {
@@ -331,6 +344,7 @@ impl Consumer {
                 }
             }
         }
+
         self.stats.records += records.len() as u64;
         match failure {
             Some(error) if records.is_empty() => Err(error),
@@ -355,12 +369,14 @@ impl Consumer {
         {
             return Ok(());
         }
+
         let Some(position) = self.positions.get_mut(key) else { return Ok(()) };
         position.high_watermark = Offset::from_wire(partition.high_watermark);
         if let Some(preferred) = NodeId::from_wire(partition.preferred_read_replica) {
             position.preferred_replica =
                 Some((preferred, Instant::now() + self.client.options().metadata_max_age));
         }
+
         self.stats.bytes += partition.records.as_ref().map_or(0, |it| it.len() as u64);
         let before = records.len();
         let read = read_partition(key, partition, position, &self.options.decompress, records);
@@ -382,6 +398,7 @@ impl Consumer {
             self.unblock_partition(key);
             return Ok(true);
         };
+
         let is_from_follower =
             self.positions.get_mut(key).and_then(|it| it.preferred_replica.take()).is_some();
         match (rejection.code, self.options.reset) {

@@ -39,6 +39,7 @@ impl Consumer {
         if metadata.id == Uuid::ZERO {
             return;
         }
+
         let mut by_leader: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
         let mut stale = Vec::new();
         let all =
@@ -48,10 +49,12 @@ impl Consumer {
             let (FetchState::Ready, Some(leader)) = (position.state, partition.leader) else {
                 continue;
             };
+
             if position.validated_topic_id != metadata.id {
                 position.validated_topic_id = metadata.id;
                 position.validated_epoch = None;
             }
+
             match position.last_epoch.zip(partition.leader_epoch) {
                 // Never go back to an earlier epoch: its deposed leader would accept the fetch, find the position out
                 // of range, and so cause an offset reset.
@@ -77,11 +80,13 @@ impl Consumer {
                 _ => position.validated_epoch = partition.leader_epoch,
             }
         }
+
         if let Some(first) = stale.first() {
             let what = partition_name(first);
             let code = ErrorCode::UnknownLeaderEpoch;
             self.block_partitions(&stale, &BrokerError { what, code, message: None }.into());
         }
+
         for (leader, requested) in by_leader {
             self.spawn_validation(leader, Arc::clone(topic), requested);
         }
@@ -168,11 +173,13 @@ impl Consumer {
     ) -> Result<(), ClientError> {
         let Some(position) = self.positions.get_mut(key) else { return Ok(()) };
         let last_epoch = LeaderEpoch::from_wire(end.leader_epoch);
-        let end_offset = Offset::from_wire(end.end_offset).filter(|_| last_epoch.is_some());
+        let end_offset =
+            if last_epoch.is_some() { Offset::from_wire(end.end_offset) } else { None };
         if end_offset.is_some_and(|end| position.next <= end) {
             position.validated_epoch = validated_epoch;
             return Ok(());
         }
+
         let Some(reset) = self.options.reset else {
             return Err(ClientError::LogTruncation {
                 topic: key.0.to_string(),
@@ -181,8 +188,9 @@ impl Consumer {
                 divergent_offset: end_offset,
             });
         };
+
         self.stats.truncations += 1;
-        let from = (ResetCause::Truncated, position.next);
+        let from = position.next;
         *position = match end_offset {
             Some(next) => FetchPosition {
                 last_epoch,
@@ -191,13 +199,14 @@ impl Consumer {
                 ..FetchPosition::new(next, FetchState::Ready)
             },
             None => FetchPosition {
-                reset_from: Some(from),
+                reset_from: Some((ResetCause::Truncated, from)),
                 ..FetchPosition::new(position.next, FetchState::AwaitingReset(reset))
             },
         };
         if let Some(to) = end_offset {
-            self.record_reset(key, from, to);
+            self.record_reset(key, ResetCause::Truncated, from, to);
         }
+
         Ok(())
     }
 }

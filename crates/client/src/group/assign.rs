@@ -24,12 +24,14 @@ pub(super) fn range_assign<K: Clone + Ord>(
 ) -> BTreeMap<K, MemberAssignment> {
     let mut assignments: BTreeMap<K, MemberAssignment> =
         members.keys().map(|member| (member.clone(), MemberAssignment::new())).collect();
+
     for (topic, count) in partitions {
         let subscribers: Vec<&K> = members
             .iter()
             .filter_map(|(member, topics)| topics.contains(topic).then_some(member))
             .collect();
         let Ok(subscriber_count) = u32::try_from(subscribers.len()) else { continue };
+
         let mut next = 0;
         for (subscriber, index) in subscribers.into_iter().zip(0_u32..) {
             let extra = u32::from(index < count % subscriber_count);
@@ -41,6 +43,7 @@ pub(super) fn range_assign<K: Clone + Ord>(
             next = end;
         }
     }
+
     assignments
 }
 

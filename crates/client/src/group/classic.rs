@@ -77,6 +77,7 @@ pub(super) async fn join(
     let what = format!("joining group {}", member.coordinator.key);
     let mut retrier = Retrier::new(&member.coordinator.client, &what, RetryPolicy::default());
     retrier.run(member.commit_revoked(&revoked_offsets)).await?;
+
     loop {
         let error = match join_once(member, &owned, &mut retrier).await {
             Ok(assigned) => return Ok(assigned),
@@ -85,12 +86,14 @@ pub(super) async fn join(
             Err(error) if is_fenced(&error) && !owned.is_empty() => return Err(error),
             Err(error) => error,
         };
+
         match error.code() {
             // Retry with the member id that the response assigned.
             Some(ErrorCode::MemberIdRequired) => continue,
             Some(ErrorCode::UnknownMemberId) => *member.membership() = Membership::default(),
             _ => {}
         }
+
         let is_retriable = is_transient(&error);
         retrier.back_off_if(error, is_retriable).await?;
     }
@@ -107,6 +110,7 @@ async fn join_once(
         subscribed: retrier.run(member.subscribed_topics()).await?,
         ..MetadataSnapshot::default()
     };
+
     let Membership { id, generation } = member.membership().clone();
     let topics = snapshot.subscribed.clone();
     let user_data = member.sticky_user_data().clone();
@@ -125,6 +129,7 @@ async fn join_once(
         }],
         ..JoinGroupRequest::default()
     };
+
     let timeout = options.rebalance_timeout + Duration::from_secs(5);
     let joined = connection.send_capped(&request, i16::MAX, timeout).await?;
     if !joined.member_id.is_empty() {
@@ -132,6 +137,7 @@ async fn join_once(
     }
     coordinator.check_error_code(joined.error_code, None)?;
     member.membership().generation = joined.generation_id;
+
     let is_leader = joined.leader == joined.member_id;
     let assignments =
         if is_leader { assign(member, &joined, &mut snapshot).await? } else { BTreeMap::new() };
@@ -147,8 +153,10 @@ async fn join_once(
             .map(|(member, assignment)| encode_assignment(&member, assignment))
             .collect(),
     };
+
     let synced = connection.send_capped(&request, i16::MAX, timeout).await?;
     coordinator.check_error_code(synced.error_code, None)?;
+
     let assigned =
         flatten_assignment(crate::admin::decode_assignment(&synced.assignment).unwrap_or_default());
     if options.protocol == GroupProtocol::Sticky {
@@ -181,9 +189,11 @@ async fn assign(
             )
         })
         .collect();
+
     snapshot.partition_counts =
         members.values().flat_map(|it| &it.topics).map(|topic| (topic.clone(), 0)).collect();
     snapshot.refresh_partition_counts(member).await?;
+
     Ok(match member.options.protocol {
         // A static leader has restarted: the group keeps its assignment, but the leader must still watch the metadata
         // (KIP-814).
@@ -200,6 +210,7 @@ async fn assign(
                 let id = it.member_id.as_str();
                 Some(((instance_id.is_none(), instance_id, id), members.get(id)?.topics.clone()))
             });
+
             let assignor = if protocol == GroupProtocol::RoundRobin {
                 round_robin_assign
             } else {

@@ -34,10 +34,12 @@ pub(super) async fn send_heartbeat(
     revoked_offsets: Offsets,
 ) -> Result<HeartbeatOutcome, ClientError> {
     member.commit_revoked(&revoked_offsets).await?;
+
     let owned = group_by_topic(&owned).into_iter().filter_map(|(topic, all)| {
         let partitions = all.into_iter().map(PartitionIndex::to_wire).collect();
         Some(TopicPartitions { topic_id: *ids.get(&topic)?, partitions })
     });
+
     let heartbeat_guard = member.heartbeat_lock.lock().await;
     let request = ConsumerGroupHeartbeatRequest {
         rack_id: member.rack.clone(),
@@ -50,14 +52,17 @@ pub(super) async fn send_heartbeat(
         topic_partitions: Some(owned.collect()),
         ..base_request(member)
     };
+
     let response = member.coordinator.send(&request, i16::MAX).await?;
     member.coordinator.check_error_code(response.error_code, response.error_message.as_deref())?;
     member.membership().generation = response.member_epoch;
     drop(heartbeat_guard);
+
     let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
     let Some(assignment) = response.assignment else {
         return Ok(HeartbeatOutcome { interval, assigned: None });
     };
+
     let target: BTreeMap<_, _> =
         assignment.topic_partitions.into_iter().map(|it| (it.topic_id, it.partitions)).collect();
     ids.retain(|_, id| target.contains_key(id));
@@ -74,6 +79,7 @@ pub(super) async fn send_heartbeat(
                 .map(|it| (it.name, it.id)),
         );
     }
+
     let assigned = ids.iter().flat_map(|(topic, id)| {
         let all =
             target.get(id).into_iter().flatten().copied().filter_map(PartitionIndex::from_wire);

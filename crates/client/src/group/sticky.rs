@@ -54,6 +54,7 @@ pub(super) fn sticky_assign(
     let assignments = members.keys().map(|id| (id, MemberAssignment::new())).collect();
     let mut balancer =
         Balancer { members, assignments, loads: members.keys().map(|id| (0, id)).collect() };
+
     let mut unassigned = Vec::new();
     for (topic, count) in partition_counts {
         for index in (0..*count).map(PartitionIndex) {
@@ -66,16 +67,19 @@ pub(super) fn sticky_assign(
             }
         }
     }
+
     for (topic, index) in unassigned {
         if let Some((_, least_loaded)) = balancer.least_loaded_subscriber(topic) {
             balancer.update_assignment(least_loaded, topic, |all| all.push(index));
         }
     }
+
     // Each move lowers the sum of the squared loads, so the loop terminates.
     while let Some((from, topic, to)) = balancer.next_move() {
         let index = balancer.update_assignment(from, &topic, Vec::pop);
         balancer.update_assignment(to, &topic, |all| all.extend(index));
     }
+
     for assignment in balancer.assignments.values_mut() {
         assignment.retain(|_, all| !all.is_empty());
     }

@@ -80,6 +80,7 @@ impl GroupConsumer {
     pub(super) fn spawn_due_tasks(&mut self) -> Option<Instant> {
         let now = Instant::now();
         *self.member.last_poll() = now;
+
         let is_classic = self.member.options.protocol != GroupProtocol::Consumer;
         if is_classic && self.state == MemberState::Unjoined {
             self.spawn_join();
@@ -87,9 +88,11 @@ impl GroupConsumer {
         if self.tasks.lookup.is_none() && !self.awaiting_offsets.is_empty() {
             self.spawn_offset_fetch();
         }
+
         if self.state == MemberState::Joining {
             return None;
         }
+
         if self.tasks.next_heartbeat.take_if(|due| *due <= now).is_some() {
             self.spawn_heartbeat(is_classic);
         }
@@ -100,8 +103,11 @@ impl GroupConsumer {
                 TaskResult::MetadataChecked { has_changed: snapshot.has_changed(&member).await }
             });
         }
-        let interval = self.member.options.commit_interval.filter(|_| self.tasks.commit.is_none());
-        if interval.is_some_and(|interval| self.tasks.last_commit + interval <= now) {
+
+        if let Some(interval) = self.member.options.commit_interval
+            && self.tasks.commit.is_none()
+            && self.tasks.last_commit + interval <= now
+        {
             self.tasks.last_commit = now;
             let member = Arc::clone(&self.member);
             let offsets = self.uncommitted_offsets();
@@ -112,12 +118,14 @@ impl GroupConsumer {
                 self.tasks.commit = Some(self.tasks.running.spawn(commit));
             }
         }
+
         self.tasks.next_heartbeat.into_iter().chain(self.tasks.next_metadata_check).min()
     }
 
     fn spawn_join(&mut self) {
         self.state = MemberState::Joining;
         self.tasks = Tasks::new();
+
         let member = Arc::clone(&self.member);
         let owned = self.owned.clone();
         let revoked_offsets = std::mem::take(&mut self.revoked_offsets);
@@ -128,6 +136,7 @@ impl GroupConsumer {
             let _ = joined.send(result.is_ok());
             TaskResult::Joined(result)
         });
+
         // The join may complete while the application is still busy with records that it has polled in the meantime.
         let member = Arc::clone(&self.member);
         self.tasks.keep_alive = Some(self.tasks.running.spawn(async move {
@@ -186,6 +195,7 @@ impl GroupConsumer {
                 return Ok(());
             }
         };
+
         // A cancelled task may still deliver a result, so accept one only from the task that is currently registered.
         let is_current =
             |task: &mut Option<AbortHandle>| task.take_if(|task| task.id() == id).is_some();
@@ -227,6 +237,7 @@ impl GroupConsumer {
             TaskResult::MetadataChecked { has_changed: true } => self.rejoin(),
             TaskResult::MetadataChecked { has_changed: false } => self.schedule_metadata_check(),
         }
+
         Ok(())
     }
 
@@ -330,6 +341,7 @@ impl GroupConsumer {
             self.on_partitions_lost();
             return Err(error);
         }
+
         match error.code() {
             Some(ErrorCode::RebalanceInProgress) => self.rejoin(),
             Some(ErrorCode::UnknownMemberId) => {
@@ -343,6 +355,7 @@ impl GroupConsumer {
                 || matches!(error, ClientError::TimedOut { .. }) => {}
             _ => return Err(error),
         }
+
         Ok(())
     }
 

@@ -27,7 +27,10 @@ impl KerberosLogin {
         let path = |text: String| text.strip_prefix("file:").map(str::to_owned).unwrap_or(text);
         Some(Self {
             principal: option("principal"),
-            keytab: option("keyTab").filter(|_| is_set("useKeyTab")).map(|text| path(text).into()),
+            keytab: match option("keyTab") {
+                Some(keytab) if is_set("useKeyTab") => Some(path(keytab).into()),
+                _ => None,
+            },
             cache: option("ticketCache").map(|cache| format!("FILE:{}", path(cache))),
             service: service.map(str::to_owned).or_else(|| option("serviceName"))?,
         })

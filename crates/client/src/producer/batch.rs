@@ -53,11 +53,7 @@ pub(super) struct ProducerBatch {
 
 impl ProducerBatch {
     /// Creates an empty batch with capacity for the given bytes and records.
-    pub(super) fn new(
-        codec: Compression,
-        (bytes, records): (usize, usize),
-        created: Instant,
-    ) -> Self {
+    pub(super) fn new(codec: Compression, bytes: usize, records: usize, created: Instant) -> Self {
         Self {
             builder: Some(BatchBuilder::with_capacity(codec, bytes)),
             bytes: Bytes::new(),
@@ -122,7 +118,7 @@ impl ProducerBatch {
     /// sequence number.
     pub(super) fn split(&mut self) -> Self {
         let half = self.tags.len() / 2;
-        let mut second = Self::new(self.codec, (0, 0), self.created);
+        let mut second = Self::new(self.codec, 0, 0, self.created);
         second.builder = Some(self.rebuild_record_range(half, self.tags.len()));
         self.builder = Some(self.rebuild_record_range(0, half));
         second.tags = self.tags.split_off(half);

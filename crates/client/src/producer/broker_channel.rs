@@ -121,6 +121,7 @@ impl InFlightRequest {
             Some(Err(error)) => return (Err(Arc::clone(error)), None),
             Some(Ok(None)) | None => return (Ok(None), None),
         };
+
         let Some(found) = find_partition_response(response, queue) else {
             let message = Some("missing from the broker's response".to_owned());
             return (
@@ -131,6 +132,7 @@ impl InFlightRequest {
                 None,
             );
         };
+
         match BrokerError::check(found.error_code, found.error_message.as_deref(), what)
             .requires(Operation::Write, Resource::Topic(&queue.topic))
         {

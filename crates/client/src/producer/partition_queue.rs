@@ -130,8 +130,9 @@ impl PartitionQueue {
     pub(super) fn open_batch(&mut self, now: Instant) {
         self.close_batch();
         let (bytes, records) = self.size_estimate;
-        let capacity = ((bytes + bytes / 4).min(self.batch_bytes), records + 1);
-        self.batches.push_back(ProducerBatch::new(self.options.compression, capacity, now));
+        let capacity = (bytes + bytes / 4).min(self.batch_bytes);
+        let batch = ProducerBatch::new(self.options.compression, capacity, records + 1, now);
+        self.batches.push_back(batch);
     }
 
     /// Appends a record to the open batch; returns the bytes that it occupies.
@@ -171,6 +172,7 @@ impl PartitionQueue {
         if at + 1 == self.batches.len() {
             self.close_batch();
         }
+
         let next = self.batches.get(at)?;
         let sequence_info = match next.sequence_info {
             None if self.options.idempotent => {
@@ -178,6 +180,7 @@ impl PartitionQueue {
             }
             existing => existing,
         };
+
         let next = self.batches.get_mut(at)?;
         send_state.stats.retries += u64::from(!next.bytes.is_empty());
         next.sequence_info = sequence_info;
@@ -190,6 +193,7 @@ impl PartitionQueue {
             );
             return None;
         }
+
         next.request_id = Some(request_id);
         self.in_flight += 1;
         Some(next.bytes.clone())
@@ -212,8 +216,10 @@ impl PartitionQueue {
                 return None;
             }
         };
+
         self.may_pipeline &= self.sequences.is_some_and(|old| old.identity == sequences.identity);
         self.sequences = Some(SequenceState { next: sequences.next.plus(count), ..sequences });
+
         let is_transactional = self.options.transactional_id.is_some();
         Some(SequenceInfo {
             identity: sequences.identity,
@@ -230,11 +236,13 @@ impl PartitionQueue {
         send_state: &mut SendState,
     ) {
         self.in_flight -= 1;
+
         let mut all = self.batches.iter_mut().enumerate();
         let Some((at, batch)) = all.find(|(_, batch)| batch.request_id == Some(request_id)) else {
             return;
         };
         batch.request_id = None;
+
         let error = match result {
             Ok(base) => return self.handle_success(at, base, now, send_state),
             Err(error) => error,
@@ -243,11 +251,13 @@ impl PartitionQueue {
         if code == Some(ErrorCode::DuplicateSequenceNumber) {
             return self.handle_success(at, None, now, send_state);
         }
+
         batch.is_in_doubt |= !code.is_some_and(|code| NOT_WRITTEN_ERRORS.contains(&code));
         self.may_pipeline = false;
         // With idempotence, a later batch fails because of the first one, which does not use up its retries.
         let is_failed_attempt = is_transient(&error) && (at == 0 || !self.options.idempotent);
         batch.failed_attempts = batch.failed_attempts.saturating_add(is_failed_attempt.into());
+
         match code {
             _ if self.options.retries.is_some_and(|retries| retries < batch.failed_attempts) => {
                 self.back_off(Arc::clone(&error), now);
@@ -374,6 +384,7 @@ impl PartitionQueue {
     fn complete(&mut self, at: usize, result: BatchResult, send_state: &mut SendState) {
         let Some(mut batch) = self.batches.remove(at) else { return };
         batch.is_in_doubt |= batch.request_id.is_some();
+
         match &result {
             Ok(_) => {
                 send_state.stats.records += u64::from(batch.record_count());
@@ -390,6 +401,7 @@ impl PartitionQueue {
                 }
             }
         }
+
         let receipt = Receipt {
             topic: Arc::clone(&self.topic),
             partition: self.partition,

@@ -53,10 +53,12 @@ pub(super) async fn run(shared: Arc<SharedProducer>) {
     };
     let mut timer = pin!(tokio::time::sleep_until(Instant::now()));
     let mut finished = None;
+
     loop {
         let (next_wake, results) =
             sender.step(&mut shared.state(), finished.take(), Instant::now());
         deliver_results(&shared, results);
+
         // Do not postpone a running timer: a reset costs a system call, while waking up too early costs only one loop
         // iteration.
         if let Some(next_wake) =
@@ -64,6 +66,7 @@ pub(super) async fn run(shared: Arc<SharedProducer>) {
         {
             timer.as_mut().reset(next_wake);
         }
+
         let completed = std::future::poll_fn(|context| {
             let any = sender
                 .channels
@@ -168,10 +171,12 @@ impl Sender {
         if let Some(failure) = state.send_state.failure.clone() {
             state.for_each_active(|_, queue, send_state| queue.fail_unsent(&failure, send_state));
         }
+
         let skip_linger = state.drain_target.is_some();
         let adds_partitions = state.adds_partitions;
         let needs_producer_id =
             self.shared.options.idempotent && state.send_state.identity.is_none();
+
         let mut unregistered = Vec::new();
         let mut failing = None;
         state.for_each_active(|queue_index, queue, _| {
@@ -193,11 +198,13 @@ impl Sender {
                 }
             }
         });
+
         state.stale_topics.drain(..).for_each(|topic| self.spawn_metadata_refresh(&topic, false));
         self.publish_blocking_error(failing.map(|queue_index| &*state.queue(queue_index)), now);
         if !unregistered.is_empty() && !self.is_registering {
             self.spawn_producer_id_or_add_partitions(state, unregistered);
         }
+
         next_wake
     }
 
@@ -270,6 +277,7 @@ impl Sender {
                         // With acks=0, a broker signals that it is no longer the leader by closing the connection.
                         client.state().topics.clear();
                     }
+
                     let client = client.clone();
                     let node = *node;
                     self.tasks.spawn(async move {
@@ -281,6 +289,7 @@ impl Sender {
                     });
                 }
             }
+
             channel.candidates.clear();
         }
     }
@@ -348,12 +357,14 @@ fn send_produce_request(
         timeout_ms: duration_to_wire_ms(shared.client.options().connection.request_timeout),
         ..ProduceRequest::default()
     };
+
     let request_id = state.send_state.stats.requests;
     let mut queues = Vec::new();
     let mut bytes = 0;
     let served =
         channel.candidates.partition_point(|queue_index| *queue_index <= channel.last_queue);
     channel.candidates.rotate_left(served);
+
     for queue_index in &channel.candidates {
         let Some(queue) = state.queues.get_mut(*queue_index) else { continue };
         let Some(batch) = queue.take_batch(request_id, &mut state.send_state) else { continue };
@@ -364,6 +375,7 @@ fn send_produce_request(
             break;
         }
     }
+
     let Some(last) = queues.last() else { return };
     channel.last_queue = *last;
     state.send_state.stats.requests += 1;

@@ -209,6 +209,7 @@ impl SharedProducer {
             producer_epoch: ProducerEpoch::option_to_wire(old.map(|old| old.epoch)),
             ..InitProducerIdRequest::default()
         };
+
         let what = || "producer id".to_owned();
         let attempt = || async {
             let timeout = self.client.options().connection.request_timeout;
@@ -222,6 +223,7 @@ impl SharedProducer {
                 .requires(Operation::IdempotentWrite, Resource::Cluster)?;
             Ok(response)
         };
+
         let response = match &self.coordinator {
             Some(coordinator) => {
                 coordinator
@@ -230,6 +232,7 @@ impl SharedProducer {
             }
             None => self.client.retry("requesting a producer id", true, attempt).await?,
         };
+
         let missing = || {
             BrokerError { what: what(), code: ErrorCode::InvalidProducerIdMapping, message: None }
                 .into()
@@ -254,6 +257,7 @@ impl SharedProducer {
             v3_and_below_topics: topics.collect(),
             ..Default::default()
         };
+
         // Use at most version 3: later versions of AddPartitionsToTxn are for brokers only.
         let added = coordinator.send_with_retries(&request, 3, |response| {
             let all = response
@@ -272,6 +276,7 @@ impl SharedProducer {
     ) -> Result<(), ClientError> {
         let coordinator = self.coordinator()?;
         let (identity, version) = self.identity_and_version();
+
         let add = AddOffsetsToTxnRequest {
             transactional_id: Str::from(&*coordinator.key),
             producer_id: identity.id.to_wire(),
@@ -281,6 +286,7 @@ impl SharedProducer {
         if version == TV1_REQUEST_VERSION {
             coordinator.send_with_retries(&add, i16::MAX, |it| it.error_code).await?;
         }
+
         let topics = group_offsets_by_topic(
             &position.offsets,
             |partition_index, committed_offset, committed_leader_epoch| {
@@ -307,6 +313,7 @@ impl SharedProducer {
             group_instance_id: position.instance_id.clone(),
             topics: topics.collect(),
         };
+
         let committed = group.send_with_retries(&request, version, |response| {
             root_cause_code(
                 response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code),

@@ -40,22 +40,27 @@ pub(super) fn client_tls<'a>(
 ) -> Result<Arc<ClientTls>, TlsError> {
     let mut settings =
         tls_settings(&|name| raw(name).map(str::trim).filter(|text| !text.is_empty()))?;
+
     let trust_keys = ["ssl.truststore.location", "ssl.truststore.certificates"];
-    if let (None, None) = (&settings.trust_store, &settings.trust_certificates)
+    if settings.trust_store.is_none()
+        && settings.trust_certificates.is_none()
         && let Some(key) = trust_keys.into_iter().find(|key| raw(key).is_some())
     {
         return Err(TlsError::Setting(format!(
             "{key} is empty: set it, or remove it to trust the default CAs"
         )));
     }
+
     // An empty value disables host name verification.
     settings.verify_host = raw("ssl.endpoint.identification.algorithm")
         .is_none_or(|algorithm| !algorithm.trim().is_empty());
+
     // A JKS or PKCS12 key store requires a password, which may be empty.
     if settings.key_store.is_some() && settings.key_store_type != StoreType::Pem {
         let empty = raw("ssl.keystore.password").map(|_| Secret::default());
         settings.key_store_password = settings.key_store_password.or(empty);
     }
+
     ClientTls::client(settings).map(Arc::new)
 }
 
@@ -65,6 +70,7 @@ fn tls_settings<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Result<TlsSettin
         let entries = text(name).unwrap_or_default().split(',').map(str::trim);
         entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
     };
+
     let mut settings = TlsSettings::default();
     settings.key_store = text("ssl.keystore.location").map(PathBuf::from);
     settings.key_store_password = secret("ssl.keystore.password");
@@ -77,16 +83,19 @@ fn tls_settings<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Result<TlsSettin
     settings.cipher_suites = list("ssl.cipher.suites");
     settings.crl_file = text(CRL_FILE_KEY).map(PathBuf::from);
     settings.crl_fetcher = parse_crl_fetch_flag(text(CRL_FETCH_KEY))?.then_some(CRL_FETCHER);
+
     if let Some(kind) = text("ssl.keystore.type") {
         settings.key_store_type = kind.parse()?;
     }
     if let Some(kind) = text("ssl.truststore.type") {
         settings.trust_store_type = kind.parse()?;
     }
+
     let protocols = list("ssl.enabled.protocols");
     if !protocols.is_empty() {
         settings.protocols = protocols;
     }
+
     Ok(settings)
 }
 

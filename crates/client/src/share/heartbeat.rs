@@ -69,11 +69,13 @@ async fn resolve_topic_names(member: &Member, target: &[TopicPartitions]) -> (As
     let find = |id| {
         member.topics.iter().find(|name| client.cached_topic(name).is_some_and(|it| it.0.id == id))
     };
+
     if target.iter().any(|it| find(it.topic_id).is_none()) {
         let _ = client
             .metadata(Some(&Vec::from_iter(member.topics.iter().map(String::as_str))), false)
             .await;
     }
+
     let mut assignment = Vec::new();
     let mut is_complete = true;
     for topic in target {
@@ -84,6 +86,7 @@ async fn resolve_topic_names(member: &Member, target: &[TopicPartitions]) -> (As
         let indexes = topic.partitions.iter().copied().filter_map(PartitionIndex::from_wire);
         assignment.extend(indexes.map(|index| (name.clone(), (topic.topic_id, index))));
     }
+
     (assignment, is_complete)
 }
 

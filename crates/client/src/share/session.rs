@@ -65,10 +65,12 @@ impl ShareSession {
                 .err()
                 .map(Into::into);
         }
+
         let has_acks = !acks.is_empty();
         for (partition_id, gaps) in std::mem::take(&mut self.gaps) {
             acks.entry(partition_id).or_default().extend(gaps);
         }
+
         // A request that renews locks must not fetch.
         let has_renewal =
             acks.values().flatten().any(|(_, kind)| *kind == Acknowledgement::Renew as i8);
@@ -77,6 +79,7 @@ impl ShareSession {
             None if acks.is_empty() => Ok(()),
             None => self.acknowledge(acks, has_renewal, &mut outcome).await,
         };
+
         if let Err(error) = result {
             let client = &self.member.coordinator.client;
             self.partitions.values().for_each(|topic| client.forget_topic(topic));
@@ -91,6 +94,7 @@ impl ShareSession {
             }
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
+
         outcome
     }
 
@@ -134,21 +138,25 @@ impl ShareSession {
         });
         let topics = group_by_topic_id(partitions)
             .map(|(topic_id, partitions)| acknowledge::AcknowledgeTopic { topic_id, partitions });
+
         let (connection, epoch) = self.connect_and_advance_epoch().await?;
         let request = ShareAcknowledgeRequest {
             is_renew_ack: has_renewal,
             topics: topics.collect(),
             ..self.build_acknowledge_request(epoch)
         };
+
         let response = connection.send(&request).await?;
         self.member.check_error_code(response.error_code, response.error_message.as_ref())?;
-        for it in response.responses.iter().flat_map(|topic| &topic.partitions) {
+
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
             if let Err(rejection) =
-                self.member.check_error_code(it.error_code, it.error_message.as_ref())
+                self.member.check_error_code(partition.error_code, partition.error_message.as_ref())
             {
                 outcome.unconfirmed = Some(rejection.into());
             }
         }
+
         Ok(())
     }
 
@@ -170,12 +178,14 @@ impl ShareSession {
         {
             acks.entry(*partition_id).or_default();
         }
+
         // A partition listed in a request joins the session, unless the request also lists it as forgotten.
         let forgotten = removed
             .keys()
             .chain(acks.keys())
             .filter(|partition_id| !self.partitions.contains_key(partition_id));
         let forgotten = group_by_topic_id(forgotten.map(|(id, index)| (*id, index.to_wire())));
+
         let batch = |(first_offset, last_offset, kind)| fetch::AcknowledgementBatch {
             first_offset,
             last_offset,
@@ -188,6 +198,7 @@ impl ShareSession {
                 fetch::FetchPartition { partition_index: index.to_wire(), acknowledgement_batches },
             )
         });
+
         let (connection, share_session_epoch) = self.connect_and_advance_epoch().await?;
         let options = &self.member.options;
         let limit = |it| i32::try_from(it).unwrap_or(i32::MAX);
@@ -209,10 +220,12 @@ impl ShareSession {
                 .map(|(topic_id, partitions)| fetch::ForgottenTopic { topic_id, partitions })
                 .collect(),
         };
+
         let timeout =
             self.member.coordinator.client.options().connection.request_timeout + options.max_wait;
         let response = connection.send_capped(&request, i16::MAX, timeout).await?;
         self.member.check_error_code(response.error_code, response.error_message.as_ref())?;
+
         let mut has_errors = false;
         for topic in response.responses {
             for data in topic.partitions {
@@ -220,9 +233,11 @@ impl ShareSession {
                 self.handle_partition_data(topic.topic_id, data, outcome)?;
             }
         }
+
         if has_errors && outcome.records.is_empty() {
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
+
         Ok(())
     }
 
@@ -238,6 +253,7 @@ impl ShareSession {
         {
             outcome.unconfirmed = Some(rejection.into());
         }
+
         let partition_id =
             (id, PartitionIndex::from_wire(data.partition_index).unwrap_or_default());
         let Some(topic) = self.partitions.get(&partition_id) else { return Ok(()) };
@@ -250,6 +266,7 @@ impl ShareSession {
                 .take()
                 .or_else(|| Some(rejection.into()).filter(|it| !is_transient(it)));
         }
+
         let invalid = |reason| ClientError::Records {
             what: format!("records of {topic}-{}", partition_id.1),
             reason,
@@ -272,6 +289,7 @@ impl ShareSession {
                 .map_err(invalid)?;
             }
         }
+
         let mut records = records.into_iter().peekable();
         for range in data.acquired_records {
             let deliveries = range.delivery_count.unsigned_abs();
@@ -288,6 +306,7 @@ impl ShareSession {
                 }
             }
         }
+
         Ok(())
     }
 

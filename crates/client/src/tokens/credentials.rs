@@ -51,10 +51,12 @@ impl ProviderCredentials {
             let text = setting(name).or_else(option).filter(|text| !text.is_empty());
             text.map(str::to_owned)
         };
+
         let id = "sasl.oauthbearer.client.credentials.client.id";
         let secret = "sasl.oauthbearer.client.credentials.client.secret";
         let client_id = text(id, "clientId");
         let scope = text("sasl.oauthbearer.scope", "scope");
+
         let retriever = setting("sasl.oauthbearer.jwt.retriever.class");
         let role = if retriever.is_some_and(|class| class.ends_with(".JwtBearerJwtRetriever")) {
             AssertionRole::Grant
@@ -68,6 +70,7 @@ impl ProviderCredentials {
                 url_encoded: is_enabled(setting, "sasl.oauthbearer.header.urlencode"),
             }));
         };
+
         Ok(Self::Assertion { assertion: Box::new(Assertion::from_settings(setting)?), role, scope })
     }
 
@@ -100,10 +103,12 @@ impl Assertion {
             parse_number(setting, name)
                 .map(|set| Duration::from_secs(set.unwrap_or(default_seconds).into()))
         };
+
         let key = "sasl.oauthbearer.assertion.algorithm";
         let name = setting(key).unwrap_or("RS256");
         let unsupported = || LoginError::Unsupported { key, value: name.to_owned() };
         let key_file = "sasl.oauthbearer.assertion.private.key.file";
+
         Ok(Self::Signed {
             claims: AssertionClaims {
                 issuer: text(ISSUER_KEY),
@@ -134,8 +139,9 @@ impl Assertion {
                     claims.write(algorithm.name(), template, now(), ottla_sys::random_bytes());
                 let path = template_file.as_deref().unwrap_or_default();
                 let unsigned = unsigned.map_err(|error| format!("template {path}: {error}"))?;
-                let (key, description) =
-                    (read_secret_file("key", key_file).await?, format!("key {key_file}"));
+
+                let key = read_secret_file("key", key_file).await?;
+                let description = format!("key {key_file}");
                 let signature =
                     algorithm.sign(unsigned.as_bytes(), &key, passphrase.as_ref(), &description);
                 Ok(unsigned.signed(&signature.map_err(|error| error.to_string())?))

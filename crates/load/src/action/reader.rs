@@ -211,12 +211,14 @@ pub(super) fn record_received<'a>(
     let now = runner.now();
     let count = records.len() as u64;
     let start = shared.clock.to_unix_time(Duration::ZERO);
+
     // Skip records sent before this run started. Always keep this run's own records: their send time is truncated to
     // microseconds, so it can appear to precede the start.
     let mut stamped: Vec<_> = records
         .filter_map(|record| Some((RecordStamp::from_record(record)?, record)))
         .filter(|(stamp, _)| stamp.run_id == shared.run_id || start <= stamp.due)
         .collect();
+
     runner.records.lock().received += count;
     let mut meter = runner.meter.lock();
     meter.increment_counter(Metric::Received, now, count);
@@ -232,6 +234,7 @@ pub(super) fn record_received<'a>(
         }
     }
     drop(meter);
+
     stamped.retain(|(stamp, _)| stamp.run_id == shared.run_id && !stamp.is_copy);
     if let Some((deliveries, subscription)) = runner.deliveries.as_ref().zip(subscription) {
         let mut deliveries = deliveries.lock();
@@ -248,6 +251,7 @@ pub(super) fn record_received<'a>(
             );
         }
     }
+
     if scenario.is_checked {
         let changed: Vec<_> =
             stamped.iter().filter(|(stamp, record)| !stamp.matches(record)).collect();
@@ -270,6 +274,7 @@ pub(crate) async fn start_readers(
     let Some(settings @ ReaderSettings { subscriptions, backlog, .. }) = scenario.readers() else {
         return Ok(tasks);
     };
+
     let consumers = shared.segment.share_of(settings.consumers as u64).max(1) as usize;
     for subscription in 0..subscriptions {
         let readers = match &scenario.group {
@@ -283,6 +288,7 @@ pub(crate) async fn start_readers(
                 group_readers(runner, &name, settings.has_group_per_topic, consumers).await?
             }
         };
+
         for mut reader in readers {
             reader.subscription = Some(subscription);
             let assigned = Arc::new(AtomicUsize::new(usize::MAX));
@@ -290,6 +296,7 @@ pub(crate) async fn start_readers(
             assigned_counts.push(assigned);
         }
     }
+
     // Wait until every consumer has joined (`usize::MAX` means not yet) and all partitions are assigned, or until the
     // setup timeout. If the load is split into segments, skip the partition count: other machines own some partitions.
     let partitions: usize =
@@ -299,11 +306,13 @@ pub(crate) async fn start_readers(
             .iter()
             .fold(0_usize, |sum, assigned| sum.saturating_add(assigned.load(Relaxed)))
     };
+
     while assigned() == usize::MAX
         || (shared.segment.is_full() && assigned() != partitions * subscriptions)
     {
         sleep(POLL_INTERVAL / 5).await;
     }
+
     Ok(tasks)
 }
 

@@ -99,14 +99,17 @@ impl ShareWorker {
             let topics = runner.scenario.topics.clone();
             ShareConsumer::new(self.client.clone(), &group, topics, runner.settings.share.clone())
         });
+
         let records = member.poll(POLL_INTERVAL).await?;
         record_received(runner, records.iter().map(|it| &it.record), None);
         let redeliveries = records.iter().filter(|it| it.deliveries > 1).count() as u64;
         runner.meter.lock().increment_counter(Metric::Redeliveries, runner.now(), redeliveries);
+
         let checked = check_not_accepted(
             &runner.accepted.lock().confirmed,
             records.iter().map(|it| &it.record),
         );
+
         let mut accepted = Vec::new();
         for shared in &records {
             // Releasing a record only once keeps it below the delivery count limit.
@@ -125,10 +128,12 @@ impl ShareWorker {
                 member.acknowledge(shared, Acknowledgement::Release);
             }
         }
+
         insert_offsets(&mut runner.accepted.lock().sent, &accepted);
         member.commit().await?;
         runner.surplus.fetch_add(accepted.len() as u64, Relaxed);
         insert_offsets(&mut runner.accepted.lock().confirmed, &accepted);
+
         checked.map(|()| !records.is_empty())
     }
 

@@ -56,6 +56,7 @@ impl TransactionWorker {
                     }
                     records = reader.poll().await?;
                 }
+
                 iteration.due = self.runner.now();
                 match (self.writer.send_copies(iteration, &records).await, reader.group_consumer())
                 {
@@ -66,6 +67,7 @@ impl TransactionWorker {
                 }
             }
         };
+
         self.abort_accumulator = self.abort_accumulator.fract() + self.abort_rate;
         let mut outcome = Outcome::Failed;
         if result.is_ok() && self.abort_accumulator < 1.0 {
@@ -76,6 +78,7 @@ impl TransactionWorker {
                 Err(_) => Outcome::Unknown,
             };
         }
+
         let aborted =
             if outcome == Outcome::Failed { self.writer.producer.abort().await } else { Ok(()) };
         self.runner.shared.journal.lock().record_transaction(
@@ -83,6 +86,7 @@ impl TransactionWorker {
             first..self.writer.next_number,
             outcome,
         );
+
         if outcome == Outcome::Acked {
             self.runner.records.lock().commits += 1;
             self.runner.meter.lock().record_latency(
@@ -94,12 +98,14 @@ impl TransactionWorker {
         } else if let Some(member) = self.reader.as_mut().and_then(Reader::group_consumer) {
             member.rewind_to_committed();
         }
+
         if outcome == Outcome::Unknown || aborted.is_err() {
             // A new producer with the same transactional ID makes the coordinator complete the old producer's open
             // transaction.
             self.writer = Writer::new(&self.runner, 0, Some(self.transactional_id.clone()));
             self.writer.prepare().await?;
         }
+
         result.and(aborted)
     }
 

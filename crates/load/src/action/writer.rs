@@ -88,6 +88,7 @@ impl Writer {
             let keys = scenario.keys.map(|space| KeySequence { space, seed });
             (journal.add_writer(runner.index, keys), keys)
         };
+
         let is_transactional = transactional_id.is_some();
         let tracker = Arc::new(ReceiptTracker {
             runner: Arc::clone(runner),
@@ -95,11 +96,13 @@ impl Writer {
             is_transactional,
             pending: Mutex::default(),
         });
+
         let mut options = settings.producer.clone();
         options.transactional_id = transactional_id;
         options.create_topics = false;
         let client = Client::new(settings.client.clone());
         let receiver = Arc::clone(&tracker);
+
         let shares = runner.shared_producer_count().unwrap_or(1).min(scenario.topics.len());
         Self {
             producer: Producer::with_receipts(client.clone(), options, move |receipt| {
@@ -142,6 +145,7 @@ impl Writer {
                     }
                 }
             };
+
             // Abort the sends when the inbox closes. With a full buffer and no reachable broker, a send would otherwise
             // keep blocking.
             let inbox_closed = async {
@@ -155,12 +159,14 @@ impl Writer {
                 () = inbox_closed => break,
             }
         }
+
         // The records of iterations that were still queued also have no response.
         for iteration in iterations.into_iter().chain(std::iter::from_fn(|| inbox.try_recv().ok()))
         {
             self.begin_iteration(iteration, self.tracker.runner.scenario.records);
         }
         self.tracker.abandon();
+
         if self.tracker.runner.settings.producer.acks == Acks::None {
             let wait = async {
                 for topic in &self.topics {
@@ -182,9 +188,11 @@ impl Writer {
         if scenario.is_checked {
             shared.journal.lock().track_records(self.tracker.writer, scenario.records);
         }
+
         let due = shared.clock.to_unix_time(iteration.due);
         let timestamp = Timestamp(due.as_millis() as i64);
         let topic = self.topics.front().map_or("", String::as_str);
+
         for number in numbers.clone() {
             let stamp_number = u32::try_from(number).unwrap_or(u32::MAX);
             let (key, value) = self.generator.next(number, timestamp.0);
@@ -201,15 +209,18 @@ impl Writer {
                 },
             }
             .encode();
+
             let record = NewRecord {
                 timestamp,
                 key,
                 value: Some(value),
                 headers: &[(RecordStamp::HEADER, Some(stamp.as_flattened()))],
             };
+
             let pushed = self.producer.push(topic, None, &record, number).await;
             pushed.inspect_err(|error| self.tracker.fail_unsent(number..numbers.end, error))?;
         }
+
         Ok(())
     }
 
@@ -272,6 +283,7 @@ impl ReceiptTracker {
                 if receipt.is_in_doubt { Outcome::Unknown } else { Outcome::Failed }
             }
         };
+
         if runner.scenario.is_checked {
             let mut journal = runner.shared.journal.lock();
             let position = (
@@ -280,6 +292,7 @@ impl ReceiptTracker {
             );
             journal.record_batch_result(self.writer, &receipt.tags, position, outcome);
         }
+
         let result = match &receipt.result {
             Ok(_) => ProduceResult::Acknowledged(receipt.bytes as u64),
             Err(error) => ProduceResult::from_error(error, receipt.is_in_doubt),
@@ -309,7 +322,8 @@ impl ReceiptTracker {
     /// Counts the records that are still in flight as failed, with their age as the latency. A later response only
     /// reaches the journal.
     pub(super) fn abandon(&self) {
-        let (mut pending, now) = (self.pending.lock(), self.runner.now());
+        let mut pending = self.pending.lock();
+        let now = self.runner.now();
         for entry in pending.drain(..).filter(|it| it.in_flight > 0) {
             self.excuse_delivery(entry.numbers.clone(), ProduceResult::NoResponse);
             self.runner.records.lock().failed += entry.in_flight;
@@ -327,7 +341,9 @@ impl ReceiptTracker {
         let mut ended = Vec::new();
         let mut total = 0;
         let has_failed = !matches!(result, ProduceResult::Acknowledged(_));
-        let (mut pending, mut meter) = (self.pending.lock(), runner.meter.lock());
+
+        let mut pending = self.pending.lock();
+        let mut meter = runner.meter.lock();
         while let Some(first) = numbers.peek() {
             let at = pending.partition_point(|it| it.numbers.end <= *first);
             let Some(entry) = pending.get_mut(at) else { break };
@@ -337,12 +353,17 @@ impl ReceiptTracker {
             if result != ProduceResult::Rejected {
                 entry.record_latencies(&mut meter, now, count);
             }
+
             total += count;
             entry.in_flight -= count;
             entry.has_failed |= has_failed;
-            ended.extend((entry.in_flight == 0).then_some((entry.iteration, entry.has_failed)));
+            if entry.in_flight == 0 {
+                ended.push((entry.iteration, entry.has_failed));
+            }
         }
+
         while pending.pop_front_if(|it| it.in_flight == 0).is_some() {}
+
         meter.add((Metric::ProduceFailed, None), now, f64::from(has_failed), total);
         match result {
             ProduceResult::Acknowledged(bytes) if total > 0 => {
@@ -354,6 +375,7 @@ impl ReceiptTracker {
             _ => runner.records.lock().failed += total,
         }
         drop((pending, meter));
+
         if !self.is_transactional && !ended.is_empty() {
             runner.finish_iterations(&ended, now);
         }

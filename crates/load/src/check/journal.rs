@@ -171,8 +171,8 @@ impl Journal {
     }
 
     pub(crate) fn record_consumed(&mut self, stamp: RecordStamp) {
-        if let Some(entry) =
-            self.entry(stamp.writer, stamp.number.into()).filter(|_| !stamp.is_copy)
+        if let Some(entry) = self.entry(stamp.writer, stamp.number.into())
+            && !stamp.is_copy
         {
             entry.observation = entry.observation.max(ReadStatus::Consumed);
         }

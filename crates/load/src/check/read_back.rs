@@ -40,6 +40,7 @@ pub(crate) async fn read_back(
     let mut reader = TopicReader { admin, shared, journal, stall_timeout, read: 0, progress };
     let mut verdict = CheckResults::default();
     let checked = || scenarios.iter().enumerate().filter(|(_, it)| !it.checks().is_empty());
+
     // For each readable topic, whether retention and compaction have left all of this run's records in place.
     let mut is_intact = BTreeMap::new();
     for topic in checked().flat_map(|(_, it)| &it.topics).collect::<BTreeSet<_>>() {
@@ -55,9 +56,11 @@ pub(crate) async fn read_back(
             }
         }
     }
+
     for (number, scenario) in checked() {
         let unread = scenario.topics.iter().filter(|topic| !is_intact.contains_key(topic)).count();
         verdict.add_counts(number, Check::Readable, scenario.topics.len(), unread as u64);
+
         let Some(source) = scenario.source_topic() else { continue };
         let can_count_copies = shared.segment.is_full()
             && scenario.topics.iter().all(|it| is_intact.get(it) == Some(&true));
@@ -75,6 +78,7 @@ pub(crate) async fn read_back(
                 .push(format!("could not count the records copied by scenario {}", scenario.name)),
         }
     }
+
     reader.journal.verify(&mut verdict);
     verdict
 }
@@ -95,6 +99,7 @@ impl TopicReader<'_> {
             sleep(POLL_INTERVAL).await;
             ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
         }
+
         let starts = self.shared.start_offsets.get(&**topic).cloned().unwrap_or_default();
         let policy = self
             .admin
@@ -107,10 +112,12 @@ impl TopicReader<'_> {
         let is_compacted = policy
             .iter()
             .flatten()
-            .any(|it| it.value.as_ref().is_some_and(|it| it.contains("compact")));
+            .any(|config| config.value.as_ref().is_some_and(|value| value.contains("compact")));
+
         for log in self.partition_states(topic) {
             log.last_offsets = is_compacted.then(HashMap::new);
         }
+
         self.read_records(topic, &starts, &ends).await?;
         let mut verifiable_from = self.list_offsets(topic, OffsetSpec::Earliest).await?;
         if is_compacted {
@@ -119,6 +126,7 @@ impl TopicReader<'_> {
             verifiable_from
                 .extend(ends.iter().filter(|(index, end)| Some(*end) < new_ends.get(index)));
         }
+
         let start_has_advanced = |index, first: &Offset| starts.get(&index) < Some(first);
         for log in self.partition_states(topic) {
             log.verifiable_from = verifiable_from
@@ -127,6 +135,7 @@ impl TopicReader<'_> {
                 .filter(|it| start_has_advanced(log.index, it))
                 .unwrap_or_default();
         }
+
         Ok(!is_compacted
             && !verifiable_from.iter().any(|(index, first)| start_has_advanced(*index, first)))
     }
@@ -176,9 +185,11 @@ impl TopicReader<'_> {
         ends.keys().for_each(|index| {
             consumer.assign(topic, *index, starts.get(index).copied().unwrap_or_default())
         });
+
         let sent = self.journal.writers.iter().map(|it| it.entries.len() as u64).sum();
         let mut deadline = Instant::now() + self.stall_timeout;
         let mut furthest = 0;
+
         while consumer.positions().filter(|(_, index, next)| ends.get(index) <= Some(next)).count()
             < ends.len()
         {
@@ -186,6 +197,7 @@ impl TopicReader<'_> {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => continue,
                 polled => polled?,
             };
+
             for batch in records.chunk_by(|one, next| one.partition == next.partition) {
                 let log = self.journal.get_or_add_partition(
                     topic,
@@ -194,6 +206,7 @@ impl TopicReader<'_> {
                 batch.iter().for_each(|record| self.record_read(log, record));
             }
             (self.progress)(self.read, sent);
+
             let reached = consumer
                 .positions()
                 .map(|(_, index, next)| ends.get(&index).map_or(0, |end| end.0.min(next.0)))
@@ -211,6 +224,7 @@ impl TopicReader<'_> {
                 });
             }
         }
+
         Ok(())
     }
 }

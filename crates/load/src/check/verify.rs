@@ -58,6 +58,7 @@ impl Journal {
             self.verify_unchanged(writer, verdict);
             self.verify_exactly_once(writer, verdict);
         }
+
         if skipped > 0 {
             verdict.warnings.push(format!("{skipped} records were not checked: they could not be read, or retention or compaction may \
                  have removed them"));
@@ -125,6 +126,7 @@ impl Journal {
         let mut unknown = Vec::new();
         let carried = acked.len();
         let mut read_back = 0;
+
         for (number, entry) in chunk {
             let read = Read {
                 partition: entry.log,
@@ -144,6 +146,7 @@ impl Journal {
                 // offset, which may now belong to another record.
                 _ => acked.push(Sent { offset: None, ..sent(&read) }),
             }
+
             if entry.observation == ReadStatus::ReadBack
                 || (entry.outcome, entry.observation) == (Outcome::Failed, ReadStatus::Consumed)
             {
@@ -156,6 +159,7 @@ impl Journal {
                 }));
             }
         }
+
         let expected = acked.len() - carried;
         let operations = [
             OperationKind::Send(acked, Outcome::Acked),
@@ -163,13 +167,14 @@ impl Journal {
             OperationKind::Send(unknown, Outcome::Unknown),
             OperationKind::Poll(reads),
         ];
+
         let report = ottla_history::check(&operations.map(|deed| Operation {
             client: ClientId(0),
             begun: MonoTime::ZERO,
             ended: MonoTime::ZERO,
             deed,
         }));
-        self.add_chunk_results(writer, chunk, (&report, expected, read_back), verdict);
+        self.add_chunk_results(writer, chunk, &report, expected, read_back, verdict);
     }
 
     /// Adds a chunk's results to the verdict. `expected` is the number of records that must be in the log, and
@@ -178,7 +183,9 @@ impl Journal {
         &self,
         writer: &WriterState,
         chunk: &[(u32, &RecordEntry)],
-        (report, expected, read_back): (&ottla_history::Report, usize, usize),
+        report: &ottla_history::Report,
+        expected: usize,
+        read_back: usize,
         verdict: &mut CheckResults,
     ) {
         for (check, checked, anomaly, problem) in [
@@ -213,6 +220,7 @@ impl Journal {
                 });
             }
         }
+
         verdict.add_counts(writer.scenario, Check::Offsets, read_back, 0);
         for (_, entry) in chunk.iter().filter(|(_, entry)| entry.has_wrong_offset) {
             verdict.add_counts(writer.scenario, Check::Offsets, 0, 1);
@@ -233,15 +241,15 @@ impl Journal {
                     });
                 }
             };
+
         for numbers in &writer.transactions {
             let entries = writer.entries.get(numbers.clone()).unwrap_or_default();
+            let Some(first) = entries.first() else { continue };
             let mut numbered = (numbers.start as u32..).zip(entries);
-            let Some(first) = entries
-                .first()
-                .filter(|_| !numbered.any(|(number, it)| self.may_be_missing(writer, number, it)))
-            else {
+            if numbered.any(|(number, entry)| self.may_be_missing(writer, number, entry)) {
                 continue;
-            };
+            }
+
             let once =
                 entries.iter().filter(|entry| entry.observation == ReadStatus::ReadBack).count();
             let twice = writer.duplicates.range(numbers.start as u32..numbers.end as u32).count();
@@ -257,6 +265,7 @@ impl Journal {
             };
             record_result(writer.scenario, first, is_complete || is_absent, &problem);
         }
+
         let numbered = (0..).zip(&writer.entries);
         for (_, entry) in numbered.filter(|(number, it)| !self.may_be_missing(writer, *number, it))
         {
@@ -265,6 +274,7 @@ impl Journal {
             else {
                 continue;
             };
+
             let expected =
                 u8::from(entry.observation == ReadStatus::ReadBack && entry.offset() < Some(end));
             if expected.max(entry.copies) > 0 {

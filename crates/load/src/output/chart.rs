@@ -40,12 +40,14 @@ impl Chart {
         if self.lines.is_empty() {
             return String::new();
         }
+
         let grid_lines = self.grid_lines();
         let scale = |value: f64| if self.is_logarithmic { value.max(1e-3).log10() } else { value };
         let [low, high] = [grid_lines.first(), grid_lines.last()]
             .map(|level| scale(level.copied().unwrap_or_default()));
         let y = |value| 100.0 - 100.0 * (scale(value) - low) / (high - low);
         let x = |position: f64| (100.0 * position / self.width).min(100.0);
+
         let mut html = format!("<figure><figcaption><h3>{}</h3>", self.title);
         html.extend(
             self.lines
@@ -54,6 +56,7 @@ impl Chart {
                 .map(|((name, _), at)| format!("<span class='key c{at}'>{name}</span>")),
         );
         html += "</figcaption><div class=plot>";
+
         for (from, to, name) in &self.spans {
             html += &format!(
                 "<div class=span style='left:{:.2}%;width:{:.2}%'>{}</div>",
@@ -73,10 +76,12 @@ impl Chart {
             format!("<span class=tick style='left:{:.2}%'>{name}</span>", x(*position))
         }));
         html.extend(self.limits.iter().map(|it| it.render_html(y(it.value))));
+
         html += &format!(
             "<svg viewBox='0 0 100 100' preserveAspectRatio=none role=img aria-label='{}'>",
             self.title
         );
+
         // The maximum goes below the other lines, which it would hide wherever they are equal.
         let mut lines: Vec<_> = self.lines.iter().zip(0..).collect();
         lines.sort_by_key(|((name, _), _)| name != "max");
@@ -86,6 +91,7 @@ impl Chart {
             let points = points.map(|((position, _), value)| Some((x(*position), y((*value)?))));
             html += &render_line(&format!("c{at}{class}"), &Vec::from_iter(points));
         }
+
         let width = 100.0 / self.positions.len() as f64;
         for (at, (position, name)) in self.positions.iter().enumerate() {
             let values = self.lines.iter().filter_map(|(line, values)| {
@@ -97,6 +103,7 @@ impl Chart {
                 "<rect x={left:.2} width={width:.2} height=100><title>{name}{values}</title></rect>"
             );
         }
+
         html + "</svg></div></figure>\n"
     }
 

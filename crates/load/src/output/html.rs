@@ -35,12 +35,14 @@ pub(super) fn render_page(summary: &Summary) -> String {
         RunOutcome::Interrupted => ("bad", "Interrupted"),
         RunOutcome::TeardownTimeout | RunOutcome::Failed => ("bad", "Failed"),
     };
+
     let name = escape_html(&summary.plan.name);
     let brokers = escape_html(&summary.brokers);
     let start_time = format_date(summary.started, "%Y-%m-%d %H:%M UTC");
     let length = format_duration(millis(summary.totals.to));
     let style = include_str!("report.css");
     let version = env!("CARGO_PKG_VERSION");
+
     let warnings: String = summary
         .warnings
         .iter()
@@ -52,10 +54,12 @@ pub(super) fn render_page(summary: &Summary) -> String {
         .iter()
         .map(|it| format!("<p class='warning failure'>{}</p>", escape_html(it)))
         .collect();
+
     let tiles = summary_tiles(summary);
     let verdicts = threshold_and_check_tables(summary);
     let charts = render_charts(summary);
     let tables = render_metric_tables(summary);
+
     format!(
         "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=viewport \
          content='width=device-width,initial-scale=1'>\n<meta http-equiv=content-security-policy \
@@ -71,6 +75,7 @@ pub(super) fn render_page(summary: &Summary) -> String {
 fn summary_tiles(summary: &Summary) -> String {
     let totals = &summary.totals;
     let mut html = iterations_tile(summary);
+
     for (name, records, data) in [
         ("Sent", Metric::Sent, Metric::DataSent),
         ("Received", Metric::Received, Metric::DataReceived),
@@ -81,10 +86,12 @@ fn summary_tiles(summary: &Summary) -> String {
             format_count(count),
             summary.format_cell(&totals.total(data), Stat::Rate)
         );
-        html.extend((count > 0.0).then(|| {
-            tile(name, &format!("{}/s", format_count(count / totals.seconds())), &note, false)
-        }));
+        if count > 0.0 {
+            let rate = format!("{}/s", format_count(count / totals.seconds()));
+            html += &tile(name, &rate, &note, false);
+        }
     }
+
     let first = LATENCIES
         .iter()
         .map(|(metric, name)| (totals.total(*metric), *metric, name))
@@ -100,6 +107,7 @@ fn summary_tiles(summary: &Summary) -> String {
             is_crossed,
         );
     }
+
     let [errors, failed, undelivered] =
         [Metric::Errors, Metric::ProduceFailed, Metric::Undelivered].map(|it| totals.total(it).sum);
     let note =
@@ -146,15 +154,14 @@ fn limits(summary: &Summary, metric: Metric) -> Vec<Limit> {
             let is_crossed = !condition.is_met_by(value);
             match limits.iter_mut().find(|it| it.value == condition.limit) {
                 Some(same) => {
-                    (same.label, same.is_crossed) = (
-                        format!("{}, {label}", same.label.trim_end()),
-                        same.is_crossed || is_crossed,
-                    )
+                    same.label = format!("{}, {label}", same.label.trim_end());
+                    same.is_crossed |= is_crossed;
                 }
                 None => limits.push(Limit { value: condition.limit, label, is_crossed }),
             }
         }
     }
+
     limits
 }
 
@@ -171,6 +178,7 @@ fn threshold_and_check_tables(summary: &Summary) -> String {
             if it.holds { it.actual } else { format!("<b class=bad>{}</b>", it.actual) },
         ]
     });
+
     let checks = summary.checks().map(|(check, passed, failed)| {
         let examples: String = summary
             .examples
@@ -185,6 +193,7 @@ fn threshold_and_check_tables(summary: &Summary) -> String {
             failed.to_string(),
         ]
     });
+
     render_table(&["Thresholds", "measured"], thresholds)
         + &render_table(&["Log checks", "passed", "failed"], checks)
 }
@@ -203,7 +212,9 @@ fn render_charts(summary: &Summary) -> String {
             ..time_chart(summary, &format!("{name} latency"), format_duration, &lines)
         });
     }
+
     all.push(percentile_chart(summary));
+
     let rates = |title, format_value, lines: [(&str, Metric); 2]| {
         time_chart(
             summary,
@@ -233,6 +244,7 @@ fn render_charts(summary: &Summary) -> String {
         format_count,
         [("errors", Metric::Errors), ("dropped iterations", Metric::Dropped)],
     ));
+
     all.into_iter().map(Chart::render_html).collect()
 }
 
@@ -245,9 +257,11 @@ fn time_chart(
     let labeled = |seconds: f64| (seconds, format_duration(seconds * 1e3));
     let width = summary.timeline.last().map_or(1.0, |last| last.end.as_secs_f64()).max(1e-3);
     let base = [3600.0, 60.0].into_iter().find(|base| 2.5 * base < width).unwrap_or(1.0);
+
     let ticks = (0..)
         .map(|at| f64::from(at) * tick_interval(width / base * 0.95) * base)
         .take_while(|tick| *tick <= width);
+
     let faults = summary.faults.iter().map(|it| {
         (
             it.start.as_secs_f64(),
@@ -256,9 +270,11 @@ fn time_chart(
         )
     });
     let warmup = summary.totals.from.as_secs_f64();
+
     let line = |(name, metric, stat): &(&str, Metric, Stat)| {
         ((*name).to_owned(), summary.timeline.iter().map(|it| it.get(*metric, *stat)).collect())
     };
+
     Chart {
         title: title.to_owned(),
         positions: summary
@@ -281,6 +297,7 @@ fn percentile_chart(summary: &Summary) -> Chart {
     let percent = |nines: f64| 100.0 - 100.0 * 0.1_f64.powf(nines);
     let labeled = |nines| (nines, format!("{}%", format_number(percent(nines), 3)));
     let positions: Vec<_> = (0..=80).map(|at| labeled(f64::from(at) / 20.0)).collect();
+
     let line = |(metric, name): (Metric, &str)| {
         let values = summary.totals.total(metric);
         (
@@ -291,11 +308,11 @@ fn percentile_chart(summary: &Summary) -> Chart {
                 .collect(),
         )
     };
-    let title = "Percentiles".to_owned();
+
     let lines = LATENCIES.map(line).into();
     let ticks = [0.0, 1.0, 2.0, 3.0, 4.0].map(labeled).into();
     Chart {
-        title,
+        title: "Percentiles".to_owned(),
         positions,
         width: 4.0,
         ticks,
@@ -319,9 +336,11 @@ fn render_metric_tables(summary: &Summary) -> String {
             .chain(stats.iter().map(|it| summary.format_cell(&row.values, *it)))
             .collect()
     });
+
     let others = others
         .iter()
         .map(|row| [vec![escape_html(&row.name)], summary.format_cells(&row.values)].concat());
+
     let scenarios =
         summary.plan.describe().zip(&summary.scenarios).map(|((name, description), progress)| {
             let counts = progress.outcomes().map(|(_, count)| count.to_string());
@@ -330,6 +349,7 @@ fn render_metric_tables(summary: &Summary) -> String {
                 .chain(counts)
                 .collect()
         });
+
     let others = render_table(&["Other metrics", "", ""], others);
     let scenarios = render_table(
         &["Scenarios", "succeeded", "failed", "unfinished", "cancelled", "dropped"],

@@ -61,11 +61,13 @@ pub(super) fn build_result_json(summary: &Summary) -> Value {
     let periods = || points().map(|(period, _)| period);
     let over_time =
         |metric, stat| periods().map(move |period| period.get(metric, stat).unwrap_or_default());
+
     let mut fields = workload_fields(summary);
     fields.insert("publishRate".into(), over_time(Metric::Sent, Stat::Rate).collect());
     fields.insert("publishErrorRate".into(), periods().map(|period| period.failed_rate).collect());
     fields.insert("consumeRate".into(), over_time(Metric::Received, Stat::Rate).collect());
     fields.insert("backlog".into(), points().map(|(_, backlog)| *backlog).collect());
+
     for (metric, name, total) in [
         (Metric::Ack, "publishLatency", "aggregatedPublishLatency"),
         (Metric::SendDelay, "publishDelayLatency", "aggregatedPublishDelayLatency"),
@@ -75,6 +77,7 @@ pub(super) fn build_result_json(summary: &Summary) -> Value {
         let to_json = |millis: f64| {
             if metric == Metric::SendDelay { json!((millis * 1e3) as u64) } else { json!(millis) }
         };
+
         let values = summary.totals.total(metric);
         let aggregated = |stat| to_json(values.stat(stat, 1.0).unwrap_or_default());
         for (stat, suffix) in TimelinePoint::TREND_STATS.into_iter().zip(STAT_SUFFIXES) {
@@ -82,6 +85,7 @@ pub(super) fn build_result_json(summary: &Summary) -> Value {
                 .insert(format!("{name}{suffix}"), over_time(metric, stat).map(to_json).collect());
             fields.insert(format!("{total}{suffix}"), aggregated(stat));
         }
+
         let percents = (0..=250)
             .map(|step| 100.0 - 100.0 * 0.1_f64.powf(f64::from(step) / 50.0))
             .chain([100.0]);
@@ -90,6 +94,7 @@ pub(super) fn build_result_json(summary: &Summary) -> Value {
             percents.map(|it| (format!("{it:?}"), aggregated(Stat::Percentile(it)))).collect(),
         );
     }
+
     fields.into()
 }
 

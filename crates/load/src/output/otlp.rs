@@ -22,7 +22,9 @@ const CUMULATIVE: i32 = 2;
 pub(super) fn encode(summary: &Summary, xk6_names: bool) -> Vec<u8> {
     let prefix = std::env::var(PREFIX_ENV_VAR).unwrap_or_default();
     let nanos = |time: Duration| time.as_nanos() as u64;
-    let times = (nanos(summary.started + summary.totals.from), nanos(unix_time()));
+    let start = nanos(summary.started + summary.totals.from);
+    let time = nanos(unix_time());
+
     let all: Vec<_> = summary.totals.series.iter().collect();
     let mut metrics = Vec::new();
     for series in all.chunk_by(|((one, _), _), ((next, _), _)| one.0 == next.0) {
@@ -30,8 +32,9 @@ pub(super) fn encode(summary: &Summary, xk6_names: bool) -> Vec<u8> {
         let mut metric = Metric::default();
         for ((key, scenario), values) in series {
             let tags = summary.plan.scenarios.get(*scenario).map(|it| series_tags(it, *key));
-            metric.add_series(tags.unwrap_or_default(), values, times);
+            metric.add_series(tags.unwrap_or_default(), values, start, time);
         }
+
         let (suffix, unit) = match kind.kind() {
             MetricKind::Rate => (".total", ""),
             MetricKind::Trend => ("", "ms"),
@@ -44,6 +47,7 @@ pub(super) fn encode(summary: &Summary, xk6_names: bool) -> Vec<u8> {
             ..metric.clone()
         }));
     }
+
     let service = std::env::var(SERVICE_ENV_VAR).unwrap_or_else(|_| "k6".to_owned());
     let resource =
         Resource { attributes: attributes([("service.name".to_owned(), service)].into()) };
@@ -59,7 +63,7 @@ fn attributes(tags: Tags) -> Vec<KeyValue> {
 }
 
 impl Metric {
-    fn add_series(&mut self, tags: Tags, values: &Aggregate, (start, time): (u64, u64)) {
+    fn add_series(&mut self, tags: Tags, values: &Aggregate, start: u64, time: u64) {
         let point = |tags, value| NumberPoint {
             attributes: attributes(tags),
             start,
@@ -67,6 +71,7 @@ impl Metric {
             value: Some(value),
         };
         let sum = || Sum { points: Vec::new(), temporality: CUMULATIVE, is_monotonic: true };
+
         match values.kind {
             MetricKind::Counter | MetricKind::Data => {
                 self.sum.get_or_insert_with(sum).points.push(point(tags, values.sum))

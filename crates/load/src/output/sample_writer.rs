@@ -88,6 +88,7 @@ impl SampleWriter {
             let mut succeeded = |written: Result<(), String>| {
                 written.map_err(|reason| failures.push(reason)).is_ok()
             };
+
             while !is_last {
                 is_last = stop_receiver.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
                 for scenario in &scenarios {
@@ -103,10 +104,12 @@ impl SampleWriter {
                 }
                 outputs.retain_mut(|lines| succeeded(lines.flush(is_last)));
             }
+
             let dropped: u64 = scenarios.iter().map(|it| it.meter.lock().dropped_samples).sum();
             failures.extend((dropped > 0).then(|| format!("dropped {dropped} samples because the outputs could not keep up; the summary still includes them")));
             failures
         });
+
         Self { stop_sender, thread }
     }
 

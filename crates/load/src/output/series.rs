@@ -85,8 +85,10 @@ impl SeriesExporter {
         .map_err(|error| error.to_string())?;
         endpoint.connect_timeout = PUSH_INTERVAL;
         endpoint.answer_timeout = PUSH_INTERVAL;
+
         self.has_otlp |= format != OutputFormat::RemoteWrite;
         self.warnings.lock().extend(unsupported_variables(format));
+
         let mut latest = self.latest.subscribe();
         let warnings = Arc::clone(&self.warnings);
         self.pushers.spawn(async move {
@@ -173,6 +175,7 @@ fn collect_points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
             .filter(|(_, value)| !value.is_empty())
             .map(|(tag, value)| (label_name(&tag), value))
             .collect();
+
         let stats = match values.kind {
             MetricKind::Counter | MetricKind::Data => vec![(Stat::Count, "_total".to_owned())],
             MetricKind::Gauge => vec![(Stat::Value, String::new())],
@@ -183,6 +186,7 @@ fn collect_points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
         };
         // Prometheus expects durations in seconds.
         let scale = if values.kind == MetricKind::Trend { 1e3 } else { 1.0 };
+
         for (stat, suffix) in stats {
             let Some(value) = values.stat(stat, summary.totals.seconds()) else { continue };
             points.extend(key.0.names(xk6_names).map(|name| Point {
@@ -193,6 +197,7 @@ fn collect_points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
             }));
         }
     }
+
     points.sort_by(|one, other| one.name.cmp(&other.name));
     points
 }
@@ -211,6 +216,7 @@ async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> R
     let mut headers =
         vec![("content-type", "application/x-protobuf"), ("user-agent", "ottla-load")];
     headers.extend(authorization.as_deref().map(|it| ("authorization", it)));
+
     // With k6's usual prefix `k6_`, the two sets of names would collide in Prometheus.
     let body = if format == OutputFormat::Otlp && std::env::var_os(otlp::PREFIX_ENV_VAR).is_none() {
         let times = (latest.since, unix_time());
@@ -228,15 +234,18 @@ async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> R
             .compress_vec(&encode_remote_write(&latest.points))
             .map_err(|error| error.to_string())?
     };
+
     let response = endpoint
         .send(&headers, body.into())
         .await
         .map_err(|error| ottla_types::format_with_causes(&error))?;
+
     let is_success = (200..300).contains(&response.status);
-    match (format != OutputFormat::RemoteWrite)
-        .then(|| collector_error(is_success, &response.body))
-        .flatten()
-    {
+    let error = match format {
+        OutputFormat::RemoteWrite => None,
+        _ => collector_error(is_success, &response.body),
+    };
+    match error {
         None if is_success => Ok(()),
         message => Err(format!("status {} {}", response.status, message.unwrap_or_default())),
     }

@@ -24,6 +24,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseResult<Plan> {
     let root = Node::root(tree);
     root.reject_unknown_keys(KEYS)?;
+
     let mut client = parse_client_configs(&root.child("client"), BTreeMap::new())?;
     let brokers = client.remove("bootstrap.servers");
     let mut tags = root.child("tags").flatten_to_map()?;
@@ -35,6 +36,7 @@ pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseR
         is_checked,
         dir: path.parent().unwrap_or(path),
     };
+
     let mut scenarios = Vec::<Scenario>::new();
     let mut faults = Vec::new();
     for (name, node) in root.child("scenarios").entries()? {
@@ -42,6 +44,7 @@ pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseR
             faults.push(scenario::parse_fault(name, &node)?);
             continue;
         }
+
         let read = scenario::parse_scenario(name, &node, &inherited)?;
         if read.source_topic().is_some()
             && scenarios.iter().any(|other| other.source_topic() == read.source_topic())
@@ -50,17 +53,20 @@ pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseR
         }
         scenarios.push(read);
     }
+
     if !(1..=SCENARIOS_MAX).contains(&scenarios.len()) {
         return Err(format!(
             "`scenarios` must contain 1 to {SCENARIOS_MAX} scenarios, not counting faults"
         ));
     }
     mark_shared_groups(&mut scenarios);
+
     let warmup = root.child("warmup").parse_or(Duration::ZERO, Node::duration)?;
     if scenarios.iter().all(|it| it.start + it.executor.duration() <= warmup) {
         return Err("warmup: must end before the last scenario does, or nothing would be measured"
             .to_owned());
     }
+
     let topics = root.child("setup").reject_unknown_keys("topics")?.child("topics").entries()?;
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     Ok(Plan {
@@ -165,6 +171,7 @@ fn parse_thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<
             } else {
                 item.clone()
             };
+
             let mut condition = Condition::parse(&text.text()?, threshold.metric.kind())
                 .map_err(|reason| node.error(reason))?;
             let delay = item.child("delayAbortEval").parse_or(Duration::ZERO, Node::duration)?;
@@ -174,6 +181,7 @@ fn parse_thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<
         }
         all.push(threshold);
     }
+
     // Add a default threshold, so that a run that loses records fails even if the file has no threshold on `checks`.
     let is_judged = |index: &usize| all.iter().any(|it| it.judges(Metric::Checks, *index));
     let checked = scenarios.iter().enumerate().filter(|(_, it)| it.has_metric(Metric::Checks));
@@ -185,6 +193,7 @@ fn parse_thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<
             others.into_iter().map(|index| Threshold::all_checks_pass(scenarios, Some(index))),
         );
     }
+
     Ok(all)
 }
 

@@ -38,6 +38,7 @@ impl Scanner {
             let is_before_space = bytes.peek().is_none_or(u8::is_ascii_whitespace);
             let is_flow = self.depth > 0;
             let is_token_start = !self.is_in_scalar;
+
             match (self.quote, byte) {
                 (Some(b'"'), b'\\') => drop(bytes.next()),
                 (Some(quote), _) => self.quote = (byte != quote).then_some(quote),
@@ -53,7 +54,8 @@ impl Scanner {
                     self.is_in_scalar = false;
                 }
                 (_, b']' | b'}') if is_flow => {
-                    (self.depth, self.is_in_scalar) = (self.depth - 1, false)
+                    self.depth -= 1;
+                    self.is_in_scalar = false;
                 }
                 (_, b',') if is_flow => self.is_in_scalar = false,
                 (_, b':') if is_before_space || (is_flow && is_token_start) => {
@@ -65,6 +67,7 @@ impl Scanner {
             }
             previous = byte;
         }
+
         Some(false)
     }
 }

@@ -36,22 +36,26 @@ impl Driver {
             return Err(format!("driverClass: {class} is not a Kafka driver"));
         }
         root.reject_unknown_keys("name driverClass replicationFactor reset topicConfig commonConfig producerConfig consumerConfig")?;
+
         let properties = |key: &str| -> ParseResult<BTreeMap<String, String>> {
             let text = root.child(key).parse_or(String::new(), Node::text)?;
             let all = ottla_config::properties::parse(&text)
                 .map_err(|error| root.child(key).error(error))?;
             Ok(all.into_iter().map(|it| (it.key, it.value)).collect())
         };
+
         let all = properties("commonConfig")?
             .into_iter()
             .chain(properties("consumerConfig")?)
             .chain(properties("producerConfig")?);
         let (mut client, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) = all
             .partition(|(key, _)| Settings::supports_key(key) && key != super::file::INSTANCE_ID);
+
         // Ignore `enable.auto.commit`: when it is off, the benchmark's consumers commit manually instead.
         client.remove("enable.auto.commit");
         Settings::new(ClientOptions::new(Vec::new()), &client)
             .map_err(|error| error.to_string())?;
+
         Ok(Self {
             name: root.child("name").text()?,
             replication_factor: root.child("replicationFactor").integer(1..=100)?,
@@ -64,19 +68,25 @@ impl Driver {
     pub(super) fn into_plan(self, tree: &Value, path: &Path, tags: &Tags) -> ParseResult<Plan> {
         let root = Node::root(tree);
         root.reject_unknown_keys(WORKLOAD_KEYS)?;
+
         let prefix = format!("omb-{}", crate::clock::unix_time().as_millis());
         let names: Vec<String> = (0..root.child("topics").integer(1..=100_000)?)
             .map(|at| format!("{prefix}-{at}"))
             .collect();
         let partitions = root.child("partitionsPerTopic").integer(1..=1_000_000)?;
         let topic = json!({"partitions": partitions, "replicationFactor": self.replication_factor, "configs": self.topic});
+
         let warmup = root.child("warmupDurationMinutes").parse_or(1.0, |it| it.number(1e5))? * 60.0;
         let cycle = parse_backlog_cycle(&root, warmup)?;
         // With a partial drain, the workload accepts that this much of the backlog remains.
         let is_partial = root.child("backlogDrainRatio").number(1.0).is_ok_and(|ratio| ratio < 1.0);
-        let allowed = cycle
-            .filter(|_| is_partial)
-            .map(|it| json!({"kafka_records_undelivered": format!("count<={}", it.drained)}));
+        let allowed = match cycle {
+            Some(cycle) if is_partial => {
+                Some(json!({"kafka_records_undelivered": format!("count<={}", cycle.drained)}))
+            }
+            _ => None,
+        };
+
         let file = json!({
             "thresholds": allowed,
             "name": root.child("name").text()?,
@@ -87,6 +97,7 @@ impl Driver {
             "warmup": format!("{warmup}s"),
             "scenarios": {"workload": translate_workload(&root, path, &names, warmup, cycle)?},
         });
+
         let mut plan = super::file::parse_plan(&file, Path::new(""), tags)?;
         plan.driver = self.name;
         plan.scenarios.iter_mut().for_each(|scenario| scenario.backlog_cycle = cycle);
@@ -96,6 +107,7 @@ impl Driver {
                 self.ignored.join(", ")
             ));
         }
+
         Ok(plan)
     }
 }
@@ -108,11 +120,13 @@ fn parse_backlog_cycle(root: &Node<'_>, warmup: f64) -> ParseResult<Option<Backl
     if bytes == 0.0 {
         return Ok(None);
     }
+
     for key in ["producerRate", "subscriptionsPerTopic", "consumerPerSubscription"] {
         if root.child(key).number(1e12)? == 0.0 {
             return Err(size.error(format!("a backlog needs a `{key}` greater than 0")));
         }
     }
+
     let full = bytes / root.child("messageSize").integer(1..=100 << 20)? as f64;
     let tail = Duration::from_secs_f64(root.child("testDurationMinutes").number(1e5)? * 60.0);
     Ok(Some(BacklogCycle {
@@ -136,14 +150,17 @@ fn translate_workload(
             .integer(0..=100_000)
             .map(|per_topic| (per_topic * topics.len() as u64).min(10_000))
     };
+
     let producers = total_for_topics("producersPerTopic")?;
     let consumers = total_for_topics("consumerPerSubscription")?;
     let subscriptions = root.child("subscriptionsPerTopic").integer(0..=10_000)?;
     let rate = root.child("producerRate").number(1e12)?;
     let size = root.child("messageSize").integer(1..=100 << 20)?;
+
     let backlog_fill_seconds = cycle.map_or(0.0, |it| it.full as f64 / subscriptions as f64 / rate);
     let seconds =
         warmup + backlog_fill_seconds + root.child("testDurationMinutes").number(1e5)? * 60.0;
+
     let keys = [
         ("NO_KEY", None),
         ("KEY_ROUND_ROBIN", Some("sequential")),
@@ -151,6 +168,7 @@ fn translate_workload(
     ];
     let keys =
         root.child("keyDistributor").parse_or(None, |it| it.parse_choice("distributor", &keys))?;
+
     let mut parts = vec![json!({
         "topic": topics,
         "producers": producers,
@@ -162,6 +180,7 @@ fn translate_workload(
         true => json!({"vus": producers * 64, "records": (64_u64 << 10).div_ceil(size)}),
         false => json!({"rate": rate, "maxVUs": 1_000_000}),
     });
+
     if subscriptions * consumers > 0 {
         // Paused members would be removed from their groups, so a backlog test assigns the partitions manually.
         parts.push(match cycle {
@@ -170,6 +189,7 @@ fn translate_workload(
         });
         parts.push(json!({"action": "e2e", "subscriptions": subscriptions}));
     }
+
     Ok(parts.iter().filter_map(Value::as_object).flat_map(Map::clone).collect())
 }
 

@@ -21,12 +21,19 @@ impl Overrides {
     /// Rewrites the scenarios of a file. Returns a warning for each that loses its rate or stages.
     pub(super) fn apply(&self, tree: &mut Value) -> Vec<String> {
         let is_set = self.vus.is_some() || self.duration.is_some() || self.iterations.is_some();
-        let scenarios = tree.get_mut("scenarios").and_then(Value::as_object_mut).filter(|_| is_set);
+        if !is_set {
+            return Vec::new();
+        }
+
+        let scenarios = tree.get_mut("scenarios").and_then(Value::as_object_mut);
         let mut warnings = Vec::new();
         for (name, scenario) in scenarios.into_iter().flatten() {
             let action = scenario.get("action").and_then(Value::as_str).unwrap_or_default();
-            let is_fault = action.eq_ignore_ascii_case("fault");
-            let Some(scenario) = scenario.as_object_mut().filter(|_| !is_fault) else { continue };
+            if action.eq_ignore_ascii_case("fault") {
+                continue;
+            }
+            let Some(scenario) = scenario.as_object_mut() else { continue };
+
             if let Some(key) =
                 ["rate", "stages"].into_iter().find(|key| scenario.contains_key(*key))
             {
@@ -36,6 +43,7 @@ impl Overrides {
             }
             self.replace_executor(scenario);
         }
+
         warnings
     }
 

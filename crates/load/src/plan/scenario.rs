@@ -57,6 +57,7 @@ pub(super) fn parse_scenario(
     let (action_name, action_keys) = node
         .child("action")
         .parse_or(ACTIONS[0], |it| it.parse_choice("action", &ACTIONS.map(|it| (it.0, it))))?;
+
     // If `executor` is not set, infer it from the first of these keys that is. The numbers are indexes into
     // `EXECUTORS`.
     let implied = [("iterations", 4), ("startVUs", 3), ("vus", 2), ("stages", 1)];
@@ -68,9 +69,11 @@ pub(super) fn parse_scenario(
         |it: &Node<'_>| it.parse_choice("executor", &EXECUTORS.map(|it| (it.0, it)));
     let (kind, executor_keys) =
         node.child("executor").parse_or(*implied.unwrap_or(&EXECUTORS[0]), parse_executor)?;
+
     node.reject_unknown_keys(&format!(
         "action executor topic {executor_keys} {action_keys} startTime gracefulStop tags client"
     ))?;
+
     let action = parse_action(action_name, node)?;
     let shares_clients = matches!(action, Action::Produce { .. });
     if kind.ends_with("rate")
@@ -81,14 +84,17 @@ pub(super) fn parse_scenario(
     {
         return Err(node.error("consumers must keep reading: set `vus` instead of a rate"));
     }
+
     let executor = parse_executor_settings(kind, node, shares_clients)?;
     check_has_iterations(&executor, node)?;
+
     let topics =
         node.child("topic").items().iter().map(Node::text).collect::<ParseResult<Vec<_>>>()?;
     if topics.is_empty() && !matches!(action, Action::Admin(call) if call != AdminCall::ListOffsets)
     {
         return Err(node.child("topic").error("a value is required"));
     }
+
     let client =
         super::file::parse_client_configs(&node.child("client"), inherited.client.clone())?;
     if client.contains_key("bootstrap.servers") {
@@ -96,9 +102,11 @@ pub(super) fn parse_scenario(
             "all scenarios must use the same cluster; set bootstrap.servers in the top-level `client`",
         ));
     }
+
     let mut tags = inherited.tags.clone();
     tags.extend(node.child("tags").flatten_to_map()?);
     tags.insert("scenario".to_owned(), name.to_owned());
+
     let start = node.child("startTime").parse_or(Duration::ZERO, Node::duration)?;
     let records = node.child("records").parse_or(1, |it| it.integer(1..=1_000_000_000))?;
     Ok(Scenario {
@@ -155,6 +163,7 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
     let count = |key, max| {
         node.child(key).parse_or(1, |it| it.integer(1..=max)).map(|count| count as usize)
     };
+
     Ok(match name {
         "consume" => Action::Consume,
         "share" => Action::Share {
@@ -184,6 +193,7 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
             if has_group_per_topic && !node.child("group").is_set() {
                 return Err(node.error("`groupPerTopic` needs `group`"));
             }
+
             let groups =
                 if has_group_per_topic { node.child("topic").items().len().max(1) } else { 1 };
             let subscriptions = count("subscriptions", CLIENTS_MAX)?;
@@ -193,6 +203,7 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
                     node.error(format!("a scenario can have at most {CLIENTS_MAX} consumers"))
                 );
             }
+
             let readers = ReaderSettings {
                 subscriptions,
                 consumers,
@@ -227,6 +238,7 @@ fn parse_executor_settings(
             duration: node.child("duration").duration()?,
         }])
     };
+
     if kind.ends_with("iterations") {
         return Ok(Executor::Iterations {
             vus,
@@ -239,6 +251,7 @@ fn parse_executor_settings(
                 .parse_or(Duration::from_secs(600), Node::duration)?,
         });
     }
+
     if kind.ends_with("vus") {
         let level = |it: &Node<'_>| it.integer(0..=vus_max).map(|vus| vus as f64);
         let ramps = if kind == "constant-vus" {
@@ -251,17 +264,20 @@ fn parse_executor_settings(
             ramp_down: node.child("gracefulRampDown").parse_or(DEFAULT_GRACE, Node::duration)?,
         });
     }
+
     let unit =
         node.child("timeUnit").parse_or(Duration::from_secs(1), Node::duration)?.as_secs_f64();
     if unit == 0.0 {
         return Err(node.child("timeUnit").error("must be greater than 0s"));
     }
+
     let level = |it: &Node<'_>| it.number(RATE_MAX * unit).map(|rate| rate / unit);
     let ramps = if kind == "constant-arrival-rate" {
         constant(level(&node.child("rate"))?)?
     } else {
         parse_stages(node, node.child("startRate").parse_or(0.0, level)?, level)?
     };
+
     let preallocated =
         node.child("preAllocatedVUs").parse_optional(|it| it.integer(1..=vus_max))?;
     // As in k6, `maxVUs` defaults to `preAllocatedVUs` if that is set.
@@ -298,6 +314,7 @@ fn value_file(node: &Node<'_>, dir: &Path) -> Option<PathBuf> {
 
 fn parse_value_source(node: &Node<'_>, dir: &Path) -> ParseResult<ValueSource> {
     node.reject_unknown_keys("size compressibility template file lines")?;
+
     let source = ["template", "file", "lines"].into_iter().find(|key| node.child(key).is_set());
     let Some(source) = source else {
         let size = node
@@ -308,21 +325,26 @@ fn parse_value_source(node: &Node<'_>, dir: &Path) -> ParseResult<ValueSource> {
             compressibility: node.child("compressibility").parse_or(0.0, |it| it.number(1.0))?,
         });
     };
+
     if node.entries()?.len() > 1 {
         return Err(node.error(format!("`{source}` cannot be combined with other keys")));
     }
-    let (node, text) = (node.child(source), node.child(source).text()?);
+
+    let node = node.child(source);
+    let text = node.text()?;
     if source == "template" {
         return parse_template(&text)
             .map(ValueSource::Template)
             .map_err(|reason| node.error(reason));
     }
+
     let path = dir.join(text);
     let file_error = |reason: String| node.error(format!("{}: {reason}", path.display()));
     let bytes = read_file(&path, VALUE_MAX as u64 >> 20).map_err(file_error)?;
     if source == "file" {
         return Ok(ValueSource::Fixed([bytes].into()));
     }
+
     let text =
         ottla_cli_support::decode_text(&bytes).map_err(|error| file_error(error.to_string()))?;
     let lines: Vec<Vec<u8>> =
@@ -339,9 +361,11 @@ fn parse_size_distribution(node: &Node<'_>) -> ParseResult<SizeDistribution> {
         bytes @ ..=VALUE_MAX => Ok(bytes),
         _ => Err(it.error("a value must be at most 100MiB")),
     };
+
     if !node.value.is_object() {
         return bytes(node).map(|bytes| SizeDistribution::Between(bytes, bytes));
     }
+
     if node.reject_unknown_keys("min max mean stddev")?.child("mean").is_set() {
         node.reject_unknown_keys("mean stddev")?;
         return Ok(SizeDistribution::Normal {
@@ -349,6 +373,7 @@ fn parse_size_distribution(node: &Node<'_>) -> ParseResult<SizeDistribution> {
             deviation: bytes(&node.child("stddev"))? as f64,
         });
     }
+
     let min = bytes(&node.reject_unknown_keys("min max")?.child("min"))?;
     let max = bytes(&node.child("max"))?;
     if min <= max {
@@ -380,6 +405,7 @@ fn describe(action: &str, records: u64, executor: &Executor, start: Duration) ->
     let vus = ottla_cli_support::pluralize(executor.vu_limits(Segment::default()).1, "VU");
     let up_to =
         |ramps: &[Ramp]| if ramps.iter().all(|it| it.from == it.to) { "" } else { "up to " };
+
     let pace = match executor {
         Executor::Vus { ramps, .. } => format!("{}{vus} for {length}", up_to(ramps)),
         Executor::Iterations { iterations, is_shared: true, .. } => {
@@ -393,6 +419,7 @@ fn describe(action: &str, records: u64, executor: &Executor, start: Duration) ->
             format!("{}{} iterations/s for {length}", up_to(ramps), format_count(max))
         }
     };
+
     let records_suffix =
         if records > 1 { format!(", {records} records each") } else { String::new() };
     let start_suffix = if start.is_zero() {

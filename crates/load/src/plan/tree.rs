@@ -39,6 +39,7 @@ pub(super) fn load(path: &Path) -> ParseResult<Value> {
             "k6 scripts are not supported; write the script's options as YAML or TOML (see docs/load.md)".to_owned()
         );
     }
+
     let text =
         ottla_cli_support::decode_text(&read_file(path, 4)?).map_err(|error| error.to_string())?;
     if has_extension("toml") {
@@ -48,6 +49,7 @@ pub(super) fn load(path: &Path) -> ParseResult<Value> {
             format!("line {}: {}", 1 + before.matches('\n').count(), error.message())
         });
     }
+
     super::nesting::check_depth(&text)?;
     // Parse into the YAML value type first, because it rejects duplicate keys.
     let mut yaml: serde_norway::Value = serde_norway::from_str(&text).map_err(|error| {
@@ -57,6 +59,7 @@ pub(super) fn load(path: &Path) -> ParseResult<Value> {
             if has_tabs { "; YAML must be indented with spaces, not tabs" } else { "" }
         )
     })?;
+
     yaml.apply_merge().map_err(|error| error.to_string())?;
     serde_json::to_value(yaml).map_err(|error| error.to_string())
 }

@@ -60,12 +60,14 @@ impl<'a> Beans<'a> {
                         .is_some_and(|first| is_selected(first.definition))
                         .then_some(family)
                 });
+
             for series in selected.flatten() {
                 // Metrics that do not exist in Kafka have no object name.
                 let Ok(name) = ObjectName::parse(&series.object_name()) else { continue };
                 let new = || Bean { name: name.clone(), series: Vec::new() };
                 by_name.entry(canonical_name(&name)).or_insert_with(new).series.push(series);
             }
+
             by_name
         })
     }
@@ -111,6 +113,7 @@ impl Bean {
             )
         };
         let attributes: Map<String, Value> = self.attributes().into_iter().map(describe).collect();
+
         let class = match self.series.first().map(|series| series.definition) {
             Some(definition) if definition.is_attribute => {
                 "org.apache.kafka.common.metrics.JmxReporter$KafkaMbean"
@@ -126,6 +129,7 @@ impl Bean {
             }
             _ => "com.yammer.metrics.reporting.JmxReporter$Gauge",
         };
+
         json!({"op": {}, "attr": attributes, "class": class, "desc": "A metric"})
     }
 }

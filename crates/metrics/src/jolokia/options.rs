@@ -58,6 +58,7 @@ impl Options {
         if value.is_empty() {
             return Ok(());
         }
+
         let invalid_value = || format!("Invalid value of {name} parameter");
         let flag = || match value.as_str() {
             "true" | "on" | "yes" | "y" | "1" => Ok(true),
@@ -69,6 +70,7 @@ impl Options {
             let limit = value.parse::<i32>().map_err(|_| invalid_value())?;
             Ok::<_, String>(usize::try_from(limit).unwrap_or_default())
         };
+
         match name {
             "ignoreErrors" => self.ignores_errors = flag()?,
             "canonicalNaming" => self.canonical = flag()?,
@@ -95,6 +97,7 @@ impl Options {
             }
             _ => {}
         }
+
         Ok(())
     }
 
@@ -148,6 +151,7 @@ impl ValueTruncator<'_> {
         if max_objects != 0 && max_objects < self.objects {
             return "[Object limit exceeded]".into();
         }
+
         let max_entries = if max_collection_size == 0 { usize::MAX } else { max_collection_size };
         match value {
             Value::Object(fields) => {

@@ -86,6 +86,7 @@ impl Request {
         let kind = parts.next().unwrap_or_default();
         let mut next =
             |argument: &str| parts.next().ok_or_else(|| format!("{kind} requires {argument}"));
+
         let action = match kind.as_str() {
             "" | "version" => Action::Version,
             "search" => Action::Search(ObjectName::parse(&next("a pattern")?)?),
@@ -111,6 +112,7 @@ impl Request {
             }
             other => return Err(format!("No type with name '{other}' exists")),
         };
+
         Ok(Self { action, options })
     }
 
@@ -121,6 +123,7 @@ impl Request {
     pub(super) fn from_json(request: &Value, options: Options) -> Result<Self, String> {
         let field = |name: &str| request.get(name).and_then(Value::as_str);
         let kind = field("type").ok_or("A request requires a type")?;
+
         let required =
             |name: &str| field(name).ok_or_else(|| format!("{kind} requests require `{name}`"));
         let path = || match request.get("path") {
@@ -130,6 +133,7 @@ impl Request {
             Some(Value::String(path)) => split_path(path),
             _ => Vec::new(),
         };
+
         let action = match kind.to_lowercase().as_str() {
             "version" => Action::Version,
             "search" => Action::Search(ObjectName::parse(required("mbean")?)?),
@@ -158,6 +162,7 @@ impl Request {
             }
             other => return Err(format!("No type with name '{other}' exists")),
         };
+
         let options = options.with_config(request.get("config").unwrap_or(&Value::Null))?;
         Ok(Self { action, options })
     }
@@ -168,6 +173,7 @@ impl Request {
         let mut put = |name: &str, value: Value| {
             fields.insert(name.to_owned(), value);
         };
+
         let kind = match &self.action {
             Action::Version => "version",
             Action::Search(name) => {
@@ -199,6 +205,7 @@ impl Request {
                 "exec"
             }
         };
+
         put("type", kind.into());
         Value::Object(fields)
     }

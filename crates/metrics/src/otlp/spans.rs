@@ -43,6 +43,7 @@ pub fn write_spans(resource_attributes: &[(&str, &str)], spans: &[Span]) -> Vec<
             .error
             .map(|error| Status { message: error.to_owned(), code: STATUS_CODE_ERROR }),
     };
+
     let attributes =
         resource_attributes.iter().map(|(key, value)| string_attribute(key, value)).collect();
     let scope_spans = vec![ScopeSpans { spans: spans.iter().map(to_message).collect() }];

@@ -42,12 +42,15 @@ pub fn write_otlp_parts(
     (started, time): (Duration, Duration),
     max_bytes: usize,
 ) -> impl Iterator<Item = Vec<u8>> + use<> {
-    let timestamps = (nanos(started), nanos(time));
+    let start = nanos(started);
+    let time = nanos(time);
     let attributes: Vec<_> =
         resource_attributes.iter().map(|(key, value)| string_attribute(key, value)).collect();
+
     let mut all = registry.read(now).peekable();
     std::iter::from_fn(move || {
         all.peek()?;
+
         let mut metrics: Vec<Metric> = Vec::new();
         let mut last: Option<&'static Definition> = None;
         let mut size = 0;
@@ -63,9 +66,10 @@ pub fn write_otlp_parts(
                 last = Some(definition);
             }
             if let Some(metric) = metrics.last_mut() {
-                size += add_series(&mut metric.data, &series, timestamps) + POINT_OVERHEAD;
+                size += add_series(&mut metric.data, &series, start, time) + POINT_OVERHEAD;
             }
         }
+
         Some(encode_body(attributes.clone(), metrics))
     })
 }
@@ -82,6 +86,7 @@ pub fn write_points(
         time: nanos(time),
         value: Some(Number::Double(point.value)),
     };
+
     let metrics = points.chunk_by(|one, next| one.name == next.name).filter_map(|all| {
         let first = all.first()?;
         let data_points = all.iter().map(number).collect();
@@ -91,6 +96,7 @@ pub fn write_points(
         };
         Some(Metric { name: first.name.clone(), description: String::new(), data: Some(data) })
     });
+
     encode_body(
         resource_attributes.iter().map(|(key, value)| string_attribute(key, value)).collect(),
         metrics.collect(),
@@ -109,7 +115,7 @@ fn nanos(time: Duration) -> u64 {
 }
 
 /// Adds a series to its metric, and returns the size of its point in bytes.
-fn add_series(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64)) -> usize {
+fn add_series(data: &mut Option<Data>, series: &Series, start: u64, time: u64) -> usize {
     let mut attributes: Vec<_> =
         series.labels().map(|(name, value)| string_attribute(name, value)).collect();
     let number = |attributes, value| NumberPoint {
@@ -118,6 +124,7 @@ fn add_series(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64
         time,
         value: Some(Number::Double(value)),
     };
+
     let sum = match &series.reading {
         Reading::Meter { count, .. } => Some(*count as f64),
         Reading::Counter(value) => Some(*value),
@@ -132,6 +139,7 @@ fn add_series(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64
         }
         return size;
     }
+
     if let Reading::Histogram(snapshot) = &series.reading {
         let scale = series.definition.scale;
         let quantile =
@@ -150,6 +158,7 @@ fn add_series(data: &mut Option<Data>, series: &Series, (start, time): (u64, u64
         }
         return size;
     }
+
     let value = match &series.reading {
         Reading::Gauge(value) => *value,
         Reading::State(state) => {

@@ -153,6 +153,7 @@ impl Config {
             Value::Null => Mapping::new(),
             other => return serde_norway::from_value(other).map_err(yaml_error),
         };
+
         keys.retain(|key, _| !key.as_str().is_some_and(|key| AGENT_KEYS.contains(&key)));
         let mut ignored = unknown_keys(&keys, &TOP_LEVEL_KEYS, "");
         let rules = keys.get("rules").and_then(Value::as_sequence);
@@ -164,6 +165,7 @@ impl Config {
                     .flat_map(|keys| unknown_keys(keys, &RULE_KEYS, &prefix)),
             );
         }
+
         // If both the old and the new name of a key are present, the new one takes precedence.
         for (new, old) in [
             ("includeObjectNames", "whitelistObjectNames"),
@@ -173,6 +175,7 @@ impl Config {
                 keys.remove(old);
             }
         }
+
         let mut config: Self =
             serde_norway::from_value(Value::Mapping(keys)).map_err(yaml_error)?;
         for (at, rule) in config.rules.iter_mut().flatten().enumerate() {
@@ -180,6 +183,7 @@ impl Config {
                 rule.remove_invalid_values().map(|warning| format!("rule {}: {warning}", at + 1)),
             );
         }
+
         Ok(Self { ignored, ..config })
     }
 }

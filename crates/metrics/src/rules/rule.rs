@@ -49,11 +49,13 @@ impl Rule {
         if rule.pattern.is_none() && (rule.name.is_some() || rule.value.is_some()) {
             return Err("a name or value requires a pattern".to_owned());
         }
+
         // Ignore a `.*` pattern in a rule without a name or value. It matches everything anyway, but would count as
         // depending on the attribute's value, which prevents caching.
         let is_default = rule.name.is_none() && rule.value.is_none();
         let pattern = rule.pattern.filter(|pattern| !(is_default && pattern == ".*"));
         let pattern = Pattern::new(pattern.as_deref().unwrap_or_default())?;
+
         let template = |text: String| Template::new(&text, &pattern.full_regex);
         let factor = match rule.value_factor.map(|factor| factor.into_string()) {
             Some(text) => text.trim().parse().unwrap_or(1.0),
@@ -65,6 +67,7 @@ impl Rule {
             _ => FamilyKind::Unknown,
         };
         let labels = rule.labels.unwrap_or_default().into_iter();
+
         Ok(Self {
             name: rule.name.map(template).transpose()?,
             labels: labels
@@ -111,6 +114,7 @@ impl Rule {
             Some(value) if !value.0.is_empty() => Some(value.expand(captures).trim().parse().ok()?),
             _ => None,
         };
+
         let (name, pairs) = match &self.name {
             Some(name) => {
                 let pairs = self.labels.iter();
@@ -125,10 +129,12 @@ impl Rule {
                 (name, pairs)
             }
         };
+
         let name = lowercase_if(sanitize(&name), self.lowercase_name);
         if name.is_empty() {
             return None;
         }
+
         let is_counter = self.infers_counters && name.ends_with("_total");
         Some(Sample {
             name: strip_reserved_suffixes(&name).into(),
@@ -266,6 +272,7 @@ impl Template {
                 other => literal.push(other),
             }
         }
+
         pieces.push(TemplatePart::Text(literal));
         pieces.retain(|piece| !matches!(piece, TemplatePart::Text(text) if text.is_empty()));
         Ok(Self(pieces))

@@ -62,12 +62,14 @@ impl Layout {
             *entry.or_insert_with(|| source.movable.iter().any(may_move))
                 && self.find_disk(0, *light, Fill::Normal).is_some()
         };
+
         let lighter = by_bytes
             .iter()
             .copied()
             .take_while(|bin| self.bins[*bin].bytes + tolerance < source.bytes);
         let mut reachable = lighter.filter(is_reachable);
         let mut partners = Vec::from_iter(reachable.by_ref().take(PARTNERS_MAX));
+
         // Few replicas may be free to change racks, so always try the bin's own rack too.
         if partners.iter().all(|bin| self.bins[*bin].rack != source.rack) {
             partners.extend(reachable.find(|bin| self.bins[*bin].rack == source.rack));
@@ -82,11 +84,13 @@ impl Layout {
         let low = self.bins[light].bytes;
         let to_mean = high.saturating_sub(mean).min(mean.saturating_sub(low));
         let wanted_bytes = if to_mean < (high - low) / 8 { (high - low) / 2 } else { to_mean };
+
         let gain_min = self.gain_min(heavy, light);
         let offers = self.bins[heavy].movable.iter().filter(|it| gain_min <= it.bytes);
         let mut offers = Vec::from_iter(offers.map(|it| (it.bytes, it.slot)));
         offers.sort_unstable();
         let Some(&(largest, _)) = offers.last() else { return false };
+
         let returns = self.bins[light]
             .movable
             .iter()
@@ -97,19 +101,26 @@ impl Layout {
         if exchange.returns.is_empty() && self.bins[heavy].replicas <= self.bins[light].replicas {
             return false;
         }
+
         // The largest replicas that do not overshoot need the fewest moves. Of the others, the smallest copy least.
         let mut too_large = Vec::new();
         let is_done = |exchange: &Exchange| exchange.wanted_bytes <= wanted_bytes / 8;
-        while let Some((bytes, slot)) = offers.pop().filter(|_| !is_done(&exchange)) {
+        while let Some((bytes, slot)) = offers.pop()
+            && !is_done(&exchange)
+        {
             if bytes <= exchange.wanted_bytes + exchange.wanted_bytes / 4 {
                 self.try_swap(&mut exchange, slot);
             } else {
                 too_large.push(slot);
             }
         }
-        while let Some(slot) = too_large.pop().filter(|_| exchange.wanted_bytes == wanted_bytes) {
+
+        while let Some(slot) = too_large.pop()
+            && exchange.wanted_bytes == wanted_bytes
+        {
             self.try_swap(&mut exchange, slot);
         }
+
         exchange.wanted_bytes < wanted_bytes
     }
 
@@ -132,8 +143,10 @@ impl Layout {
             return;
         }
         let Some(destination) = self.find_space(item, light, Fill::Normal) else { return };
+
         let bytes = self.items[item].bytes;
         let ideal_bytes = bytes.saturating_sub(wanted_bytes);
+
         // A swap within a group never changes the group's spread.
         let may_leave_group = self.group_surplus(self.items[item].group, heavy, light) > 0;
         let same_group = self.nearest_returns(exchange, self.items[item].group, ideal_bytes);
@@ -146,6 +159,7 @@ impl Layout {
                     Some((self.item_of(other).bytes, Some((other, location))))
                 },
             );
+
         let may_go_alone = may_leave_group && self.bins[light].replicas < self.bins[heavy].replicas;
         let gap = self.bins[heavy].bytes.saturating_sub(self.bins[light].bytes);
         let options =
@@ -154,9 +168,12 @@ impl Layout {
                 let gain = net.min(gap.saturating_sub(net));
                 self.gain_min(heavy, light) <= gain && bytes + returned <= gain * COPY_RATIO_MAX
             });
-        let Some((returned, other)) = options.min_by_key(|it| it.0.abs_diff(ideal_bytes)) else {
+        let Some((returned, other)) =
+            options.min_by_key(|(returned, _)| returned.abs_diff(ideal_bytes))
+        else {
             return;
         };
+
         self.relocate(slot, Some(destination));
         if let Some((other, location)) = other {
             exchange.returns.remove(&(self.item_of(other).group, returned, other));

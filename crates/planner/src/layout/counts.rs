@@ -25,10 +25,12 @@ impl Layout {
         let mut failed_bins = vec![BTreeSet::new(); self.bins.len()];
         let mut failed_racks = failed_bins.clone();
         let mut moves = 0;
+
         loop {
             let Some(from) = self.balanced_bins().rfind(|bin| !is_exhausted[*bin]) else {
                 return moves > 0;
             };
+
             let is_emptier = |to: &usize| self.bins[*to].replicas + 1 < self.bins[from].replicas;
             let found = self.balanced_bins().take_while(is_emptier).find_map(|to| {
                 let rack = self.bins[to].rack;
@@ -42,6 +44,7 @@ impl Layout {
                 };
                 None
             });
+
             match found {
                 Some((slot, location)) => {
                     self.relocate(slot, Some(location));
@@ -58,6 +61,7 @@ impl Layout {
         if self.find_disk(0, to, Fill::Normal).is_none() {
             return Search::NothingForBin;
         }
+
         let gap = source.replicas - destination.replicas;
         // Replicas of this size close the gap in bytes together with the gap in counts.
         let ideal_bytes = source.bytes.saturating_sub(destination.bytes) / gap as u64;
@@ -75,10 +79,12 @@ impl Layout {
             let bytes_cost = replica.bytes.abs_diff(ideal_bytes) + replica.bytes / COPY_RATIO_MAX;
             (surplus > 0).then_some((rank, bytes_cost, replica.slot))
         };
+
         let may_leave = |at: usize| self.may_change_rack(&source.movable[at], from, to);
         if !scattered(source.movable.len(), turn).any(may_leave) {
             return Search::NothingForRack;
         }
+
         let sample_size = (SAMPLE_BUDGET / self.slots.len()).clamp(SAMPLE_SIZES.0, SAMPLE_SIZES.1);
         let mut positions = scattered(source.movable.len(), turn);
         loop {
@@ -88,6 +94,7 @@ impl Layout {
             if sample.is_empty() {
                 return Search::NothingForBin;
             }
+
             let mut costs = Vec::from_iter(sample.into_iter().filter_map(|it| cost(&it)));
             costs.sort_unstable();
             for (.., slot) in costs {

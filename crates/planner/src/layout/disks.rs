@@ -25,10 +25,12 @@ impl Layout {
                 slots_by_bin[location.bin()].push(self.disk_item(index, location, leaders));
             }
         }
+
         for (bin, slots) in slots_by_bin.into_iter().enumerate() {
             if self.bins[bin].role != Role::Balanced || !self.can_move_between_disks(bin) {
                 continue;
             }
+
             let mut disks = self.disk_layout(bin, &slots);
             disks.balance();
             for (replica, planned) in slots.into_iter().zip(disks.slots) {

@@ -31,11 +31,13 @@ impl Layout {
             transfers: vec![BTreeMap::new(); self.bins.len()],
         };
         state.leaders.iter().flatten().for_each(|bin| state.counts[*bin] += 1);
+
         let items = 0..self.items.len();
         items
             .clone()
             .filter(|item| self.items[*item].is_movable)
             .for_each(|item| state.list_transfers(item));
+
         // Items that are reassigned anyway are listed last, and therefore used first.
         let is_changed =
             Vec::from_iter(items.map(|item| !self.locations(item).eq(self.origins(item))));
@@ -43,6 +45,7 @@ impl Layout {
             *list = scattered(list.len(), turn).map(|at| list[at]).collect();
             list.sort_by_key(|item| is_changed[*item]);
         }
+
         let mut sources = Vec::from_iter(self.balanced_bins());
         while let Some(&from) = sources.iter().max_by_key(|bin| state.counts[**bin]) {
             match state.find_chain(from) {
@@ -50,6 +53,7 @@ impl Layout {
                 None => sources.retain(|bin| *bin != from),
             }
         }
+
         state.leaders
     }
 }
@@ -68,6 +72,7 @@ impl Leaderships<'_> {
     fn find_chain(&self, start: usize) -> Option<Vec<(usize, usize)>> {
         let mut previous = BTreeMap::from([(start, start)]);
         let mut queue = VecDeque::from([start]);
+
         while let Some(mut from) = queue.pop_front() {
             let followers = self.transfers[from].keys().copied();
             let least = followers.clone().min_by_key(|bin| self.counts[*bin]);
@@ -75,10 +80,12 @@ impl Leaderships<'_> {
                 let mut chain = Vec::new();
                 while to != start {
                     chain.push((*self.transfers[from][&to].last()?, to));
-                    (from, to) = (previous[&from], from);
+                    to = from;
+                    from = previous[&from];
                 }
                 return Some(chain);
             }
+
             for follower in followers {
                 previous.entry(follower).or_insert_with(|| {
                     queue.push_back(follower);
@@ -86,6 +93,7 @@ impl Leaderships<'_> {
                 });
             }
         }
+
         None
     }
 

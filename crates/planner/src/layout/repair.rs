@@ -23,6 +23,7 @@ impl Layout {
                 self.relocate(slot, None);
             }
         }
+
         while rule.factor < self.locations(item).count() {
             let priority = |slot: &usize| {
                 let index = self.slots[*slot].location?.bin();
@@ -34,10 +35,12 @@ impl Layout {
             let surplus = slots.clone().max_by_key(priority).expect("the item has replicas");
             self.relocate(surplus, None);
         }
+
         for slot in slots.clone() {
             if self.slots[slot].location.is_some() || self.locations(item).count() == rule.factor {
                 continue;
             }
+
             let Some(to) = self.choose(item, Fill::Maximum, |_| true, rule.is_undesirable) else {
                 let has_candidate = self.by_load.iter().any(|entry| !self.holds(entry.2, item));
                 slots.clone().for_each(|slot| self.relocate(slot, None));
@@ -50,6 +53,7 @@ impl Layout {
             };
             self.relocate(slot, Some(to));
         }
+
         assert_eq!(self.locations(item).count(), rule.factor, "wrong replication factor");
         Ok(())
     }
@@ -76,24 +80,30 @@ impl Layout {
             let slot = item.slots.clone().find(|slot| self.slots[*slot].location == here);
             by_size.extend(slot.map(|slot| (item.bytes, slot)));
         }
+
         // Replicas below this size would not make a difference even together.
         let bytes_min =
             self.bins[bin].disks[disk].excess_bytes() / (100 * by_size.len().max(1) as u64);
         by_size.retain(|(bytes, _)| bytes_min < *bytes);
+
         while let excess @ 1.. = self.bins[bin].disks[disk].excess_bytes() {
             // Take the smallest replica that is enough, or else the largest.
             let next = by_size.range((excess, 0)..).next().or_else(|| by_size.last());
             let Some(&(bytes, slot)) = next else { return };
             by_size.remove(&(bytes, slot));
+
             let item = self.slots[slot].item;
             let is_allowed =
                 |to: usize| self.bins[to].role == Role::Balanced && self.keeps_racks(item, bin, to);
-            let sibling = self.find_disk(bytes, bin, Fill::Normal).filter(|_| {
-                self.bins[bin].role == Role::Balanced && self.can_move_between_disks(bin)
-            });
-            if let Some(to) =
-                sibling.or_else(|| self.choose(item, Fill::Normal, is_allowed, &|_| false))
+            let to = if let Some(sibling) = self.find_disk(bytes, bin, Fill::Normal)
+                && self.bins[bin].role == Role::Balanced
+                && self.can_move_between_disks(bin)
             {
+                Some(sibling)
+            } else {
+                self.choose(item, Fill::Normal, is_allowed, &|_| false)
+            };
+            if let Some(to) = to {
                 self.relocate(slot, Some(to));
             }
         }
@@ -137,6 +147,7 @@ impl Layout {
     ) -> Option<Location> {
         let group = &self.groups[self.items[item].group];
         let fair_share = group.slots.div_ceil(self.by_load.len().max(1));
+
         let mut best = None;
         for &(_, _, bin) in &self.by_load {
             if self.holds(bin, item) || !is_allowed(bin) {
@@ -146,6 +157,7 @@ impl Layout {
             if best.is_some_and(|(least, _)| least <= (in_rack, false, false, 0)) {
                 continue;
             }
+
             let normal = self.find_space(item, bin, Fill::Normal);
             let Some(to) = normal.or_else(|| self.find_space(item, bin, fill)) else { continue };
             let drawbacks = (
@@ -154,6 +166,7 @@ impl Layout {
                 normal.is_none(),
                 (group.count(bin) + 1).saturating_sub(fair_share),
             );
+
             if drawbacks == (0, false, false, 0) {
                 return Some(to);
             }
@@ -161,6 +174,7 @@ impl Layout {
                 best = Some((drawbacks, to));
             }
         }
+
         best.map(|(_, to)| to)
     }
 }

@@ -57,11 +57,13 @@ impl Space {
         if disk.total_bytes == 0 {
             return space;
         }
+
         let used = disk.used_bytes();
         let free = disk.free_bytes.min(disk.total_bytes);
         space.used_bytes = used;
         space.peak_bytes = used;
         space.is_open &= free > 0;
+
         space.maximum_limit_bytes =
             disk.total_bytes - disk.share_bytes(RESERVED_PERCENT).min(free / 2);
         if is_scarce {
@@ -73,6 +75,7 @@ impl Space {
             space.normal_limit_bytes =
                 disk.share_bytes(threshold_percent.saturating_sub(HYSTERESIS_PERCENT));
         }
+
         space
     }
 
