@@ -1,4 +1,4 @@
-//! `cargo xtask dag`: checks which crate depends on which, against the layers of docs/architecture.md.
+//! `cargo xtask dag`: checks which crate depends on which, against the layers of crates/README.md.
 
 use anyhow::{Result, bail};
 

@@ -28,13 +28,13 @@ fn read(root: &Path, name: &str) -> Result<String> {
 }
 
 fn check_crates_described(workspace: &Workspace, violations: &mut Vec<Violation>) -> Result<()> {
-    let architecture = read(&workspace.root, "docs/architecture.md")?;
+    let overview = read(&workspace.root, "crates/README.md")?;
     let words: Vec<&str> =
-        architecture.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-').collect();
+        overview.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-').collect();
     for package in &workspace.packages {
         if !words.contains(&package.short_name.as_str()) {
             violations.push(Violation {
-                location: "docs/architecture.md".into(),
+                location: "crates/README.md".into(),
                 problem: format!("crate `{}` is missing", package.short_name),
                 advice: "add it to its layer",
             });
@@ -197,7 +197,7 @@ mod tests {
             "Cargo.toml",
             "[workspace.dependencies]\nottla-log = {}\n# a = b\nbytes = \"1\"\n[lints]\nx = 1",
         )?;
-        write("docs/architecture.md", "`log`")?;
+        write("crates/README.md", "`log`")?;
         write("docs/decisions/dependencies.md", "| `bytes` |")?;
         write("crates/log/README.md", "")?;
         write("crates/log/Cargo.toml", "[lib]\ntest = false")?;
@@ -223,7 +223,7 @@ mod tests {
     fn each_rule_reports_a_planted_violation() -> Result<()> {
         assert!(problems("crates/conformance/clients/a.py", Some(""))?.is_empty());
         for (path, content, expected) in [
-            ("docs/architecture.md", Some("a catalog"), "crate `log` is missing"),
+            ("crates/README.md", Some("a catalog"), "crate `log` is missing"),
             ("crates/log/README.md", None, "no README.md"),
             ("docs/decisions/dependencies.md", Some(""), "`bytes` has no row"),
             ("crates/txn/clippy.toml", Some("x = 1"), "it differs"),
