@@ -357,6 +357,7 @@ impl Reader {
             let kind = DecodeErrorKind::TooLong { len: count, limit: MAX_TAGS };
             return Err(DecodeError { field, kind });
         }
+
         let mut last = None;
         for _ in 0..count {
             let tag = self.uvarint(field)?;
@@ -364,6 +365,7 @@ impl Reader {
                 return Err(DecodeError { field, kind: DecodeErrorKind::TagOrder(tag) });
             }
             last = Some(tag);
+
             let len = usize::try_from(self.uvarint(field)?).unwrap_or(usize::MAX);
             let bytes = self.bytes_exact(field, len)?;
             let mut inner = Self { frame: bytes, position: 0, budget: self.budget };
@@ -374,6 +376,7 @@ impl Reader {
                 return Err(DecodeError { field, kind });
             }
         }
+
         Ok(())
     }
 }

@@ -294,6 +294,7 @@ impl Writer {
         let mut block = freeze(self.block);
         let mut parts =
             Parts::with_capacity(self.shared.len() * 2 + usize::from(!block.is_empty()));
+
         let mut consumed = 0;
         for (position, part) in self.shared {
             if consumed < position {
@@ -305,6 +306,7 @@ impl Writer {
         if !block.is_empty() {
             parts.push(Part::Bytes(block));
         }
+
         parts
     }
 

@@ -61,6 +61,7 @@ fn decode_lossy(mut rest: &[u8]) -> String {
     let mut text = String::with_capacity(rest.len() + char::REPLACEMENT_CHARACTER.len_utf8());
     while let Some(chunk) = rest.utf8_chunks().next() {
         text.push_str(chunk.valid());
+
         let (_, unread) = rest.split_at(chunk.valid().len());
         let invalid_len = match unread {
             [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => 3,
@@ -70,8 +71,9 @@ fn decode_lossy(mut rest: &[u8]) -> String {
         if invalid_len > 0 {
             text.push(char::REPLACEMENT_CHARACTER);
         }
-        (_, rest) = unread.split_at(invalid_len);
+        rest = unread.split_at(invalid_len).1;
     }
+
     text
 }
 

@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
     let parent = arguments.next().map_or_else(std::env::temp_dir, PathBuf::from);
     let batch_bytes = arguments.next().map_or(Ok(16 << 10), |text| text.parse::<usize>())?;
+
     let mut builder = BatchBuilder::new(Compression::None);
     let value = vec![b'x'; 1000.min(batch_bytes)];
     while builder.uncompressed_len() < batch_bytes {
@@ -57,6 +58,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         log.append(&prepared, LeaderEpoch(0), now)?;
         append_time += start.elapsed();
     }
+
     let start = Instant::now();
     log.flush()?;
     let flush_time = start.elapsed();
@@ -69,6 +71,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         reads += 1;
     }
     let read_time = start.elapsed();
+
     let micros_per_op =
         |time: Duration, count: usize| time.as_secs_f64() * 1e6 / count.max(1) as f64;
     println!("{rounds} batches of {} bytes, {} segments", batch.len(), log.segment_count());
@@ -82,6 +85,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         flush_time.as_secs_f64() * 1e3,
         micros_per_op(read_time, reads)
     );
+
     let log = recover(&storage, log, config)?;
     let deleted_dir = log.delete(Uuid([0; 16]))?;
     storage.remove_dir_all(&deleted_dir)?;
@@ -106,6 +110,7 @@ fn recover(
     };
     let dir = log.dir().to_path_buf();
     drop(log);
+
     let start = Instant::now();
     let (log, report) = UnrecoveredLog::open(Arc::clone(storage), dir, info)?.recover()?;
     let seconds = start.elapsed().as_secs_f64();

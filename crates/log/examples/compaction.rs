@@ -23,6 +23,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let start = Offset(0);
     let config = Arc::new(config);
     let mut log = PartitionLog::create(storage, &parent, partition, None, start, config, NOW)?;
+
     for round in 0..100 {
         let mut batch = BatchBuilder::new(Compression::None);
         for key in 0..10 {
@@ -33,10 +34,12 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         let prepared = log.config().prepare(batch.build()?, AppendOrigin::Client, NOW)?;
         log.append(&prepared, LeaderEpoch(0), NOW)?;
     }
+
     // Only inactive segments that have been flushed are compacted.
     log.roll(NOW)?;
     log.flush()?;
     let size_before = log.size_bytes();
+
     let end = log.end_offset();
     let cleanable = log.cleanable(None, end, NOW)?;
     let mut job = log.prepare_compaction(cleanable, NOW)?.ok_or("nothing to compact")?;
@@ -44,12 +47,15 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let mut throttle = |_bytes| ControlFlow::Continue(());
     let mut map = job.offset_map(MapSettings { memory: 1 << 20, load: 0.9, seed: 0 });
     job.build_offset_map(&mut map, &mut throttle)?;
+
     while let Some(cleaned) = job.clean_next(&map, &mut throttle)? {
         log.complete_compaction(cleaned)?.remove()?;
     }
+
     println!("{size_before} bytes before, {} after", log.size_bytes());
     assert_eq!(job.stats().written_records, 10);
     assert!(log.size_bytes() < size_before / 50 && log.end_offset() == end);
+
     std::fs::remove_dir_all(parent)?;
     Ok(())
 }

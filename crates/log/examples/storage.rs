@@ -103,6 +103,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let config = Arc::new(LogConfig::default());
     let now = WallTime::from_millis(0);
     let mut log = PartitionLog::create(storage, &parent, partition, None, Offset(0), config, now)?;
+
     for _ in 0..100 {
         let mut batch = BatchBuilder::new(Compression::None);
         batch.push_pair(Timestamp(0), None, Some(b"value"));
@@ -110,17 +111,20 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         log.append(&prepared, LeaderEpoch(0), now)?;
     }
     assert_eq!(syncs.load(Ordering::Relaxed), 0, "an append does not sync");
+
     // Syncs the segment file, the partition directory and its parent directory.
     log.flush()?;
     let first_flush_syncs = syncs.load(Ordering::Relaxed);
     println!("100 appends became durable with {first_flush_syncs} syncs");
     assert!((1..10).contains(&first_flush_syncs));
+
     log.flush()?;
     assert_eq!(
         syncs.load(Ordering::Relaxed),
         first_flush_syncs,
         "a second flush has nothing to sync"
     );
+
     std::fs::remove_dir_all(parent)?;
     Ok(())
 }

@@ -31,6 +31,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let now = WallTime::from_millis(0);
     let log = PartitionLog::create(storage, &parent, partition, None, Offset(0), config, now)?;
     let shared = SharedLog { log: Mutex::new(log), appended: Condvar::new() };
+
     let values = std::thread::scope(|scope| {
         let reader = scope.spawn(|| tail(&shared).map_err(|error| error.to_string()));
         append(&shared)?;
@@ -38,6 +39,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         Ok::<_, Box<dyn Error>>(values)
     })?;
     assert_eq!(values, ["record 0", "record 1", "record 2", "record 3", "record 4"]);
+
     std::fs::remove_dir_all(parent)?;
     Ok(())
 }
@@ -63,10 +65,12 @@ fn tail(shared: &SharedLog) -> Result<Vec<String>, Box<dyn Error>> {
         while log.end_offset() == from {
             log = shared.appended.wait(log).unwrap_or_else(PoisonError::into_inner);
         }
+
         let end = log.end_offset();
         let bytes = log.read_bytes(from, 1 << 20, end)?;
         // Decoding needs no lock.
         drop(log);
+
         for batch in Batches::new(bytes) {
             let batch = batch?;
             from = batch.header().next_offset();
@@ -78,5 +82,6 @@ fn tail(shared: &SharedLog) -> Result<Vec<String>, Box<dyn Error>> {
             }
         }
     }
+
     Ok(values)
 }

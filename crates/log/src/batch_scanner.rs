@@ -60,9 +60,10 @@ impl<'w, F: StorageFile> HeaderScanner<'w, F> {
         if self.position >= self.end {
             return Ok(None);
         }
+
         let corrupt =
             |source| ReadError::Corrupt { segment: self.segment, position: self.position, source };
-        let bytes = self.window.header_at((self.segment, &*self.file), self.position, self.end)?;
+        let bytes = self.window.header_at(self.segment, &*self.file, self.position, self.end)?;
         let header = BatchHeader::parse(bytes).map_err(corrupt)?;
         let located = LocatedBatch { position: self.position, header };
         if located.end() > self.end {
@@ -70,6 +71,7 @@ impl<'w, F: StorageFile> HeaderScanner<'w, F> {
             let needed = header.total_len();
             return Err(corrupt(BatchError::Truncated { needed, remaining }));
         }
+
         self.position = located.end();
         Ok(Some(located))
     }
@@ -223,6 +225,7 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         if self.position >= self.end {
             return Ok(None);
         }
+
         self.fill(PREFIX_LEN)?;
         let len = match batch_len(self.buffered()) {
             Ok(len) => len,
@@ -232,6 +235,7 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
             let remaining = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
             return Ok(Some(Err(BatchError::Truncated { needed: len, remaining })));
         }
+
         self.fill(len)?;
         let header = match verify_and_parse_header(self.buffered().get(..len).unwrap_or_default()) {
             Ok(header) => header,
@@ -243,6 +247,7 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         {
             return Ok(Some(Err(BatchError::BaseOffset(header.base_offset.to_wire()))));
         }
+
         self.next_offset = header.next_offset();
         self.position += len as u64;
         self.used += len;
@@ -272,9 +277,11 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         if buffered_len >= len {
             return Ok(());
         }
+
         self.buffer.copy_within(self.used..self.filled, 0);
         self.used = 0;
         self.batch_len = 0;
+
         let from = self.position + buffered_len as u64;
         let rest = usize::try_from(self.end.saturating_sub(from)).unwrap_or(usize::MAX);
         let to_read = len.saturating_sub(buffered_len).max(self.chunk).min(rest);
@@ -282,6 +289,7 @@ impl<'a, F: StorageFile> VerifyingScanner<'a, F> {
         if self.buffer.len() < buffered_len + to_read {
             self.buffer.resize(buffered_len + to_read, 0);
         }
+
         self.filled = buffered_len;
         let slot = self.buffer.get_mut(buffered_len..buffered_len + to_read).unwrap_or_default();
         self.filled += read_full(self.file, slot, from)?;
@@ -322,6 +330,7 @@ pub(crate) fn find_batch_within<F: StorageFile>(
         let mut window = vec![0; len];
         let read = read_full(file, &mut window, start)?;
         window.truncate(read);
+
         for at in 0..window.len().saturating_sub(HEADER_LEN - 1).min(count) {
             let candidate = window.get(at..).unwrap_or_default();
             let Ok(header) = BatchHeader::parse(candidate) else { continue };
@@ -331,14 +340,17 @@ pub(crate) fn find_batch_within<F: StorageFile>(
             if !fits || offset < at_least.0 || offset > limit {
                 continue;
             }
+
             let mut batch = vec![0; header.total_len()];
             let read = read_full(file, &mut batch, position)?;
             if read == batch.len() && verify_and_parse_header(&batch).is_ok() {
                 return Ok(Some(position..position + batch.len() as u64));
             }
         }
+
         start += CHECK_CHUNK as u64;
     }
+
     Ok(None)
 }
 

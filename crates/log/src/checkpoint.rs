@@ -15,15 +15,18 @@ pub(crate) fn parse_entry_lines(text: &str) -> Result<Vec<&str>, String> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut lines = text.lines();
     match lines.next() {
         Some("0") => {}
         other => return Err(format!("unsupported version {other:?}, expected 0")),
     }
+
     let count: usize = lines
         .next()
         .and_then(|count| count.parse().ok())
         .ok_or_else(|| "missing or invalid entry count".to_owned())?;
+
     let entries: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
     if entries.len() == count {
         Ok(entries)
@@ -149,6 +152,7 @@ impl MetaProperties {
             // Remove the backslashes with which Java escapes separators such as `=` and `:`.
             properties.insert(key.trim().to_owned(), value.trim().replace('\\', ""));
         }
+
         let mut take = |key: &str| properties.remove(key);
         let version = take("version").unwrap_or_else(|| ZOOKEEPER_VERSION.to_owned());
         let (is_zookeeper, id_key) = match version.as_str() {
@@ -162,14 +166,18 @@ impl MetaProperties {
                 ));
             }
         };
+
         // The first releases of Kafka had no cluster id.
         let cluster_id = take("cluster.id").or_else(|| is_zookeeper.then(String::new));
         let cluster_id = cluster_id.ok_or("missing cluster.id")?;
+
         let node_id = take(id_key).ok_or_else(|| format!("missing {id_key}"))?;
         let node_id = node_id.parse().ok().and_then(NodeId::from_wire);
         let node_id = node_id.ok_or_else(|| format!("invalid {id_key}"))?;
+
         let directory_id = take("directory.id").map(|id| id.parse::<Uuid>()).transpose();
         let directory_id = directory_id.map_err(|_| "invalid directory.id")?.map(DirectoryId);
+
         if is_zookeeper {
             properties.insert("version".to_owned(), version);
         }

@@ -121,14 +121,17 @@ impl<S: Storage> LogDirectory<S> {
         let lock = storage.lock(&path.join(LOCK_FILE)).map_err(|e| disk_error(path, e))?;
         let lock = lock.ok_or_else(|| DirectoryError::Locked(path.to_path_buf()))?;
         let file_system = FileSystem::new(Arc::clone(&storage), lock);
+
         // A killed process may have renamed a checkpoint or a partition directory without syncing. Sync now, so that a
         // power failure cannot undo state that this process relies on.
         sync_dir_entries(&*storage, path).map_err(|e| disk_error(path, e))?;
+
         let path = path.to_path_buf();
         let guard = Arc::default();
         let reserve = Arc::new(reserve);
         let mut directory =
             Self { storage, path, meta: None, guard, replayed: None, reserve, file_system };
+
         let text = directory.read_text(META_PROPERTIES_FILE)?;
         directory.meta =
             match text {
@@ -137,6 +140,7 @@ impl<S: Storage> LogDirectory<S> {
                     directory.malformed_file_error(META_PROPERTIES_FILE, reason)
                 })?),
             };
+
         directory.replayed = match directory.replay_journal() {
             Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
                 directory.remove_deleted()?;
@@ -144,6 +148,7 @@ impl<S: Storage> LogDirectory<S> {
             }
             replayed => replayed,
         }?;
+
         Ok(directory)
     }
 

@@ -63,6 +63,7 @@ impl LeaderEpochs {
         if self.entries.last().is_some_and(|latest| latest.0 == epoch && latest.1 <= start) {
             return;
         }
+
         let keep = self.entries.partition_point(|entry| entry.0 < epoch && entry.1 < start);
         self.truncate_entries(keep);
         // Most partitions have only one epoch, so more capacity would waste memory.
@@ -71,10 +72,12 @@ impl LeaderEpochs {
         if self.changed == CheckpointState::Current {
             self.changed = CheckpointState::MissingFrom(start);
         }
-        assert!(
-            self.entries.windows(2).all(|pair| matches!(pair, [a, b] if a.0 < b.0 && a.1 < b.1)),
-            "epochs and start offsets are strictly increasing"
-        );
+
+        assert!(self.is_strictly_increasing(), "epochs and start offsets are strictly increasing");
+    }
+
+    fn is_strictly_increasing(&self) -> bool {
+        self.entries.windows(2).all(|pair| matches!(pair, [a, b] if a.0 < b.0 && a.1 < b.1))
     }
 
     pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {
@@ -111,6 +114,7 @@ impl LeaderEpochs {
             *self = Self { entries, changed: CheckpointState::Stale };
         }
 
+        debug_assert!(self.is_strictly_increasing(), "a merge must keep the epochs in order");
         is_consistent
     }
 
@@ -159,6 +163,7 @@ impl LeaderEpochs {
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let after = self.entries.partition_point(|entry| entry.1 <= start);
         let Some(at) = after.checked_sub(1) else { return };
+
         if at > 0 {
             self.changed = CheckpointState::Stale;
         }
@@ -169,6 +174,11 @@ impl LeaderEpochs {
             first.1 = start;
             self.changed = CheckpointState::Stale;
         }
+
+        debug_assert!(
+            self.is_strictly_increasing(),
+            "the first epoch must start before the second"
+        );
     }
 
     pub(crate) fn clear(&mut self) {

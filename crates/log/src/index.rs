@@ -384,6 +384,7 @@ impl<E: IndexEntry> SparseIndex<E> {
         else {
             return Ok(());
         };
+
         let (file, from) = match *persisted {
             FileState::Prefix(persisted) if persisted > 0 => {
                 (storage.open(&path)?, persisted as usize)
@@ -394,6 +395,8 @@ impl<E: IndexEntry> SparseIndex<E> {
                 (file, 0)
             }
         };
+
+        debug_assert!(from <= entries.len(), "the persisted prefix is longer than the index");
         file.write_at(&[&encode(self.base, entries.iter().skip(from))], (from * E::LEN) as u64)?;
         *persisted = FileState::from_entries(entries);
         Ok(())

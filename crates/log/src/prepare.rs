@@ -90,16 +90,19 @@ impl LogConfig {
             check_base_offset(&bytes)?;
         }
         self.check_size(bytes.len())?;
+
         let mut batch = Batch::parse_checked(bytes)?;
         let codec = batch.header().compression()?;
         let mut target = self
             .compression
             .filter(|target| target.codec != codec && !(batch.header().attributes.is_control()));
+
         let mut max_timestamp = batch.header().max_timestamp;
         if origin == AppendOrigin::Client {
             // The client's header may have a wrong maximum timestamp.
             max_timestamp = self.validate_client_batch(&mut batch, &mut target, now)?.max_timestamp;
         }
+
         let batch = match target {
             None => batch,
             Some(target) => {
@@ -109,10 +112,12 @@ impl LogConfig {
                 recompressed
             }
         };
+
         let size = batch.bytes().len();
         if size as u64 > self.segment_bytes {
             return Err(AppendError::LargerThanSegment { size, max: self.segment_bytes });
         }
+
         let append_time = match self.timestamp_type {
             TimestampType::LogAppendTime => Some(now.timestamp()),
             TimestampType::CreateTime => None,
@@ -124,19 +129,17 @@ impl LogConfig {
             timestamp_type: self.timestamp_type,
             max_timestamp: Some(max_timestamp),
         });
+
         let attributes = batch.header().attributes.with_timestamp_type(self.timestamp_type);
-        let log_append_time = append_time;
-        let admission = Admission::default();
-        let prepared = PreparedAppend {
+        Ok(PreparedAppend {
             batch,
             header,
             attributes,
             max_timestamp,
-            log_append_time,
+            log_append_time: append_time,
             origin,
-            admission,
-        };
-        Ok(prepared)
+            admission: Admission::default(),
+        })
     }
 
     /// Validates a client's batch. If its offset deltas are not consecutive, renumbers them; if `target` is `None`, it

@@ -108,7 +108,8 @@ impl ReadWindow {
     /// The bytes from `position` on, with a complete header unless the file ends earlier.
     pub(crate) fn header_at<F: StorageFile>(
         &mut self,
-        (segment, file): (Offset, &F),
+        segment: Offset,
+        file: &F,
         position: u64,
         end: u64,
     ) -> io::Result<&[u8]> {
@@ -121,17 +122,20 @@ impl ReadWindow {
             let ahead = if near { HEADER_CHUNK } else { FIRST_CHUNK };
             let len = if useful_len <= BUFFER_LEN { useful_len } else { 0 };
             let len = len.max(rest.min(ahead));
+
             let into = match &mut self.pooled {
                 Some(buffer) => &mut *buffer.memory,
                 None => self.inline.as_mut_slice(),
             };
             let into = into.get_mut(..len).unwrap_or_default();
+
             self.len = 0;
             let read = read_full(file, into, position)?;
             self.segment = segment;
             self.at = position;
             self.len = read;
         }
+
         Ok(self.buffered(position))
     }
 

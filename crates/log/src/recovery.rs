@@ -76,6 +76,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         let text = text.filter(|text| !is_partial_metadata(text));
         let found = text.map(|text| parse_topic_id(&String::from_utf8_lossy(&text))).transpose();
         let found = found.map_err(|reason| OpenError::Malformed { path, reason })?;
+
         match (found, info.topic_id) {
             (Some(found), Some(expected)) if found != expected => {
                 Err(OpenError::WrongTopic { found, expected })
@@ -214,10 +215,12 @@ impl<S: Storage> UnrecoveredLog<S> {
         let discards = self.discards_torn_tail;
         let clean = self.info.clean;
         let recovery_point = self.info.recovery_point;
+
         let mut plan = self.plan(run)?;
         plan.steps.retain(|step| !(discards && matches!(step, RecoveryStep::Quarantine { .. })));
         let (parts, report) = plan.apply()?;
         let mut log = PartitionLog::from_parts(parts);
+
         // The log reports everything below its start offset as durable, but a killed process may not have synced the
         // segment deletions, or the first segment's records below that offset. Flush them now.
         if !clean && recovery_point < log.local_log_start_offset() {
@@ -226,6 +229,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 other => disk_error(log.dir(), io::Error::other(other)),
             })?;
         }
+
         Ok((log, report))
     }
 
@@ -233,15 +237,17 @@ impl<S: Storage> UnrecoveredLog<S> {
     fn plan(self, run: impl FnMut(&mut [SegmentCheck<S>])) -> Result<RecoveryPlan<S>, OpenError> {
         let Self { location, info, topic_id, after_power_loss, is_journal_replayed, .. } = self;
         let listing = classify_files(&location, is_journal_replayed)?;
+
         let is_unflushed = !info.clean
             && info.recovery_point == Offset::ZERO
-            && listing.segments.iter().any(|it| !it.is_empty());
+            && listing.segments.iter().any(|segment| !segment.is_empty());
         let missing = match topic_id {
             Some(id) if is_unflushed && !files::is_topic_id_on_disk(&location, id)? => Some(id),
             Some(_) => None,
             None => info.topic_id,
         };
         let topic_id = topic_id.or(info.topic_id);
+
         let mut planner = planner::RecoveryPlanner::new(location, info, listing)?;
         planner.may_have_gaps &= !after_power_loss;
         planner.compacted_to = self.compacted_to;
@@ -251,6 +257,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         planner.accepts_unknown_transactions = self.accepts_unknown_transactions;
         planner.is_tiering_unknown = self.is_tiering_unknown;
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
+
         planner.check_segments(run)?;
         planner.finish(topic_id, self.is_tiered)
     }

@@ -168,6 +168,7 @@ impl<S: Storage> Reserve<S> {
     pub fn release(&self, priority: Priority, attempt: u32) -> bool {
         let _resizing = self.resizing.lock();
         self.full.store(true, Ordering::Release);
+
         let step = (self.size / FIRST_STEP_DIVISOR).max(1).saturating_mul(1 << attempt.min(16));
         let shrunk = self.shrink(step, priority.min_remaining_bytes(self.size));
         if priority != Priority::InternalTopic
@@ -175,6 +176,7 @@ impl<S: Storage> Reserve<S> {
         {
             self.scarce.store(true, Ordering::Release);
         }
+
         match shrunk {
             // The reserve is empty, but the disk may be out of inodes: remove the file to free one.
             Ok(false) if priority == Priority::Metadata => {
@@ -204,6 +206,7 @@ impl<S: Storage> Reserve<S> {
         if !self.may_replenish() {
             return Ok(false);
         }
+
         // Allocate a probe file: the reported free space does not show an exhausted quota or a lack of inodes.
         let probe = self.probe_path();
         let replenished = self.storage.create(&probe).and_then(|file| {
@@ -212,6 +215,7 @@ impl<S: Storage> Reserve<S> {
             // Truncate the probe first, because XFS frees the blocks of a removed file only in the background.
             file.set_len(0).and_then(|()| self.storage.remove_file(&probe)).and(grown)
         });
+
         let has_space = ignore_shortage(replenished)?.is_some();
         self.scarce.fetch_and(!has_space, Ordering::AcqRel);
         self.full.store(!has_space, Ordering::Release);
@@ -223,6 +227,7 @@ impl<S: Storage> Reserve<S> {
         if len <= before {
             return Ok(());
         }
+
         let file = match if_exists(self.storage.open(&self.path()))? {
             Some(file) => file,
             None => self.storage.create(&self.path())?,
@@ -233,6 +238,7 @@ impl<S: Storage> Reserve<S> {
             return Err(error);
         }
         self.remaining.store(len, Ordering::Release);
+
         // Sync the reserve: it is needed most after a power failure, to replay the journal.
         sync_file(&file)?;
         sync_dir_entries(&*self.storage, &self.dir)

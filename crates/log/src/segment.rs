@@ -277,12 +277,14 @@ impl<F: StorageFile> Segment<F> {
         if self.size == 0 {
             return Ok(false);
         }
+
         let full = self.size + bytes > params.segment_bytes
             || self.index.len() >= u64::from(params.index_bytes) / 8
             || self.time_index.len() >= u64::from(params.index_bytes) / 12;
         if full {
             return Ok(true);
         }
+
         let age = match self.first_timestamp(location)? {
             Some(first) if first.0 >= 0 => timestamp.0.saturating_sub(first.0),
             _ => now.as_millis().saturating_sub(self.created.as_millis()),
@@ -306,12 +308,14 @@ impl<F: StorageFile> Segment<F> {
         self.time_index.load(&*location.storage, &location.dir)?;
         self.aborted.load(&*location.storage, &location.dir)?;
         self.max_timestamp(location)?;
+
         let mut parts: SmallVec<[&[u8]; 2]> = SmallVec::with_capacity(batches.len() * 2);
         for batch in batches {
             parts.extend([batch.header_bytes, batch.body]);
         }
         self.unsynced = true;
         file.write_at(&parts, self.size)?;
+
         for batch in batches {
             assert!(batch.header_bytes.len() == HEADER_LEN, "a batch begins with its header");
             let len = (batch.header_bytes.len() + batch.body.len()) as u64;
@@ -365,6 +369,7 @@ impl<F: StorageFile> Segment<F> {
         let mut newest = self.max_timestamp.flatten();
         TimeEntry::update_max(&mut newest, header);
         self.max_timestamp = Some(newest);
+
         if self.bytes_since_index_entry > index_interval.into()
             && let Ok(position) = u32::try_from(self.size)
         {
@@ -374,6 +379,7 @@ impl<F: StorageFile> Segment<F> {
             }
             self.bytes_since_index_entry = 0;
         }
+
         if self.size == 0 {
             self.first_timestamp = Some(Some(header.max_timestamp));
         }
@@ -493,25 +499,31 @@ impl<F: StorageFile> Segment<F> {
         offset: Offset,
     ) -> Result<(), ReadError> {
         assert!(position <= self.size, "a truncation cannot extend the segment");
+
         let file = self.keep_open(location)?;
         self.index.load(&*location.storage, &location.dir)?;
         self.time_index.load(&*location.storage, &location.dir)?;
         self.aborted.load(&*location.storage, &location.dir)?;
+
         file.set_len(position)?;
         sync_file(&*file)?;
+
         self.unsynced = true;
         self.size = position;
         self.preallocated_to = 0;
         self.bytes_since_index_entry = 0;
+
         self.index.retain_prefix(|entry| entry.offset < offset);
         self.time_index.retain_prefix(|entry| entry.offset < offset);
         self.aborted.retain_prefix(|entry| entry.last_offset < offset);
+
         // An active segment's indexes are rebuilt after a crash, so a resource shortage is tolerated here.
         ignore_shortage(self.persist_indexes(location))?;
         self.refresh_max_timestamp(location)?;
         if position == 0 {
             self.first_timestamp = Some(None);
         }
+
         Ok(())
     }
 }

@@ -32,6 +32,7 @@ impl SegmentSummary {
         if aborted.len() * AbortedTransaction::LEN != indexes.transactions.len() {
             return Err(format!("entry {} of the transaction index is corrupt", aborted.len()));
         }
+
         let mut summary = Self { offsets: Vec::new(), timestamps: Vec::new(), aborted };
         for entry in entries::<OffsetEntry>(base, &indexes.offsets) {
             let previous = summary.offsets.last().map_or(0, |last| last.position);
@@ -39,11 +40,13 @@ impl SegmentSummary {
                 summary.offsets.push(entry);
             }
         }
+
         for entry in entries::<TimeEntry>(base, &indexes.timestamps) {
             let position = summary.last_position(|it| it.offset < entry.offset);
             summary.timestamps.pop_if(|last| last.1 == position);
             summary.timestamps.push((entry.timestamp, position));
         }
+
         summary.offsets.shrink_to_fit();
         summary.timestamps.shrink_to_fit();
         Ok(summary)

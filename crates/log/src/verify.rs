@@ -202,6 +202,7 @@ pub fn verify_unflushed<S: Storage>(
     };
     let logs: Vec<_> =
         files_with_suffix(LOG_SUFFIX).into_iter().map(|(base, entry)| (base, entry.len)).collect();
+
     let mut verified = VerificationReport::default();
     let epochs = read_epochs(storage, dir, &mut verified)?;
     let all =
@@ -210,6 +211,7 @@ pub fn verify_unflushed<S: Storage>(
     if verified.stopped {
         return Ok(verified);
     }
+
     if let Some((recovery_point, (base, len))) = recovery_point.zip(logs.last())
         && end < recovery_point
         && verified.lost_from().is_none()
@@ -217,6 +219,7 @@ pub fn verify_unflushed<S: Storage>(
         let problem = Problem::MissingTail { end, recovery_point };
         verified.add_finding(dir.join(file_name(*base, LOG_SUFFIX)), *len, problem);
     }
+
     for (at, entry) in files_with_suffix(SNAPSHOT_SUFFIX) {
         // A running node may have deleted the file since the directory was listed.
         let Some(content) = storage.read_small(&entry.path)? else { continue };
@@ -234,6 +237,7 @@ pub fn verify_unflushed<S: Storage>(
             );
         }
     }
+
     Ok(verified)
 }
 
@@ -273,6 +277,7 @@ pub(crate) fn verify_segments<S: Storage>(
             epochs,
             recovery_point,
         };
+
         match segment.verify(&mut state, verified, pace) {
             Ok(ControlFlow::Continue(())) => verified.segments += 1,
             Ok(ControlFlow::Break(())) => {
@@ -285,6 +290,7 @@ pub(crate) fn verify_segments<S: Storage>(
             Err(error) => return Err(error),
         }
     }
+
     Ok(state.end)
 }
 
@@ -338,12 +344,14 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         if self.base < state.end {
             verified.add_finding(path.clone(), 0, Problem::Overlap { end: state.end });
         }
+
         let mut indexes = IndexVerifier::read(self)?;
         let file = self.storage.open(&path)?;
         let mut walk = VerifyingScanner::new(&file, self.base, self.len);
         let mut max_timestamp = Timestamp(-1);
         let mut is_intact = true;
         let mut end = self.base;
+
         loop {
             let position = walk.position();
             match walk.next()? {
@@ -385,6 +393,7 @@ impl<S: Storage> SegmentVerifier<'_, S> {
                 }
             }
         }
+
         if !is_intact {
             verified.first_corrupt_offset.get_or_insert(end);
             state.transactions = TransactionTracker::default();
@@ -511,6 +520,7 @@ impl IndexVerifier {
     ) {
         let last = header.last_offset();
         let before = self.aborted.next;
+
         // Another producer's transactional batch must not start below the last stable offset of the preceding abort.
         let previous = before.checked_sub(1).and_then(|at| *self.aborted.entries.get(at)?);
         let is_below = |txn: AbortedTransaction| {
@@ -521,6 +531,7 @@ impl IndexVerifier {
         if is_data && previous.is_some_and(is_below) {
             self.aborted.first_error.get_or_insert((before - 1, "last stable offset is too high"));
         }
+
         let matches = |txn: &AbortedTransaction| {
             // A Kafka follower computes the last stable offset after the whole fetch, so it may be beyond the marker.
             txn.last_offset == last
@@ -528,7 +539,10 @@ impl IndexVerifier {
                 && abort.as_ref().is_some_and(|abort| abort.matches(txn))
         };
         self.aborted.check_entries(|txn| (txn.last_offset <= last).then(|| matches(txn)));
-        if is_complete && self.aborted.next == before && abort.is_some_and(|it| it.has_records()) {
+        if is_complete
+            && self.aborted.next == before
+            && abort.is_some_and(|abort| abort.has_records())
+        {
             self.aborted.first_error.get_or_insert((before, "no entry for an aborted transaction"));
         }
     }
@@ -553,6 +567,7 @@ impl<E: IndexEntry> IndexEntries<E> {
         let path = segment.path(suffix);
         let content = segment.storage.read_small(&path)?;
         let bytes = content.as_deref().unwrap_or_default();
+
         let mut entries: Vec<Option<E>> = Vec::with_capacity(bytes.len() / E::LEN);
         for raw in bytes.chunks_exact(E::LEN) {
             // Kafka preallocates index files; the unused part is zeros.
@@ -565,6 +580,7 @@ impl<E: IndexEntry> IndexEntries<E> {
             let follows = |entry: &E| last.is_none_or(|last| entry.can_follow(last));
             entries.push(entry.filter(follows));
         }
+
         let mut read = Self { path, entries, next: 0, first_error: None };
         if content.is_none() && E::REQUIRED && segment.len > 0 && !segment.later.is_empty() {
             read.first_error = Some((0, "the index is missing"));

@@ -37,7 +37,11 @@ pub(crate) struct AbortMarker {
 impl TransactionTracker {
     /// Processes the next batch, whose checksum is valid. Returns the abort if it is an abort marker.
     pub(crate) fn observe(&mut self, header: &BatchHeader, bytes: &[u8]) -> Option<AbortMarker> {
-        let producer_id = header.producer_id.filter(|_| header.attributes.is_transactional())?;
+        let producer_id = header.producer_id?;
+        if !header.attributes.is_transactional() {
+            return None;
+        }
+
         let state = self.producers.entry(producer_id).or_default();
         if !header.attributes.is_control() {
             // Ignore empty batches, which compaction leaves as a producer's last batch.
@@ -46,11 +50,13 @@ impl TransactionTracker {
             }
             return None;
         }
+
         let ended = ProducerTransactions { earliest: header.next_offset(), first: None };
         let seen = std::mem::replace(state, ended);
         if let Some(first) = seen.first {
             self.open.remove(&first);
         }
+
         let batch = Batch::parse(Bytes::copy_from_slice(bytes)).ok()?;
         let marker = read_marker(&batch, &DecompressLimits::default()).ok()??;
         marker.aborts.then_some(AbortMarker {

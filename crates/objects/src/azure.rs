@@ -30,6 +30,7 @@ pub(crate) fn open(
     if let Some(endpoint) = &config.endpoint {
         builder = builder.with_endpoint(endpoint.trim_end_matches('/').to_owned());
     }
+
     builder = match (&config.key, &config.sas_token) {
         (Some(key), _) => builder.with_access_key(key.expose()),
         (None, Some(token)) => builder.with_config(Key::SasKey, token.expose()),
@@ -44,6 +45,7 @@ pub(crate) fn open(
             })
         }
     };
+
     // The library's message may quote the credentials.
     let text = "the Azure account key is not base64, or the SAS token or the endpoint is malformed";
     builder.build().map_err(|_| StoreError::Failed(text.to_owned()))

@@ -48,6 +48,7 @@ impl Bucket {
     pub fn open(config: &BucketConfig, environment: Environment<'_>) -> Result<Self, StoreError> {
         let environment = &|name: &str| environment(name).filter(|value| !value.is_empty());
         let mut attributes = Attributes::new();
+
         match config {
             BucketConfig::Directory(root) => {
                 // It is not created, because a missing directory may be a file system that is not mounted.
@@ -174,10 +175,12 @@ impl ObjectStore for Bucket {
         if keys.is_empty() {
             return Ok(());
         }
+
         let paths = keys.iter().map(|key| parse_key(key).map(Ok)).collect::<Result<Vec<_>, _>>()?;
         if let Backend::Directory(directory) = &self.backend {
             directory.remove_unfinished(keys).await?;
         }
+
         let mut results = self.store.delete_stream(stream::iter(paths).boxed());
         // A bulk delete can fail for single keys.
         while let Some(result) = results.next().await {
@@ -186,6 +189,7 @@ impl ObjectStore for Bucket {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(())
     }
 }

@@ -88,12 +88,14 @@ impl Connector {
                 "{host} is not on this machine, and ottla.tier.loopback.only is set"
             )));
         }
+
         while let Some(mut connection) = self.take_idle(origin) {
             // A server that has rejected a request early may never read the rest of it.
             if tokio::time::timeout(REUSE_TIMEOUT, connection.is_reusable()).await == Ok(true) {
                 return Ok(connection);
             }
         }
+
         let mut endpoint = Endpoint::parse(origin).map_err(|error| invalid(error.to_string()))?;
         endpoint.connect_timeout = CONNECT_TIMEOUT;
         if endpoint.is_encrypted() {
@@ -153,27 +155,33 @@ impl HttpConnector for Connector {
 impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
-        let (uri, body): (_, Bytes) = (&head.uri, body.collect().await?.to_bytes());
+        let uri = &head.uri;
+        let body: Bytes = body.collect().await?.to_bytes();
         let origin = origin(uri);
         let mut connection = self.connection_to(&origin, uri.host().unwrap_or_default()).await?;
+
         // The connection adds the host.
         let headers = head.headers.iter().filter(|(name, _)| **name != HOST);
         let headers: Result<Vec<_>, _> =
             headers.map(|(name, value)| value.to_str().map(|it| (name.as_str(), it))).collect();
         let headers =
             headers.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+
         let path = uri.path_and_query().map_or("/", |it| it.as_str());
         let len = body.len() as u64;
         let sent = connection.send(head.method.as_str(), path, &headers, body);
         let received = self.transfer(len, HttpErrorKind::Request, sent).await?;
+
         let mut response = hyper::Response::builder().status(received.status());
         for (name, value) in received.headers() {
             response = response.header(name, value);
         }
+
         let len = received.header("content-length").and_then(|text| text.parse().ok()).unwrap_or(0);
         let body = self
             .transfer(len, HttpErrorKind::Interrupted, received.body(RESPONSE_BYTES_MAX))
             .await?;
+
         self.idle.lock().entry(origin).or_default().push((connection, Instant::now()));
         response.body(body.into()).map_err(|error| HttpError::new(HttpErrorKind::Decode, error))
     }

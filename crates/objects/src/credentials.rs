@@ -26,6 +26,7 @@ impl CredentialsFile {
         let bytes =
             std::fs::read(path).map_err(|error| format!("failed to read {path}: {error}"))?;
         let entries = properties::read(&bytes).map_err(|_| format!("{path} has a syntax error"))?;
+
         let mut is_selected = matches!(self, Self::Properties(_));
         let mut values = BTreeMap::new();
         for entry in entries {
@@ -40,6 +41,7 @@ impl CredentialsFile {
                 _ => {}
             }
         }
+
         let mut take = |key| values.remove(key).filter(|value| !value.is_empty());
         let (key_id, secret_key) =
             take("aws.access.key.id").zip(take("aws.secret.access.key")).ok_or_else(|| {

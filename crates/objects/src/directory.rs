@@ -63,6 +63,7 @@ impl Directory {
                     root.display()
                 ));
             }
+
             // `object_store` numbers the temporary files of a key from 1, and each key is uploaded once.
             keys.iter().map(|key| root.join(format!("{key}#1"))).try_for_each(|path| {
                 match std::fs::remove_file(&path) {
@@ -73,6 +74,7 @@ impl Directory {
                 }
             })
         };
+
         let removed = tokio::task::spawn_blocking(remove).await;
         removed.unwrap_or_else(|error| Err(error.to_string())).map_err(StoreError::Failed)
     }

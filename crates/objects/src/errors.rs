@@ -42,6 +42,7 @@ fn redact(text: &str) -> String {
     });
     let details: Vec<_> = ["Code", "Message"].into_iter().filter_map(element).collect();
     let request = words.collect::<Vec<_>>().join(" ");
+
     let text = if details.is_empty() {
         request
     } else {

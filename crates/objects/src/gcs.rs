@@ -48,6 +48,7 @@ fn with_credentials(
         GcsCredentials::File(path) => Some(path.clone()),
         _ => environment("GOOGLE_APPLICATION_CREDENTIALS"),
     };
+
     // The library then tries gcloud's file, and the instance.
     let Some(path) = path else { return Ok(builder) };
     let json = read(&path)?;
@@ -59,6 +60,7 @@ fn with_credentials(
             builder.with_application_credentials(path)
         });
     }
+
     let reloaded = ReloadedCredentials::open(move || {
         access_token(&read(&path)?)
             .map(|bearer| GcpCredential { bearer })
@@ -76,5 +78,9 @@ fn read(path: &str) -> Result<String, String> {
 /// The plugin's own format for short-lived credentials. Google's formats all have a `type`.
 fn access_token(json: &str) -> Option<String> {
     let value: serde_json::Value = serde_json::from_str(json).ok()?;
-    Some(value.get("access_token").filter(|_| value.get("type").is_none())?.as_str()?.to_owned())
+    if value.get("type").is_some() {
+        return None;
+    }
+
+    Some(value.get("access_token")?.as_str()?.to_owned())
 }

@@ -30,6 +30,7 @@ pub(crate) fn open(
     let first = |names: [&str; 2]| names.into_iter().find_map(environment);
     let mut connection = config.connection.clone();
     connection.ca_file = connection.ca_file.or_else(|| environment("AWS_CA_BUNDLE"));
+
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&config.bucket)
         .with_http_connector(Connector::new(&connection, config.request_timeout)?)
@@ -40,6 +41,7 @@ pub(crate) fn open(
     {
         builder = builder.with_region(region);
     }
+
     let endpoint =
         config.endpoint.clone().or_else(|| first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
     // Amazon's certificate does not match a host name with a bucket that contains a dot.
@@ -51,9 +53,11 @@ pub(crate) fn open(
         builder =
             builder.with_endpoint(if path_style { endpoint.to_owned() } else { with_bucket() });
     }
+
     if config.sends_checksums {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
+
     let builder = with_credentials(builder, config, environment).map_err(StoreError::Failed)?;
     builder.build().map_err(|error| to_store_error("", &error))
 }
@@ -68,12 +72,15 @@ fn with_credentials(
     let with_file = |builder: AmazonS3Builder, file: CredentialsFile| {
         Ok(builder.with_credentials(Arc::new(ReloadedCredentials::open(move || file.read())?)))
     };
-    if let Some(path) = config.credentials_file.clone().filter(|_| config.keys.is_none()) {
-        return with_file(builder, CredentialsFile::Properties(path));
+    if config.keys.is_none()
+        && let Some(path) = &config.credentials_file
+    {
+        return with_file(builder, CredentialsFile::Properties(path.clone()));
     }
+
     let keys = match &config.keys {
         Some(keys) => [Some(&keys.id), Some(&keys.secret), keys.token.as_ref()]
-            .map(|it| Some(it?.expose().to_owned())),
+            .map(|secret| Some(secret?.expose().to_owned())),
         None => {
             ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"].map(environment)
         }
@@ -90,12 +97,12 @@ fn with_credentials(
             );
         }
     }
+
     let is_set = |name: &str| environment(name).is_some();
     let has_web_identity = is_set("AWS_WEB_IDENTITY_TOKEN_FILE") && is_set("AWS_ROLE_ARN");
     let default_path = || Some(format!("{}/.aws/credentials", environment("HOME")?));
-    if let Some(path) = environment("AWS_SHARED_CREDENTIALS_FILE")
-        .or_else(default_path)
-        .filter(|_| !has_web_identity)
+    if let Some(path) = environment("AWS_SHARED_CREDENTIALS_FILE").or_else(default_path)
+        && !has_web_identity
     {
         let name = environment("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
         let file = CredentialsFile::Profile { path, name };
@@ -103,6 +110,7 @@ fn with_credentials(
             return with_file(builder, file);
         }
     }
+
     let has_container = is_set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
         || is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI")
             && is_set("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
@@ -114,6 +122,7 @@ fn with_credentials(
             "found no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".to_owned()
         );
     }
+
     for (name, key) in TEMPORARY_CREDENTIALS {
         if let Some(value) = environment(name) {
             builder = builder.with_config(key, value.trim_end_matches('/'));

@@ -89,6 +89,7 @@ impl Upload for BucketUpload {
     async fn finish(mut self) -> Result<(), StoreError> {
         let path = parse_key(&self.key)?;
         self.bucket.check_directory().await?;
+
         if self.multipart.is_none() {
             let bytes = self.take_part();
             let options = PutOptions::from(self.bucket.attributes.clone());
@@ -97,8 +98,10 @@ impl Upload for BucketUpload {
             // The directory may have been unmounted since the last check.
             return self.bucket.check_directory().await;
         }
+
         self.send_part().await?;
         self.wait_until_sending_at_most(0).await?;
+
         let multipart = self.multipart.as_mut().expect("a part was sent");
         if let Err(error) = multipart.complete().await {
             // The response may have been lost, and the key belongs to this upload alone.
@@ -114,6 +117,7 @@ impl Upload for BucketUpload {
                 return Err(to_failure(&error));
             }
         }
+
         self.multipart = None;
         self.bucket.check_directory().await
     }

@@ -137,9 +137,11 @@ impl Quorum {
         let leading = self.leading.as_ref()?;
         let wall = |at: MonoTime| now.wall.minus(now.mono.since(at));
         let peer = |key, id: RaftId| {
-            let matched = self.raw.raft.prs().get(id.to_wire()).map(|progress| progress.matched);
             let peer_state = leading.peers.get(&id);
-            let matched = matched.filter(|_| peer_state.is_some());
+            let matched = match peer_state {
+                Some(_) => self.raw.raft.prs().get(id.to_wire()).map(|progress| progress.matched),
+                None => None,
+            };
             ReplicaView {
                 key,
                 end: matched.and_then(|index| self.raw.store().end_offset_after(index)),
@@ -147,6 +149,7 @@ impl Quorum {
                 last_caught_up: peer_state.and_then(|peer| peer.last_caught_up).map(wall),
             }
         };
+
         let voters = self.voters.keys().map(|key| {
             let id = self.state.ids.find(key).expect("every voter has a raft id");
             if id == self.local_id {
@@ -156,10 +159,12 @@ impl Quorum {
             }
             peer(key, id)
         });
+
         let learners = self.raw.raft.prs().conf().to_conf_state();
         let learners = learners.get_learners().iter().copied().filter_map(RaftId::from_wire);
         let learners = learners.filter_map(|id| Some(peer(self.peer_key(id)?, id)));
         let mut learners: Vec<ReplicaView> = learners.collect();
+
         let live = self.observers.seen.iter();
         let live =
             live.filter(|(_, seen)| now.mono.since(seen.last_fetch) < OBSERVER_SESSION_TIMEOUT);
@@ -201,25 +206,23 @@ impl Quorum {
             StateRole::Follower if leader.is_some() => Role::Follower,
             StateRole::Follower => Role::Unattached,
         };
+
         let store = self.raw.store();
         let last = store.log_point_at(store.last_index());
+        let log_end =
+            self.leading.as_ref().map_or_else(|| store.end(), |leading| leading.next_offset);
+        let is_leader = leader == Some(self.config.own.node);
+
         Stats {
             role,
             epoch: self.epoch(),
             leader,
             vote: self.state.vote.and_then(|id| self.state.ids.key(id)),
             high_watermark: self.log_end,
-            log_end: self
-                .leading
-                .as_ref()
-                .map_or_else(|| store.end(), |leading| leading.next_offset),
+            log_end,
             log_end_epoch: last.and_then(|point| point.epoch),
             voters: self.voters.len(),
-            observers: if leader == Some(self.config.own.node) {
-                self.observers.seen.len()
-            } else {
-                0
-            },
+            observers: if is_leader { self.observers.seen.len() } else { 0 },
             wal_bytes: self.wal_bytes,
         }
     }

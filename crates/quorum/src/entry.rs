@@ -113,7 +113,7 @@ impl LogEntry {
     }
 
     pub(crate) fn to_raft(&self) -> Entry {
-        raft_entry((self.index, self.term), self.kind, &self.batch)
+        raft_entry(self.index, self.term, self.kind, &self.batch)
     }
 
     /// The entry's term as a leader epoch.
@@ -127,7 +127,7 @@ pub(crate) fn term_to_epoch(term: u64) -> LeaderEpoch {
     LeaderEpoch(u32::try_from(term).expect("a term fits in an epoch"))
 }
 
-pub(crate) fn raft_entry((index, term): (u64, u64), kind: EntryKind, batch: &Bytes) -> Entry {
+pub(crate) fn raft_entry(index: u64, term: u64, kind: EntryKind, batch: &Bytes) -> Entry {
     let mut entry = Entry { index, term, ..Entry::default() };
     match kind {
         EntryKind::Empty => {}

@@ -110,10 +110,12 @@ impl<'a> Peers<'a> {
         if let Some((epoch, leader)) = leaders.max() {
             return StandbyStep::Join(leader, epoch);
         }
+
         let is_ottla = |state| matches!(state, PeerState::Standby(_) | PeerState::Raft(..));
         if !self.voters.is_voter(self.own) || !self.has_majority(is_ottla) {
             return StandbyStep::Follow;
         }
+
         let standbys = self.others().filter_map(|(node, state)| match state? {
             PeerState::Standby(other) => Some((recency(other), node)),
             _ => None,
@@ -156,13 +158,16 @@ impl StateFile {
     pub fn starting_at(end: OffsetAndEpoch, voters: &VoterSet, election: &QuorumState) -> Self {
         let ids = IdTable::initial(voters.keys());
         let supported = election.voted.map(|key| key.node).or(election.leader);
+        let vote =
+            if end.epoch <= election.epoch { supported.map(IdTable::initial_id) } else { None };
         let index = LogId::starting_at(end).0 << ENTRY_BITS;
         let term = end.epoch.0.into();
         let epoch = Some(end.epoch);
+
         Self {
             generation: 1,
             term: election.epoch.max(end.epoch).0.into(),
-            vote: supported.filter(|_| end.epoch <= election.epoch).map(IdTable::initial_id),
+            vote,
             own: None,
             trimmed: LogPoint { index, term, end: end.end, epoch },
             ids,
@@ -191,6 +196,7 @@ impl DiskContents {
             Err(OpenError::LogBehind { .. }) => Vec::new(),
             entries => entries?,
         };
+
         let batches = entries.into_iter().map(|entry| CommittedBatch {
             base: entry.base,
             end: entry.end,
@@ -199,6 +205,7 @@ impl DiskContents {
                 .is_ok_and(|batch| batch.header().attributes.is_control()),
             batch: entry.batch,
         });
+
         let state = self.state.as_ref().map(StateFile::decode).transpose()?.unwrap_or_default();
         let own = QuorumState {
             epoch: term_to_epoch(state.term),
@@ -206,12 +213,14 @@ impl DiskContents {
             voted: state.vote.and_then(|id| state.ids.key(id)),
             voters: Vec::new(),
         };
+
         let stored = self.quorum_state.as_deref().map(QuorumState::parse).transpose()?;
-        let is_newer = |it: &QuorumState| {
-            own.epoch < it.epoch
-                || own.epoch == it.epoch && (it.leader.is_some() || it.voted.is_some())
+        let is_newer = |stored: &QuorumState| {
+            own.epoch < stored.epoch
+                || own.epoch == stored.epoch && (stored.leader.is_some() || stored.voted.is_some())
         };
         let election = stored.filter(is_newer).unwrap_or(own);
+
         Ok(RaftExport { batches: batches.collect(), election })
     }
 }
@@ -237,9 +246,12 @@ impl Quorum {
     /// On the active controller, the state with which a standby continues this raft log, if its metadata log ends at a
     /// committed entry and has everything that it has acknowledged to this leader.
     pub fn state_for_standby(&self, standby: ReplicaKey, end: OffsetAndEpoch) -> Option<StateFile> {
-        self.next_offset().filter(|_| end.end <= self.log_end)?;
-        let trimmed =
-            self.raw.store().point_ending_at(end.end).filter(|it| it.epoch == Some(end.epoch))?;
+        if self.next_offset().is_none() || self.log_end < end.end {
+            return None;
+        }
+
+        let point = self.raw.store().point_ending_at(end.end);
+        let trimmed = point.filter(|point| point.epoch == Some(end.epoch))?;
         let id = self.state.ids.raft_id_for(standby)?;
         let matched = self.raw.raft.prs().get(id.to_wire()).map_or(0, |progress| progress.matched);
         (matched <= trimmed.index).then(|| StateFile {

@@ -91,11 +91,14 @@ impl Quorum {
         batch: &Bytes,
     ) -> Result<Offset, ProposeError> {
         self.now = now;
-        let expected = self.next_offset();
+
         // Raft drops proposals while it transfers the leadership.
         let is_handing_over = self.raw.raft.lead_transferee.is_some();
-        let expected = expected.filter(|_| epoch == self.epoch() && !is_handing_over);
-        let expected = expected.ok_or(ProposeError::NotLeader { epoch })?;
+        let expected = match self.next_offset() {
+            Some(expected) if epoch == self.epoch() && !is_handing_over => expected,
+            _ => return Err(ProposeError::NotLeader { epoch }),
+        };
+
         let parsed = Batch::parse_checked(batch.clone());
         let parsed = parsed.map_err(|error| ProposeError::Batch(error.to_string()))?;
         let header = *parsed.header();
@@ -105,10 +108,12 @@ impl Quorum {
         if header.record_count != header.last_offset_delta + 1 {
             return Err(ProposeError::Batch("its offsets have gaps".to_owned()));
         }
+
         let got = header.base_offset;
         if got != expected {
             return Err(ProposeError::Offset { expected, got });
         }
+
         self.propose_batch(EntryKind::Batch, batch, header.next_offset())
             .map_err(|()| ProposeError::Full)?;
         Ok(header.next_offset())
@@ -147,13 +152,17 @@ impl Quorum {
             change: None,
             peers: BTreeMap::new(),
         });
+
         let (term, granted) = &self.granted_votes;
-        let granted = granted.iter().filter(|_| *term == u64::from(epoch.0));
-        let mut granting: Vec<NodeId> =
-            granted.filter_map(|id| self.state.ids.key(*id)).map(|key| key.node).collect();
+        let mut granting = Vec::new();
+        if *term == u64::from(epoch.0) {
+            let keys = granted.iter().filter_map(|id| self.state.ids.key(*id));
+            granting.extend(keys.map(|key| key.node));
+        }
         granting.push(self.config.own.node);
         granting.sort_unstable();
         granting.dedup();
+
         let own = Voter::new(self.config.own, self.config.endpoints.clone());
         let voters_to_write = self.voters_for_epoch_start(own);
         let start = EpochStart {
@@ -176,6 +185,7 @@ impl Quorum {
         if self.control.kraft_version == KRaftVersion::Static {
             return None;
         }
+
         // This batch commits any voter change that the previous leader left in the log, and must not undo it.
         let mut latest = self.control.clone();
         for entry in
@@ -184,6 +194,7 @@ impl Quorum {
             let batch = Batch::parse(entry.batch.clone()).expect("entries were checked");
             latest.observe(&batch).expect("control records were checked");
         }
+
         let voters = latest.voters.as_ref().unwrap_or(&self.voters);
         let current = voters.get(own.key.node).filter(|voter| voter.key == own.key);
         let endpoints_changed =
@@ -210,16 +221,19 @@ impl Quorum {
         if term_to_epoch(entry.term) != leading.epoch {
             return;
         }
+
         if leading.stage == LeaderStage::Starting && !entry.batch.is_empty() {
             leading.stage = LeaderStage::Serving;
             self.outputs.push_back(Output::BecameLeader { epoch: leading.epoch });
             return;
         }
+
         if matches!(leading.change, Some(PendingVoterChange::Committing { end }) if end == entry.end)
         {
             leading.change = None;
             self.finish_voter_change(Ok(()));
         }
+
         if !self.voters.is_voter(self.config.own) {
             // Raft would let this node keep leading a quorum that it was removed from; Kafka does not.
             let term = self.raw.raft.term;
@@ -227,6 +241,7 @@ impl Quorum {
             self.stop_leading();
             return;
         }
+
         // Keep replicating to the removed voter as a learner, so that it finds out that it was removed.
         if let EntryKind::RemoveVoter(id) = entry.kind
             && let Some(key) = self.state.ids.key(id)
@@ -251,15 +266,18 @@ impl Quorum {
         if hello.cluster_id != self.config.cluster_id {
             return Err(PeerError::Cluster(hello.cluster_id));
         }
+
         let learner = hello.voter()?;
         if self.leading.is_none() || learner.key.node == self.config.own.node {
             return Ok(None);
         }
+
         // A node has only one disk at a time, so drop the learner for its previous disk.
         let old = self.find_learner(learner.key.node);
         if let Some((old, _)) = old.filter(|(_, key)| *key != learner.key) {
             self.apply_conf_change(ConfChangeType::RemoveNode, old.to_wire());
         }
+
         self.add_learner(learner.key);
         self.update_role();
         Ok(Some(learner))
@@ -316,15 +334,18 @@ impl Quorum {
         change: VoterChange,
     ) -> Result<(), VoterChangeError> {
         self.now = now;
+
         let serving = self.leading.as_ref().filter(|leading| leading.stage == LeaderStage::Serving);
         let leading = serving.ok_or(VoterChangeError::NotLeader)?;
         if leading.change.is_some() || self.raw.raft.has_pending_conf() {
             return Err(VoterChangeError::Busy);
         }
+
         let dynamic = self.control.kraft_version == KRaftVersion::Dynamic;
         if dynamic == matches!(change, VoterChange::Upgrade(_)) {
             return Err(VoterChangeError::Static);
         }
+
         let result = match change {
             VoterChange::Add(voter) => self.add_voter(voter),
             VoterChange::Remove(key) => self.remove_voter(key),
@@ -339,6 +360,7 @@ impl Quorum {
             }
             VoterChange::Upgrade(voters) => self.upgrade_kraft_version(&voters),
         };
+
         self.update_role();
         result
     }
@@ -349,10 +371,12 @@ impl Quorum {
         if self.voters.get(node).is_some() {
             return Err(VoterChangeError::Duplicate(node));
         }
+
         let id = voter.key.directory.and_then(|_| self.state.ids.raft_id_for(voter.key));
         let id = id.ok_or(VoterChangeError::NotFound(voter.key))?;
         self.seen_peers.insert(id, voter.key);
         self.apply_conf_change(ConfChangeType::AddLearnerNode, id.to_wire());
+
         let target = self.raw.raft.raft_log.last_index();
         let ticks_left = CATCH_UP_TICKS;
         let leading = self.leading.as_mut().expect("only a leader adds voters");
@@ -408,12 +432,14 @@ impl Quorum {
             batch.push(ControlType::KraftVoters, &voters.to_record());
             base_offset.next()
         };
+
         leading.change = Some(PendingVoterChange::Committing { end });
         let proposed = self.propose_batch(kind, &batch.build(), end);
         if proposed.is_err() {
             self.leading.as_mut().expect("this node is still the leader").change = None;
             return Err(VoterChangeError::Busy);
         }
+
         self.outputs.push_back(Output::VoterChangeAppended);
         Ok(())
     }
@@ -428,6 +454,7 @@ impl Quorum {
         let last = self.raw.raft.raft_log.last_index();
         let now = self.now.mono;
         let Some((leading, matched)) = self.leading.as_mut().zip(matched) else { return };
+
         let progress = leading
             .peers
             .entry(id)
@@ -436,6 +463,7 @@ impl Quorum {
         if matched == last {
             progress.last_caught_up = Some(now);
         }
+
         let joined = match &leading.change {
             Some(PendingVoterChange::CatchingUp { voter, id: joiner, target, .. })
                 if *joiner == id && matched >= *target =>
@@ -444,6 +472,7 @@ impl Quorum {
             }
             _ => return,
         };
+
         let voters = self.voters.with(joined).expect("the node id is still free");
         if self.propose_voters(EntryKind::AddVoter(id), voters).is_err() {
             self.finish_voter_change(Err(VoterChangeError::Busy));
@@ -475,6 +504,7 @@ impl Quorum {
             Some(PendingVoterChange::CatchingUp { id, .. }) => Some(*id),
             _ => None,
         };
+
         let learners = self.raw.raft.prs().conf().to_conf_state();
         let learners = learners.get_learners().iter().copied().filter_map(RaftId::from_wire);
         let now = self.now.mono;
@@ -484,6 +514,7 @@ impl Quorum {
         };
         let inactive: Vec<RaftId> =
             learners.filter(|id| Some(*id) != joiner && is_inactive(id)).collect();
+
         for id in inactive {
             self.apply_conf_change(ConfChangeType::RemoveNode, id.to_wire());
         }
@@ -494,6 +525,7 @@ impl Quorum {
     pub fn resign(&mut self, now: crate::Now) -> bool {
         self.now = now;
         let Some(leading) = &self.leading else { return false };
+
         let is_responsive = |id: u64| {
             let peer = RaftId::from_wire(id).and_then(|id| leading.peers.get(&id));
             peer.is_some_and(|peer| {
@@ -506,6 +538,7 @@ impl Quorum {
         let best =
             voters.max_by_key(|(id, progress)| (is_responsive(**id), progress.matched, **id));
         let Some(best) = best.map(|(id, _)| *id) else { return false };
+
         if self.raw.raft.state == StateRole::Leader {
             self.raw.transfer_leader(best);
         }

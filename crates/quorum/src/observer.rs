@@ -212,14 +212,17 @@ impl Observer {
             self.on_fetch_failed();
             return Ok(ObserverAction::Pause);
         }
+
         let request_epoch = self.epoch;
         self.epoch = response.epoch;
         let Some(leader) = response.leader else {
             self.on_fetch_failed();
             return Ok(ObserverAction::Pause);
         };
+
         let leader_unchanged =
             self.leader.replace(leader) == Some(leader) && request_epoch == response.epoch;
+
         match response.news {
             // A newly elected leader that is not serving yet also responds this way.
             FetchOutcome::NotLeader if leader_unchanged => Ok(ObserverAction::Pause),
@@ -279,9 +282,11 @@ impl Observer {
                 let reason = format!("a batch begins at offset {}", header.base_offset);
                 return Err(records_error(at, reason));
             }
+
             at = header.next_offset();
             batches.push(batch);
         }
+
         self.pending.extend(batches);
         Ok(())
     }
@@ -298,6 +303,7 @@ impl Observer {
                 epoch: header.leader_epoch.unwrap_or_default(),
             };
             assert!(self.committed.end == header.base_offset, "the metadata log has a gap");
+
             committed.push(CommittedBatch {
                 base: header.base_offset,
                 end: position.end,
@@ -307,6 +313,7 @@ impl Observer {
             });
             self.committed = position;
         }
+
         committed
     }
 
@@ -337,7 +344,7 @@ impl Observer {
             vote: None,
             high_watermark: self.committed.end,
             log_end: end.end,
-            log_end_epoch: Some(end.epoch).filter(|_| end.end > Offset::ZERO),
+            log_end_epoch: (end.end > Offset::ZERO).then_some(end.epoch),
             voters,
             observers: 0,
             wal_bytes: 0,

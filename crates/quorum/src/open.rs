@@ -234,6 +234,7 @@ pub(crate) fn open(
         |control: &ControlState| control.voters.clone().unwrap_or_else(|| static_voters.clone());
     let state = disk.state.as_ref().map(StateFile::decode).transpose()?;
     let wal = disk.wal.as_ref().filter(|wal| !wal.is_empty()).map(read_wal).transpose()?;
+
     let mut opened = match state {
         None if wal.is_some() => return Err(OpenError::StateMissing),
         Some(state) if wal.as_ref().is_some_and(|wal| wal.generation > state.generation) => {
@@ -255,6 +256,7 @@ pub(crate) fn open(
             }
         }
     };
+
     if opened.state.ids.is_empty() {
         opened.state.ids = IdTable::initial(opened.voters.keys());
         opened.write_state = true;
@@ -308,6 +310,7 @@ fn open_without_state_file(
             evidence,
         );
     }
+
     let state = StateFile { generation: 1, ..StateFile::default() };
     Ok(initial_state(
         state,
@@ -358,12 +361,14 @@ fn adopt_directory(
         }
         return Err(OpenError::Adopt { evidence });
     }
+
     let install = ahead.map(|(id, _)| id);
     let end = install.map_or(disk.log.end, |id| id.end);
     let epoch = disk.log.last_epoch.max(install.map(|id| id.epoch));
     let voted = quorum_state.map(|state| state.epoch);
     let newest = epoch.max(voted).map_or(0, |epoch| u64::from(epoch.0));
     let last_term = epoch.map_or(0, |epoch| u64::from(epoch.0));
+
     // The new generation invalidates the old write-ahead log. The trim point never moves backwards.
     let index = old.trimmed.index.max(end.0);
     let trimmed = LogPoint { index, term: last_term, end, epoch };
@@ -374,6 +379,7 @@ fn adopt_directory(
         trimmed,
         ..old
     };
+
     let opened = initial_state(state, Vec::new(), trimmed, voters, control);
     Ok(OpenedState { install, adopted: true, ..opened })
 }
@@ -392,16 +398,19 @@ fn resume_from_state_file(
     let missing = valid.is_none();
     let WalContents { mut entries, last_write, torn, .. } = valid.unwrap_or_default();
     entries.retain(|entry| entry.index > trimmed.index);
+
     if let Some(first) = entries
         .first()
         .filter(|first| first.index != trimmed.index + 1 || first.base != trimmed.end)
     {
         return Err(OpenError::WalStart { first: first.index, expected: trimmed.index + 1 });
     }
+
     let newest = disk.log.last_epoch.max(quorum_epoch);
     if let Some(newer) = newest.filter(|epoch| u64::from(epoch.0) > state.term) {
         return Ok(Err(format!("epoch {newer} is newer than Ottla's term {}", state.term)));
     }
+
     let log = disk.log;
     if let Some((id, control, point)) = snapshot_to_reinstall(disk, trimmed, &entries) {
         let opened = initial_state(state, entries, point, VoterSet::default(), control);
@@ -414,9 +423,11 @@ fn resume_from_state_file(
             ..opened
         }));
     }
+
     if log.end < trimmed.end {
         return Err(OpenError::LogBehind { end: log.end, synced: trimmed.end });
     }
+
     let applied = if log.end == trimmed.end {
         log.last_epoch.is_none_or(|e| Some(e) == trimmed.epoch).then_some(trimmed)
     } else {
@@ -436,6 +447,7 @@ fn resume_from_state_file(
             "the log ends at offset {end} in epoch {epoch:?}, which matches no write-ahead log entry"
         )));
     };
+
     let opened = initial_state(state, entries, applied, VoterSet::default(), &disk.control);
     Ok(Ok(OpenedState { last_write, write_state: false, write_wal: torn || missing, ..opened }))
 }
@@ -469,6 +481,7 @@ fn update_id_table(opened: &mut OpenedState) {
         if opened.state.ids.key(id).is_some() {
             continue;
         }
+
         let known_keys: Vec<ReplicaKey> = opened.state.ids.pairs().map(|(_, key)| key).collect();
         let batch = ottla_record::Batch::parse(entry.batch.clone());
         let mut control = ControlState::default();
@@ -481,11 +494,13 @@ fn update_id_table(opened: &mut OpenedState) {
             }
         }
     }
+
     for key in opened.voters.keys() {
         if let Some(id) = opened.state.ids.find(key) {
             opened.write_state |= opened.state.ids.record_mapping(id, key);
         }
     }
+
     if opened.control.kraft_version == KRaftVersion::Dynamic {
         opened.write_state |= opened.state.ids.remove_entries_without_directory();
     }

@@ -287,11 +287,12 @@ impl PeerMessage {
         if self.transfer {
             message.context = Bytes::from_static(TRANSFER_CONTEXT);
         }
-        let entries = self
-            .entries
-            .iter()
-            .map(|e| Ok(raft_entry((e.index, e.term), e.entry_kind()?, &e.batch)));
+
+        let entries = self.entries.iter().map(|entry| {
+            Ok(raft_entry(entry.index, entry.term, entry.entry_kind()?, &entry.batch))
+        });
         message.set_entries(entries.collect::<Result<Vec<_>, PeerError>>()?.into());
+
         if let Some(offered) = &self.snapshot {
             let mut snapshot = Snapshot::default();
             let metadata = snapshot.mut_metadata();
@@ -302,6 +303,7 @@ impl PeerMessage {
             metadata.set_conf_state(ConfState::from((offered.voters.clone(), learners)));
             message.set_snapshot(snapshot);
         }
+
         Ok(message)
     }
 
@@ -321,6 +323,7 @@ impl PeerMessage {
             };
             PeerEntry { index: entry.index, term: entry.term, added, removed, batch }
         });
+
         Self {
             cluster_id: cluster_id.to_owned(),
             from: message.from,
@@ -406,8 +409,10 @@ impl PeerSnapshot {
     pub(crate) fn id(&self) -> Result<SnapshotId, PeerError> {
         let end = i64::try_from(self.end).ok().and_then(Offset::from_wire);
         let epoch = i32::try_from(self.epoch).ok().and_then(LeaderEpoch::from_wire);
-        let id = end.zip(epoch).map(|(end, epoch)| SnapshotId { end, epoch });
-        id.filter(|_| self.index > 0).ok_or(PeerError::Field("snapshot"))
+        match (end, epoch) {
+            (Some(end), Some(epoch)) if self.index > 0 => Ok(SnapshotId { end, epoch }),
+            _ => Err(PeerError::Field("snapshot")),
+        }
     }
 
     pub(crate) fn id_table(&self) -> Result<IdTable, PeerError> {
@@ -420,7 +425,7 @@ impl PeerSnapshot {
 }
 
 impl PeerId {
-    pub(crate) fn new((id, key): (RaftId, ReplicaKey)) -> Self {
+    pub(crate) fn new(id: RaftId, key: ReplicaKey) -> Self {
         Self { id: id.to_wire(), node: key.node.0, directory: directory_bytes(key) }
     }
 }

@@ -121,11 +121,13 @@ impl ElectionTiming {
         let ticks = |wait: Duration| {
             usize::try_from(wait.as_nanos().div_ceil(tick.as_nanos())).unwrap_or(usize::MAX / 4)
         };
+
         let follower_ticks = ticks(config.fetch_timeout).max(HEARTBEAT_TICKS + 1);
         let candidate_ticks = ticks(config.election_timeout).max(1);
         let jitter_ticks = ticks(config.election_backoff_max);
         let election_trigger_ticks =
             follower_ticks.max(candidate_ticks << TIMEOUT_DOUBLINGS_MAX) + jitter_ticks;
+
         let mut timing = Self {
             tick,
             follower_ticks,
@@ -207,12 +209,14 @@ impl Quorum {
         let mut state = opened.state;
         let changed = state.own.replace(own) != Some(own);
         let wal_bytes = opened.entries.iter().map(|entry| entry.batch.len()).sum();
+
         let mut outputs = VecDeque::new();
         outputs.extend(opened.install.map(Output::InstallSnapshot));
         if opened.adopted {
             // The adopted batches are not in the write-ahead log, so the metadata log must be synced.
             outputs.push_back(Output::SyncLog(opened.applied.end));
         }
+
         let mut quorum = Self {
             config,
             local_id: own,
@@ -242,6 +246,7 @@ impl Quorum {
             seen_peers: BTreeMap::new(),
             timing,
         };
+
         quorum.voter_history.insert(opened.applied.index, quorum.voters.clone());
         quorum
     }
@@ -275,6 +280,7 @@ impl Quorum {
                 Ok(())
             }
         };
+
         self.update_role();
         result
     }
@@ -327,8 +333,8 @@ impl Quorum {
     fn schedule_early_election(&mut self) {
         let backoff = self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR;
         let wait = self.timing.random_fraction(backoff);
-        (self.timing.leader_lost_in_term, self.timing.deadline) =
-            (Some(self.raw.raft.term), Some(self.now.mono.after(wait)));
+        self.timing.leader_lost_in_term = Some(self.raw.raft.term);
+        self.timing.deadline = Some(self.now.mono.after(wait));
         self.timing.fast_retries = LEADER_LOST_RETRIES;
     }
 
@@ -355,6 +361,7 @@ impl Quorum {
         if self.is_installing_snapshot() {
             return;
         }
+
         let raft = &mut self.raw.raft;
         if !raft.promotable() && raft.state == StateRole::Follower {
             // This node cannot become a candidate; it can only detect that the leader has timed out.
@@ -365,6 +372,7 @@ impl Quorum {
             }
             return;
         }
+
         let jitter = self.timing.jitter;
         let timeout = match raft.state {
             StateRole::Leader => None,
@@ -385,6 +393,7 @@ impl Quorum {
                 Some(self.timing.election_ticks(raft.term) + jitter)
             }
         };
+
         if timeout.is_some_and(|timeout| raft.election_elapsed + 1 >= timeout) {
             raft.election_elapsed = self.timing.election_trigger_ticks - 1;
             self.timing.leader_lost_in_term = None;
@@ -395,6 +404,7 @@ impl Quorum {
                 self.timing.deadline = Some(self.now.mono.after(wait));
             }
         }
+
         self.raw.tick();
         self.tick_leader();
     }
@@ -405,6 +415,7 @@ impl Quorum {
         let term = raft.term;
         let leader = raft.leader_id;
         let is_leader = raft.state == StateRole::Leader;
+
         if leader != 0 {
             self.timing.last_term_with_leader = term;
             self.timing.leader_lost_in_term = None;
@@ -413,10 +424,12 @@ impl Quorum {
                 self.timing.deadline = None;
             }
         }
+
         let leader_epoch = self.leading.as_ref().map(|leading| leading.epoch);
         if leader_epoch.is_some_and(|epoch| !is_leader || epoch != term_to_epoch(term)) {
             self.stop_leading();
         }
+
         if self.reported_leader != (term, leader) {
             assert!(self.reported_leader.0 <= term, "the epoch must not decrease");
             self.reported_leader = (term, leader);
@@ -424,9 +437,11 @@ impl Quorum {
             let leader = leader.map(|key| key.node);
             self.outputs.push_back(Output::LeaderChanged { epoch: term_to_epoch(term), leader });
         }
+
         if is_leader && self.leading.is_none() {
             self.start_leading();
         }
+
         let raft = &self.raw.raft;
         let conf = raft.prs().conf();
         let has_peers = raft.prs().iter().any(|(id, _)| *id != self.local_id.to_wire());
@@ -453,6 +468,7 @@ impl Quorum {
         let conf = self.raw.raft.prs().conf().to_conf_state();
         let current: BTreeSet<u64> = conf.get_voters().iter().copied().collect();
         let learners: BTreeSet<u64> = conf.get_learners().iter().copied().collect();
+
         for id in expected.difference(&current) {
             self.apply_conf_change(ConfChangeType::AddNode, *id);
         }
@@ -574,6 +590,7 @@ fn build_raw_node(
         ..HardState::default()
     };
     let store = RaftStore::new(opened.state.trimmed, opened.entries.clone(), hard_state, voters);
+
     let raft_config = Config {
         id: own.to_wire(),
         election_tick: timing.follower_ticks,
@@ -589,6 +606,7 @@ fn build_raw_node(
         max_uncommitted_size: u64::try_from(config.uncommitted_max).unwrap_or(u64::MAX),
         ..Config::default()
     };
+
     RawNode::new(&raft_config, store, &slog_logger(config.logger.clone()))
         .expect("election_trigger_ticks >= follower_ticks > HEARTBEAT_TICKS")
 }

@@ -52,6 +52,7 @@ impl QuorumState {
         if !(0..=1).contains(&version) {
             return Err(QuorumStateError::Version(version));
         }
+
         let epoch = LeaderEpoch::from_wire(i32_field(&json, "leaderEpoch")?).unwrap_or_default();
         let leader = NodeId::from_wire(i32_field(&json, "leaderId")?);
         let voted = NodeId::from_wire(i32_field(&json, "votedId")?);
@@ -64,6 +65,7 @@ impl QuorumState {
             0 => parse_current_voters(&json)?,
             _ => Vec::new(),
         };
+
         Ok(Self { epoch, leader, voted, voters })
     }
 

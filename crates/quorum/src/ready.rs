@@ -41,10 +41,12 @@ impl Quorum {
             }
             return dirty;
         }
+
         let mut ready = self.raw.ready();
         let number = ready.number();
         let installed = self.install_snapshot(&ready);
         let entries = self.assign_offsets(ready.take_entries());
+
         if let Some(hard_state) = ready.hs() {
             let vote = RaftId::from_wire(hard_state.vote);
             if (self.state.term, self.state.vote) != (hard_state.term, vote) {
@@ -54,10 +56,12 @@ impl Quorum {
                 self.dirty.state = true;
             }
         }
+
         let messages = ready.take_messages();
         let held_messages = ready.take_persisted_messages();
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
+
         if installed.is_some() {
             self.set_raft_voters();
         }
@@ -83,11 +87,13 @@ impl Quorum {
         if std::mem::take(&mut self.dirty.state) {
             writes.push(FileWrite::State(self.state.encode()));
         }
+
         if let Some(changed) = self.changed_quorum_state() {
             let text = changed.render(self.control.kraft_version);
             writes.push(FileWrite::QuorumState(text.into_bytes().into()));
             self.quorum_state = Some(changed);
         }
+
         if std::mem::take(&mut self.dirty.wal) {
             let all: Vec<LogEntry> = self.raw.store().entries().cloned().collect();
             // Writes are numbered from 1 in each file, so that a reader can infer the number of a corrupt write.
@@ -103,6 +109,7 @@ impl Quorum {
             self.wal_bytes += body.len();
             writes.push(FileWrite::Wal(body));
         }
+
         if writes.is_empty() {
             if let Some(ready) = ready {
                 self.raw.on_persist_ready(ready);
@@ -110,6 +117,7 @@ impl Quorum {
             self.send_all(held_messages);
             return;
         }
+
         let persist = self.push_persist(writes);
         let installing = self.raw.raft.raft_log.applied < self.state.trimmed.index;
         let installing = installing.then_some(self.state.trimmed.index);
@@ -124,12 +132,18 @@ impl Quorum {
         if self.state.term == 0 || raft.leader_id == 0 {
             return None;
         }
-        let leader = RaftId::from_wire(raft.leader_id).and_then(|id| self.peer_key(id));
-        let voted = self.state.vote.and_then(|id| self.state.ids.key(id));
-        let epoch = term_to_epoch(self.state.term);
+
+        let leader = if raft.term == self.state.term {
+            RaftId::from_wire(raft.leader_id).and_then(|id| self.peer_key(id)).map(|key| key.node)
+        } else {
+            None
+        };
         // As in Kafka, a leader's vote for itself is not recorded.
-        let voted = voted.filter(|_| raft.leader_id != self.local_id.to_wire());
-        let leader = leader.map(|key| key.node).filter(|_| raft.term == self.state.term);
+        let is_leader = raft.leader_id == self.local_id.to_wire();
+        let voted =
+            if is_leader { None } else { self.state.vote.and_then(|id| self.state.ids.key(id)) };
+
+        let epoch = term_to_epoch(self.state.term);
         let voters = self.voters.keys().map(|key| key.node).collect();
         let current = QuorumState { epoch, leader, voted, voters };
         (self.quorum_state.as_ref() != Some(&current)).then_some(current)
@@ -168,6 +182,7 @@ impl Quorum {
             "a committed batch does not start at the log end offset"
         );
         self.log_end = entry.end;
+
         let parsed = ottla_record::Batch::parse(entry.batch.clone());
         let batch = parsed.expect("the batch was checked when its offsets were assigned");
         let control = batch.header().attributes.is_control();
@@ -178,6 +193,7 @@ impl Quorum {
             control,
             batch: entry.batch.clone(),
         }));
+
         if !control {
             return;
         }
@@ -194,6 +210,7 @@ impl Quorum {
             let added = voters.keys().find(|key| !self.voters.is_voter(*key));
             self.dirty.state |= added.is_some_and(|key| self.state.ids.record_mapping(id, key));
         }
+
         for key in voters.keys() {
             // Voters that joined later were mapped from their `AddVoter` entries, so a key without a raft id is an
             // initial voter. That happens if the quorum has just become dynamic, or if this node is joining.
@@ -201,6 +218,7 @@ impl Quorum {
             self.dirty.state |= self.state.ids.record_mapping(id, key);
         }
         self.dirty.state |= self.state.ids.remove_entries_without_directory();
+
         self.voters = voters;
         self.voter_history.insert(entry.index, self.voters.clone());
         self.set_raft_voters();
@@ -224,11 +242,13 @@ impl Quorum {
         self.syncing = false;
         self.retained_wal_bytes = self.wal_bytes;
         assert!(end <= self.log_end, "the synced offset is beyond the log end offset");
+
         let applied = self.raw.raft.raft_log.applied;
         let store = self.raw.store();
         let synced = |entry: &&LogEntry| entry.index <= applied && entry.end <= end;
         let safe = store.entries().take_while(synced).last().map(|entry| entry.index);
         let Some(safe) = safe else { return };
+
         let lagging = self.min_matched_index().unwrap_or(safe);
         let retained_bytes: usize = store.entries().map(|entry| entry.batch.len()).sum();
         let to =
@@ -273,6 +293,7 @@ impl Quorum {
             return None;
         }
         let (id, control) = self.transfer.finish_install();
+
         let metadata = ready.snapshot().get_metadata();
         let voters = metadata.get_conf_state().get_voters().iter();
         let voters = voters.filter_map(|id| RaftId::from_wire(*id)).collect();
@@ -280,6 +301,7 @@ impl Quorum {
         let term = metadata.term;
         let point = LogPoint { index, term, end: id.end, epoch: Some(id.epoch) };
         self.raw.mut_store().install(StoredSnapshot { point, id, voters });
+
         assert!(self.log_end <= id.end, "a snapshot must cover all committed records");
         self.log_end = id.end;
         self.control = control;
@@ -287,6 +309,7 @@ impl Quorum {
             self.control.voters.clone().unwrap_or_else(|| self.config.static_voters.clone());
         self.voter_history.clear();
         self.voter_history.insert(index, self.voters.clone());
+
         self.state.trimmed = point;
         // Entries of the old write-ahead log must not be read as entries after the snapshot.
         self.state.generation += 1;
@@ -302,6 +325,7 @@ impl Quorum {
             let Some(to) = RaftId::from_wire(message.to).and_then(|id| self.peer_key(id)) else {
                 continue;
             };
+
             let offers_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             let snapshot = offers_snapshot.then(|| self.snapshot_offer(&message)).flatten();
             if offers_snapshot && snapshot.is_none() {
@@ -309,6 +333,7 @@ impl Quorum {
                 self.raw.report_snapshot(message.to, SnapshotStatus::Failure);
                 continue;
             }
+
             let own = self.config.own;
             let wire = PeerMessage::from_raft(&message, &self.config.cluster_id, own, snapshot);
             self.outputs
@@ -342,7 +367,7 @@ impl Quorum {
             end: id.end.0,
             epoch: id.epoch.0,
             voters: metadata.get_conf_state().get_voters().to_vec(),
-            ids: self.state.ids.pairs().map(PeerId::new).collect(),
+            ids: self.state.ids.pairs().map(|(id, key)| PeerId::new(id, key)).collect(),
         })
     }
 }

@@ -39,10 +39,13 @@ impl Quorum {
         if message.term == 0 || i32::try_from(message.term).is_err() {
             return Err(PeerError::Field("term"));
         }
+
         self.check_same_quorum(message)?;
         self.check_sender(from, message.sender()?)?;
+
         let raft_message = message.to_raft()?;
         self.check_same_log(&raft_message, log)?;
+
         match raft_message.get_msg_type() {
             MessageType::MsgAppend => self.check_entries(message)?,
             MessageType::MsgSnapshot => return self.handle_snapshot_offer(message, raft_message),
@@ -61,6 +64,7 @@ impl Quorum {
             MessageType::MsgTimeoutNow if self.is_installing_snapshot() => return Ok(()),
             _ => {}
         }
+
         let is_response = matches!(
             raft_message.get_msg_type(),
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
@@ -204,6 +208,7 @@ impl Quorum {
             // In raft, term 0 means that the entry does not exist.
             return Err(PeerError::Field("entry term"));
         }
+
         let mut index = message.index;
         let mut term = message.log_term;
         // The base offset of the next entry in the message; `None` if raft will reject the entries anyway.
@@ -215,6 +220,7 @@ impl Quorum {
             }
             index = entry.index;
             term = entry.term;
+
             let kind = entry.entry_kind()?;
             let Some(base) = end else { continue };
             let parsed = LogEntry::from_batch((index, term), base, kind, entry.batch.clone());
@@ -222,6 +228,7 @@ impl Quorum {
             check_control(&parsed)?;
             end = Some(parsed.end);
         }
+
         Ok(())
     }
 
@@ -266,12 +273,14 @@ impl Quorum {
             );
             return Err(PeerError::Contradiction(text));
         }
+
         let outdated = message.term < self.raw.raft.term || offered.index <= log.committed;
         if outdated || log.match_term(offered.index, offered.term) {
             // The snapshot is not needed, so raft can respond to the offer without a fetch.
             let _ = self.raw.step(raft_message);
             return Ok(());
         }
+
         // Record that the leader is alive, but do not pass the offer to raft until the snapshot is fetched: raft's
         // response would make the leader repeat the offer immediately, in an endless loop.
         let raft_core = &mut self.raw.raft;
@@ -280,9 +289,11 @@ impl Quorum {
         }
         raft_core.leader_id = raft_message.from;
         raft_core.election_elapsed = 0;
+
         if has_pending_snapshot(self) {
             return Ok(());
         }
+
         let leader = message.sender()?;
         let offer = SnapshotOffer { message: raft_message, snapshot: offered.clone() };
         if self.transfer.has_fetched(id) {
@@ -318,6 +329,7 @@ impl Quorum {
                 _ => self.dirty.state |= self.state.ids.record_mapping(raft_id, key),
             }
         }
+
         let log = &self.raw.raft.raft_log;
         let stale = message.term < self.raw.raft.term;
         if stale || offered.index <= log.committed || log.match_term(offered.index, offered.term) {
@@ -327,6 +339,7 @@ impl Quorum {
             let text = format!("snapshot {id} ends before the log end offset {}", self.log_end);
             return Err(PeerError::Contradiction(text));
         }
+
         let _ = self.raw.step(message);
         if self.raw.raft.raft_log.unstable.snapshot.is_some() {
             self.transfer.begin_install(id);

@@ -214,6 +214,7 @@ impl SnapshotReader {
         if matches!(self.progress, ReadState::AfterFooter(_)) {
             return Err(SnapshotError::NoFooter);
         }
+
         let controls = self.control.observe(&batch);
         for (_, record) in controls.map_err(|error| self.batch_error(error))? {
             self.progress = match (self.progress, record) {
@@ -226,9 +227,11 @@ impl SnapshotReader {
                 (same, _) => same,
             };
         }
+
         if matches!(self.progress, ReadState::BeforeHeader) {
             return Err(SnapshotError::NoHeader);
         }
+
         self.batch_index += 1;
         Ok(Some(batch).filter(|batch| !batch.header().attributes.is_control()))
     }

@@ -53,7 +53,7 @@ impl Standby {
 
     /// The leader, if the last Fetch reached its high watermark.
     pub fn confirmed_leader(&self) -> Option<NodeId> {
-        self.leader().filter(|_| self.contact == LeaderContact::CaughtUp)
+        if self.contact == LeaderContact::CaughtUp { self.leader() } else { None }
     }
 
     /// The offset before which the log is known to be committed.
@@ -81,16 +81,19 @@ impl Standby {
         if is_recovery_between(self.election.epoch, epoch) {
             return false;
         }
+
         if self.election.epoch < epoch {
             self.election.epoch = epoch;
             self.election.leader = None;
             self.election.voted = None;
             self.contact = LeaderContact::Lost;
         }
+
         let is_other = self.election.leader.zip(leader).is_some_and(|(known, it)| known != it);
         if epoch < self.election.epoch || is_other {
             return false;
         }
+
         self.election.leader = self.election.leader.or(leader);
         if leader.is_some() && self.contact == LeaderContact::Lost {
             self.contact = LeaderContact::Named;
@@ -122,6 +125,7 @@ impl Standby {
             self.on_leader_lost();
             return Ok(ObserverAction::Pause);
         };
+
         if matches!(response.news, FetchOutcome::NotLeader) {
             self.contact = LeaderContact::Named;
             let is_news = previous != (response.epoch, Some(leader));
@@ -131,9 +135,11 @@ impl Standby {
                 ObserverAction::Pause
             });
         }
+
         self.contact = LeaderContact::Named;
         let is_matching = matches!(response.news, FetchOutcome::Records(_));
         let action = self.replicate(end, leader, response.news)?;
+
         if let (ObserverAction::Append(batches), true) = (&action, is_matching) {
             let end = batches.last().map_or(end.end, |last| last.end);
             self.high_watermark = self.high_watermark.max(response.high_watermark);
@@ -143,6 +149,7 @@ impl Standby {
                 self.contact = LeaderContact::CaughtUp;
             }
         }
+
         Ok(action)
     }
 

@@ -78,6 +78,7 @@ impl StateFile {
         out.put_u64(self.trimmed.term);
         out.put_u64(self.trimmed.end.0);
         out.put_i32(LeaderEpoch::option_to_wire(self.trimmed.epoch));
+
         let pairs: Vec<_> = self.ids.pairs().collect();
         out.put_u32(u32::try_from(pairs.len()).expect("far fewer than 2^32 replicas"));
         for (id, key) in pairs {
@@ -85,6 +86,7 @@ impl StateFile {
             out.put_i32(key.node.to_wire());
             out.put_slice(&key.directory.unwrap_or_default().0.bytes());
         }
+
         out.put_u32(crc_fast::crc32_iscsi(&out));
         out.freeze()
     }
@@ -100,6 +102,7 @@ impl StateFile {
         if crc != crc_fast::crc32_iscsi(&body).to_be_bytes()[..] {
             return Err(StateFileError::Damaged);
         }
+
         let mut reader = Reader::new(body);
         let magic = reader.bytes_exact("magic", MAGIC.len())?;
         match (&magic[..] == MAGIC, reader.u32("format")?) {
@@ -107,6 +110,7 @@ impl StateFile {
             (true, newer) if newer > FORMAT => return Err(StateFileError::Newer(newer)),
             _ => return Err(StateFileError::Format),
         }
+
         let mut state = Self {
             generation: read_u64(&mut reader, "generation")?,
             term: read_u64(&mut reader, "term")?,
@@ -120,6 +124,7 @@ impl StateFile {
             },
             ids: IdTable::default(),
         };
+
         let replicas = reader.u32("replicas")?;
         let mut pairs = Vec::new();
         for _ in 0..replicas.min(MAX_REPLICAS) {
@@ -129,6 +134,7 @@ impl StateFile {
             let directory = Some(DirectoryId(directory)).filter(|id| !id.0.is_zero());
             pairs.extend(id.zip(node).map(|(id, node)| (id, ReplicaKey { node, directory })));
         }
+
         state.ids = IdTable::from_pairs(pairs);
         Ok(state)
     }

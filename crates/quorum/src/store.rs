@@ -208,9 +208,11 @@ impl Storage for RaftStore {
             self.snapshot_needed.store(true, Ordering::Relaxed);
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         };
+
         let voters: Vec<u64> = stored.voters.iter().map(|id| id.to_wire()).collect();
         // Raft rejects a snapshot whose members do not include the receiver, so list a non-voter as a learner.
         let receiver = (!voters.contains(&to)).then_some(to);
+
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
         metadata.index = stored.point.index;

@@ -94,6 +94,7 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
     let payload: usize = entries.iter().map(|entry| entry.batch.len()).sum();
     let fixed = PREFIX_LEN + FIXED_LEN + size_of::<u64>();
     let mut out = BytesMut::with_capacity(payload + entries.len() * fixed);
+
     for (at, entry) in entries.iter().enumerate() {
         let start = out.len();
         out.put_bytes(0, PREFIX_LEN);
@@ -104,6 +105,7 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
         out.put_u64(entry.index);
         out.put_u64(entry.term);
         out.put_u64(entry.base.0);
+
         let (kind, id) = match entry.kind {
             EntryKind::Empty => (KIND_EMPTY, 0),
             EntryKind::Batch => (KIND_BATCH, 0),
@@ -113,6 +115,7 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
         out.put_i8(kind);
         out.put_u64(id);
         out.put_slice(&entry.batch);
+
         let record = out.get_mut(start..).expect("the record was just written");
         let (prefix, body) = record.split_at_mut(PREFIX_LEN);
         let len = u32::try_from(body.len()).expect("a batch is smaller than 2 GiB");
@@ -120,6 +123,7 @@ pub(crate) fn encode_wal_write(write: u64, entries: &[LogEntry]) -> Bytes {
         len_field.copy_from_slice(&len.to_be_bytes());
         crc_field.copy_from_slice(&crc_fast::crc32_iscsi(body).to_be_bytes());
     }
+
     out.freeze()
 }
 
@@ -157,11 +161,13 @@ fn read_writes(bytes: &Bytes, start: usize) -> Result<WalContents, WalError> {
             contents.torn = true;
             break;
         };
+
         push_entry(&mut contents.entries, &record, at)?;
         remaining = record.remaining;
         contents.last_write = record.write;
         at += record.len;
     }
+
     contents.valid_len = at;
     Ok(contents)
 }
@@ -212,6 +218,7 @@ fn read_body(body: Bytes) -> Result<Option<WalRecord>, DecodeError> {
     let index = reader.i64("index")?.cast_unsigned();
     let term = reader.i64("term")?.cast_unsigned();
     let base = Offset(reader.i64("base offset")?.cast_unsigned());
+
     let kind = reader.i8("kind")?;
     let id = RaftId::from_wire(reader.i64("raft id")?.cast_unsigned());
     let kind = match (kind, id) {
@@ -221,6 +228,7 @@ fn read_body(body: Bytes) -> Result<Option<WalRecord>, DecodeError> {
         (KIND_REMOVE, Some(id)) => EntryKind::RemoveVoter(id),
         _ => return Ok(None),
     };
+
     let batch = reader.bytes_exact("batch", reader.remaining())?;
     Ok(Some(WalRecord { len, write, remaining, index, term, base, kind, batch }))
 }
@@ -234,15 +242,18 @@ fn push_entry(entries: &mut Vec<LogEntry>, record: &WalRecord, at: usize) -> Res
     let position = (record.index, record.term);
     let entry = LogEntry::from_batch(position, record.base, record.kind, record.batch.clone());
     let entry = entry.map_err(|source| WalError::Entry { at, source })?;
+
     // A record for an existing index replaces that entry and all later ones, which were never committed.
     let retained = entries.iter().position(|old| old.index >= entry.index).unwrap_or(entries.len());
     entries.truncate(retained);
+
     let last = entries.last();
     let follows = last.is_none_or(|last| last.index + 1 == entry.index && last.end == entry.base);
     if !follows {
         let last = last.map_or(0, |last| last.index);
         return Err(WalError::Gap { at, index: entry.index, last });
     }
+
     entries.push(entry);
     Ok(())
 }

@@ -134,6 +134,7 @@ impl Iterator for Batches {
         if self.failed {
             return None;
         }
+
         let batch_bytes = match batch_len(&self.rest) {
             Ok(len) if len <= self.rest.len() => self.rest.slice(..len),
             Ok(_) | Err(BatchError::Truncated { .. }) => return None,
@@ -142,6 +143,7 @@ impl Iterator for Batches {
                 return Some(Err(error));
             }
         };
+
         let len = batch_bytes.len();
         let batch = Batch::parse(batch_bytes);
         match &batch {

@@ -169,6 +169,7 @@ pub fn check_records(
         return Err(BatchError::ClientBaseOffset(header.base_offset.0).into());
     }
     check_structure(header)?;
+
     let mut rejected = Vec::new();
     let mut max_timestamp = Timestamp::NONE;
     for (index, record) in (0_u32..).zip(batch.records(limits)?) {
@@ -177,6 +178,7 @@ pub fn check_records(
             return Err(RecordsRefused::Offsets { index });
         }
         max_timestamp = max_timestamp.max(record.timestamp);
+
         let reason = if rules.keys_required && record.key.is_none() {
             Some(RefusedReason::MissingKey)
         } else {
@@ -184,6 +186,7 @@ pub fn check_records(
         };
         rejected.extend(reason.map(|reason| RefusedRecord { index, reason }));
     }
+
     if rejected.is_empty() {
         Ok(CheckedRecords { max_timestamp })
     } else {
@@ -208,6 +211,7 @@ pub fn check_times(
         return Err(BatchError::ClientBaseOffset(header.base_offset.0).into());
     }
     check_structure(header)?;
+
     let body = batch.bytes().get(HEADER_LEN..).unwrap_or_default();
     let times = match header.compression()? {
         Compression::None => Some(RecordTimes::of_body(header, body)?),
@@ -216,6 +220,7 @@ pub fn check_times(
         }
         _ => None,
     };
+
     let is_valid = |timestamp| timestamp_rejection(header, timestamp, rules, now).is_none();
     match times.filter(|times| is_valid(times.oldest) && is_valid(times.newest)) {
         Some(times) => Ok(CheckedRecords { max_timestamp: times.newest }),

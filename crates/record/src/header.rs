@@ -175,6 +175,7 @@ impl BatchHeader {
         if total < HEADER_LEN {
             return Err(BatchError::Length(i32_at(header, LENGTH_AT)));
         }
+
         let base_offset = i64_at(header, BASE_OFFSET_AT);
         let base_offset =
             Offset::from_wire(base_offset).ok_or(BatchError::BaseOffset(base_offset))?;
@@ -183,6 +184,7 @@ impl BatchHeader {
             .ok()
             .filter(|&delta| base_offset.to_wire().checked_add(delta.into()).is_some())
             .ok_or(BatchError::OffsetRange(delta))?;
+
         let count = i32_at(header, RECORD_COUNT_AT);
         Ok(Self {
             base_offset,

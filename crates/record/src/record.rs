@@ -67,9 +67,11 @@ impl Records {
             let kind = DecodeErrorKind::Truncated { needed: size, remaining };
             return Err(record_error(DecodeError { field: "record size", kind }));
         }
+
         let start = self.body.position();
         let record =
             read_fields(&mut self.body, &self.header, self.max_headers).map_err(record_error)?;
+
         let consumed = self.body.position() - start;
         let last = index.checked_add(1) == Some(self.header.record_count);
         // As in Kafka, a record must fill its declared size exactly, and no bytes may follow the last record.
@@ -108,6 +110,7 @@ fn read_fields(
             Timestamp(header.base_timestamp.0.wrapping_add(timestamp_delta))
         }
     };
+
     let delta = body.varint("record offset delta")?;
     let invalid = |raw: i32| {
         let kind = DecodeErrorKind::InvalidValue(raw.into());
@@ -116,8 +119,10 @@ fn read_fields(
     let offset_delta = u32::try_from(delta).map_err(|_| invalid(delta))?;
     let offset = header.base_offset.0.checked_add(offset_delta.into());
     let offset = offset.map(Offset).ok_or_else(|| invalid(delta))?;
+
     let key = read_nullable(body, "record key")?;
     let value = read_nullable(body, "record value")?;
+
     let count = body.varint("record header count")?;
     let count = non_negative_length("record header count", count)?;
     let limit = body.remaining().min(max_headers);
@@ -125,6 +130,7 @@ fn read_fields(
         let kind = DecodeErrorKind::TooLong { len: count, limit };
         return Err(DecodeError { field: "record header count", kind });
     }
+
     let mut headers = Vec::new();
     for _ in 0..count {
         let len = body.varint("record header key")?;
@@ -132,6 +138,7 @@ fn read_fields(
         let key = body.bytes_exact("record header key", len)?;
         headers.push(RecordHeader { key, value: read_nullable(body, "record header value")? });
     }
+
     let sequence = header.base_sequence.map(|base| base.plus(offset_delta));
     Ok(Record { offset, timestamp, sequence, key, value, headers })
 }

@@ -41,11 +41,13 @@ fn write_renumbered(rest: &mut &[u8], index: u32, out: &mut Writer) -> Result<()
     let size = read_varint(rest, "record size")?;
     let size = usize::try_from(size).map_err(|_| negative_length_error("record size", size))?;
     let record = take_bytes(rest, size, "record")?;
+
     let mut fields = record;
     take_bytes(&mut fields, 1, "record attributes")?;
     read_varlong(&mut fields, "record timestamp delta")?;
     let prefix = record.get(..record.len() - fields.len()).unwrap_or_default();
     read_varint(&mut fields, "record offset delta")?;
+
     let index = index.cast_signed();
     let size = prefix.len() + varint_len(index) + fields.len();
     // The `i32::MAX` fallback never reaches a log, because building a batch above 2 GiB fails.

@@ -58,8 +58,10 @@ impl<'a> RawRecords<'a> {
         let size = usize::try_from(size).map_err(|_| negative_length_error("record size", size))?;
         let mut fields = take_bytes(&mut self.rest, size, "record")?;
         let encoded = encoded.get(..encoded.len() - self.rest.len()).unwrap_or_default();
+
         take_bytes(&mut fields, 1, "record attributes")?;
         let timestamp_delta = read_varlong(&mut fields, "record timestamp delta")?;
+
         let from_offset = fields;
         let delta = read_varint(&mut fields, "record offset delta")?;
         let offset = u32::try_from(delta)
@@ -67,6 +69,7 @@ impl<'a> RawRecords<'a> {
             .and_then(|delta| self.header.base_offset.0.checked_add(delta.into()));
         let kind = DecodeErrorKind::InvalidValue(delta.into());
         let offset = offset.ok_or(DecodeError { field: "record offset delta", kind })?;
+
         let key = match usize::try_from(read_varint(&mut fields, "record key")?) {
             Ok(len) => Some(take_bytes(&mut fields, len, "record key")?),
             Err(_) => None,
@@ -75,6 +78,7 @@ impl<'a> RawRecords<'a> {
         if let Ok(len) = usize::try_from(value) {
             take_bytes(&mut fields, len, "record value")?;
         }
+
         Ok(RawRecord {
             offset: Offset(offset),
             timestamp: timestamp_of(self.header, timestamp_delta),
@@ -177,11 +181,13 @@ fn append_retained_records(
     let mut base = horizon;
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_LEN]);
+
     for (index, record) in RawRecords::new(header, body).enumerate() {
         let record = record?;
         if !keep(index) {
             continue;
         }
+
         let base = *base.get_or_insert(record.timestamp);
         let delta_unchanged = base == header.base_timestamp
             && header.attributes.timestamp_type() == TimestampType::CreateTime;
@@ -193,11 +199,13 @@ fn append_retained_records(
         new.max_timestamp = new.max_timestamp.max(record.timestamp);
         new.record_count += 1;
     }
+
     assert!(new.record_count > 0, "retain needs at least one record; use emptied instead");
     new.base_timestamp = base.unwrap_or(Timestamp::NONE);
     if horizon.is_some() {
         new.attributes.0 |= DELETE_HORIZON_BIT;
     }
+
     let codec = header.compression()?;
     if codec != Compression::None {
         let records = out.get(start + HEADER_LEN..).unwrap_or_default();
@@ -208,6 +216,7 @@ fn append_retained_records(
         out.truncate(start + HEADER_LEN);
         out.extend_from_slice(&compressed);
     }
+
     Ok(fill_in_header(new, out.get_mut(start..).unwrap_or_default()))
 }
 

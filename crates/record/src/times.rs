@@ -38,6 +38,7 @@ impl RecordTimes {
         let mut rest = body;
         let mut oldest = None;
         let mut newest = Timestamp::NONE;
+
         for index in 0..header.record_count {
             let delta = next_timestamp_delta(&mut rest);
             let delta = delta.map_err(|source| BatchError::Record { index, source })?;
@@ -47,6 +48,7 @@ impl RecordTimes {
                 oldest = Some(oldest.map_or(timestamp, |oldest: Timestamp| oldest.min(timestamp)));
             }
         }
+
         if !rest.is_empty() {
             return Err(BatchError::RecordSize { index: header.record_count.saturating_sub(1) });
         }

@@ -65,6 +65,7 @@ impl EpochSearch {
     /// Takes the result of that lookup: the end of the previous epoch is the start of the sought one.
     pub fn on_result(&mut self, previous: Option<EpochEnd>) {
         let Some(gap) = self.gaps.pop() else { return };
+        debug_assert!(gap.start <= gap.latest_start, "a gap must not end before it starts");
 
         // For any epoch before its first one, the leader repeats the start of that.
         let Some(previous) = previous.filter(|it| it.end <= gap.latest_start) else { return };

@@ -189,18 +189,22 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
             self.paused.remove(&key);
             self.moved.insert(key);
         }
+
         let full = self.session_epoch == 0;
         if full {
             self.sent.clear();
             self.moved = self.followed.clone();
         }
+
         let mut forget: Vec<K> = std::mem::take(&mut self.to_forget).into_iter().collect();
         forget.retain(|key| {
             let is_removed = !self.followed.contains(key) || self.paused.contains_key(key);
             is_removed && self.sent.remove(key).is_some()
         });
+
         let mut fetch = Vec::new();
         for key in std::mem::take(&mut self.moved) {
+            debug_assert!(self.followed.contains(&key), "only followed partitions may be fetched");
             if self.paused.contains_key(&key) {
                 continue;
             }
@@ -215,23 +219,33 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
                 fetch.push(key);
             }
         }
+        debug_assert!(
+            self.sent.len() + self.paused.len() <= self.followed.len(),
+            "the fetch session contains a partition that is paused or not followed"
+        );
+
         if self.sent.is_empty() {
             // The leader evicts an unused session on its own.
             self.session_id = 0;
             self.session_epoch = 0;
             return None;
         }
-        let session_id = self.session_id;
-        let session_epoch = self.session_epoch;
-        Some(FetchPlan { session_id, session_epoch, fetch, forget })
+
+        Some(FetchPlan {
+            session_id: self.session_id,
+            session_epoch: self.session_epoch,
+            fetch,
+            forget,
+        })
     }
 
     /// Records the session id from the leader's response, which is 0 if there is no session.
     pub fn advance_session(&mut self, session_id: i32) {
-        (self.session_id, self.session_epoch) = match (session_id, self.session_epoch) {
-            (0, _) => (0, 0),
-            (id, i32::MAX) => (id, 1),
-            (id, epoch) => (id, epoch + 1),
+        self.session_id = session_id;
+        self.session_epoch = match self.session_epoch {
+            _ if session_id == 0 => 0,
+            i32::MAX => 1,
+            epoch => epoch + 1,
         };
     }
 

@@ -151,8 +151,10 @@ impl Follower {
 
     /// How long the follower has been behind; zero if it is caught up now, or has never caught up.
     fn lag_duration(&self, log_end: Offset, now: MonoTime) -> Duration {
-        let since = self.last_caught_up.filter(|_| self.end != Some(log_end));
-        since.map_or(Duration::ZERO, |since| now.since(since))
+        match self.last_caught_up {
+            Some(since) if self.end != Some(log_end) => now.since(since),
+            _ => Duration::ZERO,
+        }
     }
 
     fn is_lagging(&self, log_end: Offset, rules: &IsrRules, now: MonoTime) -> bool {
@@ -211,9 +213,11 @@ impl Leader {
         if assignment.partition_epoch < self.partition_epoch {
             return;
         }
+
         if self.partition_epoch < assignment.partition_epoch {
             self.pending = None;
         }
+
         // A replica that the controller removed from the ISR has lost its disk or its broker. Only its next fetch
         // proves that it is back.
         let is_removed = |node| self.isr.contains(&node) && !assignment.isr.contains(&node);
@@ -221,6 +225,7 @@ impl Leader {
             follower.eligible = false;
             follower.recently_caught_up = false;
         }
+
         self.partition_epoch = assignment.partition_epoch;
         self.recovering = assignment.recovering;
         self.isr.clone_from(&assignment.isr);
@@ -246,6 +251,11 @@ impl Leader {
             self.followers.reserve_exact(1);
             self.followers.push(follower);
         }
+
+        debug_assert!(
+            self.followers.iter().all(|follower| follower.node != self.leader_id),
+            "the leader must not be its own follower"
+        );
     }
 
     /// Whether this replica is in the ISR committed by the controller.
@@ -347,6 +357,7 @@ impl Leader {
     ) -> Result<bool, UnknownReplica> {
         let follower = self.followers.iter_mut().find(|follower| follower.node == fetched.node);
         let follower = follower.ok_or(UnknownReplica)?;
+
         let (last_time, last_end) = follower.last_fetch;
         let kept_up_slowly = std::mem::take(&mut follower.kept_up_slowly);
         if log_end <= received {
@@ -358,6 +369,7 @@ impl Leader {
             follower.kept_up_slowly = now.since(last_time) > KEEPING_UP_INTERVAL;
             follower.recently_caught_up |= kept_up_slowly || !follower.kept_up_slowly;
         }
+
         follower.last_fetch = (now, log_end);
         follower.end = Some(fetched.offset);
         let start_moved = follower.log_start < fetched.log_start;
@@ -427,6 +439,7 @@ impl Leader {
         if self.is_under_min_isr(rules) {
             return None;
         }
+
         let mut committed = leader_end;
         for follower in &self.followers {
             // The high watermark waits for a replica that is about to join the ISR; otherwise that replica could never
@@ -437,6 +450,7 @@ impl Leader {
                 committed = committed.min(follower.end?);
             }
         }
+
         Some(committed)
     }
 
@@ -471,6 +485,7 @@ impl Leader {
         if self.pending.is_some() {
             return false;
         }
+
         let needed = Some(high_watermark.max(self.epoch_start));
         let is_joining = |follower: &&Follower| {
             follower.eligible && needed <= follower.end && !self.isr.contains(&follower.node)
@@ -480,6 +495,7 @@ impl Leader {
         if joining.is_empty() && !self.recovering {
             return false;
         }
+
         // A recovering leader is the only in-sync replica; the others join afterwards.
         let joining = if self.recovering { Vec::new() } else { joining };
         self.propose(self.isr.iter().copied().chain(joining).collect());
@@ -487,6 +503,9 @@ impl Leader {
     }
 
     fn propose(&mut self, isr: Vec<NodeId>) {
+        debug_assert!(self.pending.is_none(), "only one ISR change may be pending");
+        debug_assert!(self.are_replicas(&isr), "the proposed ISR is not a subset of the replicas");
+
         let epoch_of = |node: NodeId| {
             self.followers.iter().find(|follower| follower.node == node)?.broker_epoch
         };
@@ -504,15 +523,18 @@ impl Leader {
                 follower.eligible = false;
             }
         }
+
         if self.pending.is_some() {
             return false;
         }
+
         let is_lagging = |node: &NodeId| {
             let follower = self.followers.iter().find(|follower| follower.node == *node);
             follower.is_some_and(|follower| follower.is_lagging(log_end, rules, now))
         };
         let remaining: Vec<NodeId> =
             self.isr.iter().copied().filter(|node| !is_lagging(node)).collect();
+
         let shrinks = remaining.len() < self.isr.len();
         if shrinks {
             self.propose(remaining);
@@ -568,6 +590,7 @@ impl Leader {
         if request.leader_epoch != self.epoch || request.partition_epoch != self.partition_epoch {
             return;
         }
+
         match response {
             // An ISR with unknown replicas is ignored: it is based on metadata that has not arrived here yet.
             IsrResponse::Changed(changed)

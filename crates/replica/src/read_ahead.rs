@@ -95,12 +95,16 @@ impl UnsyncedTail {
         while self.starts.get(1).is_some_and(|next| is_valid(next) && next.offset <= durable) {
             self.starts.pop_front();
         }
+
         let is_durable = self.starts.front().is_some_and(|first| first.offset <= durable);
         if !is_durable || !self.starts.iter().all(is_valid) {
             return Some(end.offset);
         }
-        let second = self.starts.get(1).map(|start| start.offset);
-        second.filter(|_| self.starts.len() >= MAX_UNSYNCED_RESPONSES)
+
+        if self.starts.len() < MAX_UNSYNCED_RESPONSES {
+            return None;
+        }
+        self.starts.get(1).map(|second| second.offset)
     }
 }
 

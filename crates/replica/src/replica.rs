@@ -94,6 +94,7 @@ impl<S: Storage> Replica<S> {
         if let Role::Leader(leader) = &role {
             log.start_epoch(leader.epoch());
         }
+
         let checkpointed = checkpoint.unwrap_or_default();
         let high_watermark = checkpointed.clamp(known_committed_to(&log), log.end_offset());
         let mut replica = Self {
@@ -105,9 +106,11 @@ impl<S: Storage> Replica<S> {
             final_commit_pending: false,
             leader_log_start: UNKNOWN_START,
         };
+
         if replica.role.is_sole_replica() {
             replica.high_watermark = replica.durable_to();
         }
+
         replica.assert_invariants();
         replica
     }
@@ -271,6 +274,7 @@ impl<S: Storage> Replica<S> {
 
         let end = self.log.end_offset();
         let transition = self.role.apply_metadata(new, end, now);
+        debug_assert_eq!(self.role.epoch(), epoch, "the role must have the new leader epoch");
         if let Role::Leader(leader) = &mut self.role {
             leader.set_joining(new.assignment.partition_epoch, joining);
         }
@@ -370,6 +374,7 @@ impl<S: Storage> Replica<S> {
     /// [`PartitionLog::prepare_recovery`]. The new log is shorter if a truncation was interrupted.
     pub fn replace_log(&mut self, recovered: PartitionLog<S>) -> Changes {
         self.log.replace_with(recovered);
+
         let start = known_committed_to(&self.log);
         let end = self.log.end_offset();
         self.high_watermark = self.high_watermark.clamp(start, end);
@@ -377,6 +382,7 @@ impl<S: Storage> Replica<S> {
             leader.limit_epoch_start(end);
             self.log.start_epoch(leader.epoch());
         }
+
         self.assert_invariants();
         self.advance_high_watermark()
     }

@@ -117,6 +117,7 @@ impl Role {
             leader.update(&new.assignment, now);
             return RoleChange::LeadsOn;
         }
+
         let led = matches!(self, Self::Leader(_));
         *self = Self::new(new, end, now);
         if new.leads() { RoleChange::Leads } else { RoleChange::Follows { led } }

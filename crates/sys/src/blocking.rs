@@ -59,7 +59,11 @@ pub fn disk_write<T>(write: impl FnOnce() -> T) -> T {
 
 #[inline]
 pub(crate) fn run<T>(kind: BlockingCall, call: impl FnOnce() -> T) -> T {
-    let Some(hook) = HOOK.get().filter(|_| !MAY_BLOCK.get()) else { return call() };
+    let hook = match HOOK.get() {
+        Some(hook) if !MAY_BLOCK.get() => hook,
+        _ => return call(),
+    };
+
     let mut call = Some(call);
     let mut result = None;
     hook(kind, &mut || result = call.take().map(|call| call()));

@@ -78,7 +78,12 @@ fn socket_host_name<T>(socket: &T) -> Option<String> {
             libc::NI_NAMEREQD,
         )
     };
-    let name = std::ffi::CStr::from_bytes_until_nul(&name).ok().filter(|_| result == 0)?;
+
+    if result != 0 {
+        return None;
+    }
+
+    let name = std::ffi::CStr::from_bytes_until_nul(&name).ok()?;
     name.to_str().ok().map(str::to_owned)
 }
 

@@ -233,6 +233,7 @@ mod linux {
         if *installed {
             return Ok(());
         }
+
         let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) =
             on_bus_error;
         let mut previous = MaybeUninit::<libc::sigaction>::uninit();
@@ -251,6 +252,7 @@ mod linux {
                 return Err(io::Error::last_os_error());
             }
         }
+
         *installed = true;
         Ok(())
     }

@@ -49,6 +49,7 @@ fn lowest_limit(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
         let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
         line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
     });
+
     let groups = read("/proc/self/cgroup").unwrap_or_default();
     let limits = groups.lines().flat_map(|line| {
         // Each line has a hierarchy id, the controllers and the cgroup path.
@@ -62,6 +63,7 @@ fn lowest_limit(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
             }
             _ => return Vec::new(),
         };
+
         // The limits of parent cgroups apply too; in a container they may not be visible.
         let ancestors = std::path::Path::new(group).ancestors();
         let files = ancestors.map(|group| {
@@ -70,6 +72,7 @@ fn lowest_limit(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
         });
         files.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).collect()
     });
+
     total.into_iter().chain(limits).min()
 }
 

@@ -58,12 +58,14 @@ pub fn find_connection_owner(
     };
     let near = format_address(near);
     let far = format_address(far);
+
     let inode = connections.lines().find_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(1);
         let is_match = fields.next()? == near && fields.next()? == far;
         is_match.then(|| fields.nth(6)?.parse().ok()).flatten()
     });
     let Some(inode) = inode else { return Ok(ConnectionOwner::Unlisted) };
+
     let holder = candidates.iter().copied().find(|pid| has_socket(*pid, inode));
     Ok(holder.map_or(ConnectionOwner::Foreign, ConnectionOwner::Of))
 }

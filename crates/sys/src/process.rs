@@ -34,15 +34,18 @@ pub struct ProcessUsage {
 pub fn process_usage() -> io::Result<ProcessUsage> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let mut usage = parse_stat(&stat).ok_or_else(|| io::Error::other("invalid /proc/self/stat"))?;
+
     let open = std::fs::read_dir("/proc/self/fd")?.count();
     // Listing the directory uses one descriptor itself.
     usage.open_files = u64::try_from(open.saturating_sub(1)).unwrap_or(u64::MAX);
     usage.open_files_max = open_files_max();
+
     // Some containers hide this file from their processes.
     if let Ok(io) = std::fs::read_to_string("/proc/self/io") {
         usage.disk_read_bytes = number_after(&io, "read_bytes:").unwrap_or_default();
         usage.disk_written_bytes = number_after(&io, "write_bytes:").unwrap_or_default();
     }
+
     let system = std::fs::read_to_string("/proc/stat")?;
     usage.started += Duration::from_secs(number_after(&system, "btime").unwrap_or_default());
     Ok(usage)
@@ -121,6 +124,7 @@ fn parse_stat(stat: &str) -> Option<ProcessUsage> {
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
+
     let ticks = field(14)?.checked_add(field(15)?)?;
     let page = u64::try_from(rustix::param::page_size()).ok()?;
     Some(ProcessUsage {

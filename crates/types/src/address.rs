@@ -52,12 +52,14 @@ impl FromStr for HostPort {
         let bare = bare.split_once("://").map_or(bare, |(_, rest)| rest);
         let (host, port) = bare.rsplit_once(':').ok_or_else(invalid)?;
         let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(invalid)?;
+
         let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = inner.unwrap_or(host);
         // An IPv6 address may have a zone such as %eth0.
         let without_zone = host.split_once('%').map_or(host, |(without_zone, _)| without_zone);
         let is_v6 = without_zone.parse::<Ipv6Addr>().is_ok();
         let is_name = !host.contains(|char: char| char.is_whitespace() || "/[]:,".contains(char));
+
         match host {
             "" if inner.is_none() => Ok(Self::new("localhost", port)),
             _ if is_v6 || (inner.is_none() && is_name) => Ok(Self::new(host, port)),

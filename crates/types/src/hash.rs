@@ -5,8 +5,10 @@
 pub fn murmur2(data: &[u8]) -> i32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
+
     let len = u32::try_from(data.len() & 0xffff_ffff).unwrap_or_default();
     let mut hash = SEED ^ len;
+
     let mut chunks = data.chunks_exact(4);
     for chunk in &mut chunks {
         // Kafka reads each four-byte chunk as little-endian.
@@ -15,11 +17,13 @@ pub fn murmur2(data: &[u8]) -> i32 {
         word ^= word >> 24;
         hash = hash.wrapping_mul(M) ^ word.wrapping_mul(M);
     }
+
     let tail = chunks.remainder();
     if !tail.is_empty() {
         hash ^= tail.iter().rev().fold(0_u32, |word, &byte| word << 8 | u32::from(byte));
         hash = hash.wrapping_mul(M);
     }
+
     hash ^= hash >> 13;
     hash = hash.wrapping_mul(M);
     (hash ^ hash >> 15).cast_signed()

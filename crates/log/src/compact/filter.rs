@@ -161,6 +161,7 @@ impl BatchFilter {
         let mut scratch = Bytes::new();
         let body = raw_body(header, bytes, &params.limits, &mut scratch);
         let body = body.map_err(FilterError::Batch)?;
+
         self.keep.clear();
         let mut kept = 0_u64;
         let mut tombstones = false;
@@ -173,8 +174,10 @@ impl BatchFilter {
             tombstones |= keep && !record.has_value;
             self.keep.push(keep);
         }
+
         self.counts.read += self.keep.len() as u64;
         self.counts.kept += kept;
+
         self.written.clear();
         if kept == 0 {
             if !retention.keep_empty {
@@ -183,11 +186,13 @@ impl BatchFilter {
             write_empty_batch(header, &mut self.written);
             return Ok(FilterOutcome::Rewritten);
         }
+
         let sets_horizon =
             (tombstones || retention.lone_marker) && delete_horizon(header).is_none();
         if kept == self.keep.len() as u64 && !sets_horizon {
             return Ok(FilterOutcome::Unchanged);
         }
+
         let horizon: Timestamp = params.now.plus(params.delete_retention).timestamp();
         let keep = |index: usize| self.keep.get(index).copied().unwrap_or(false);
         write_retained_records(

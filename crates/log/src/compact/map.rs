@@ -52,10 +52,12 @@ impl OffsetMap {
         let slots = memory / ENTRY_LEN;
         let keys_max = max_keys(slots, load);
         let expected = usize::try_from(keys_expected).unwrap_or(usize::MAX);
+
         // Keep a third of the entries free, so that probe sequences are short.
         let capacity = expected.saturating_add(expected / 2).saturating_add(1).min(slots);
         let mut entries = Vec::with_capacity(capacity);
         entries.resize(capacity.min(INITIAL_ENTRIES), [0; 3]);
+
         Self {
             seed,
             slots,

@@ -261,7 +261,9 @@ impl<S: Storage> CompactionJob<S> {
         if !map.is_usable() {
             return Err(CompactionError::NoRoom);
         }
+
         self.with_lease(remove_leftover_cleaned_files)?;
+
         let first = self.cleanable.first_dirty;
         let until = self.cleanable.until;
         let bases: Vec<_> = self.segments.iter().map(|segment| segment.sizes.base).collect();
@@ -269,6 +271,7 @@ impl<S: Storage> CompactionJob<S> {
         transactions.add_aborted(aborted_in_range(&self.aborted, first, until));
         let span_bytes_min = self.buffer_bytes / SPANS_PER_BUFFER;
         self.spans = Spans::new(self.cleanable.dirty_bytes, span_bytes_min, map.spare_bytes());
+
         for at in segments_in_range(&bases, first, until) {
             let segment = self.segments[at];
             if !self.index_segment(segment, map, &mut transactions, pace)? {
@@ -278,9 +281,11 @@ impl<S: Storage> CompactionJob<S> {
             let end = segment.next_base.min(until);
             map.update_latest_offset(Offset(end.0.saturating_sub(1)));
         }
+
         self.stats.map_utilization = map.utilization();
         let end = map.latest_offset().map_or(Offset::ZERO, Offset::next);
         self.cleaned_to = end;
+
         let sizes: Vec<_> = self.segments.iter().map(|segment| segment.sizes).collect();
         let selected = segments_in_range(&bases, Offset::ZERO, end);
         assert!(selected.start == 0, "a pass begins with the first segment");
@@ -314,6 +319,7 @@ impl<S: Storage> CompactionJob<S> {
         let mut walk = VerifyingScanner::new(&file, base, segment.sizes.bytes)
             .with_chunk_size(self.buffer_bytes);
         let mut unthrottled_bytes = 0;
+
         loop {
             let position = walk.position();
             let corrupt = |source| {
@@ -321,6 +327,7 @@ impl<S: Storage> CompactionJob<S> {
             };
             let Some(header) = walk.next().map_err(ReadError::Disk)? else { break };
             let header = header.map_err(corrupt)?;
+
             let batch = walk.batch();
             let full = index_batch(&self.params, map, transactions, first, &header, batch);
             let (records, full) = full.map_err(corrupt)?;
@@ -330,19 +337,23 @@ impl<S: Storage> CompactionJob<S> {
             if full {
                 return Ok(false);
             }
+
             if first <= header.last_offset() {
                 map.update_latest_offset(header.last_offset());
             }
+
             // The filter must see every transactional batch, to know which markers are still needed.
             let is_skippable =
                 !header.attributes.is_transactional() && !self.params.keeps_empty(&header);
             if is_skippable && header.next_offset() <= segment.next_base {
                 self.spans.push(position, &header);
             }
+
             if self.buffer_bytes <= unthrottled_bytes {
                 self.throttle(std::mem::take(&mut unthrottled_bytes), pace)?;
             }
         }
+
         self.throttle(unthrottled_bytes, pace).map(|()| true)
     }
 
@@ -366,6 +377,7 @@ impl<S: Storage> CompactionJob<S> {
             old: segments.iter().map(|segment| segment.sizes.base).collect(),
             new: Vec::new(),
         };
+
         let mut created_bases = Vec::new();
         match self.clean_group(map, &segments, &mut created_bases, pace) {
             Ok(new) => {
@@ -433,24 +445,31 @@ fn index_batch(
     if transactions.on_data(header) {
         return Ok((header.record_count.into(), false));
     }
+
     let mut scratch = Bytes::new();
     let body = raw_body(header, batch, &params.limits, &mut scratch)?;
     let mut keys = [([0; 2], Offset::ZERO); PREFETCH_KEYS];
     let mut count = 0;
     let mut unused_offsets = header.base_offset..header.next_offset();
     let mut full_after = None;
+
     for (records, record) in (1..).zip(RawRecords::new(header, body)) {
         let record = record?;
+
         // Offset deltas are not validated if a batch is appended before its topic is compacted.
         if !unused_offsets.contains(&record.offset) {
             map.disable_bitmap();
         }
         unused_offsets.start = record.offset.next();
+
         // The whole batch will be rewritten, so check all its offsets even if the map is full.
         if full_after.is_some() {
             continue;
         }
-        if let Some(key) = record.key.filter(|_| first <= record.offset) {
+
+        if let Some(key) = record.key
+            && first <= record.offset
+        {
             keys[count] = (map.hash(key), record.offset);
             count += 1;
         }
@@ -460,6 +479,7 @@ fn index_batch(
             count = 0;
         }
     }
+
     Ok((full_after.unwrap_or_else(|| header.record_count.into()), full_after.is_some()))
 }
 

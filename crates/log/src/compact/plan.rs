@@ -103,14 +103,17 @@ pub(crate) fn group_by_size(
             if !fits {
                 break;
             }
+
             total.bytes += segment.bytes;
             total.index_bytes += segment.index_bytes;
             total.time_index_bytes += segment.time_index_bytes;
             next += 1;
         }
+
         groups.push(first..next);
         first = next;
     }
+
     groups
 }
 

@@ -35,6 +35,7 @@ impl<S: Storage> CompactionJob<S> {
     ) -> Result<Vec<CleanedSegment>, CompactionError> {
         let Some(head) = segments.first() else { return Ok(Vec::new()) };
         self.throttle(0, pace)?;
+
         created_bases.push(head.sizes.base);
         let writer =
             self.with_lease(|location| SegmentWriter::create(location, head.sizes.base))?;
@@ -45,10 +46,12 @@ impl<S: Storage> CompactionJob<S> {
             modified: head.modified,
             unthrottled_bytes: 0,
         };
+
         for segment in segments {
             output.modified = segment.modified;
             self.clean_segment(map, segment, &mut output, pace)?;
         }
+
         let GroupOutput { writer, mut finished, modified, .. } = output;
         finished.push(self.finish_segment(writer, modified)?);
         self.with_lease(|location| sync_dir_entries(&*location.storage, &location.dir))?;
@@ -67,6 +70,7 @@ impl<S: Storage> CompactionJob<S> {
         self.filter.transactions.add_aborted(aborted_in_range(&self.aborted, base, next_base));
         let file = self.open_segment(base)?;
         let mut walk = VerifyingScanner::new(&file, base, bytes).with_chunk_size(self.buffer_bytes);
+
         let mut position = 0;
         let mut next_offset = base;
         while let Some(skipped) = self.spans.pop_superseded(map, base..next_base) {
@@ -76,6 +80,7 @@ impl<S: Storage> CompactionJob<S> {
             position = skipped.bytes.end;
             next_offset = skipped.offsets.end;
         }
+
         walk.seek(position..bytes, next_offset);
         self.clean_batches(map, base, &mut walk, output, pace)?;
         self.stats.read_bytes += bytes;
@@ -95,6 +100,7 @@ impl<S: Storage> CompactionJob<S> {
             let Some(header) = walk.next().map_err(ReadError::Disk)? else { return Ok(()) };
             let corrupt = |source| ReadError::Corrupt { segment, position, source };
             let header = walk.with_corrected_max_timestamp(header.map_err(corrupt)?);
+
             let batch = walk.batch();
             let filtered = self.filter.filter_batch(&self.params, map, &header, batch);
             let (outcome, aborted) = filtered.map_err(|error| match error {
@@ -102,6 +108,7 @@ impl<S: Storage> CompactionJob<S> {
                 FilterError::Build(source) => CompactionError::Build { segment, source },
             })?;
             output.unthrottled_bytes += header.total_len();
+
             let kept = match outcome {
                 FilterOutcome::Removed => None,
                 FilterOutcome::Unchanged => Some((header, batch)),
@@ -115,9 +122,11 @@ impl<S: Storage> CompactionJob<S> {
                 self.stats.written_bytes += batch.len() as u64;
                 output.unthrottled_bytes += batch.len();
             }
+
             if let Some(entry) = aborted {
                 output.writer.push_aborted(entry);
             }
+
             if self.buffer_bytes <= output.unthrottled_bytes {
                 self.throttle(std::mem::take(&mut output.unthrottled_bytes), pace)?;
             }

@@ -44,9 +44,11 @@ impl OngoingTransactions {
     /// Handles a data batch; returns true if its transaction was aborted, so that it can be removed.
     pub(crate) fn on_data(&mut self, header: &BatchHeader) -> bool {
         self.track_aborted_up_to(header.last_offset());
-        let Some(id) = header.producer_id.filter(|_| header.attributes.is_transactional()) else {
+        let Some(id) = header.producer_id else { return false };
+        if !header.attributes.is_transactional() {
             return false;
-        };
+        }
+
         match self.ongoing_aborted.get_mut(&id) {
             Some(aborted) => {
                 aborted.data_seen = true;

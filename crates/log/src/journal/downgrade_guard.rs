@@ -80,9 +80,9 @@ fn write_versioned_checkpoint<S: Storage>(
     has_journal: bool,
 ) -> io::Result<()> {
     let [kafka_version, journal_version] = VERSIONS;
-    let text = match text.strip_prefix(kafka_version).filter(|_| has_journal) {
-        Some(rest) => Cow::Owned(format!("{journal_version}{rest}")),
-        None => Cow::Borrowed(text),
+    let text = match text.strip_prefix(kafka_version) {
+        Some(rest) if has_journal => Cow::Owned(format!("{journal_version}{rest}")),
+        _ => Cow::Borrowed(text),
     };
     storage.replace_small(&dir.join(RECOVERY_POINTS_FILE), text.as_bytes())
 }

@@ -157,6 +157,7 @@ pub(super) fn parse_entries(payload: Bytes) -> Result<Vec<Entry>, DecodeError> {
             }
         });
     }
+
     Ok(entries)
 }
 

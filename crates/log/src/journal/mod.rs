@@ -204,10 +204,10 @@ impl<S: Storage> Journal<S> {
             builder: FrameBuilder::default(),
             failed: false,
         };
+
         let file_bytes = bytes as u64 / FILE_COUNT / frame::ALIGNMENT * frame::ALIGNMENT;
         let dir = root.join(JOURNAL_DIR);
         let root = root.to_path_buf();
-        let (retain_files, suspended, next_incarnation, oldest_incarnation) = Default::default();
         let state = Mutex::new(state);
         Self {
             storage,
@@ -217,10 +217,10 @@ impl<S: Storage> Journal<S> {
             guard,
             file_bytes,
             prefix_sync,
-            retain_files,
-            suspended,
-            next_incarnation,
-            oldest_incarnation,
+            retain_files: AtomicBool::new(false),
+            suspended: AtomicBool::new(false),
+            next_incarnation: AtomicU64::new(0),
+            oldest_incarnation: AtomicU64::new(0),
             state,
         }
     }
@@ -259,6 +259,7 @@ impl<S: Storage> Journal<S> {
         if state.failed || self.suspended.load(Ordering::Acquire) {
             return Ok(Commit::Full);
         }
+
         state.builder.start_frame();
         let mut added = Vec::new();
         for share in shares {
@@ -268,11 +269,13 @@ impl<S: Storage> Journal<S> {
             }
             added.push((share, Self::add_to_frame(&mut state.builder, share)));
         }
+
         let written =
             ignore_shortage(self.write_frame(state)).inspect_err(|_| state.failed = true)?;
         if written != Some(true) {
             return Ok(Commit::Full);
         }
+
         let file = state.open.as_ref().map_or(0, |open| open.number);
         let first = added.into_iter().map(|(share, read)| {
             let end = share.position + share.len as u64;
@@ -299,16 +302,19 @@ impl<S: Storage> Journal<S> {
         if state.builder.is_empty() {
             return Ok(true);
         }
+
         let len = state.builder.padded_len();
         let fits = |open: &OpenFile<S::File>| open.position + len <= self.file_bytes;
         if !state.open.as_ref().is_some_and(fits) && !self.roll_file(state, len)? {
             return Ok(false);
         }
+
         let State { open: Some(open), builder, .. } = state else { return Ok(false) };
         let frame = builder.finish(self.id, open.number, open.frames);
         let next = open.position + frame.len() as u64;
         let preallocates = open.reserved < next && frame.len() <= PREALLOCATING_FRAME_MAX;
         let padding = if preallocates { self.preallocation_zeros(next)? } else { &[] };
+
         if let Err(error) = open.file.write_at(&[frame, padding], open.position) {
             // The frame may have been written completely anyway. That is harmless: its entries are valid, and the next
             // frame overwrites it.
@@ -318,6 +324,7 @@ impl<S: Storage> Journal<S> {
             return Err(error);
         }
         sync_file(&open.file)?;
+
         open.reserved = open.reserved.max(next + padding.len() as u64);
         open.position = next;
         open.frames += 1;
@@ -340,11 +347,13 @@ impl<S: Storage> Journal<S> {
         if self.file_bytes < len || (state.spare.is_empty() && files as u64 >= FILE_COUNT) {
             return Ok(false);
         }
+
         if files == 0 {
             self.guard.set_journal_in_use(&*self.storage, &self.root, true)?;
             self.storage.create_dir(&self.dir)?;
             sync_dir_entries(&*self.storage, &self.root)?;
         }
+
         // File numbers are never reused, because after a crash the old name may or may not exist.
         let number = state.next;
         let path = self.file_path(state.next);
@@ -353,15 +362,26 @@ impl<S: Storage> Journal<S> {
             Some(spare) => self.storage.rename(spare, &path)?,
             None => drop(self.storage.create(&path)?),
         }
+
         // List the file as spare under its new name, so that it is not lost if one of the next steps fails.
         state.spare.pop();
         state.spare.push(path.clone());
         sync_dir_entries(&*self.storage, &self.dir)?;
         let file = self.storage.open_for_blocks(&path)?;
         let reserved = file.len()?;
+
         state.spare.pop();
         let open = OpenFile { number, file, frames: 0, position: 0, reserved };
         state.full.extend(state.open.replace(open).map(|full| full.number));
+
+        debug_assert!(
+            state.full.back().is_none_or(|newest| *newest < number),
+            "the open journal file must have the highest number"
+        );
+        debug_assert!(
+            ((state.full.len() + state.spare.len()) as u64) < FILE_COUNT,
+            "the journal has too many files"
+        );
         Ok(true)
     }
 
@@ -371,8 +391,11 @@ impl<S: Storage> Journal<S> {
 
     /// The oldest full file, if any. The caller must sync the segments with entries in it, then call [`Self::release`].
     pub fn oldest_full(&self) -> Option<JournalFile> {
-        let oldest = self.state.lock().full.front().copied();
-        oldest.map(JournalFile).filter(|_| !self.retain_files.load(Ordering::Acquire))
+        let oldest = self.state.lock().full.front().copied()?;
+        if self.retain_files.load(Ordering::Acquire) {
+            return None;
+        }
+        Some(JournalFile(oldest))
     }
 
     /// Whether the open file is at least half full, or there is none. The oldest full file should then be released

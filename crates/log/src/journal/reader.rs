@@ -30,6 +30,7 @@ pub(super) fn for_each_entry<S: Storage>(
             position: 0,
             next: 0,
         };
+
         while let Some(payload) = frames.next()? {
             let entries = parse_entries(payload)
                 .map_err(|error| frames.malformed_file_error(&error.to_string()))?;
@@ -39,6 +40,7 @@ pub(super) fn for_each_entry<S: Storage>(
             }
         }
     }
+
     Ok(())
 }
 

@@ -54,6 +54,7 @@ pub(crate) fn replay<S: Storage>(
     let Some(files) = list_journal_files(storage, dir).map_err(disk_error)? else {
         return guard.restore_kafka_version(storage, dir).map(|()| None).map_err(disk_error);
     };
+
     // Find each partition's last `Void` entry. This pass also detects a corrupt journal before any segment is modified.
     let mut voided: HashMap<String, u64> = HashMap::new();
     for_each_entry(storage, &files, id, |at, entry| {
@@ -62,6 +63,7 @@ pub(crate) fn replay<S: Storage>(
         }
         Ok(())
     })?;
+
     let mut replay = JournalReplayer::new(storage, dir, recovery_points);
     let applied = for_each_entry(storage, &files, id, |at, entry| match entry {
         Entry::Bytes(entry) if voided.get(&entry.partition).is_none_or(|void| *void < at) => {
@@ -73,6 +75,7 @@ pub(crate) fn replay<S: Storage>(
     let (replayed, markers) = applied
         .and_then(|()| replay.sync(file_system))
         .inspect_err(|_| replay.remove_quarantined())?;
+
     remove_journal(storage, dir).map_err(disk_error)?;
     for marker in markers {
         if_exists(storage.remove_file(&marker)).map_err(disk_error)?;
@@ -138,6 +141,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
             self.listings.insert(partition.clone(), list_partition_dir(self.storage, &dir)?);
         }
         let listing = self.listings.get_mut(partition).expect("the listing was just inserted");
+
         // An entry without a topic id was written before the directory had a `partition.metadata`, and matches any
         // topic. If that file is missing or unreadable now, rely on the journal marker, which is checked next.
         let same_topic = *topic == TopicId::default()
@@ -148,10 +152,12 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
             listing.needs_dir_sync = true;
             return Ok(());
         }
+
         let limit = listing.segments.range(base.next()..).next().copied();
         self.markers.extend(marker);
         let key = (partition.clone(), *base);
         let file = self.open(&key)?;
+
         // A version-1 entry has no marker, so it may be stale and extend a segment that compaction has shortened. Never
         // extend a segment that is known to be fully synced.
         let is_complete = incarnation.is_none() && self.was_synced(partition, limit);
@@ -159,6 +165,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
             .targets
             .entry(key.clone())
             .or_insert_with(|| ReplayTarget::new(*base, limit, is_complete));
+
         match target.restore(&*file, entry)? {
             RestoreOutcome::Present => {}
             RestoreOutcome::Restored(len) => self.restored_bytes += len,
@@ -233,6 +240,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         let dir = self.dir;
         let quarantined: Vec<_> = self.rejected.values().map(|(path, _)| path.clone()).collect();
         let segments = self.targets.keys().map(|(name, base)| segment_path(dir, name, *base));
+
         // After an error, the sync of each file finds out whether it is affected.
         let is_synced = self.targets.len() >= BULK_SYNC_MIN && file_system.sync().unwrap_or(false);
         for path in segments.chain(quarantined.iter().cloned()) {
@@ -244,10 +252,13 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
                 });
             synced.map_err(|source| DirectoryError::Disk { path, source })?;
         }
+
         // An entry may have been skipped because a killed process deleted a file without syncing the directory. Sync it
         // now: otherwise a power failure could bring the file back, without the skipped records.
-        let relied_on =
-            self.listings.iter().filter(|(_, it)| it.needs_dir_sync && !it.files.is_empty());
+        let relied_on = self
+            .listings
+            .iter()
+            .filter(|(_, listing)| listing.needs_dir_sync && !listing.files.is_empty());
         let mut dirs: BTreeSet<_> = relied_on.map(|(name, _)| dir.join(name)).collect();
         dirs.extend(
             quarantined.iter().filter_map(|path| path.parent()).chain([dir]).map(Path::to_owned),
@@ -256,6 +267,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
             let synced = sync_dir_entries(storage, path);
             synced.map_err(|source| DirectoryError::Disk { path: path.to_owned(), source })?;
         }
+
         let summary = ReplaySummary { segments: self.targets.len(), bytes: self.restored_bytes };
         Ok((ReplayResult { summary, quarantined }, std::mem::take(&mut self.markers)))
     }

@@ -120,16 +120,19 @@ impl<S: Storage> PartitionLog<S> {
         let end = self.end;
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
+
         // Write the first batch alone: the time-based roll check for later batches needs its timestamp.
         if active.size() == 0 {
             return 1;
         }
+
         let mut bytes = 0;
         let mut records = 0;
         for (count, prepared) in run.iter().enumerate() {
             let header = prepared.batch.header();
             bytes += prepared.size() as u64;
             records += header.next_offset().since(header.base_offset);
+
             let before = count.checked_sub(1).and_then(|at| run.get(at));
             let follows = before.is_none_or(|before| is_continuation(before, prepared));
             let last = Offset(end.0 + records - 1);
@@ -140,6 +143,7 @@ impl<S: Storage> PartitionLog<S> {
                 return count.max(1);
             }
         }
+
         run.len().max(1)
     }
 
@@ -163,6 +167,7 @@ impl<S: Storage> PartitionLog<S> {
             next = header.next_offset();
             assigned.push((header, head, marker));
         }
+
         let outgoing: InlineVec<OutgoingBatch<'_>> = run
             .iter()
             .zip(&assigned)
@@ -173,6 +178,8 @@ impl<S: Storage> PartitionLog<S> {
             .collect();
         self.write(&outgoing, now)?;
         drop(outgoing);
+        debug_assert_eq!(self.end, next, "the log must end after the last assigned offset");
+
         let infos = run.iter().zip(assigned).map(|(prepared, (header, _, marker))| {
             self.epochs.assign(epoch, header.base_offset);
             self.update_producer_state(&header, marker);
@@ -198,6 +205,7 @@ impl<S: Storage> PartitionLog<S> {
         if !self.end_unverified {
             return Ok(());
         }
+
         let end = self.end;
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
@@ -216,6 +224,7 @@ impl<S: Storage> PartitionLog<S> {
             Err(ReadError::Disk(source)) => AppendError::Disk { at: end, source },
             Err(_) => AppendError::WrongEnd { end, found: active.base() },
         };
+
         match error {
             AppendError::WrongEnd { .. } => self.health.set_end_offset_mismatch(),
             _ => self.health.fail(),
@@ -246,6 +255,7 @@ impl<S: Storage> PartitionLog<S> {
         if !self.producers.take_partial_flag(producer_id) {
             return false;
         }
+
         let Self { segments, location, producers, .. } = self;
         let mut budget = 2 * PRODUCER_SCAN_BYTES;
         let newest = segments.iter().rev().take(PRODUCER_SCAN_SEGMENTS).take_while(|segment| {
@@ -254,6 +264,7 @@ impl<S: Storage> PartitionLog<S> {
             has_budget
         });
         let older = segments.len() - newest.count();
+
         let headers = segments
             .iter_mut()
             .skip(older)
@@ -269,6 +280,7 @@ impl<S: Storage> PartitionLog<S> {
         if header.producer_id.is_none() {
             return Ok(None);
         }
+
         let original = match prepared.origin {
             AppendOrigin::Client => self.producers.check_sequence_and_epoch(header)?,
             AppendOrigin::Coordinator => {
@@ -283,6 +295,7 @@ impl<S: Storage> PartitionLog<S> {
                 None
             }
         };
+
         if original.is_none() && !header.attributes.is_control() {
             self.producers.check_transaction(header, prepared.admission)?;
         }
@@ -351,9 +364,11 @@ impl<S: Storage> PartitionLog<S> {
         let at = self.end;
         let last = batches.last().map_or(at, |batch| batch.header.last_offset());
         assert!(at <= last, "appended offsets are at or above the log end offset");
+
         let bytes =
             batches.iter().map(|batch| (batch.header_bytes.len() + batch.body.len()) as u64).sum();
         let newest = max_timestamp(batches.iter().map(|batch| &batch.header));
+
         let params = self.roll_params();
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
@@ -367,6 +382,7 @@ impl<S: Storage> PartitionLog<S> {
             self.end = base;
             self.closed_at = None;
         }
+
         let interval = self.config.index_interval_bytes;
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
@@ -375,6 +391,7 @@ impl<S: Storage> PartitionLog<S> {
             let reserved = active.preallocate(location, bytes, self.config.segment_bytes);
             reserved.map_err(|source| self.handle_write_error(at, source))?;
         }
+
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         match active.append(location, batches, interval, now) {
@@ -392,10 +409,10 @@ impl<S: Storage> PartitionLog<S> {
     // After a resource shortage the log stays usable, provided that the partial batch can be truncated. After other
     // errors the log rejects all changes.
     fn handle_write_error(&mut self, at: Offset, source: io::Error) -> AppendError {
-        let restored = match Shortage::of(&source).filter(|_| self.health.is_writable()) {
-            None => Err(source),
-            Some(_) => self.discard_failed_write().map(|()| source),
-        };
+        let is_recoverable = Shortage::of(&source).is_some() && self.health.is_writable();
+        let restored =
+            if is_recoverable { self.discard_failed_write().map(|()| source) } else { Err(source) };
+
         match restored {
             Ok(source) => AppendError::NoSpace { at, source },
             Err(source) => {
@@ -460,11 +477,13 @@ impl<S: Storage> PartitionLog<S> {
 
     pub(super) fn roll_at(&mut self, base: Offset, now: WallTime) -> io::Result<()> {
         self.secure_epochs_for_roll()?;
+
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         active.seal(location)?;
         // The indexes were just written and must be synced, because recovery trusts them.
         active.set_unsynced(true);
+
         let dir_entries_unsynced =
             self.dir_unsynced || self.flushing.iter().any(|job| job.syncs_dir_entries());
         // The snapshot is synced by the next flush; until then an older snapshot and the batches after it are
@@ -475,6 +494,7 @@ impl<S: Storage> PartitionLog<S> {
             // failure, the log would appear to start there.
             sync_dir_entries(&*self.location.storage, &self.location.dir)?;
         }
+
         self.add_segment(base, now)
     }
 
@@ -527,6 +547,7 @@ pub(crate) fn read_marker(
     if batch.header().producer_id.is_none() || !batch.header().attributes.is_control() {
         return Ok(None);
     }
+
     // Compaction leaves an empty batch if the entire transaction was removed.
     let Some(record) = batch.records(limits)?.next().transpose()? else { return Ok(None) };
     let aborts = match ControlType::of(&record)? {
@@ -534,6 +555,7 @@ pub(crate) fn read_marker(
         ControlType::Commit => false,
         _ => return Ok(None),
     };
+
     let mut value = Reader::new(record.value.unwrap_or_default());
     value.i16("marker version").map_err(BatchError::Control)?;
     let coordinator_epoch = value.i32("coordinator epoch").map_err(BatchError::Control)?;

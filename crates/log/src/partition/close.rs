@@ -24,6 +24,7 @@ impl<S: Storage> PartitionLog<S> {
 
     fn close_files(&mut self) -> Result<(), LogError> {
         self.revoke_flushes()?;
+
         if self.needs_closing() {
             self.seal_active_segment()?;
             self.take_snapshot(true)?;
@@ -35,6 +36,7 @@ impl<S: Storage> PartitionLog<S> {
             }
             self.closed_at = Some(self.end);
         }
+
         self.remove_journal_markers_before(self.end.next())?;
         let Self { segments, location, .. } = self;
         for segment in segments.iter_mut() {
@@ -117,6 +119,7 @@ impl<S: Storage> PartitionLog<S> {
         if self.producers.len() == 0 && at == Offset::ZERO {
             return Ok(());
         }
+
         let file = storage.create(&path(at))?;
         self.dir_unsynced = true;
         if let Err(error) = file.write_at(&[&encode(&self.producers)], 0) {
@@ -128,6 +131,7 @@ impl<S: Storage> PartitionLog<S> {
         if sync {
             sync_file(&file)?;
         }
+
         // Both lists ascend, so one pass finds the snapshots without a segment.
         let mut bases = self.segments.iter().map(|segment| segment.base()).peekable();
         let is_stale = |offset: &Offset| {
@@ -135,10 +139,12 @@ impl<S: Storage> PartitionLog<S> {
             bases.peek() != Some(offset)
         };
         let stale: Vec<_> = self.snapshots.iter().copied().filter(is_stale).collect();
+
         for offset in &stale {
             if_exists(storage.remove_file(&path(*offset)))?;
         }
         self.snapshots.retain(|offset| stale.binary_search(offset).is_err());
+
         self.snapshots.push(at);
         Ok(())
     }

@@ -46,6 +46,7 @@ impl<S: Storage> PartitionLog<S> {
         } else {
             segments_in_range(sealed, first_dirty, active)
         };
+
         let stable = self.first_unstable_offset(high_watermark).unwrap_or(high_watermark);
         let mut until = stable.min(high_watermark).min(self.recovery_point()).min(active);
         let config = Arc::clone(&self.config);
@@ -54,13 +55,16 @@ impl<S: Storage> PartitionLog<S> {
             until =
                 until.min(self.first_segment_newer_than(dirty.clone(), newest)?.unwrap_or(until));
         }
+
         let delay = match config.compaction_lag_max {
             Some(lag_max) => self.compaction_delay(dirty, lag_max, now)?,
             None => Duration::ZERO,
         };
+
         // Only entire segments are compacted.
         let until = until.max(first_dirty).min(active);
         let until = bases[bases.partition_point(|&base| base <= until).saturating_sub(1)];
+
         let bytes = |range: Range<usize>| self.segments[range].iter().map(Segment::size).sum();
         Ok(Cleanable {
             first_dirty,
@@ -117,12 +121,14 @@ impl<S: Storage> PartitionLog<S> {
         if self.is_compacting() || cleanable.dirty_bytes == 0 {
             return Ok(None);
         }
+
         let bases: Vec<_> = self.segments.iter().map(Segment::base).collect();
         let count = bases.partition_point(|&base| base < cleanable.until);
         // Segments may have been removed since `cleanable` was called.
         if bases.get(count) != Some(&cleanable.until) || cleanable.until > self.flushed {
             return Ok(None);
         }
+
         let sources = self.segments.iter().zip(bases.iter().skip(1)).take(count);
         let source = |(segment, &next_base): (&Segment<S::File>, &Offset)| {
             let [index_bytes, time_index_bytes, _] = segment.index_bytes();
@@ -132,12 +138,15 @@ impl<S: Storage> PartitionLog<S> {
             SourceSegment { sizes, modified: segment.modified(), next_base }
         };
         let segments = sources.map(source).collect();
+
         // Include transactions whose abort markers are after the compacted range.
         let aborted = self.aborted_between(bases[0], cleanable.until)?;
+
         let lease = self.compaction_lease.upgrade().unwrap_or_default();
         self.compaction_lease = Arc::downgrade(&lease);
         let control = Arc::new(JobControl { aborted: false.into(), lease });
         self.compaction = Arc::downgrade(&control);
+
         let params = CleaningParams {
             producers: self.producers.last_records(),
             until: cleanable.until,
@@ -197,6 +206,7 @@ impl<S: Storage> PartitionLog<S> {
         cleaned: CleanedSegments<S>,
     ) -> Result<DeletedFiles<S>, CompactionError> {
         self.reject_if_failed()?;
+
         let CleanedSegments { control, old, new, .. } = &cleaned;
         let current = self.compaction.upgrade().is_some_and(|active| Arc::ptr_eq(&active, control));
         let first = old.first().and_then(|first| {
@@ -206,16 +216,20 @@ impl<S: Storage> PartitionLog<S> {
             let bases = self.segments[first..].iter().map(Segment::base).take(old.len());
             bases.eq(old.iter().copied()) && first + old.len() < self.segments.len()
         });
-        let Some(first) = matching.filter(|_| current && !control.aborted.load(Ordering::Acquire))
-        else {
-            // Files that cannot be deleted now are deleted by the next pass or at the next startup.
-            let _ = cleaned.discard();
-            return Err(CompactionError::Aborted);
+        let first = match matching {
+            Some(first) if current && !control.aborted.load(Ordering::Acquire) => first,
+            _ => {
+                // Files that cannot be deleted now are deleted by the next pass or at the next startup.
+                let _ = cleaned.discard();
+                return Err(CompactionError::Aborted);
+            }
         };
+
         if let Err(error) = self.sync_and_remove_markers(self.segments[first + old.len()].base()) {
             let _ = cleaned.discard();
             return Err(LogError::Disk(error).into());
         }
+
         let replaced = self.replace_segments(first..first + old.len(), new);
         if replaced.is_err() {
             self.health.fail();
@@ -232,6 +246,7 @@ impl<S: Storage> PartitionLog<S> {
         let storage = Arc::clone(&self.location.storage);
         let dir = self.location.dir.clone();
         let (head, rest) = new.split_first().expect("a group has at least one segment");
+
         // Recovery ignores `.swap` files that follow a `.cleaned` file. The first segment is renamed last, which makes
         // all new segments valid at once.
         for segment in rest {
@@ -242,6 +257,7 @@ impl<S: Storage> PartitionLog<S> {
         }
         rename_segment(&*storage, &dir, head.base, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         sync_dir_entries(&*storage, &dir)?;
+
         let bases: Vec<_> = self.segments[old.clone()].iter().map(Segment::base).collect();
         let mut paths = Vec::new();
         for base in bases {
@@ -250,11 +266,13 @@ impl<S: Storage> PartitionLog<S> {
         }
         // The old files' renames must be durable before a new file loses its suffix.
         sync_dir_entries(&*storage, &dir)?;
+
         for segment in new {
             rename_segment(&*storage, &dir, segment.base, SWAP_SUFFIX, "")?;
         }
         // If a crash undid these renames, a later `.cleaned` file could make recovery delete the `.swap` files.
         sync_dir_entries(&*storage, &dir)?;
+
         let replaced = new.iter().map(|segment| {
             let CleanedSegment { base, size, index_bytes, modified } = *segment;
             Segment::from_existing_files(base, size, index_bytes, modified)
@@ -262,6 +280,7 @@ impl<S: Storage> PartitionLog<S> {
         });
         self.segments.splice(old, replaced);
         self.cursors.clear();
+
         Ok(DeletedFiles::new(storage, paths, Vec::new()))
     }
 }

@@ -49,6 +49,7 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Self, OpenError> {
         let location = LogLocation { storage, dir };
         let is_new = !check_no_existing_log(&location, topic_id, start)?;
+
         let create_files = || -> io::Result<_> {
             location.storage.create_dir(&location.dir)?;
             if let Some(id) = topic_id {
@@ -65,6 +66,7 @@ impl<S: Storage> PartitionLog<S> {
                 OpenError::Disk { path: location.dir.clone(), source }
             }
         })?;
+
         Ok(Self::from_parts(LogParts {
             location,
             partition,
@@ -122,6 +124,7 @@ fn check_no_existing_log<S: Storage>(
         }
         Err(error) => return Err(disk_error(error)),
     };
+
     let text = location
         .storage
         .read_small(&location.dir.join(PARTITION_METADATA_FILE))
@@ -132,6 +135,7 @@ fn check_no_existing_log<S: Storage>(
     {
         return Err(OpenError::WrongTopic { found, expected });
     }
+
     match entries.into_iter().find(|entry| shows_prior_use(entry, start)) {
         Some(entry) => Err(OpenError::Exists { path: entry.path }),
         None => Ok(true),

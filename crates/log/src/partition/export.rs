@@ -97,6 +97,7 @@ impl<S: Storage> ExportJob<S> {
             aborted,
             mut indexes,
         } = self;
+
         let mut transactions = TransactionTracker::default();
         let mut entries = aborted.iter().peekable();
         let mut is_index_intact = true;
@@ -107,10 +108,12 @@ impl<S: Storage> ExportJob<S> {
         let mut indexed_at = 0;
         let mut is_compressed = false;
         let mut hasher = XxHash3_64::new();
+
         loop {
             let position = scanner.position();
             let corrupt = |source| ReadError::Corrupt { segment: offsets.start, position, source };
             let Some(header) = scanner.next()?.transpose().map_err(corrupt)? else { break };
+
             // The batch checksum covers neither the base offset nor the leader epoch.
             let expected_epoch = epochs.epoch_at(header.base_offset);
             if offsets.end < header.next_offset()
@@ -118,15 +121,18 @@ impl<S: Storage> ExportJob<S> {
             {
                 return Err(corrupt(BatchError::BaseOffset(header.base_offset.to_wire())));
             }
+
             if let Some(abort) = transactions.observe(&header, scanner.batch()) {
-                let entry = entries.next_if(|it| it.last_offset == header.last_offset());
+                let entry = entries.next_if(|txn| txn.last_offset == header.last_offset());
                 is_index_intact &=
-                    entry.map_or_else(|| !abort.has_records(), |it| abort.matches(it));
+                    entry.map_or_else(|| !abort.has_records(), |txn| abort.matches(txn));
             }
+
             hasher.write(scanner.batch());
             is_compressed |=
                 position == 0 && header.attributes.compression() != Some(Compression::None);
             TimeEntry::update_max(&mut newest, &scanner.with_corrected_max_timestamp(header));
+
             if u64::from(index_interval) < position - indexed_at
                 && let Ok(at) = u32::try_from(position)
             {
@@ -135,16 +141,19 @@ impl<S: Storage> ExportJob<S> {
                 indexed_at = position;
             }
         }
+
         if !is_index_intact || entries.next().is_some() {
             let text = format!("the transaction index of segment {} is corrupt", offsets.start);
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into());
         }
+
         indexes.transactions = encode_index(offsets.start, &aborted);
         time_index.extend(newest.filter(|newest| time_index.last() != Some(newest)));
         time_index.retain(|entry| entry.timestamp.0 >= 0);
         indexes.offsets = encode_index(offsets.start, &offset_index);
         indexes.timestamps = encode_index(offsets.start, &time_index);
         epochs.truncate_from_start(offsets.start);
+
         Ok(ExportedSegment {
             max_timestamp: time_index
                 .last()
@@ -178,12 +187,14 @@ impl<S: Storage> ExportedSegment<S> {
             let text = "the segment changed while it was being copied";
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into());
         }
+
         self.hasher.write(&buffer);
         self.position += len as u64;
         if len == 0 {
             self.blocks.clear();
             return Ok(None);
         }
+
         self.blocks.push_back(buffer.freeze());
         Ok(self.blocks.back().cloned())
     }
@@ -219,10 +230,12 @@ impl<S: Storage> PartitionLog<S> {
         let Some(index) = found.filter(|index| index + 1 < self.segments.len()) else {
             return Ok(None);
         };
+
         let end = self.segments[index + 1].base();
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end);
         let producers = self.snapshot_at_segment(index + 1)?;
+
         let segment = &mut self.segments[index];
         let location = &self.location;
         let indexes = SegmentIndexes {
@@ -249,6 +262,7 @@ impl<S: Storage> PartitionLog<S> {
         if let Some(snapshot) = self.read_valid_snapshot(end)? {
             return Ok(snapshot);
         }
+
         let mut snapshots: Vec<_> = self.snapshots.iter().copied().filter(|at| *at < end).collect();
         let initial = self.replace_lost_start_snapshot()?;
         let limits = &self.config.decompress_limits;

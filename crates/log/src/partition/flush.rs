@@ -107,6 +107,7 @@ impl<S: Storage> FlushJob<S> {
         if self.work.is_new_dir {
             sync_if_exists(&*self.storage, &self.dir.join(PARTITION_METADATA_FILE))?;
         }
+
         if !self.write_epochs()? && self.work.dir_entries {
             sync_dir_entries(&*self.storage, &self.dir)?;
         }
@@ -151,8 +152,10 @@ impl<S: Storage> PartitionLog<S> {
         if !self.needs_flush() {
             return Ok(None);
         }
+
         let first = self.segment_index_of(self.unsynced_from);
         debug_assert!(self.segments.iter().take(first).all(|segment| !segment.is_unsynced()));
+
         let Self { segments, location, snapshots, health: condition, .. } = self;
         let mut bases = Vec::new();
         let mut files = Vec::new();
@@ -163,9 +166,11 @@ impl<S: Storage> PartitionLog<S> {
             if !segment.is_unsynced() {
                 continue;
             }
+
             let file = segment.file(location);
             files.push(file.inspect_err(|error| condition.fail_unless_shortage(error))?);
             bases.push(segment.base());
+
             if active_indexes || after.is_some() {
                 trusted_paths.extend(segment.index_paths(location));
             }
@@ -174,6 +179,7 @@ impl<S: Storage> PartitionLog<S> {
                 snapshot.map(|snapshot| location.dir.join(file_name(snapshot, SNAPSHOT_SUFFIX))),
             );
         }
+
         Ok(Some(self.start_flush_job(bases, files, trusted_paths)))
     }
 
@@ -255,6 +261,7 @@ impl<S: Storage> PartitionLog<S> {
         if work.epochs {
             self.epochs.set_checkpoint_stale(false);
         }
+
         self.flushing.reserve_exact(1);
         self.flushing.push(Arc::clone(&work));
         work
@@ -317,12 +324,14 @@ impl<S: Storage> PartitionLog<S> {
             return self.reject_if_failed().map(|()| self.flushed);
         };
         self.flushing.remove(index);
+
         if let Err(source) = outcome {
             self.restore_unsynced(&job.work);
             self.health.fail_unless_shortage(&source);
             return Err(LogError::Disk(source));
         }
         self.reject_if_failed()?;
+
         if job.epochs_unwritten.load(Ordering::Acquire) {
             self.epochs.set_checkpoint_stale(true);
             self.epochs_valid_to.get_or_insert(self.flushed);
@@ -330,14 +339,17 @@ impl<S: Storage> PartitionLog<S> {
             self.checkpointed_epoch = job.latest_epoch;
             self.epochs_valid_to = None;
         }
+
         self.flushed = self.flushed.max(job.end);
-        if job.end_position.0 == self.active_segment_base() {
-            self.journal_state.advance_durable(job.end_position);
+        let (base, position) = job.end_position;
+        if base == self.active_segment_base() {
+            self.journal_state.advance_durable(base, position);
         }
-        if job.work.segments.last() == Some(&job.end_position.0) {
-            self.journal_state.record_segment_sync(job.end_position);
+        if job.work.segments.last() == Some(&base) {
+            self.journal_state.record_segment_sync(base, position);
         }
         self.check_invariants();
+
         let closed = self.close_synced_segments(&job);
         closed.inspect_err(|error| self.health.fail_unless_shortage(error))?;
         Ok(self.flushed)

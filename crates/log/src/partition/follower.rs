@@ -108,11 +108,13 @@ impl<S: Storage> PartitionLog<S> {
         now: WallTime,
     ) -> Result<Option<AppendInfo>, AppendError> {
         self.verify_log_end()?;
+
         // Validate all batches before writing anything.
         let replicated = self.validate_replicated(records, max_epoch)?;
         let (Some(first), Some(last)) = (replicated.first(), replicated.last()) else {
             return Ok(None);
         };
+
         let info = AppendInfo {
             base_offset: first.header.base_offset,
             last_offset: last.header.last_offset(),
@@ -122,12 +124,19 @@ impl<S: Storage> PartitionLog<S> {
             bytes: replicated.iter().map(|replicated| replicated.batch.bytes().len()).sum(),
             duplicate: false,
         };
+
         let mut rest = replicated.as_slice();
         while !rest.is_empty() {
             let (together, remaining) = rest.split_at(single_segment_batch_count(rest));
             self.write_replicated(together, now)?;
             rest = remaining;
         }
+
+        debug_assert_eq!(
+            self.end,
+            info.last_offset.next(),
+            "the log must end after the last replicated batch"
+        );
         Ok(Some(info))
     }
 

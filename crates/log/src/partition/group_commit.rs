@@ -40,13 +40,13 @@ impl JournalState {
     }
 
     /// Records that a segment is durable up to a position.
-    pub(super) fn advance_durable(&mut self, (base, position): (Offset, u64)) {
+    pub(super) fn advance_durable(&mut self, base: Offset, position: u64) {
         let previous = if self.durable.0 == base { self.durable.1 } else { 0 };
         self.durable = (base, previous.max(position));
     }
 
     /// Records that a segment's own file is durable up to a position.
-    pub(super) fn record_segment_sync(&self, (base, position): (Offset, u64)) {
+    pub(super) fn record_segment_sync(&self, base: Offset, position: u64) {
         if let Some(incarnation) = self.incarnations.last().filter(|last| last.segment == base) {
             incarnation.record_segment_sync(position);
         }
@@ -74,10 +74,12 @@ impl<S: Storage> PartitionLog<S> {
         if flush_is_due || !self.dir_unsynced {
             return pending;
         }
+
         match sync_dir_entries(&*self.location.storage, &self.location.dir) {
             Ok(()) => self.dir_unsynced = false,
             Err(error) => self.health.fail_unless_shortage(&error),
         }
+
         // If the sync failed, the flush reports the error.
         match self.dir_unsynced {
             true => SyncPlan::Files,
@@ -103,6 +105,7 @@ impl<S: Storage> PartitionLog<S> {
         {
             return SyncPlan::Nothing;
         }
+
         let base = self.active_segment_base();
         let size = self.active_segment().size();
         let position =
@@ -114,6 +117,7 @@ impl<S: Storage> PartitionLog<S> {
         else {
             return SyncPlan::Files;
         };
+
         // Create the journal marker before the check below, so that a flush that is due anyway also makes it durable.
         let Some(incarnation) = self.get_or_create_incarnation(journal) else {
             return SyncPlan::Files;
@@ -121,10 +125,12 @@ impl<S: Storage> PartitionLog<S> {
         if self.has_unsynced_dir_entries() || self.flushed < base {
             return SyncPlan::Files;
         }
+
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has a segment");
         // If the file cannot be opened, the flush reports the error.
         let Ok(file) = active.file(location) else { return SyncPlan::Files };
+
         let topic = self.topic_id.unwrap_or_default();
         let end = self.end;
         let outcome = OnceLock::new();
@@ -150,10 +156,12 @@ impl<S: Storage> PartitionLog<S> {
         if let Some(current) = self.journal_state.incarnations.last().filter(current) {
             return Some(Arc::clone(current));
         }
+
         // A symlinked directory does not use the journal: the link's target may be missing during replay.
         if !matches!(self.location.storage.link_target(&self.location.dir), Ok(None)) {
             return None;
         }
+
         let new = Arc::new(journal.new_incarnation(&self.location.dir, base)?);
         self.location.storage.create(&new.marker_path_in(&self.location.dir)).ok()?;
         self.dir_unsynced = true;
@@ -166,9 +174,13 @@ impl<S: Storage> PartitionLog<S> {
     /// segments.
     pub fn unsynced_bytes(&self) -> Option<u64> {
         let base = self.active_segment_base();
+        if self.flushed < base {
+            return None;
+        }
+
         let (durable_base, position) = self.journal_state.durable;
         let durable = if durable_base == base { position } else { 0 };
-        self.segments.last()?.size().checked_sub(durable).filter(|_| base <= self.flushed)
+        self.segments.last()?.size().checked_sub(durable)
     }
 
     /// Whether every durable record is synced in its segment, not just in the journal. Until then the files must stay
@@ -212,7 +224,7 @@ impl<S: Storage> PartitionLog<S> {
             self.flushed = self.flushed.max(share.end);
             if share.incarnation.segment == self.active_segment_base() {
                 let durable = share.position + share.len as u64;
-                self.journal_state.advance_durable((share.incarnation.segment, durable));
+                self.journal_state.advance_durable(share.incarnation.segment, durable);
             }
             self.journal_state.depends_on_journal = true;
         }

@@ -142,6 +142,9 @@ impl<S: Storage> PartitionLog<S> {
         parts.location.dir.shrink_to_fit();
         let active = parts.segments.last().filter(|segment| !segment.is_unsynced());
         let durable = active.map_or((Offset::ZERO, 0), |segment| (segment.base(), segment.size()));
+        let checkpointed_epoch =
+            if parts.epochs.is_checkpoint_stale() { None } else { parts.epochs.latest() };
+
         let log = Self {
             location: parts.location,
             partition: parts.partition,
@@ -156,10 +159,7 @@ impl<S: Storage> PartitionLog<S> {
             end: parts.end,
             flushed: parts.flushed,
             unsynced_from: Offset::ZERO,
-            checkpointed_epoch: parts
-                .epochs
-                .latest()
-                .filter(|_| !parts.epochs.is_checkpoint_stale()),
+            checkpointed_epoch,
             epochs: parts.epochs,
             epochs_valid_to: None,
             producers: parts.producers,
@@ -178,6 +178,7 @@ impl<S: Storage> PartitionLog<S> {
             compaction_lease: Weak::new(),
             health: LogHealth::default(),
         };
+
         log.check_invariants();
         log
     }

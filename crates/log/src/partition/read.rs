@@ -177,6 +177,7 @@ impl<S: Storage> PartitionLog<S> {
         if from < self.log_start || self.end <= from {
             return Ok(None);
         }
+
         let index = self.segment_index_of(from);
         let is_active = index + 1 == self.segments.len();
         let segment = &mut self.segments[index];
@@ -185,6 +186,7 @@ impl<S: Storage> PartitionLog<S> {
         if is_active && rest <= CACHED_TAIL_BYTES {
             return Ok(None);
         }
+
         let needed = max_bytes.saturating_add(HEADER_SLACK_BYTES).min(rest);
         let base = segment.base();
         let len = needed.max(COLD_RANGE_MIN_BYTES).min(rest);
@@ -195,6 +197,7 @@ impl<S: Storage> PartitionLog<S> {
         if cold_ranges.iter().flatten().any(covers) {
             return Ok(None);
         }
+
         cold_ranges.rotate_right(1);
         cold_ranges[0] = Some((base, position..position + len as u64));
         Ok(StorageFile::lend(&self.open_segment(index)?).map(|file| FileRange {
@@ -241,6 +244,7 @@ impl<S: Storage> PartitionLog<S> {
         if upper_bound <= from {
             return Ok(None);
         }
+
         // Hold the file open, so that the lookups below do not each reopen it.
         let first_index = self.segment_index_of(from);
         let opened = self.open_segment(first_index)?;
@@ -249,10 +253,12 @@ impl<S: Storage> PartitionLog<S> {
         if start.header.next_offset() > upper_bound {
             return Ok(None);
         }
+
         let next_base = self.segments.get(index + 1).map(Segment::base);
         let segment_end = next_base.unwrap_or(self.end);
         let segment = &mut self.segments[index];
         let location = &self.location;
+
         // Find the end of the last batch below the bound; a batch that extends beyond it is excluded.
         let beyond = match segment_end <= upper_bound {
             true => None,
@@ -261,6 +267,7 @@ impl<S: Storage> PartitionLog<S> {
         let segment_boundary =
             Boundary { position: segment.size(), next_offset: segment_end, batch: None };
         let mut found = beyond.map_or(segment_boundary, Boundary::before);
+
         let limit = start.position.saturating_add(max_bytes as u64);
         if found.position <= limit {
             found.next_offset = found.next_offset.max(start.header.next_offset());
@@ -271,11 +278,13 @@ impl<S: Storage> PartitionLog<S> {
                 None => return Ok(None),
             }
         }
+
         let Boundary { position: end, next_offset, batch: next_batch } = found;
         assert!(start.position < end, "a read yields at least one batch");
         let cursor =
             Cursor { offset: next_offset, segment: segment.base(), position: end, next_batch };
         self.cursors.put(cursor);
+
         let len = usize::try_from(end - start.position).unwrap_or(usize::MAX);
         let position = start.position;
         let first_offset = start.header.base_offset;

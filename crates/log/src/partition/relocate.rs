@@ -107,6 +107,7 @@ impl<S: Storage> Relocation<S> {
             // Make the current log durable first. If a crash lost it, startup would treat the future log as complete.
             source.flush().map_err(RelocateError::Source)?;
         }
+
         let start = source.first_batch_offset().map_err(source_read_error)?;
         let dir = parent.join(future_dir_name(&source.partition, unique));
         let partition = source.partition.clone();
@@ -114,6 +115,7 @@ impl<S: Storage> Relocation<S> {
         let config = Arc::clone(&source.config);
         let future = PartitionLog::create_in(storage, dir, partition, id, start, config, now);
         let future = future.map_err(|error| RelocateError::Target(error.into_io().into()))?;
+
         let future = Box::new(future);
         let truncations = source.truncations;
         Ok(Self {
@@ -161,6 +163,7 @@ impl<S: Storage> Relocation<S> {
                 )
             });
             let common = source_end.unwrap_or(Offset::ZERO).min(source.end).max(future.log_start);
+
             if future.end <= common {
                 break;
             }
@@ -181,6 +184,7 @@ impl<S: Storage> Relocation<S> {
         if self.truncations == source.truncations {
             return Ok(());
         }
+
         self.truncate_to_divergence(source)?;
         // Restart the copy if leader epochs cannot reconcile the logs. That is the case if the current log was emptied
         // (it may have refetched records that are compacted differently), starts before the future log, or still ends
@@ -190,6 +194,7 @@ impl<S: Storage> Relocation<S> {
             let start = source.first_batch_offset().map_err(source_read_error)?;
             self.future.truncate_fully(start, now).map_err(RelocateError::Target)?;
         }
+
         self.truncations = source.truncations;
         Ok(())
     }
@@ -254,12 +259,14 @@ impl<S: Storage> Relocation<S> {
         source.reject_if_failed().map_err(RelocateError::Source)?;
         self.future.set_config(Arc::clone(&source.config));
         self.follow_truncations(source, now)?;
+
         if let Some((truncations, error)) =
             self.deferred_error.take().map(|deferred_error| *deferred_error)
             && truncations == source.truncations
         {
             return Err(RelocateError::Source(source.corruption_error_at(self.future.end, error)));
         }
+
         if self.future.end < source.log_start {
             let start = source.first_batch_offset().map_err(source_read_error)?;
             if self.future.end < start {
@@ -267,6 +274,7 @@ impl<S: Storage> Relocation<S> {
             }
         }
         self.inherit_remote_state(source, now)?;
+
         let from = self.future.end.max(source.log_start);
         let mut window = ReadWindow::default();
         let range = source.find_range(from, max_bytes, source.end, true, &mut window);
@@ -276,6 +284,7 @@ impl<S: Storage> Relocation<S> {
             Some(range) => source.offset_after(range).map_err(source_read_error)?,
             None => source.ensure_no_batch_remains(from).map_err(RelocateError::Source)?,
         };
+
         let reaches_end = range.as_ref().is_none_or(|range| source.end <= range.next_offset);
         let truncations = source.truncations;
         let start = source.log_start_offset();
@@ -312,6 +321,7 @@ impl<S: Storage> Relocation<S> {
             self.deferred_error = Some(Box::new((job.truncations, error)));
             return Ok(());
         }
+
         match self.future.append_with_offsets(records, now) {
             Ok(_) => self.advance_log_start(job.start),
             Err(AppendError::Batch(error)) => {
@@ -383,6 +393,7 @@ impl<S: Storage> Relocation<S> {
         now: WallTime,
     ) -> Result<PathBuf, RelocateError> {
         self.follow_truncations(source, now)?;
+
         while !self.is_caught_up(source) {
             // Read the end offset before `prepare_copy`, which itself advances it if all remaining records have been
             // deleted.
@@ -390,21 +401,25 @@ impl<S: Storage> Relocation<S> {
             let job = self.prepare_copy(source, COPY_MAX, now)?;
             let records = job.read().map_err(source_read_error)?;
             self.append(&job, records, now)?;
+
             if job.is_empty() && self.future.end < source.end {
                 // A truncation has left the current log with an empty segment after a compaction gap.
                 let rolled = self.future.roll_at(source.end, now);
                 rolled.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
                 self.future.end = source.end;
             }
+
             // Corrupt records make no progress; the next `prepare_copy` reports them.
             assert!(
                 before < self.future.end || self.deferred_error.is_some(),
                 "each copy must make progress"
             );
         }
+
         self.inherit_remote_state(source, now)?;
         self.advance_log_start(source.log_start_offset())?;
         assert!(self.future.end == source.end, "the future log must have caught up");
+
         // Copy what cannot be derived from the batches: expired producers, and epochs without records.
         self.future.producers = source.producers.clone();
         self.future.epochs = source.epochs.clone();
@@ -413,6 +428,7 @@ impl<S: Storage> Relocation<S> {
         marked.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
         self.future.requested_start = source.requested_start.min(self.future.log_start);
         self.future.inherit_raised_start(source);
+
         self.flush()?;
         self.swap_logs(source, unique)
     }
@@ -433,6 +449,7 @@ impl<S: Storage> Relocation<S> {
         {
             return Err(target_disk_error(io::ErrorKind::AlreadyExists.into()));
         }
+
         source.revoke_jobs().map_err(source_disk_error)?;
         let deleted = current.with_file_name(deleted_dir_name(&source.partition, unique));
         // The old directory's rename must be durable first, so that there are never two current logs.
@@ -442,6 +459,7 @@ impl<S: Storage> Relocation<S> {
                 source_disk_error(error)
             },
         )?;
+
         let renamed = self.future.rename_dir(target);
         match renamed.and_then(|()| self.future.sync_parent_dir()) {
             Ok(()) => {}
@@ -457,6 +475,7 @@ impl<S: Storage> Relocation<S> {
                 return Err(target_disk_error(error));
             }
         }
+
         std::mem::swap(&mut *self.future, source);
         // The old directory was renamed, and must not be written to any more.
         self.future.health.fail();

@@ -116,8 +116,10 @@ impl<S: Storage> PartitionLog<S> {
             (self.requested_start..=state.offset).contains(&log_start),
             "wrong log start offset {log_start}"
         );
+
         self.reject_if_failed()?;
         self.begin_truncation()?;
+
         // A move to another directory must start over.
         self.truncations += 1;
         self.last_full_truncation = self.truncations;
@@ -125,6 +127,7 @@ impl<S: Storage> PartitionLog<S> {
         self.closed_at = None;
         self.epochs_valid_to = None;
         self.end_unverified = false;
+
         let installed = self.install(log_start, state, now);
         self.end_installation(installed)
     }
@@ -170,12 +173,14 @@ impl<S: Storage> PartitionLog<S> {
         storage.rename(&path(empty), &path(offset))?;
         sync_dir_entries(storage, dir)?;
         remove_segment(&self.location, empty)?;
+
         self.segments = vec![Segment::create(&self.location, offset, now)?];
         self.log_start = offset;
         self.end = offset;
         self.flushed = offset;
         self.requested_start = log_start;
         self.remove_snapshots(|at| at != offset)?;
+
         epochs.set_checkpoint_stale(false);
         self.checkpointed_epoch = epochs.latest();
         self.epochs = epochs;
@@ -207,7 +212,8 @@ impl<S: Storage> PartitionLog<S> {
                 &self.location,
                 segment,
                 Offset::ZERO..start,
-                (&mut producers, false),
+                &mut producers,
+                false,
                 limits,
             )?;
         }

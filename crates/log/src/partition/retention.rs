@@ -102,12 +102,14 @@ impl<S: Storage> PartitionLog<S> {
         if self.is_tiered() {
             return Ok(expired);
         }
+
         let config = Arc::clone(&self.config);
-        let oldest = config.retention.filter(|_| config.delete);
-        let oldest = oldest.map(|retention| now.minus(retention).as_millis());
+        let (retention, size_max) =
+            if config.delete { (config.retention, config.retention_bytes) } else { (None, None) };
+        let oldest = retention.map(|retention| now.minus(retention).as_millis());
         let interval = config.index_interval_bytes;
-        let size_max = config.retention_bytes.filter(|_| config.delete);
         let mut excess = size_max.map_or(0, |size_max| self.size().saturating_sub(size_max));
+
         for index in 0..self.segments.len().min(limit) {
             let next_base = self.segments.get(index + 1).map(Segment::base);
             let upper = next_base.unwrap_or(self.end);
@@ -117,6 +119,7 @@ impl<S: Storage> PartitionLog<S> {
             if upper > high_watermark || (next_base.is_none() && segment.size() == 0) {
                 break;
             }
+
             let too_old = match oldest {
                 Some(oldest) => segment.largest_timestamp(location, oldest, interval)? < oldest,
                 None => false,
@@ -130,9 +133,11 @@ impl<S: Storage> PartitionLog<S> {
             } else {
                 break;
             };
+
             excess = excess.saturating_sub(segment.size());
             expired.push(Expired { base_offset: segment.base(), bytes: segment.size(), reason });
         }
+
         Ok(expired)
     }
 
@@ -152,10 +157,12 @@ impl<S: Storage> PartitionLog<S> {
         if self.is_compacting() {
             return Ok(None);
         }
+
         let segments = self.expired_segments(now, high_watermark)?;
         if segments.is_empty() {
             return Ok(None);
         }
+
         if segments.len() == self.segments.len() {
             let written = self.checkpoint_latest_epoch();
             written.inspect_err(|error| self.health.fail_unless_shortage(error))?;
@@ -165,6 +172,7 @@ impl<S: Storage> PartitionLog<S> {
                 other => io::Error::other(other),
             })?;
         }
+
         let start = self.segments.get(segments.len()).map_or(self.end, Segment::base);
         self.set_log_start(self.log_start.max(start));
         self.check_invariants();
@@ -190,14 +198,21 @@ impl<S: Storage> PartitionLog<S> {
         expiry: PendingSegmentDeletion,
     ) -> Result<Option<DeletedFiles<S>>, LogError> {
         self.reject_if_failed()?;
+
         // The log may have been truncated since, and may now start earlier.
         let start = self.log_start.min(expiry.start);
         let count = self.segments.iter().skip(1).take_while(|next| next.base() <= start).count();
         if count == 0 || self.is_compacting() {
             return Ok(None);
         }
+
         let removed_bases: Vec<_> =
             self.segments.drain(..count).map(|segment| segment.base()).collect();
+        debug_assert!(
+            self.segments[0].base() <= self.log_start,
+            "only segments below the log start offset may be deleted"
+        );
+
         let mut paths = Vec::new();
         for base in &removed_bases {
             match self.mark_deleted(*base, true) {
@@ -208,6 +223,7 @@ impl<S: Storage> PartitionLog<S> {
                 }
             }
         }
+
         self.dir_unsynced = true;
         self.check_invariants();
         let mut segments = expiry.segments;
@@ -228,6 +244,7 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<Vec<Expired>, LogError> {
         self.reject_if_failed()?;
         let mut expired = self.oldest_expired_segments(now, high_watermark, limit)?;
+
         if self.is_tiered() {
             while expired.len() < limit
                 && let Some(mut deleted) = self.delete_local_segment(now, high_watermark)?
@@ -237,6 +254,7 @@ impl<S: Storage> PartitionLog<S> {
             }
             return Ok(expired);
         }
+
         // Also purge the active segment if DeleteRecords has deleted all its records. Normally it stays until it rolls,
         // as in Kafka, but on a full disk it never rolls.
         let base_offset = self.active_segment_base();
@@ -245,6 +263,7 @@ impl<S: Storage> PartitionLog<S> {
         if active_is_next && self.log_start == self.end && bytes > 0 {
             expired.push(Expired { base_offset, bytes, reason: ExpiryReason::BeforeStart });
         }
+
         if !expired.is_empty() {
             self.abort_compaction();
         }
@@ -252,6 +271,7 @@ impl<S: Storage> PartitionLog<S> {
             let purged = self.purge_oldest_segment(now);
             purged.inspect_err(|error| self.health.fail_unless_shortage(error))?;
         }
+
         self.check_invariants();
         Ok(expired)
     }
@@ -264,14 +284,17 @@ impl<S: Storage> PartitionLog<S> {
             // An earlier deletion, or the next segment's directory entry, may not be durable yet.
             sync_dir_entries(&*self.location.storage, &self.location.dir)?;
         }
+
         let first = self.segments.remove(0);
         let base = first.base();
         self.set_log_start(self.log_start.max(self.segments[0].base()));
         self.dir_unsynced = true;
         self.cursors.clear();
+
         self.remove_flushed_segment(&first).map_err(io::Error::other)?;
         drop(first);
         self.remove_snapshots(|at| at == base)?;
+
         if was_active {
             // Without the snapshot a restart forgets producers whose records are all deleted.
             ignore_shortage(self.take_snapshot(false))?;
@@ -326,16 +349,18 @@ impl<S: Storage> PartitionLog<S> {
         with_snapshot: bool,
     ) -> io::Result<Vec<PathBuf>> {
         let mut renamed = Vec::new();
-        let snapshot = self.snapshots.binary_search(&base).ok().filter(|_| with_snapshot);
+        let snapshot = if with_snapshot { self.snapshots.binary_search(&base).ok() } else { None };
         if let Some(at) = snapshot {
             self.snapshots.remove(at);
         }
+
         // Rename the log file first, because recovery deletes the other files if it is missing. A segment without its
         // transaction index would expose aborted records.
         let files = [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX];
         for suffix in files.into_iter().chain(snapshot.map(|_| SNAPSHOT_SUFFIX)) {
             renamed.extend(self.mark_file_deleted(base, suffix)?);
         }
+
         Ok(renamed)
     }
 

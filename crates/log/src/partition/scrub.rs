@@ -59,6 +59,7 @@ impl<S: Storage> PartitionLog<S> {
         if !self.health.is_writable() || segments.is_empty() {
             return None;
         }
+
         let storage = Arc::clone(&self.location.storage);
         let dir = self.location.dir.clone();
         let next_base = self.active_segment_base();
@@ -97,17 +98,19 @@ impl<S: Storage> PartitionLog<S> {
             let suffix = name.find('.').and_then(|at| name.get(at..))?;
             offset_in_name(name, suffix)
         };
+
         verified.findings.retain(|finding| {
             let name = finding.path.file_name().unwrap_or_default().to_string_lossy();
             // A transaction index finding also depends on all earlier segments, where the transaction may have begun.
             if let Some(base) = offset_in_name(&name, TXN_INDEX_SUFFIX) {
                 return is_unchanged(base)
-                    && current.range(..base).all(|(it, _)| is_unchanged(*it));
+                    && current.range(..base).all(|(earlier, _)| is_unchanged(*earlier));
             }
             // Always keep findings for files without an offset in their name, such as the leader epoch checkpoint: the
             // job compared the batches with its own copy of the epochs.
             base_in_name(&name).is_none_or(is_unchanged)
         });
+
         verified
     }
 
@@ -156,8 +159,10 @@ impl<S: Storage> PartitionLog<S> {
             // Skip the first corrupt segment and all later ones: an index cannot be rebuilt from a corrupt segment.
             .filter(|base| lost.is_none_or(|lost| *base < lost))
             .collect();
+
         // The bounds may be based on a wrong time index.
         self.timestamp_bounds = None;
+
         let mut rebuilt = 0;
         for base in bases {
             let Ok(at) = self.segments.binary_search_by_key(&base, Segment::base) else { continue };
@@ -165,6 +170,7 @@ impl<S: Storage> PartitionLog<S> {
             if at + 1 == self.segments.len() {
                 continue;
             }
+
             let interval = self.config.index_interval_bytes;
             let old = self.segments.remove(at);
             let unchanged =
@@ -187,6 +193,7 @@ impl<S: Storage> PartitionLog<S> {
             }
             rebuilt += 1;
         }
+
         Ok(rebuilt)
     }
 
@@ -209,11 +216,13 @@ impl<S: Storage> PartitionLog<S> {
         // Abort any running compaction pass, because it has a copy of the wrong index entries.
         self.abort_compaction();
         let initial = self.replace_lost_start_snapshot()?;
+
         let Self { segments, location, snapshots, config, .. } = self;
         let old = &segments[at];
         let end = segments[at + 1].base();
         let base = old.base();
         let mut index_bytes = old.index_bytes();
+
         // The replay works on a copy, so that a failure leaves the segment unchanged.
         let size = old.size();
         let modified = old.modified();
@@ -221,6 +230,7 @@ impl<S: Storage> PartitionLog<S> {
             &mut segments[at],
             Segment::from_existing_files(base, size, index_bytes, modified),
         );
+
         let rebuild = ProducerRebuildArgs {
             initial: initial.as_ref(),
             rebuild_txn_index_from: Some(base),
@@ -232,16 +242,19 @@ impl<S: Storage> PartitionLog<S> {
             rebuild_producers(location, &mut segments[..=at], &mut snapshots.clone(), rebuild);
         let mut rebuilt = std::mem::replace(&mut segments[at], original);
         replayed?;
+
         let mut content = Vec::new();
         rebuilt
             .aborted_transactions(location)?
             .iter()
             .for_each(|txn| txn.encode(base, &mut content));
+
         // Replace the file atomically, because recovery would trust a partly written index.
         let path = location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
         let replaced = location.storage.replace_small(&path, &content);
         // After an error, the file may have the old or the new content, so fail the log.
         replaced.inspect_err(|_| self.health.fail())?;
+
         index_bytes[2] = content.len() as u64;
         self.segments[at] = Segment::from_existing_files(base, size, index_bytes, modified);
         Ok(())

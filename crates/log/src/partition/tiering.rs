@@ -207,6 +207,7 @@ impl<S: Storage> PartitionLog<S> {
         let Some(&Tiering { retention, copied_to, .. }) = self.tiering.as_deref() else {
             return Ok(None);
         };
+
         let base = self.segments[0].base();
         let bytes = self.segments[0].size();
         let end = self.segments.get(1).map_or(self.end, |next| next.base());
@@ -214,12 +215,14 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
         let Some(reason) = self.local_expiry_reason(retention, end, now)? else { return Ok(None) };
+
         if self.segments.len() == 1 {
             self.roll(now).map_err(|error| match error {
                 AppendError::NoSpace { source, .. } | AppendError::Disk { source, .. } => source,
                 other => io::Error::other(other),
             })?;
         }
+
         let is_needed = copied_to < end && self.requested_start < end;
         if is_needed && !retention.is_copy_disabled {
             return Ok(None);
@@ -227,14 +230,16 @@ impl<S: Storage> PartitionLog<S> {
         if is_needed {
             self.set_log_start(end);
         }
+
         self.secure_state_at_second_segment()
-            .inspect_err(|it| self.health.fail_unless_shortage(it))?;
+            .inspect_err(|error| self.health.fail_unless_shortage(error))?;
         self.segments.remove(0);
         self.log_start = self.log_start.max(end);
         self.cursors.clear();
         self.dir_unsynced = true;
         let paths = self.mark_deleted_durably(base).inspect_err(|_| self.health.fail())?;
         self.check_invariants();
+
         let expired = vec![Expired { base_offset: base, bytes, reason }];
         Ok(Some(DeletedFiles::new(Arc::clone(&self.location.storage), paths, expired)))
     }
@@ -284,6 +289,7 @@ impl<S: Storage> PartitionLog<S> {
         if is_being_written || self.epochs.is_checkpoint_stale_before(base) {
             self.write_epochs_now()?;
         }
+
         let path = self.location.dir.join(file_name(base, SNAPSHOT_SUFFIX));
         if self.read_valid_snapshot(base)?.is_some() {
             sync_if_exists(&*self.location.storage, &path)?;
@@ -294,6 +300,7 @@ impl<S: Storage> PartitionLog<S> {
                 self.snapshots.insert(at, base);
             }
         }
+
         Ok(sync_dir_entries(&*self.location.storage, &self.location.dir)?)
     }
 }

@@ -106,6 +106,7 @@ impl<S: Storage> PartitionLog<S> {
             indexed_max = indexed_max
                 .max(segment.max_timestamp(&self.location)?.unwrap_or_default().timestamp);
         }
+
         let later = Timestamp(indexed_max.0.saturating_add(1));
         let mut best: Option<(usize, Timestamp)> = None;
         for (index, segment) in self.segments.iter_mut().enumerate() {
@@ -118,6 +119,7 @@ impl<S: Storage> PartitionLog<S> {
                 best = Some((index, newest));
             }
         }
+
         match best {
             Some((index, newest)) => self.find_timestamp_in_segment(index, newest, Offset::ZERO),
             None => Ok(None),
@@ -160,6 +162,7 @@ impl<S: Storage> PartitionLog<S> {
         let base = segment.base();
         let position = located.position;
         let corrupt = |source| ReadError::Corrupt { segment: base, position, source };
+
         let batch = read_batch(&*segment.file(location)?, base, located)?;
         for record in batch.records(&limits).map_err(corrupt)? {
             let record = record.map_err(corrupt)?;
@@ -171,6 +174,7 @@ impl<S: Storage> PartitionLog<S> {
                 }));
             }
         }
+
         Ok(None)
     }
 }

@@ -63,6 +63,7 @@ impl<S: Storage> PartitionLog<S> {
             self.health.clear_end_offset_mismatch();
         }
         self.reject_if_failed()?;
+
         if offset <= self.log_start {
             let kept = self.quarantine_paths(0)?;
             let start = self.log_start_offset();
@@ -71,6 +72,7 @@ impl<S: Storage> PartitionLog<S> {
         if offset >= self.end {
             return self.truncate_to(offset);
         }
+
         let index = self.segment_index_of(offset);
         let kept = self.quarantine_paths(index + 1)?;
         let Self { segments, location, .. } = self;
@@ -78,6 +80,7 @@ impl<S: Storage> PartitionLog<S> {
         if let Some(first) = segment.locate(location, offset, &mut ReadWindow::default())? {
             quarantine(location, segment.base(), first.position, segment.size())?;
         }
+
         self.truncate_partially(offset, &kept)
     }
 
@@ -122,6 +125,7 @@ impl<S: Storage> PartitionLog<S> {
         let initial = self.replace_lost_start_snapshot()?;
         let keep = self.segment_index_of(offset) + 1;
         let removed_segments = self.segments.split_off(keep);
+
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         let first_removed = active.locate(location, offset, &mut ReadWindow::default())?;
@@ -129,6 +133,7 @@ impl<S: Storage> PartitionLog<S> {
             Some(located) => located.header.base_offset,
             None => active.read_end_offset(location)?,
         };
+
         self.remove_snapshots_and_segments(&removed_segments, kept, |at| at > end)?;
         if let Some(located) = first_removed {
             let Self { segments, location, .. } = self;
@@ -143,6 +148,7 @@ impl<S: Storage> PartitionLog<S> {
             end = active.read_end_offset(location)?;
             self.remove_snapshots(|at| at > end)?;
         }
+
         self.truncations += 1;
         self.cursors.clear();
         self.dir_unsynced = true;
@@ -155,6 +161,7 @@ impl<S: Storage> PartitionLog<S> {
         self.requested_start = self.requested_start.min(end);
         self.epochs.truncate_from_end(end);
         self.forget_copies_from(end);
+
         self.producers = rebuild_producers(
             &self.location,
             &mut self.segments,
@@ -230,13 +237,16 @@ impl<S: Storage> PartitionLog<S> {
         self.last_full_truncation = self.truncations;
         self.cursors.clear();
         self.dir_unsynced = true;
+
         let mut kept = kept;
         let none = QuarantinePaths::new();
         if self.is_tiered() && start != self.end {
             self.remove_segments_durably(std::mem::replace(&mut kept, &none))?;
         }
+
         // Remove the leader epoch checkpoint, or old epochs could apply to records after a gap.
         if_exists(self.location.storage.remove_file(&self.epochs_path()))?;
+
         if start == self.end {
             self.remove_snapshots(|_| true)?;
             while let [oldest, _, ..] = self.segments.as_slice() {
@@ -252,6 +262,7 @@ impl<S: Storage> PartitionLog<S> {
             removed?;
             self.segments = vec![Segment::create(&self.location, start, now)?];
         }
+
         self.journal_state.reset(start);
         self.log_start = start;
         self.end = start;
@@ -261,6 +272,7 @@ impl<S: Storage> PartitionLog<S> {
         self.forget_copies_from(Offset::ZERO);
         self.end_unverified = false;
         self.closed_at = None;
+
         self.epochs.clear();
         self.producers = ProducerStateManager::default();
         Ok(())

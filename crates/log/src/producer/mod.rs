@@ -173,6 +173,7 @@ impl ProducerStateManager {
             let error = AppendError::OutOfOrderSequence { producer_id, first, last: None };
             return if allowed { Ok(None) } else { Err(error) };
         };
+
         if entry.epoch == Some(epoch) {
             let last = header.last_sequence();
             let same = |batch: &&BatchMetadata| {
@@ -182,8 +183,10 @@ impl ProducerStateManager {
                 return Ok(Some(*batch));
             }
         }
+
         self.check_epoch(header)?;
         let Some(current) = entry.epoch else { return Ok(None) };
+
         let allowed = self.allows_sequence(producer_id, first, !entry.batches.is_empty());
         let in_order = allowed
             && if current == epoch {
@@ -194,7 +197,8 @@ impl ProducerStateManager {
         if in_order {
             return Ok(None);
         }
-        let last = entry.last_sequence().filter(|_| current == epoch);
+
+        let last = if current == epoch { entry.last_sequence() } else { None };
         Err(AppendError::OutOfOrderSequence { producer_id, first, last })
     }
 
@@ -239,6 +243,7 @@ impl ProducerStateManager {
             let outside = AppendError::OutsideTransaction(producer_id);
             return if open.is_some() { Err(outside) } else { Ok(()) };
         }
+
         let continues = open.is_some_and(|entry| entry.epoch == header.producer_epoch);
         let begins = match admission {
             Admission::Free => true,
@@ -249,6 +254,7 @@ impl ProducerStateManager {
         if continues || begins {
             return Ok(());
         }
+
         self.check_epoch(header)?;
         Err(AppendError::NoTransaction(producer_id))
     }
@@ -315,12 +321,14 @@ impl ProducerStateManager {
             return Ok(());
         };
         let Some(entry) = self.entries.get(&producer_id) else { return Ok(()) };
+
         let is_retry = entry.transaction_start.is_none() || epoch.to_wire() == i16::MAX;
         if let Some(current) = entry.epoch
             && (epoch < current || (bumps_epochs && epoch == current && !is_retry))
         {
             return Err(AppendError::ProducerFenced { producer_id, epoch, current });
         }
+
         if marker.coordinator_epoch < entry.coordinator_epoch {
             let epoch = marker.coordinator_epoch;
             let current = entry.coordinator_epoch;
@@ -359,14 +367,17 @@ impl ProducerStateManager {
         let producer_id = header.producer_id?;
         let transactions = self.transactions.get_or_insert_default();
         transactions.verifications.on_transaction_end(producer_id, header.producer_epoch);
+
         let entry = self.entries.entry(producer_id).or_default();
         entry.set_epoch(header.producer_epoch);
         entry.coordinator_epoch = marker.coordinator_epoch;
         entry.last_timestamp = header.max_timestamp;
+
         let first_offset = entry.transaction_start.take()?;
         transactions.ongoing.remove(&first_offset);
         let last_offset = header.last_offset();
         transactions.unreplicated.push_back((first_offset, last_offset));
+
         let last_stable_offset =
             self.first_open_transaction_offset().unwrap_or_else(|| last_offset.next());
         let aborted =
@@ -400,6 +411,7 @@ impl ProducerStateManager {
         headers: &[BatchHeader],
     ) -> bool {
         let Some(entry) = self.entries.get_mut(&producer_id) else { return false };
+
         let same = |header: &&BatchHeader| {
             (header.producer_id, header.producer_epoch) == (Some(producer_id), entry.epoch)
                 && !header.attributes.is_control()
@@ -408,6 +420,7 @@ impl ProducerStateManager {
             headers.iter().filter(same).filter_map(BatchMetadata::from_header).collect();
         let found: VecDeque<_> =
             found.split_at(found.len().saturating_sub(NUM_BATCHES_TO_RETAIN)).1.to_vec().into();
+
         let last = |batches: &VecDeque<BatchMetadata>| batches.back().map(|b| b.last_offset);
         let found_more = last(&found) == last(&entry.batches) && entry.batches.len() < found.len();
         if found_more {

@@ -27,10 +27,12 @@ pub(crate) fn encode(producers: &ProducerStateManager) -> Bytes {
     let producer_entries =
         sorted.into_iter().map(|(id, entry)| to_stored_entry(*id, entry)).collect();
     let snapshot = ProducerSnapshot { crc: 0, producer_entries };
+
     let capacity = SNAPSHOT_ENTRIES_AT + 4 + producers.entries.len() * SNAPSHOT_ENTRY_LEN;
     let mut file = Writer::with_capacity(capacity);
     file.put_i16(SNAPSHOT_VERSION);
     snapshot.encode(SNAPSHOT_VERSION, &mut file).expect("producer state is always encodable");
+
     let mut file = BytesMut::from(file.into_bytes());
     let crc = ottla_record::crc32c(file.get(SNAPSHOT_ENTRIES_AT..).unwrap_or_default());
     if let Some(slot) = file.get_mut(SNAPSHOT_CRC_AT..SNAPSHOT_ENTRIES_AT) {
@@ -59,11 +61,13 @@ pub(crate) fn decode(file: Bytes) -> Result<ProducerStateManager, SnapshotError>
     if version != SNAPSHOT_VERSION {
         return Err(SnapshotError::Version(version));
     }
+
     let snapshot = ProducerSnapshot::decode(&mut reader, version)?;
     let crc = ottla_record::crc32c(file.get(SNAPSHOT_ENTRIES_AT..).unwrap_or_default());
     if snapshot.crc != crc {
         return Err(SnapshotError::Crc);
     }
+
     let mut producers = ProducerStateManager::default();
     for stored in snapshot.producer_entries {
         // Skip entries with a negative producer id.
@@ -74,6 +78,7 @@ pub(crate) fn decode(file: Bytes) -> Result<ProducerStateManager, SnapshotError>
         }
         producers.entries.insert(id, entry);
     }
+
     Ok(producers)
 }
 
@@ -90,6 +95,7 @@ fn from_stored_entry(stored: &StoredEntry) -> ProducerEntry {
             offset_delta,
             timestamp: last_timestamp,
         });
+
     ProducerEntry {
         epoch: ProducerEpoch::from_wire(stored.epoch),
         batches: batch.into_iter().collect(),

@@ -139,10 +139,12 @@ impl<S: Storage> SegmentCheck<S> {
         let mut walk = VerifyingScanner::new(file, segment.base(), len);
         let [index_bytes, time_index_bytes, _] = segment.index_bytes();
         segment.reset();
+
         let mut epochs: Vec<EpochBoundary> = Vec::new();
         let mut has_producers = false;
         let mut has_markers = false;
         let mut first_unsynced = None;
+
         let corruption = loop {
             let position = walk.position();
             let previous_end = (position > 0).then(|| walk.next_offset());
@@ -169,6 +171,7 @@ impl<S: Storage> SegmentCheck<S> {
                 Some(Err(error)) => break Some(error),
             }
         };
+
         let position = walk.position();
         let next = walk.next_offset();
         let written = match corruption {
@@ -176,6 +179,7 @@ impl<S: Storage> SegmentCheck<S> {
             None => len,
         };
         let was_empty = [index_bytes == 0, time_index_bytes == 0];
+
         Ok(CheckResult {
             epochs,
             has_producers,

@@ -136,6 +136,7 @@ fn group_by_suffix(entries: &[DirEntry]) -> (FilesBySuffix<'_>, BTreeMap<&str, &
             leftovers.insert(name, entry);
             continue;
         }
+
         for suffix in
             [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, SNAPSHOT_SUFFIX]
         {

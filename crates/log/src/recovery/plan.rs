@@ -98,9 +98,9 @@ impl RecoveryStep {
             },
             Self::WriteIndexes(base) => write_indexes(location, segments, *base),
             Self::Quarantine { segment, from, to } => {
-                let quarantined = quarantine(location, *segment, *from, *to)?;
-                report.truncated_bytes += quarantined.1;
-                report.quarantined.push(quarantined.0);
+                let (path, len) = quarantine(location, *segment, *from, *to)?;
+                report.truncated_bytes += len;
+                report.quarantined.push(path);
                 Ok(())
             }
             Self::QuarantineSegment(base) => {

@@ -86,6 +86,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         let text = text.filter(|text| !text.is_empty());
         let epochs =
             text.and_then(|text| LeaderEpochs::parse(&String::from_utf8_lossy(&text)).ok());
+
         let report =
             RecoveryReport { removed_files: listing.leftovers, ..RecoveryReport::default() };
         Ok(Self {
@@ -176,6 +177,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             .take_while(needs_check)
             .count()
             + first;
+
         let interval = self.info.config.index_interval_bytes;
         let unsynced_from = (!self.info.clean).then_some(self.info.recovery_point);
         let mut checks: Vec<_> = self
@@ -184,6 +186,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             .map(|segment| SegmentCheck::new(&self.location, segment, interval))
             .map(|check| check.with_unsynced_from(unsynced_from))
             .collect();
+
         run(&mut checks);
         checks.iter_mut().for_each(SegmentCheck::run);
         self.may_have_gaps &= !checks.iter().any(SegmentCheck::has_failed_writes);
@@ -260,7 +263,7 @@ impl<S: Storage> RecoveryPlanner<S> {
                 }
                 self.check_gap(index, next, unsynced)
             }
-            Some(error) => self.handle_corruption(index, position, next, error, (len, written)),
+            Some(error) => self.handle_corruption(index, position, next, error, len, written),
             None => self.check_gap(index, next, unsynced),
         }
     }
@@ -281,7 +284,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         }
         let size = self.segments[index].size();
         let error = BatchError::Truncated { needed: 1, remaining: 0 };
-        self.handle_corruption(index, size, next, error, (size, size))
+        self.handle_corruption(index, size, next, error, size, size)
     }
 
     // Decides whether the corruption is a torn write, and plans to truncate it if so.
@@ -291,7 +294,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         position: u64,
         next: Offset,
         source: BatchError,
-        (len, written): (u64, u64),
+        len: u64,
+        written: u64,
     ) -> Result<(), OpenError> {
         if !self.info.accept_damage
             && self.replaceable_from.is_none_or(|replaceable| next < replaceable)
@@ -300,12 +304,14 @@ impl<S: Storage> RecoveryPlanner<S> {
             let segment = self.segments[index].base();
             return Err(OpenError::Corrupt { segment, position, detail, source });
         }
+
         let base = self.segments[index].base();
         // The segment's transaction index may list aborts in the truncated part, whose offsets will be reused.
         self.rebuild_txn_index_from = self.rebuild_txn_index_from.into_iter().chain([base]).min();
         for later in self.segments.split_off(index + 1).iter().rev() {
             self.steps.push(RecoveryStep::QuarantineSegment(later.base()));
         }
+
         // `written` excludes trailing zeros, but the torn batch may end in zeros, so quarantine up to 4 KiB more.
         let quarantine_end = len.min(written + 4096);
         self.plan_quarantine(base, position, quarantine_end);
@@ -331,18 +337,21 @@ impl<S: Storage> RecoveryPlanner<S> {
         if next < self.info.recovery_point {
             return Ok(Some(CorruptDetail::BeforeRecoveryPoint));
         }
+
         let dir = self.location.dir.clone();
         let to_open_error = |source| disk_error(&dir, source);
         let file = self.segments[index].file(&self.location).map_err(to_open_error)?;
         if find_batch_after(&*file, position + 1, len, next).map_err(to_open_error)?.is_some() {
             return Ok(Some(CorruptDetail::BatchesFollow));
         }
+
         for later in self.segments.iter_mut().skip(index + 1) {
             let file = later.file(&self.location).map_err(to_open_error)?;
             if find_batch_after(&*file, 0, later.size(), next).map_err(to_open_error)?.is_some() {
                 return Ok(Some(CorruptDetail::SegmentsFollow));
             }
         }
+
         Ok(None)
     }
 
@@ -366,6 +375,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             Some(end) => end,
             None => self.read_end_offset().map_err(to_open_error)?,
         };
+
         self.check_nothing_is_missing(end)?;
         self.report.ends_before = Some(self.info.recovery_point).filter(|point| end < *point);
         if self.segments.is_empty() || end < log_start {
@@ -390,6 +400,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         segments.shrink_to_fit();
         // A clean shutdown skips a log that never held a record, so such a log may never have been synced.
         let unsynced = !info.clean || (end == Offset::ZERO && segments.len() == 1);
+
         let parts = LogParts {
             location,
             partition: info.partition,
@@ -547,10 +558,11 @@ impl<S: Storage> RecoveryPlanner<S> {
     // After a clean shutdown, checks that the log reaches the recovery point, because everything before it was synced.
     // After an unclean shutdown, `check_segments` handles this instead.
     fn check_nothing_is_missing(&self, end: Offset) -> Result<(), OpenError> {
-        let Some(active) = self.segments.last().filter(|_| self.info.clean) else { return Ok(()) };
-        if self.info.accept_damage || self.info.recovery_point <= end {
+        let Some(active) = self.segments.last() else { return Ok(()) };
+        if !self.info.clean || self.info.accept_damage || self.info.recovery_point <= end {
             return Ok(());
         }
+
         let segment = active.base();
         let position = active.size();
         let source = BatchError::Truncated { needed: 1, remaining: 0 };
@@ -572,6 +584,7 @@ impl<S: Storage> RecoveryPlanner<S> {
         if let Some((_, end)) = self.last_checked.filter(|(base, _)| *base == active.base()) {
             return Ok(end);
         }
+
         let segment = active.base();
         let last = active.last_batch(&self.location)?;
         match last {

@@ -85,17 +85,17 @@ pub(crate) fn rebuild_producers<S: Storage>(
 ) -> Result<ProducerStateManager, ReadError> {
     forget_snapshots_before_start(segments, snapshots);
 
-    if let Some(snapshot) =
+    if let Some((snapshot, from)) =
         load_newest_snapshot(location, snapshots, rebuild.rebuild_txn_index_from)?
     {
-        let producers = replay_from(location, segments, snapshots, snapshot, rebuild)?;
+        let producers = replay_from(location, segments, snapshots, snapshot, from, rebuild)?;
         if !has_compacted_open_transaction(location, segments, &producers)? {
             return Ok(producers);
         }
     }
 
     let initial = rebuild.initial.cloned().unwrap_or_default();
-    replay_from(location, segments, &[], (initial, Offset::ZERO), rebuild)
+    replay_from(location, segments, &[], initial, Offset::ZERO, rebuild)
 }
 
 /// Rebuilds the transaction indexes of the `lost` segments that `rebuild` does not cover, and returns the segments whose
@@ -125,10 +125,10 @@ pub(super) fn rebuild_lost_txn_indexes<S: Storage>(
         let until = segments.partition_point(|segment| segment.base() <= last);
 
         // If compaction has removed a transaction that is open in the snapshot, it only lowers last stable offsets.
-        let start = load_newest_snapshot(location, snapshots, Some(first))?
+        let (producers, start) = load_newest_snapshot(location, snapshots, Some(first))?
             .unwrap_or_else(|| (rebuild.initial.cloned().unwrap_or_default(), Offset::ZERO));
         let replay = ProducerRebuildArgs { rebuild_txn_index_from: Some(first), ..rebuild };
-        replay_from(location, &mut segments[..until], &[], start, replay)?;
+        replay_from(location, &mut segments[..until], &[], producers, start, replay)?;
 
         rebuilt.extend(segments[from..until].iter().map(Segment::base));
     }
@@ -166,13 +166,15 @@ fn replay_from<S: Storage>(
     location: &LogLocation<S>,
     segments: &mut [Segment<S::File>],
     snapshots: &[Offset],
-    (mut producers, from): (ProducerStateManager, Offset),
+    mut producers: ProducerStateManager,
+    from: Offset,
     rebuild: ProducerRebuildArgs<'_>,
 ) -> Result<ProducerStateManager, ReadError> {
     fix_missing_timestamps(location, segments, &mut producers)?;
     if rebuild.end <= from && rebuild.rebuild_txn_index_from.is_none() {
         return Ok(producers);
     }
+
     let first = segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
     for segment in segments.iter_mut().skip(first) {
         if let Some(open) = producers.first_open_transaction_offset()
@@ -196,7 +198,8 @@ fn replay_from<S: Storage>(
                 location,
                 segment,
                 from..Offset(u64::MAX),
-                (&mut producers, rebuild_txn_index),
+                &mut producers,
+                rebuild_txn_index,
                 rebuild.limits,
             )?;
         }
@@ -204,6 +207,7 @@ fn replay_from<S: Storage>(
             segment.set_unsynced(true);
         }
     }
+
     Ok(producers)
 }
 
@@ -299,13 +303,15 @@ pub(crate) fn replay_segment<S: Storage>(
     location: &LogLocation<S>,
     segment: &mut Segment<S::File>,
     offsets: Range<Offset>,
-    (producers, rebuild_txn_index): (&mut ProducerStateManager, bool),
+    producers: &mut ProducerStateManager,
+    rebuild_txn_index: bool,
     limits: &DecompressLimits,
 ) -> Result<(), ReadError> {
     let file = segment.file(location)?;
     let mut window = ReadWindow::default();
     let start = segment.locate(location, offsets.start.max(segment.base()), &mut window)?;
     let Some(start) = start else { return Ok(()) };
+
     let base = segment.base();
     let size = segment.size();
     let mut walk = HeaderScanner::new(Arc::clone(&file), base, start.position, size, &mut window);
@@ -317,16 +323,19 @@ pub(crate) fn replay_segment<S: Storage>(
         if header.producer_id.is_none() || header.next_offset() <= offsets.start {
             continue;
         }
+
         if !header.attributes.is_control() {
             producers.apply_batch(&read_corrected_header(&*file, base, &located)?);
             continue;
         }
+
         let batch = read_batch(&*file, base, &located)?;
         let Ok(Some(marker)) = read_marker(&batch, limits) else { continue };
         let aborted = producers.apply_marker(&header, marker);
-        if let Some(aborted) = aborted.filter(|_| rebuild_txn_index) {
+        if rebuild_txn_index && let Some(aborted) = aborted {
             segment.append_aborted_txn(aborted);
         }
     }
+
     Ok(())
 }

@@ -35,11 +35,13 @@ pub(super) fn finish_swaps<S: Storage>(
     let (swaps, files): (Vec<_>, Vec<_>) =
         all.partition(|entry| segment_base_of(entry, SWAP_SUFFIX).is_some());
     *entries = files;
+
     // Continue even if there are only `.cleaned` files: an interrupted recovery may have removed `.swap` files without
     // syncing the directory, so the sync below is still needed.
     if swaps.is_empty() && cleaned_from.is_none() {
         return Ok(Vec::new());
     }
+
     let (invalid, valid): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|entry| {
         cleaned_from.is_some_and(|from| segment_base_of(entry, SWAP_SUFFIX) >= Some(from))
     });
@@ -48,6 +50,7 @@ pub(super) fn finish_swaps<S: Storage>(
     // Make the removal of the invalid `.swap` files durable before the `.cleaned` files are removed. Otherwise a crash
     // could leave only the `.swap` files, which would then look valid.
     steps.push(RecoveryStep::SyncDir);
+
     let mut replaced = None;
     for entry in &valid {
         let name = entry.name.strip_suffix(SWAP_SUFFIX).unwrap_or_default();
@@ -56,12 +59,14 @@ pub(super) fn finish_swaps<S: Storage>(
         let (from, to) = replaced.unwrap_or((base, end));
         replaced = Some((from.min(base), to.max(end)));
     }
+
     entries.retain(|entry| {
         let within = |offset| replaced.is_some_and(|(from, to)| (from..to).contains(&offset));
         let is_replaced = segment_base_of(entry, "").is_some_and(within);
         steps.extend(is_replaced.then(|| RecoveryStep::Remove(entry.path.clone())));
         !is_replaced
     });
+
     // The replaced segments must be durably deleted before the new ones are renamed.
     steps.push(RecoveryStep::SyncDir);
     for mut entry in valid {
@@ -72,12 +77,17 @@ pub(super) fn finish_swaps<S: Storage>(
         steps.push(RecoveryStep::Rename { from, to });
         entries.push(entry);
     }
+
     Ok(steps)
 }
 
 /// The offset in the name of a segment file that has `suffix` appended to its usual suffix.
 fn segment_base_of(entry: &DirEntry, suffix: &str) -> Option<Offset> {
-    let name = entry.name.strip_suffix(suffix).filter(|_| !entry.is_dir)?;
+    if entry.is_dir {
+        return None;
+    }
+
+    let name = entry.name.strip_suffix(suffix)?;
     SUFFIXES.iter().find_map(|kind| offset_in_name(name, kind))
 }
 

@@ -109,6 +109,7 @@ impl<F: StorageFile> Segment<F> {
         let start_offset = self.time_index.find_last(&*location.storage, &location.dir, earlier)?;
         let start_offset = start_offset.map_or(from, |entry| entry.offset.max(from));
         let hint = self.lookup_position(location, |e| e.offset <= start_offset)?;
+
         self.search(
             location,
             hint,
@@ -146,6 +147,7 @@ impl<F: StorageFile> Segment<F> {
         let base = self.base;
         let size = self.size;
         let mut walk = HeaderScanner::new(Arc::clone(&file), base, hint, size, window);
+
         let mut first = true;
         loop {
             match walk.next() {
@@ -159,6 +161,7 @@ impl<F: StorageFile> Segment<F> {
                 Ok(None) => return Ok(None),
                 Err(error) => return Err(error),
             }
+
             walk = walk.restart_at(0);
             first = false;
         }
@@ -180,6 +183,7 @@ impl<F: StorageFile> Segment<F> {
         let hint = self.index.last(&*location.storage, &location.dir)?;
         let hint = hint.map_or(0, |entry| u64::from(entry.position));
         let file = self.file(location)?;
+
         let walk = |from: u64| {
             let mut window = ReadWindow::default();
             let file = Arc::clone(&file);
@@ -190,6 +194,7 @@ impl<F: StorageFile> Segment<F> {
             }
             Ok(last)
         };
+
         match walk(hint) {
             // If there is no batch at the position, the index is wrong.
             Ok(None) | Err(ReadError::Corrupt { .. }) if hint > 0 => walk(0),

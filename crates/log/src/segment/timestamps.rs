@@ -58,6 +58,7 @@ impl<F: StorageFile> Segment<F> {
         if self.times_verified || self.size == 0 {
             return Ok(cached);
         }
+
         let cached = cached.unwrap_or_default().timestamp.0;
         let written = self.modified.as_millis();
         let tolerance = if self.size <= SMALL_SEGMENT_BYTES { 0 } else { WRITE_DELAY_TOLERANCE_MS };
@@ -67,6 +68,7 @@ impl<F: StorageFile> Segment<F> {
         if looks_too_old || written.saturating_add(FUTURE_TOLERANCE_MS) < cached {
             self.verify_time_index(location, index_interval)?;
         }
+
         self.max_timestamp(location)
     }
 
@@ -160,6 +162,7 @@ impl<F: StorageFile> Segment<F> {
         let base = self.base;
         let mut window = ReadWindow::default();
         let mut walk = HeaderScanner::new(Arc::clone(&file), base, 0, self.size, &mut window);
+
         let mut entries = Vec::new();
         let mut max = None;
         let mut since_index = 0;
@@ -171,6 +174,7 @@ impl<F: StorageFile> Segment<F> {
                 // Corruption is reported elsewhere.
                 Ok(None) | Err(_) => break,
             };
+
             let header = read_corrected_header(&*file, base, &located)?;
             has_wrong_header |= header.max_timestamp != located.header.max_timestamp;
             TimeEntry::update_max(&mut max, &header);
@@ -180,10 +184,12 @@ impl<F: StorageFile> Segment<F> {
             }
             since_index += header.total_len() as u64;
         }
+
         // A zeroed index must not make recent records look old: retention would delete them.
         let indexed = self.max_timestamp(location)?.map_or(-1, |entry| entry.timestamp.0);
         let is_outdated = max.is_some_and(|max| indexed < max.timestamp.0);
         self.times_verified = true;
+
         if has_wrong_header || is_outdated {
             self.time_index.reset();
             entries.into_iter().chain(max).for_each(|entry| self.time_index.push(entry));
@@ -195,6 +201,7 @@ impl<F: StorageFile> Segment<F> {
             // A flush does not visit old segments.
             sync_if_exists(&*location.storage, &self.time_index.path(&location.dir))?;
         }
+
         Ok(())
     }
 }

@@ -23,12 +23,14 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Decompre
         decompress_block(input, limit, &mut output)?;
         return Ok(output);
     }
+
     let mut rest = skip_framing_header(input)?;
     while let Some((len, tail)) = rest.split_first_chunk::<4>() {
         if *len == MAGIC_HEAD {
             rest = skip_framing_header(rest)?;
             continue;
         }
+
         let len = usize::try_from(u32::from_be_bytes(*len)).unwrap_or(usize::MAX);
         let Some((compressed, tail)) = tail.split_at_checked(len) else {
             return Err(invalid_data("block length exceeds the remaining data"));
@@ -36,6 +38,7 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Decompre
         decompress_block(compressed, limit, &mut output)?;
         rest = tail;
     }
+
     if rest.is_empty() { Ok(output) } else { Err(invalid_data("truncated block length")) }
 }
 
@@ -63,11 +66,13 @@ fn decompress_block(
     let start = output.len();
     let end =
         start.checked_add(len).filter(|&end| end <= limit).ok_or(DecompressError::TooLarge)?;
+
     // Snappy expands 3 input bytes to at most 64, so a size above 64 times the input must be wrong. Reject it before
     // allocating that much memory.
     if len > compressed.len().saturating_mul(64) {
         return Err(invalid_data("declared block size is impossibly large"));
     }
+
     output.resize(end, 0);
     let slot = output.get_mut(start..).unwrap_or_default();
     Decoder::new().decompress(compressed, slot).map_err(fail)?;

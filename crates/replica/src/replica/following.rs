@@ -84,12 +84,14 @@ impl<S: Storage> Replica<S> {
         if self.log.is_failed() {
             return Err(FollowError::Failed);
         }
+
         let LeaderFetchResponse { high_watermark, log_start, records } = fetched;
         if log_start.is_some_and(|start| {
             ends_at_leader_log_start(&self.log_bounds(), sent.leader_epoch, start)
         }) {
             return Err(FollowError::Begins(before));
         }
+
         if !records.is_empty() {
             match self.log.append_as_follower(records, sent.leader_epoch, now) {
                 Ok(_) => {}
@@ -101,11 +103,15 @@ impl<S: Storage> Replica<S> {
                 Err(error) => return Err(FollowError::Refused(error)),
             }
         }
+
         let end = self.log.end_offset();
+        debug_assert!(before <= end, "an append must not lower the log end offset");
+
         let committed = high_watermark.and_then(|to| self.raise_high_watermark(to.min(end)));
         if let Role::Follower { lag, .. } = &mut self.role {
             *lag = Some(high_watermark.unwrap_or_default().0.saturating_sub(end.0));
         }
+
         if let Some(leader_start) = log_start {
             self.leader_log_start = leader_start;
             self.log.lower_log_start_offset(leader_start);
@@ -116,6 +122,7 @@ impl<S: Storage> Replica<S> {
         };
         let log_start = log_start.map_err(|_| FollowError::Failed)?;
         let log_start = (start < log_start).then_some(log_start);
+
         Ok(Changes { grown: before < end, committed, log_start, ..Changes::default() })
     }
 
@@ -246,11 +253,13 @@ impl<S: Storage> Replica<S> {
         let old_start = self.log.log_start_offset();
         let before = self.log.end_offset();
         truncate(&mut self.log)?;
+
         let start = self.log.log_start_offset();
         let end = self.log.end_offset();
         let lost = self.high_watermark.0.saturating_sub(end.0);
         self.high_watermark = self.high_watermark.clamp(super::known_committed_to(&self.log), end);
         self.assert_invariants();
+
         Ok(TruncationOutcome {
             start,
             end,

@@ -59,12 +59,15 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Option<Changes>, LogError> {
         let log_start = log_start.max(self.log.log_start_offset());
         let is_possible = self.log.can_skip_to(state.offset()) && log_start <= state.offset();
-        let Some(epoch) = self.leader().map(|leader| leader.epoch()).filter(|_| is_possible) else {
-            return Ok(None);
+        let epoch = match self.leader() {
+            Some(leader) if is_possible => leader.epoch(),
+            _ => return Ok(None),
         };
+
         let skipped = self.log.skip_remote_records(log_start, state, now);
         let raised = self.raise_high_watermark(self.log.log_start_offset());
         skipped?;
+
         self.log.start_epoch(epoch);
         let changes = self.advance_high_watermark();
         Ok(Some(Changes { grown: true, committed: changes.committed.or(raised), ..changes }))

@@ -138,6 +138,7 @@ impl GssCredential {
     ) -> Result<Self, GssError> {
         let library = Library::get()?;
         let name = principal.map(|name| library.import_name(name, KERBEROS_NAME)).transpose()?;
+
         let c_strings: Vec<(CString, CString)> = store
             .iter()
             .map(|(key, value)| Ok((c_string(key)?, c_string(value)?)))
@@ -149,11 +150,13 @@ impl GssCredential {
         let count = OmUint32::try_from(elements.len()).unwrap_or(0);
         let store = KeyValues { count, elements: elements.as_mut_ptr() };
         let store = if count == 0 { null() } else { &raw const store };
+
         let mut mechanism = oid(KERBEROS);
         let mut mechanisms = OidSet { count: 1, elements: &raw mut mechanism };
         let mut raw = null_mut();
         let mut minor = 0;
         let name = name.as_ref().map_or(null_mut(), |name| name.raw);
+
         // SAFETY: every pointer is either null where the API allows it, or points to a local that outlives the call.
         // The library copies whatever it retains.
         let status = unsafe {
@@ -169,6 +172,7 @@ impl GssCredential {
                 null_mut(),
             )
         };
+
         library.check_status(status, minor, operation)?;
         Ok(Self { raw, user: String::new() })
     }

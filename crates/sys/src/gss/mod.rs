@@ -105,6 +105,7 @@ impl GssContext {
         let mut output = Buffer::EMPTY;
         let mut client = Name { raw: null_mut() };
         let mut minor = 0;
+
         // SAFETY: every pointer is either null where the API allows it, or points to a value that outlives the call.
         // The context is null or was created by the library, and the message is only read.
         let status = unsafe {
@@ -122,8 +123,10 @@ impl GssContext {
                 null_mut(),
             )
         };
+
         let message = library.take_buffer(output);
         library.check_status(status, minor, "accept the client's ticket")?;
+
         let is_done = status & CONTINUE_NEEDED == 0;
         if is_done {
             self.peer = Some(library.principal_name(&client)?);
@@ -212,6 +215,7 @@ impl GssContext {
     pub fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = Library::get()?;
         self.ensure_established()?;
+
         let mut input = Buffer::from_slice(message);
         let mut output = Buffer::EMPTY;
         let mut minor = 0;
@@ -227,6 +231,7 @@ impl GssContext {
                 &raw mut output,
             )
         };
+
         let message = library.take_buffer(output);
         library.check_status(status, minor, "wrap a message").map(|()| message)
     }
@@ -238,6 +243,7 @@ impl GssContext {
     pub fn unwrap(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let library = Library::get()?;
         self.ensure_established()?;
+
         let mut input = Buffer::from_slice(message);
         let mut output = Buffer::EMPTY;
         let mut minor = 0;
@@ -252,6 +258,7 @@ impl GssContext {
                 null_mut(),
             )
         };
+
         let message = library.take_buffer(output);
         library.check_status(status, minor, "unwrap a message").map(|()| message)
     }
@@ -268,7 +275,9 @@ impl GssContext {
 
 impl Drop for GssContext {
     fn drop(&mut self) {
-        if let Some(library) = Library::get().ok().filter(|_| !self.raw.is_null()) {
+        if let Ok(library) = Library::get()
+            && !self.raw.is_null()
+        {
             let mut minor = 0;
             // SAFETY: the library created the handle, and it is not used again.
             unsafe {
@@ -333,7 +342,9 @@ struct Name {
 
 impl Drop for Name {
     fn drop(&mut self) {
-        if let Some(library) = Library::get().ok().filter(|_| !self.raw.is_null()) {
+        if let Ok(library) = Library::get()
+            && !self.raw.is_null()
+        {
             let mut minor = 0;
             // SAFETY: the library created the handle, and it is not used again.
             unsafe { (library.0.release_name)(&raw mut minor, &raw mut self.raw) };
@@ -424,6 +435,7 @@ impl Library {
             )
         };
         self.check_status(status, minor, "canonicalize a principal name")?;
+
         let mut output = Buffer::EMPTY;
         // SAFETY: as above.
         let status = unsafe {
@@ -431,6 +443,7 @@ impl Library {
         };
         let text = self.take_buffer(output);
         self.check_status(status, minor, "format a principal name")?;
+
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
@@ -473,6 +486,7 @@ impl Library {
         if status == 0 {
             return None;
         }
+
         let mut message_context = 0;
         let mut minor = 0;
         let mut output = Buffer::EMPTY;
@@ -488,6 +502,7 @@ impl Library {
                 &raw mut output,
             )
         };
+
         let text = self.take_buffer(output);
         (result & ERROR_MASK == 0).then(|| String::from_utf8_lossy(&text).into_owned())
     }

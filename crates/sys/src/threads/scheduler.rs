@@ -73,7 +73,9 @@ impl FinishedFlag {
 
     /// Waits for the thread to finish. Always returns true, because a panic aborts the whole simulation.
     pub(super) fn wait(self) -> bool {
-        while let Some(scheduler) = current_scheduler().filter(|_| !self.is_set()) {
+        while let Some(scheduler) = current_scheduler()
+            && !self.is_set()
+        {
             scheduler.block(Arc::as_ptr(&self.0).addr(), None);
         }
         true

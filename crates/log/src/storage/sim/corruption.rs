@@ -38,12 +38,14 @@ impl SimStorage {
         let mut disk = self.lock_disk();
         let node = disk.find_file(path)?;
         let file = disk.file(node);
+
         let mut random = Random::new(seed);
         let mut content = file.content.clone();
         let len = content.len();
         let at = random.below(len);
         let from = random.below(len);
         let run_len = random.below(MAX_RUN_LEN).min(len.saturating_sub(at.max(from)));
+
         match rot {
             CorruptionKind::Flip if len > 0 => content[at] ^= 1 << random.below(8),
             CorruptionKind::Zero => content[at..at + run_len].fill(0),
@@ -52,6 +54,7 @@ impl SimStorage {
             CorruptionKind::Cut => content.truncate(at),
             CorruptionKind::Flip => {}
         }
+
         let changed = content != file.content;
         file.durable.clone_from(&content);
         file.content = content;

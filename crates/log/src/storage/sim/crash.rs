@@ -67,6 +67,7 @@ impl CrashSimulator<'_> {
         if let Some(copy) = self.copied.get(&node) {
             return *copy;
         }
+
         let new = survived.len();
         self.copied.insert(node, new);
         match &self.disk.nodes[node] {
@@ -87,6 +88,7 @@ impl CrashSimulator<'_> {
                 survived[new] = Node::Dir(DirNode { names, durable, ..DirNode::default() });
             }
         }
+
         new
     }
 
@@ -154,9 +156,11 @@ impl CrashSimulator<'_> {
             lengths.push(content.len());
             longest = longest.max(content.len());
         }
+
         let len = lengths[self.random.below(moments)];
         let chosen: Vec<usize> =
             (0..longest.div_ceil(size)).map(|_| self.random.below(moments)).collect();
+
         let mut survived = vec![0; len];
         content.clone_from(&file.durable);
         for moment in 0..moments {
@@ -171,6 +175,7 @@ impl CrashSimulator<'_> {
                 }
             }
         }
+
         survived
     }
 }

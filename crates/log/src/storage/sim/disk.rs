@@ -236,6 +236,7 @@ impl Disk {
             self.file(node).apply_change(FileChange::SetLen(0));
             return Ok(node);
         }
+
         let node = self.nodes.len();
         let (parent, name) = parent_and_name(path)?;
         if self.dir(parent)?.names.contains_key(name) {
@@ -245,6 +246,7 @@ impl Disk {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.check_entry_fits(parent, name.len() + ENTRY_BYTES, 0)?;
+
         self.dir(parent)?.apply_change(DirChange::Put(name.to_owned(), node));
         self.nodes.push(Node::File(FileNode::default()));
         Ok(node)
@@ -259,6 +261,7 @@ impl Disk {
         {
             self.check_entry_fits(parent, name.len() + ENTRY_BYTES, block)?;
         }
+
         let mut at = ROOT;
         let names: Vec<&OsStr> = path_components(path).collect();
         for (depth, name) in names.iter().enumerate() {
@@ -278,6 +281,7 @@ impl Disk {
                 }
             };
         }
+
         Ok(())
     }
 
@@ -288,6 +292,7 @@ impl Disk {
         if parent != target {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
+
         match self.find(to).map(|existing| &self.nodes[existing]) {
             Ok(Node::Dir(dir)) if !dir.names.is_empty() => {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
@@ -295,6 +300,7 @@ impl Disk {
             Ok(_) => {}
             Err(_) => self.check_entry_fits(parent, new.len().saturating_sub(old.len()), 0)?,
         }
+
         let old = old.to_owned();
         let new = new.to_owned();
         self.dir(parent)?.apply_change(DirChange::Rename(old, new, node));
@@ -349,8 +355,12 @@ impl Disk {
 
     /// Bytes in use. With a block size, a removed file occupies space for as long as it is open.
     pub(super) fn used_bytes(&self) -> usize {
-        let open = self.open.keys().filter(|_| self.block.is_some());
-        self.subtree_bytes(ROOT) + open.map(|node| self.node_bytes(*node)).sum::<usize>()
+        let linked = self.subtree_bytes(ROOT);
+        if self.block.is_none() {
+            return linked;
+        }
+
+        linked + self.open.keys().map(|node| self.node_bytes(*node)).sum::<usize>()
     }
 
     fn subtree_bytes(&self, node: NodeId) -> usize {

@@ -344,6 +344,7 @@ impl StorageFile for SimFile {
         let at = usize::try_from(position).map_err(io::Error::other)?;
         let mut bytes = parts.concat();
         let old = disk.file(self.node).content.len();
+
         let mut outcome = Ok(());
         if old < at + bytes.len()
             && let Some(limit) = disk.max_file_len(old)
@@ -356,6 +357,7 @@ impl StorageFile for SimFile {
             bytes.truncate(failure.bytes);
             outcome = Err(failure.error);
         }
+
         if !bytes.is_empty() {
             disk.file(self.node).apply_change(FileChange::Write(at, bytes));
         }
