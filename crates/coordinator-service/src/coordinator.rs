@@ -126,10 +126,12 @@ impl<K: CoordinatorKind> Coordinator<K> {
                 _ => lost.push((topic, index)),
             }
         }
+
         // Resign before electing: if the topic was recreated, the same partition index is in both `lost` and `led`.
         for (topic, index) in lost {
             self.on_resignation(topic, index);
         }
+
         for (topic, index, epoch) in led {
             let hosted = replicas.partitions.find(Some(topic), K::TOPIC);
             match hosted.and_then(|topic| topic.partition(index)) {

@@ -51,6 +51,7 @@ impl GroupSettings {
         core.initial_rebalance_delay = groups.initial_rebalance_delay;
         core.group_size_max = to_usize(groups.members_max);
         core.consumer_group_size_max = to_usize(groups.consumer.members_max);
+
         core.consumer = ConsumerTimes {
             session_timeout: groups.consumer.session_timeout.value,
             heartbeat_interval: groups.consumer.heartbeat_interval.value,
@@ -63,15 +64,19 @@ impl GroupSettings {
             core.consumer_migration = policy;
         }
         core.consumer_regex_refresh_interval = groups.consumer.regex_refresh_interval;
+
         core.share_group_size_max = to_usize(config.shares.members_max);
         core.share = topics::share_times(&config.shares.of_group(|_| None));
         core.share_initialize_retry_interval = config.shares.initialize_retry_interval;
+
         core.streams_group_size_max = to_usize(config.streams.members_max);
         core.streams = topics::streams_settings(&config.streams, |_| None);
+
         core.offset_metadata_max = to_usize(groups.offset_metadata_bytes_max);
         core.offsets_retention = groups.offsets_retention;
         core.offsets_retention_check_interval = groups.offsets_retention_check_interval;
         core.commit_timeout = groups.commit_timeout;
+
         let codec = Compression::from_id(groups.offsets_topic.compression_codec.into());
         Self {
             core,
@@ -122,18 +127,23 @@ impl GroupHandle {
     pub(crate) fn reconfigure(&self, image: &SharedImage) {
         let config = self.replicas.node.config.load();
         let mut settings = GroupSettings::from_config(&config);
+
         settings.core.consumer_of_group =
             Arc::new(topics::consumer_time_overrides(image, &config.groups.consumer));
+
         let shares = crate::share::group_configs(image, &config.shares);
         let shares = shares
             .map(|(group, overrides)| (GroupId::from(group), topics::share_times(&overrides)));
         settings.core.share_of_group = Arc::new(shares.collect());
+
         let streams = configured_groups(image).map(|(group, overrides)| {
             (GroupId::from(group), topics::streams_settings(&config.streams, overrides))
         });
         settings.core.streams_of_group = Arc::new(streams.collect());
+
         // From 4.4-IV1, no broker can be rolled back to a release that needs the padding.
         settings.core.pads_null_marker = image.feature("metadata.version") < 32;
+
         let current = &self.shards.context().settings;
         if **current.load() != settings {
             current.store(Arc::new(settings.clone()));

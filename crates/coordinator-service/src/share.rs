@@ -87,6 +87,7 @@ impl ShareHandle {
         else {
             unreachable!("unexpected response to ShareRequest::Partitions")
         };
+
         let make_request = |topic, index| {
             StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index))
         };
@@ -104,6 +105,7 @@ impl ShareHandle {
                 Err(rejection) => failed.push((key.topic, key.partition, rejection)),
             }
         }
+
         let make_write =
             |topic, index| self.write_start_at_zero(StateEpoch(work.epoch.0), topic, index);
         for (key, result) in self.store.call_for_each_partition(group, &added, make_write).await {
@@ -112,12 +114,14 @@ impl ShareHandle {
                 Err(rejection) => failed.push((key.topic, key.partition, rejection)),
             }
         }
+
         self.partitions.revalidate_group(&group.as_str().into()).await;
         let request = ShareRequest::CompleteInitialization { work, done };
         let ShareResponse::Work(superseded) = self.groups.submit_share(group, request).await?
         else {
             unreachable!("unexpected response to CompleteInitialization")
         };
+
         for (topic, partitions) in superseded.partitions {
             let fenced = |index| (topic, index, share_rejection(ShareError::FencedState));
             failed.extend(partitions.into_iter().map(fenced));
@@ -156,20 +160,27 @@ impl ShareHandle {
         else {
             unreachable!("unexpected response to ShareRequest::Delete")
         };
+
         let outcomes = self
             .store
             .call_for_each_partition(group, &work.partitions, |_, _| StateRequest::Delete)
             .await;
         self.partitions.revalidate_group(&group.as_str().into()).await;
+
         let failures: Vec<_> = outcomes
             .into_iter()
             .filter_map(|(key, result)| Some((key.topic, result.err()?)))
             .collect();
         let result = |id: TopicId| {
-            failures.iter().find(|it| it.0 == id).map_or(Ok(()), |it| Err(it.1.clone()))
+            failures
+                .iter()
+                .find(|(topic, _)| *topic == id)
+                .map_or(Ok(()), |(_, rejection)| Err(rejection.clone()))
         };
         let results: Vec<_> = work.partitions.keys().map(|id| (*id, result(*id))).collect();
-        let deleted = results.iter().filter(|it| it.1.is_ok()).map(|it| it.0).collect();
+
+        let deleted =
+            results.iter().filter(|(_, result)| result.is_ok()).map(|(id, _)| *id).collect();
         self.groups.submit_share(group, ShareRequest::Deleted(deleted)).await?;
         Ok(results)
     }

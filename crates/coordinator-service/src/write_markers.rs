@@ -134,14 +134,17 @@ fn start_write(
     else {
         return MarkerWrite::Done(ErrorCode::UnknownTopicOrPartition);
     };
+
     let producer = ProducerId::from_wire(marker.producer_id);
     let Some((id, epoch)) = producer.zip(ProducerEpoch::from_wire(marker.producer_epoch)) else {
         return MarkerWrite::Done(ErrorCode::InvalidRequest);
     };
+
     let bumps_epochs =
         TransactionVersion::from_level(marker.transaction_version.into()).bumps_epochs();
     let committed = marker.transaction_result;
     let coordinator_epoch = marker.coordinator_epoch;
+
     if topic == OFFSETS_TOPIC {
         let producer = TransactionProducer { id, epoch };
         let end = EndTransaction { producer, committed, coordinator_epoch, bumps_epochs };
@@ -150,6 +153,7 @@ fn start_write(
             groups.submit_to_partition(index, Request::EndTransaction(end)),
         );
     }
+
     let marker = TransactionMarker { producer: id, epoch, committed, coordinator_epoch };
     let now = replicas.node.clock.wall();
     let records = match marker.batch(now.timestamp()) {
@@ -159,6 +163,7 @@ fn start_write(
             return MarkerWrite::Done(ErrorCode::UnknownServerError);
         }
     };
+
     let origin = AppendOrigin::Marker { bumps_epochs };
     let batch = CoordinatorBatch { records, origin, admission: Admission::default() };
     match partition.append_from_coordinator(batch, now) {

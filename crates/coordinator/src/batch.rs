@@ -89,6 +89,7 @@ impl Writer {
                 return marker.batch(now);
             }
         }
+
         for Record { key, value } in records {
             builder.push_pair(now, Some(key), value.as_deref());
         }

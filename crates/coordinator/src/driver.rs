@@ -180,7 +180,7 @@ impl<M: Machine, C> Driver<M, C> {
                         return Some(Output::Reply { caller, response });
                     }
                     Step::Append { id, writer, records } => {
-                        self.append(now, log, (id, writer, &records));
+                        self.append(now, log, id, writer, &records);
                     }
                     Step::Effect(effect) => return Some(Output::Effect(effect)),
                 }
@@ -197,7 +197,9 @@ impl<M: Machine, C> Driver<M, C> {
         &mut self,
         now: Now,
         log: &mut impl Log,
-        (id, writer, records): (AppendId, Writer, &[Record]),
+        id: AppendId,
+        writer: Writer,
+        records: &[Record],
     ) {
         match log.append(now, writer, records) {
             Ok(end) => {

@@ -111,6 +111,7 @@ impl<C, W> Journal<C, W> {
     ) {
         let is_marker = matches!(writer, Writer::Marker(_));
         assert!(records.is_empty() == is_marker, "an append has records unless it is a marker");
+
         self.pushed += 1;
         let before = (self.changes.len(), self.waiting.len());
         self.changes.extend(changes);
@@ -119,6 +120,7 @@ impl<C, W> Journal<C, W> {
             changes: self.changes.len() - before.0,
             waiting: self.waiting.len() - before.1,
         };
+
         let bytes = records.iter().map(Record::max_size).sum::<usize>();
         match self.queued.back_mut() {
             Some(last)

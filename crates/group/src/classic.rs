@@ -42,6 +42,19 @@ pub(crate) struct Member {
     pub(crate) awaiting_sync: Option<Token>,
 }
 
+/// The persistent fields of a [`Member`], read from the log or taken from a consumer group that is downgraded.
+#[derive(Debug)]
+pub(crate) struct RestoredMember {
+    pub(crate) id: MemberId,
+    pub(crate) instance: Option<InstanceId>,
+    pub(crate) client_id: String,
+    pub(crate) client_host: String,
+    pub(crate) session_timeout: Duration,
+    pub(crate) rebalance_timeout: Duration,
+    pub(crate) protocols: Vec<(ProtocolName, Bytes)>,
+    pub(crate) assignment: Bytes,
+}
+
 impl Member {
     /// The member's metadata for `protocol`; empty if the member does not support it.
     pub(crate) fn metadata(&self, protocol: Option<&ProtocolName>) -> Bytes {
@@ -49,14 +62,18 @@ impl Member {
         found.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn from_record(
-        id: MemberId,
-        instance: Option<InstanceId>,
-        (client_id, client_host): (String, String),
-        (session_timeout, rebalance_timeout): (Duration, Duration),
-        protocols: Vec<(ProtocolName, Bytes)>,
-        assignment: Bytes,
-    ) -> Self {
+    pub(crate) fn from_record(restored: RestoredMember) -> Self {
+        let RestoredMember {
+            id,
+            instance,
+            client_id,
+            client_host,
+            session_timeout,
+            rebalance_timeout,
+            protocols,
+            assignment,
+        } = restored;
+
         Self {
             id,
             instance,
@@ -280,9 +297,11 @@ impl ClassicGroup {
                 self.static_members.remove(instance);
             }
         }
+
         if self.leader.as_ref() == Some(id) {
             self.leader = self.members.keys().next().cloned();
         }
+
         self.pending_join.remove(id);
         self.pending_sync.remove(id);
         self.check_invariants();

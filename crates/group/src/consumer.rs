@@ -187,8 +187,9 @@ impl EditableGroup for ConsumerGroup {
             }
             Change::TargetEpoch(epoch_and_timestamp) => {
                 let before = Undo::TargetEpoch(self.target_epoch, self.target_timestamp);
-                (self.target_epoch, self.target_timestamp) =
-                    epoch_and_timestamp.unwrap_or((Epoch(-1), 0));
+                let (epoch, timestamp) = epoch_and_timestamp.unwrap_or((Epoch(-1), 0));
+                self.target_epoch = epoch;
+                self.target_timestamp = timestamp;
                 before
             }
             Change::Target(id, target) => {
@@ -227,13 +228,17 @@ impl EditableGroup for ConsumerGroup {
 
     fn undo(&mut self, fx: &mut Effects, now: Now, undo: Undo) {
         match undo {
-            Undo::Epoch(epoch, hash) => (self.epoch, self.metadata_hash) = (epoch, hash),
+            Undo::Epoch(epoch, hash) => {
+                self.epoch = epoch;
+                self.metadata_hash = hash;
+            }
             Undo::Member(id, member) => {
                 self.set_member(&id, member);
                 self.restart_member_timers(fx, now, &id);
             }
             Undo::TargetEpoch(epoch, at) => {
-                (self.target_epoch, self.target_timestamp) = (epoch, at)
+                self.target_epoch = epoch;
+                self.target_timestamp = at;
             }
             Undo::Target(id, Some(target)) => {
                 self.targets.insert(id, target);
@@ -246,6 +251,7 @@ impl EditableGroup for ConsumerGroup {
             }
             Undo::LegacyMetadata(present) => self.has_legacy_metadata = present,
         }
+
         // The next heartbeat reschedules the regex resolution and refreshes the topic metadata.
         self.resolving.clear();
         self.request_metadata_refresh();
@@ -269,6 +275,7 @@ impl ConsumerGroup {
             Some(member) => self.members.insert(id.clone(), member),
             None => self.members.remove(id),
         };
+
         if let Some(member) = &before {
             self.count_subscription(&member.subscription, false);
             self.count_reconciled(&member.current, false);
@@ -279,6 +286,7 @@ impl ConsumerGroup {
                 self.static_members.remove(instance);
             }
         }
+
         if let Some(member) = &after {
             self.count_subscription(&member.subscription, true);
             self.count_reconciled(&member.current, true);
@@ -287,6 +295,7 @@ impl ConsumerGroup {
                 self.static_members.insert(instance.clone(), id.clone());
             }
         }
+
         assert!(
             self.static_members.len() <= self.members.len(),
             "every instance id must map to a member"

@@ -101,9 +101,11 @@ impl Offsets {
             let partitions = partitions.iter().map(|(index, entry)| (*index, &entry.value));
             all.insert(topic.clone(), partitions.collect());
         }
+
         if view == ReadIsolation::Newest {
             return all;
         }
+
         for ((topic, partition), versions) in self.versions.get(group).into_iter().flatten() {
             let topic_offsets = all.entry(topic.clone()).or_default();
             match &versions.committed {
@@ -144,10 +146,15 @@ impl Offsets {
         let at = self.next_position();
         let entry = value.map(|value| OffsetEntry { value, position: at });
         let old = self.set_newest(group, topic, partition, entry.clone());
+
         let versions = self.versions.entry(group.clone()).or_default();
         let versions = versions
             .entry((topic.clone(), partition))
             .or_insert_with(|| OffsetVersions { committed: old, uncommitted: VecDeque::new() });
+        debug_assert!(
+            versions.uncommitted.back().is_none_or(|(last, _)| *last < at),
+            "uncommitted writes must be ordered by position"
+        );
         versions.uncommitted.push_back((at, entry));
     }
 
@@ -380,6 +387,7 @@ impl Offsets {
             }
             return is_newer;
         }
+
         let stored = self.newest.get(group).and_then(|topics| topics.get(topic));
         let stored = stored.and_then(|partitions| partitions.get(partition));
         // A later non-transactional commit wins over an earlier transactional commit, even if the marker comes last.

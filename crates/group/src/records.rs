@@ -10,7 +10,7 @@ use ottla_coordinator::SkipReason;
 use ottla_types::{Generation, LeaderEpoch, PartitionIndex, Timestamp, TopicId, WallTime};
 
 use crate::api::{CommittedOffset, OffsetValue, Record};
-use crate::classic::{ClassicGroup, Member};
+use crate::classic::{ClassicGroup, Member, RestoredMember};
 use crate::consumer::{Change, records as consumer};
 use crate::generated::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, LegacyOffsetCommitValue,
@@ -206,6 +206,7 @@ fn decode(
 ) -> Result<Result<ReplayedRecord, SkipReason>, DecodeError> {
     let mut reader = Reader::new(key.clone());
     let id = reader.i16("record id")?;
+
     let replayed = match id {
         LEGACY_OFFSET_COMMIT => {
             let key = LegacyOffsetCommitKey::decode(&mut reader, 0)?;
@@ -244,6 +245,7 @@ fn decode(
         }
         _ => Err(SkipReason::UnknownType(id)),
     };
+
     Ok(replayed)
 }
 
@@ -288,6 +290,7 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
     };
     let mut group = ClassicGroup::from_record(id, since);
     group.generation = Generation::from_wire(value.generation).unwrap_or_default();
+
     let protocol_type = ProtocolType::from(&*value.protocol_type);
     let protocol = value.protocol.as_deref().map(ProtocolName::from);
     for member in value.members {
@@ -298,16 +301,20 @@ fn read_group(id: GroupId, value: GroupMetadataValue) -> ClassicGroup {
             group.add_member(member, &protocol_type);
         }
     }
+
     if group.members().len() > 0 {
         group.restore_as_stable();
     }
+
     group.protocol_type = (!protocol_type.is_empty()).then_some(protocol_type);
     group.protocol_name = protocol;
+
     // In a corrupt record the leader may not be a member; the first member is then the leader.
     let leader = value.leader.as_deref().filter(|leader| group.member(leader).is_some());
     if let Some(leader) = leader {
         group.leader = Some(leader.into());
     }
+
     group.update_subscribed_topics();
     group
 }
@@ -316,21 +323,22 @@ fn read_member(member: MemberMetadata, protocol: Option<&ProtocolName>) -> Membe
     let timeout = |millis: i32| Duration::from_millis(u64::try_from(millis).unwrap_or(0));
     let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
     let session_timeout = timeout(member.session_timeout);
+    // Version 0 has no rebalance timeout.
+    let rebalance_timeout = if member.rebalance_timeout == -1 {
+        session_timeout
+    } else {
+        timeout(member.rebalance_timeout)
+    };
     let protocols = protocol.map(|name| (name.clone(), copy(&member.subscription)));
-    Member::from_record(
-        MemberId::from(&*member.member_id),
-        member.group_instance_id.as_deref().map(InstanceId::from),
-        (member.client_id.to_string(), member.client_host.to_string()),
-        (
-            session_timeout,
-            // Version 0 has no rebalance timeout.
-            if member.rebalance_timeout == -1 {
-                session_timeout
-            } else {
-                timeout(member.rebalance_timeout)
-            },
-        ),
-        protocols.into_iter().collect(),
-        copy(&member.assignment),
-    )
+
+    Member::from_record(RestoredMember {
+        id: MemberId::from(&*member.member_id),
+        instance: member.group_instance_id.as_deref().map(InstanceId::from),
+        client_id: member.client_id.to_string(),
+        client_host: member.client_host.to_string(),
+        session_timeout,
+        rebalance_timeout,
+        protocols: protocols.into_iter().collect(),
+        assignment: copy(&member.assignment),
+    })
 }

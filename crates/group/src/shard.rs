@@ -86,6 +86,7 @@ impl GroupShard {
             self.fx.reply(token, error_response::reject(request, error));
             return;
         }
+
         match request {
             Request::JoinGroup(request) => self.join_group(now, request, token),
             Request::SyncGroup(request) => self.sync_group(now, request, token),
@@ -219,6 +220,7 @@ impl GroupShard {
             streams_rebalances: self.fx.streams_rebalances,
             ..Stats::default()
         };
+
         for (_, group) in self.groups.all() {
             let group = match group {
                 Group::Classic(group) => group,
@@ -243,6 +245,7 @@ impl GroupShard {
                     continue;
                 }
             };
+
             stats.members += group.members().len();
             match group.state() {
                 State::Empty => stats.groups_empty += 1,
@@ -252,6 +255,7 @@ impl GroupShard {
                 State::Dead => {}
             }
         }
+
         stats
     }
 

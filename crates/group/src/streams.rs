@@ -100,7 +100,9 @@ impl EditableGroup for StreamsGroup {
     }
 
     fn apply(&mut self, change: Change) -> Change {
-        let has_endpoint = |it: Option<&Member>| it.is_some_and(|it| it.user_endpoint.is_some());
+        let has_endpoint =
+            |member: Option<&Member>| member.is_some_and(|member| member.user_endpoint.is_some());
+
         match change {
             Change::Metadata(new) => Change::Metadata(replace(&mut self.metadata, new)),
             Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),

@@ -76,6 +76,7 @@ impl Bootstrap {
         if version > MetadataVersion::MAXIMUM {
             return Err(BootstrapError::NotStable(version));
         }
+
         let mut levels = BTreeMap::from([(METADATA_VERSION.to_owned(), version.level())]);
         for name in specified.keys().filter(|name| *name != METADATA_VERSION) {
             if Feature::from_name(name).is_none() {
@@ -84,6 +85,7 @@ impl Bootstrap {
                 return Err(BootstrapError::NoSuchFeature(name.clone(), names.join(", ")));
             }
         }
+
         for feature in Feature::ALL.iter().copied() {
             let requested = specified.get(feature.name()).copied();
             let level = match feature {
@@ -92,9 +94,11 @@ impl Bootstrap {
             };
             levels.insert(feature.name().to_owned(), level);
         }
+
         for feature in Feature::ALL.iter().copied() {
             feature.check(levels[feature.name()], &levels)?;
         }
+
         Ok(Self { levels, extra: Vec::new() })
     }
 

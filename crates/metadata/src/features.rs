@@ -382,6 +382,7 @@ impl Feature {
         let Some(found) = found else {
             return Err(FeatureError::NoSuchLevel { feature: self.name(), level: requested });
         };
+
         let metadata = proposed.get(METADATA_VERSION).copied().unwrap_or(0);
         if requested >= 1 && metadata < MetadataVersion::MINIMUM.0 {
             return Err(FeatureError::NeedsMetadataVersion {
@@ -389,6 +390,7 @@ impl Feature {
                 level: requested,
             });
         }
+
         for (needs, at) in found.needs.iter().copied() {
             if proposed.get(needs).copied().unwrap_or(0) < at {
                 return Err(FeatureError::Needs {
@@ -399,6 +401,7 @@ impl Feature {
                 });
             }
         }
+
         Ok(())
     }
 }

@@ -141,10 +141,12 @@ impl SharePartition {
         for StateBatch { offsets, state, deliveries } in combine(batches.iter(), start) {
             spans.grow(offsets.start);
             spans.grow(offsets.end);
-            spans
-                .split_range(offsets)
-                .for_each(|span| (span.state, span.deliveries) = (state, deliveries));
+            for span in spans.split_range(offsets) {
+                span.state = state;
+                span.deliveries = deliveries;
+            }
         }
+
         spans.advance_start(start);
         Self { spans, revision: Revision::default(), saved: Revision::default(), next_expiry: None }
     }
@@ -225,15 +227,22 @@ impl SharePartition {
         };
         self.spans.grow(end);
         let selected = self.select_records(rules, end);
+
         let until = now.after(rules.lock);
         for AcquiredRange { offsets, deliveries } in &selected {
             for span in self.spans.split_range(offsets.clone()) {
                 assert!(span.lock.is_none(), "a record can be acquired by only one member");
+                debug_assert_eq!(
+                    span.state,
+                    DeliveryState::Available,
+                    "only an available record can be acquired"
+                );
                 span.lock = Some((member.clone(), until));
                 span.deliveries = *deliveries;
             }
             self.next_expiry = Some(self.next_expiry.map_or(until, |earlier| earlier.min(until)));
         }
+
         selected
     }
 
@@ -253,8 +262,10 @@ impl SharePartition {
                 Some(_) if remaining == Some(0) => break,
                 Some(_) => {}
             }
+
             let count = span.end.min(end).since(first).min(remaining.unwrap_or(u64::MAX));
             remaining = remaining.map(|remaining| remaining - count);
+
             match selected.last_mut() {
                 Some(last) if (last.offsets.end, last.deliveries) == (first, deliveries) => {
                     last.offsets.end = first.plus(count);
@@ -262,6 +273,7 @@ impl SharePartition {
                 _ => selected.push(AcquiredRange { offsets: first..first.plus(count), deliveries }),
             }
         }
+
         selected
     }
 
@@ -320,10 +332,20 @@ impl SharePartition {
                 return Err(ShareError::NoRenewals);
             }
         }
+
         let changed = Revision(self.revision.0 + 1);
         let until = now.after(rules.lock);
         for (offsets, ack) in acks {
-            for span in self.spans.split_range(offsets.clone()).filter(|it| it.is_held_by(member)) {
+            for span in
+                self.spans.split_range(offsets.clone()).filter(|span| span.is_held_by(member))
+            {
+                debug_assert_eq!(
+                    span.state,
+                    DeliveryState::Available,
+                    "an acquired record must not be acknowledged or archived yet"
+                );
+                debug_assert!(self.next_expiry.is_some(), "a lock must have an expiry scheduled");
+
                 let state = match ack {
                     Ack::Renew => {
                         span.lock = Some((member.clone(), until));
@@ -342,6 +364,7 @@ impl SharePartition {
                 self.revision = changed;
             }
         }
+
         self.spans.advance_start(self.spans.start);
         Ok(self.revision)
     }
@@ -377,6 +400,11 @@ impl SharePartition {
         let mut count = 0;
         for (first, span) in &mut self.spans.by_start {
             if span.lock.take_if(|(owner, until)| should_release(owner, *until)).is_some() {
+                debug_assert_eq!(
+                    span.state,
+                    DeliveryState::Available,
+                    "a release must not revive an acknowledged or archived record"
+                );
                 span.state = state_after_release(rules, span);
                 span.revision = changed;
                 self.revision = changed;
@@ -495,12 +523,12 @@ impl SharePartition {
         for (first, span) in &self.spans.by_start {
             complete += if span.is_complete() { span.end.since(*first) } else { 0 };
             if self.saved < span.revision {
-                let state = span.state;
-                let deliveries = span.deliveries;
-                push_merged(
-                    &mut batches,
-                    StateBatch { offsets: *first..span.end, state, deliveries },
-                );
+                let batch = StateBatch {
+                    offsets: *first..span.end,
+                    state: span.state,
+                    deliveries: span.deliveries,
+                };
+                push_merged(&mut batches, batch);
             }
         }
         let complete = u32::try_from(complete).ok();

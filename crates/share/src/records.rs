@@ -97,6 +97,7 @@ pub(crate) fn encode_record(key: &ShareKey, change: &Change) -> Record {
             (UPDATE, Some(encode_prefixed(0, &value)))
         }
     };
+
     // Snapshot keys and update keys have the same fields.
     let group_id = Str::from(&*key.group);
     let partition = key.partition.to_wire();
@@ -127,6 +128,7 @@ pub(crate) fn decode_record(
 ) -> Result<(ShareKey, Change), SkipReason> {
     let mut reader = Reader::new(key.ok_or_else(SkipReason::null_key)?);
     let id = reader.i16("record id").map_err(SkipReason::undecodable)?;
+
     let change = match (id, value) {
         (SNAPSHOT, None) => Change::Deleted,
         (SNAPSHOT, Some(value)) => {
@@ -149,6 +151,7 @@ pub(crate) fn decode_record(
         (UPDATE, None) => return Err(SkipReason::Inapplicable("tombstone of an update")),
         _ => return Err(SkipReason::UnknownType(id)),
     };
+
     let key = ShareSnapshotKey::decode(&mut reader, 0).map_err(SkipReason::undecodable)?;
     let group = key.group_id.as_str().into();
     let topic = TopicId(key.topic_id);

@@ -134,13 +134,16 @@ impl ShareShard {
             Some((epoch, current)) if epoch < current.state_epoch => Err(ShareError::FencedState),
             _ => Ok(()),
         };
+
         Ok(match request {
             StateRequest::Initialize(epoch, start) => {
                 check_state_epoch(epoch)?;
                 let state_epoch = epoch.or_else(|| Some(current?.state_epoch)).unwrap_or_default();
+
                 // A retried Initialize may arrive after deliveries have begun, and must not reset their state.
-                let is_retry =
-                    start.is_none() && current.is_some_and(|it| it.state_epoch == state_epoch);
+                let is_retry = start.is_none()
+                    && current.is_some_and(|current| current.state_epoch == state_epoch);
+
                 let records = Update { start, complete: start.map(|_| 0), batches: Vec::new() };
                 let leader_epoch = current.map(|current| current.leader_epoch).unwrap_or_default();
                 let stored = PersistedState { state_epoch, leader_epoch, records };
@@ -169,11 +172,13 @@ impl ShareShard {
                 let entry = check_leader_epoch(entry, leader)?;
                 check_state_epoch(epoch)?;
                 let stored = &entry.snapshot.stored;
+
                 // A delayed update may arrive after a newer one, and must not move the start offset backwards.
                 if update.start.is_some_and(|start| Some(start) < stored.records.start) {
                     update.start = stored.records.start;
                     update.complete = stored.records.complete;
                 }
+
                 (
                     PersistedState::default(),
                     Some(self.change_for_update(now, key, entry, stored.leader_epoch, update)),

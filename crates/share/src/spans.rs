@@ -110,11 +110,15 @@ impl Spans {
     pub(crate) fn advance_start(&mut self, start: Offset) {
         self.grow(start);
         self.split(start);
+
         while let Some(first) = self.by_start.first_entry()
             && (*first.key() < start || first.get().is_complete())
         {
+            debug_assert_eq!(*first.key(), self.start, "the spans must not have a gap");
             self.start = first.remove().end;
         }
+
+        debug_assert!(start <= self.start, "the start offset must reach the requested offset");
         assert!(
             self.by_start.is_empty() == (self.start == self.end),
             "the spans must cover the in-flight range"

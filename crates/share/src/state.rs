@@ -121,13 +121,17 @@ pub(crate) fn combine<'a>(
         edges.extend([(batch.offsets.start.max(start), 1, rank), (batch.offsets.end, -1, rank)]);
     }
     edges.sort_unstable();
+
     let mut open = BTreeMap::new();
     let mut from = start;
     let mut all = Vec::new();
     for (at, delta, rank) in edges {
-        if let Some(&(deliveries, state)) = open.keys().next_back().filter(|_| from < at) {
+        if let Some(&(deliveries, state)) = open.keys().next_back()
+            && from < at
+        {
             push_merged(&mut all, StateBatch { offsets: from..at, state, deliveries });
         }
+
         from = at;
         let count: &mut i32 = open.entry(rank).or_default();
         *count += delta;
@@ -135,11 +139,18 @@ pub(crate) fn combine<'a>(
             open.remove(&rank);
         }
     }
+
     all
 }
 
 /// Appends a batch, or extends the last batch if the two are adjacent and have the same state and delivery count.
 pub(crate) fn push_merged(all: &mut Vec<StateBatch>, next: StateBatch) {
+    debug_assert!(!next.offsets.is_empty(), "a state batch must not be empty");
+    debug_assert!(
+        all.last().is_none_or(|last| last.offsets.end <= next.offsets.start),
+        "state batches must be sorted and must not overlap"
+    );
+
     match all.last_mut() {
         Some(last)
             if (last.offsets.end, last.state, last.deliveries)

@@ -45,6 +45,7 @@ fn log_value(stage: &TransactionMetadata, version: i16) -> TransactionLogValue {
         topic: Str::from(&**topic),
         partition_ids,
     });
+
     let mut log_value = TransactionLogValue {
         producer_id: producer.id.to_wire(),
         producer_epoch: producer.epoch.to_wire(),
@@ -55,11 +56,13 @@ fn log_value(stage: &TransactionMetadata, version: i16) -> TransactionLogValue {
         transaction_start_timestamp_ms: stage.started().map_or(-1, WallTime::as_millis),
         ..TransactionLogValue::default()
     };
+
     if version >= 1 {
         log_value.previous_producer_id = ProducerId::option_to_wire(producer.previous_id);
         log_value.next_producer_id = ProducerId::option_to_wire(producer.next_id);
         log_value.client_transaction_version = stage.version().level();
     }
+
     log_value
 }
 
@@ -102,6 +105,7 @@ fn stage_from_log_value(value: TransactionLogValue) -> Option<TransactionMetadat
         previous_id: ProducerId::from_wire(value.previous_producer_id),
         next_id: ProducerId::from_wire(value.next_producer_id),
     };
+
     let timeout = u64::try_from(value.transaction_timeout_ms).ok()?;
     let common = Transaction {
         producer,
@@ -110,10 +114,12 @@ fn stage_from_log_value(value: TransactionLogValue) -> Option<TransactionMetadat
         updated: WallTime::from_millis(value.transaction_last_update_timestamp_ms),
         state: (),
     };
+
     let started = WallTime::from_millis(value.transaction_start_timestamp_ms);
     let partitions = partition_set(value.transaction_partitions.unwrap_or_default())?;
     let idle = |last| TransactionMetadata::Idle(common.with_state(Idle { last }));
     let ending = |outcome| Ending { outcome, partitions: partitions.clone(), started };
+
     Some(match status {
         Status::Empty => idle(None),
         Status::CompleteCommit => idle(Some((Outcome::Commit, started))),

@@ -106,6 +106,7 @@ impl Transaction<Idle> {
             new_id.is_some() || !self.needs_id(expected),
             "a new producer id is required, but none was given"
         );
+
         let producer = match (expected, new_id) {
             (_, Some(id)) if self.needs_id(expected) => {
                 self.producer.with_new_id(id, expected.is_some())
@@ -118,6 +119,12 @@ impl Transaction<Idle> {
             (Some(_), _) if expected == self.producer.last_epoch => self.producer.with_same_epoch(),
             _ => return None,
         };
+        debug_assert!(
+            producer.epoch != self.producer.epoch
+                || expected.is_some_and(|epoch| Some(epoch) == self.producer.last_epoch),
+            "only a retried InitProducerId may keep the epoch"
+        );
+
         Some(Self { timeout, ..self.transition(producer, now, Idle { last: None }) })
     }
 
@@ -204,10 +211,8 @@ impl Transaction<Open> {
         now: WallTime,
     ) -> Transaction<Ending> {
         let bumps = version.bumps_epochs();
-        let producer = Producer {
-            next_id: next_id.filter(|_| bumps),
-            ..self.producer.with_bumped_epoch(bumps)
-        };
+        let next_id = if bumps { next_id } else { None };
+        let producer = Producer { next_id, ..self.producer.with_bumped_epoch(bumps) };
         self.to_ending(Outcome::Abort, version, producer, now)
     }
 

@@ -34,13 +34,16 @@ impl<K: CoordinatorKind> Shard<K> {
             events.as_ref().is_some_and(|queue| queue.len() >= EVENTS_MAX)
         };
         self.backlog.dequeued.wait_while(&mut events, is_full);
+
         if let Some(queue) = &mut *events {
             return queue.push_back(event);
         }
+
         if !self.is_blocked() {
             drop(events);
             return self.deliver_event(|machine, _| event(machine));
         }
+
         *events = Some(VecDeque::from([event]));
         let shard = self.clone();
         self.env().runtime.spawn_blocking(move || {

@@ -76,9 +76,11 @@ pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
         Ok(Err(error)) => Some(error),
         Err(_) => None,
     };
+
     if shard.is_closed() {
         return;
     }
+
     let partition = shard.partition().topic_partition();
     let subject = K::SUBJECT;
     let source = outcome.as_ref().and_then(std::error::Error::source);
@@ -89,6 +91,7 @@ pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
         Some(error) => tracing::error!(%partition, %error, source, "failed to load {subject}"),
         None => tracing::error!(%partition, "loading {subject} panicked"),
     }
+
     let has_failed = outcome.is_none_or(|error| error.blame() != ErrorOrigin::Client);
     shard.load_problems.lock().failed_partitions = has_failed.into();
     shard.close();

@@ -189,6 +189,7 @@ impl<K: CoordinatorKind> Shard<K> {
         let mut state = self.state.lock();
         let now = self.env.now();
         event(&mut state, now);
+
         let mut log = ShardLog { shard: self, admission, has_appended: false };
         while let Some(output) = state.driver.poll(now, &mut log) {
             match output {
@@ -199,12 +200,14 @@ impl<K: CoordinatorKind> Shard<K> {
                 Output::Effect(effect) => K::execute_effect(self, effect),
             }
         }
+
         self.ensure_high_watermark_watcher(&mut state);
         let next = state.driver.poll_timeout();
         if next != state.deadline {
             self.env.timers.rearm(self.index(), state.deadline, next);
             state.deadline = next;
         }
+
         log.has_appended
     }
 
@@ -252,11 +255,13 @@ impl<K: CoordinatorKind> Log for ShardLog<'_, K> {
         let Shard { partition: log, env, .. } = self.shard;
         let partition = log.topic_partition();
         let subject = K::SUBJECT;
+
         let records = writer.batch(records, env.context.compression(), now.wall.timestamp());
         let records = records.map_err(|error| {
             tracing::error!(%partition, %error, "failed to build a batch of {subject}");
             AppendFailure::Other
         })?;
+
         let origin = match writer {
             Writer::Marker(end) => AppendOrigin::Marker { bumps_epochs: end.bumps_epochs },
             Writer::Coordinator | Writer::Transaction(_) => AppendOrigin::Coordinator,

@@ -112,17 +112,21 @@ pub(super) fn streams_settings<'a>(
             .assignment_interval
             .effective_value(group_config("streams.assignment.interval.ms")),
     };
+
     let delay = number("streams.initial.rebalance.delay.ms");
     settings.initial_delay =
         delay.map_or(broker.initial_delay, |it| Duration::from_millis(it.into()));
+
     let standbys = number("streams.num.standby.replicas").unwrap_or(broker.standbys);
     settings.standbys = super::to_usize(standbys.min(broker.standbys_max));
     let warmups = number("streams.num.warmup.replicas").unwrap_or(broker.warmups);
     settings.warmups = super::to_usize(warmups.min(broker.warmups_max));
+
     let lag =
         group_config("streams.acceptable.recovery.lag").and_then(|text| text.trim().parse().ok());
     settings.recovery_lag = lag.unwrap_or(broker.recovery_lag);
     settings.offsets_interval =
         broker.offsets_interval.effective_value(group_config("streams.task.offset.interval.ms"));
+
     settings
 }

@@ -54,6 +54,7 @@ pub(super) async fn write(
     if !is_enabled {
         return Some(end);
     }
+
     let meter =
         |metric| manager.replicas.node.metrics.meter(metric, &label::ShareGroup { group }.pairs());
     let mut attempt = async || {
@@ -72,9 +73,11 @@ pub(super) async fn write(
         meter(&table::FAILED_DEAD_LETTER_REQUESTS).mark(sent.is_err().into());
         sent
     };
+
     let result = attempt().await;
-    let ranges = pending.iter().map(|it| &it.records.offsets).filter(|it| it.start < end);
-    let records = ranges.map(|it| it.end.min(end).since(it.start)).sum();
+    let ranges =
+        pending.iter().map(|letters| &letters.records.offsets).filter(|range| range.start < end);
+    let records = ranges.map(|range| range.end.min(end).since(range.start)).sum();
     match result {
         Ok(()) => meter(&table::DEAD_LETTERS).mark(records),
         Err(WriteFailure::Retriable) => return None,
@@ -85,6 +88,7 @@ pub(super) async fn write(
             tracing::warn!(group, %partition, %first, records, why, "archiving records without writing dead letters");
         }
     }
+
     Some(end)
 }
 
@@ -108,6 +112,7 @@ async fn resolve_destination(
     let is_enabled = |kind, name, key| {
         config_value(&image, kind, name, key).is_some_and(|it| it.eq_ignore_ascii_case("true"))
     };
+
     let name = config_value(&image, ConfigKind::Group, group, DEAD_LETTER_TOPIC)
         .ok_or(WriteFailure::Retriable)?;
     let prefix = &broker.shares.dead_letter_prefix;
@@ -115,6 +120,7 @@ async fn resolve_destination(
     if !name.starts_with(prefix) || name.starts_with("__") {
         return fail(format!("{DEAD_LETTER_TOPIC} is {name}, but must start with {prefix}"));
     }
+
     let Some(topic) = image.topic(name) else {
         return match broker.shares.creates_dead_letter_topics {
             true => Err(create_topic(manager, name).await),
@@ -126,12 +132,14 @@ async fn resolve_destination(
     if !is_enabled(ConfigKind::Topic, name, ENABLE_CONFIG) {
         return fail(format!("topic {name} must have {ENABLE_CONFIG}=true"));
     }
+
     let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     let partition = PartitionIndex(
         handle.key.partition.0.checked_rem(partitions).ok_or(WriteFailure::Retriable)?,
     );
     let topic_max = config_value(&image, ConfigKind::Topic, name, "max.message.bytes")
         .and_then(|it| it.parse().ok());
+
     Ok(Destination {
         name: Str::from(name),
         id: topic.id,
@@ -162,10 +170,12 @@ async fn create_topic(manager: &SharePartitionManager, name: &str) -> WriteFailu
         configs: vec![enabled],
         ..Default::default()
     };
+
     let request =
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
     let result =
         manager.forwarder.send(&request).await.ok().and_then(|it| it.topics.into_iter().next());
+
     match result.and_then(|it| ErrorCode::from_code(it.error_code)) {
         None | Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => WriteFailure::Retriable,
         Some(code) if code.retriable() => WriteFailure::Retriable,
@@ -185,6 +195,7 @@ fn build_batch(
     let mut end = Offset::ZERO;
     let mut source = SourceReader::default();
     let partition = handle.key.partition.to_string();
+
     let offsets = pending.iter().flat_map(|it| {
         (it.records.offsets.start.0..it.records.offsets.end.0).map(move |at| (Offset(at), it))
     });
@@ -205,10 +216,12 @@ fn build_batch(
             ("__dlq.errors.message", cause),
         ]
         .map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+
         let original = if target.copy_records { source.read_record(handle, offset)? } else { None };
         let (key, value) =
             original.map_or((None, None), |it| (it.key.as_deref(), it.value.as_deref()));
         let mut letter = NewRecord { timestamp: now, key, value, headers: &headers };
+
         if target.max_bytes < builder.uncompressed_len() + letter.encoded_len(builder.count(), 0) {
             if builder.count() > 0 {
                 break;
@@ -216,9 +229,11 @@ fn build_batch(
             letter.key = None;
             letter.value = None;
         }
+
         builder.push(&letter);
         end = offset.next();
     }
+
     Ok((builder.build().map_err(|error| WriteFailure::Permanent(error.to_string()))?, end))
 }
 
@@ -283,6 +298,7 @@ async fn send(
         topic_data: InlineVec::from_buf([topic]),
         ..Default::default()
     };
+
     let response = manager
         .dead_letter_links
         .send(target.leader, &request)
@@ -294,6 +310,7 @@ async fn send(
         .flat_map(|it| &it.partition_responses)
         .next()
         .ok_or(WriteFailure::Retriable)?;
+
     match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
         code if code.retriable() && code != ErrorCode::CorruptMessage => {

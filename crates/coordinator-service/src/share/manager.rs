@@ -153,7 +153,8 @@ impl SharePartitionManager {
 
     /// Creates a loaded share-partition's series. They outlive it, so that counters survive a restart of the members.
     pub(super) fn register_group_meters(self: &Arc<Self>, handle: &SharePartitionHandle) {
-        let (key, mut groups) = (&handle.key, self.metered_groups.lock());
+        let key = &handle.key;
+        let mut groups = self.metered_groups.lock();
         let registry = &self.replicas.node.metrics;
         handle
             .group_meters
@@ -167,7 +168,11 @@ impl SharePartitionManager {
     async fn remove_meters_if_deleted(&self, group: &Group) -> bool {
         let is_loaded = || self.by_group.contains_key(group);
         let key = self.metered_groups.lock().get(group).cloned();
-        let Some(key) = key.filter(|_| !is_loaded()) else { return false };
+        let Some(key) = key else { return false };
+        if is_loaded() {
+            return false;
+        }
+
         let node = &self.replicas.node;
         let has_topic = node.image.load().topic_by_id(key.topic).is_some();
         let is_uninitialized = |state: PersistedState| state.records.start.is_none();
@@ -176,6 +181,7 @@ impl SharePartitionManager {
         {
             return false;
         }
+
         let mut groups = self.metered_groups.lock();
         if is_loaded() {
             return false;
@@ -228,6 +234,7 @@ impl SharePartitionManager {
         {
             return Ok(handle);
         }
+
         // The map is not locked meanwhile, because this may wait for a hung disk. If the epoch becomes stale, the next
         // change of leader unloads the share-partition.
         let hosted = self.replicas.partitions.find(Some(partition_id.0), "");
@@ -240,10 +247,12 @@ impl SharePartitionManager {
         let epoch = partition
             .list_offset(OffsetSpec::Latest, FetchIsolation::LogEnd, -1)?
             .and_then(|end| end.epoch);
+
         if !load_if_missing {
             let text = "this broker has not delivered any records from the partition since becoming its leader";
             return Err(Rejection::with_static_message(ErrorCode::UnknownTopicOrPartition, text));
         }
+
         let key = ShareKey {
             group: group.clone(),
             topic: partition_id.0,

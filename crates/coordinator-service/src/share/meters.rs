@@ -82,8 +82,10 @@ impl ShareGroupMeters {
 
     pub(super) fn record_delivery(&self, locked_at: Instant, acquired: &[AcquiredRange]) {
         let now = Instant::now();
-        let (held, cycle) =
-            (now - locked_at, now - std::mem::replace(&mut *self.unlocked_at.lock(), now));
+        let held = now - locked_at;
+        let last_unlocked_at = std::mem::replace(&mut *self.unlocked_at.lock(), now);
+        let cycle = now - last_unlocked_at;
+
         self.lock_time.record(saturate(held.as_millis()));
         self.lock_ratio.record(saturate(100 * held.as_nanos() / cycle.as_nanos().max(1)));
         for range in acquired.iter().filter(|it| it.deliveries == 1) {

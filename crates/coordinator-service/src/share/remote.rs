@@ -35,9 +35,11 @@ pub(super) async fn call(
             result
         }};
     }
+
     let partition = key.partition.to_wire();
     let mut stored = PersistedState::default();
     let epoch = |epoch: Option<StateEpoch>| epoch.map_or(-1, |epoch| epoch.0);
+
     match operation {
         StateRequest::Initialize(state_epoch, start) => {
             let state_epoch = epoch(state_epoch);
@@ -83,6 +85,7 @@ pub(super) async fn call(
             );
         }
     }
+
     Ok(stored)
 }
 

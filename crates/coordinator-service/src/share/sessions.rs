@@ -93,10 +93,12 @@ impl ShareSessions {
         let Some(mut session) = session.filter(|it| it.epoch == next_epoch) else {
             return Vec::new();
         };
+
         let added = BTreeSet::from_iter(requested.filter(|key| session.partitions.insert(*key)));
         for partition in forgotten {
             session.partitions.remove(&partition);
         }
+
         let mut partitions =
             Vec::from_iter(session.partitions.iter().map(|key| (*key, added.contains(key))));
         let rotation = usize::try_from(session.epoch - 1).unwrap_or(0) % partitions.len().max(1);

@@ -117,6 +117,7 @@ impl SharePartitionHandle {
             revalidations: Vec::new(),
             last_fetch: Instant::now(),
         });
+
         let handle = Arc::new(Self {
             meters: SharePartitionMeters::new(
                 &manager.replicas.node.metrics,
@@ -130,6 +131,7 @@ impl SharePartitionHandle {
             group_meters: OnceLock::new(),
             persisted: watch::Sender::default(),
         });
+
         tokio::spawn(ottla_sys::essential::task(
             "share-partition",
             task::run(manager.clone(), handle.clone()),
@@ -209,6 +211,7 @@ impl SharePartitionHandle {
                 buffers,
             )
         };
+
         let mut delivery = Delivery::default();
         let locked_at = Instant::now();
         // A round that finds only undeliverable offsets skips them and reads again. If all rounds do, the delivery is
@@ -218,6 +221,7 @@ impl SharePartitionHandle {
             let slice = read(range.clone())?;
             core.advance_to_log_start(slice.log_start);
             slice.absent.iter().for_each(|absent| core.archive_undeliverable(absent.clone()));
+
             let is_short = slice.end < range.end && slice.records.len() < request.min_bytes;
             if !is_short && !slice.records.is_empty() {
                 delivery.acquired = core.acquire(
@@ -229,21 +233,26 @@ impl SharePartitionHandle {
                     slice.end,
                 );
             }
+
             if let Some((first, last)) = delivery.acquired.first().zip(delivery.acquired.last()) {
                 // `acquire` may take fewer records than were read, if they have been redelivered repeatedly. In that
                 // case, reread only the batches that contain the acquired records.
                 let acquired_fewer = last.offsets.end < slice.end.min(range.end);
-                let reread = acquired_fewer
-                    .then(|| read(first.offsets.start..last.offsets.end).ok())
-                    .flatten();
+                let reread = if acquired_fewer {
+                    read(first.offsets.start..last.offsets.end).ok()
+                } else {
+                    None
+                };
                 delivery.records =
                     reread.filter(|reread| last.offsets.end <= reread.end).unwrap_or(slice).records;
                 break;
             }
+
             if slice.absent.is_empty() && slice.log_start <= range.start {
                 break;
             }
         }
+
         if before != (core.poll_timeout(), core.has_unsaved()) {
             self.wakeup.notify_one();
         }
@@ -265,12 +274,15 @@ impl SharePartitionHandle {
         member: &Member,
         acks: &[(Range<Offset>, Ack)],
     ) -> Result<Revision, Rejection> {
-        let (mut state, rules) = (self.state.lock(), share_partition_config(config));
+        let mut state = self.state.lock();
+        let rules = share_partition_config(config);
         let core = state.active_partition()?.ok_or_else(|| share_rejection(ShareError::NotHeld))?;
+
         let was_full = !core.has_room(&rules);
         let result = core.acknowledge(now, &rules, member, acks);
         self.meters.record_acknowledge(if result.is_ok() { acks } else { &[] });
         let revision = result.map_err(share_rejection)?;
+
         if was_full && core.has_room(&rules) {
             state.wake_waiters();
         }

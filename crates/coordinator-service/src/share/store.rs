@@ -163,13 +163,16 @@ impl ShareStore {
         let exists = image
             .topic_by_id(key.topic)
             .is_some_and(|it| it.partitions.contains_key(&key.partition));
+
         let clock = self.replicas.node.clock;
         let started = Instant::now();
         let write_times =
             matches!(operation, StateRequest::Write(..)).then(|| self.write_times.clone());
         self.writes.add(write_times.is_some().into());
+
         let pending = exists
             .then(|| self.shards.submit(self.partition_for(&key.to_string()), (key, operation)));
+
         async move {
             let pending = pending.ok_or(ErrorCode::UnknownTopicOrPartition)?.wait().await;
             if let Some(times) = write_times {
@@ -213,6 +216,7 @@ impl ShareStore {
     ) -> Vec<(ShareKey, Result<PersistedState, Rejection>)> {
         // Stop retrying before the group coordinator requests the same work again, after `initialize_retry_interval`.
         let deadline = Instant::now() + self.shards.context().0.initialize_retry_interval * 2 / 3;
+
         let mut calls = JoinSet::new();
         let mut results = Vec::new();
         for (topic, indexes) in partitions {
@@ -232,6 +236,7 @@ impl ShareStore {
                 });
             }
         }
+
         results.extend(calls.join_all().await);
         results.sort_by(|left, right| left.0.cmp(&right.0));
         results

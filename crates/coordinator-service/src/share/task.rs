@@ -83,6 +83,7 @@ impl SharePartitionTask {
             }
             // Dropping the senders wakes the callers.
             drop(waiting);
+
             let rules = share_partition_config(&self.manager.config(&handle.key.group));
             let (expired, unsaved, expiry) = {
                 let mut state = handle.state.lock();
@@ -96,6 +97,7 @@ impl SharePartitionTask {
             if let Some(meters) = handle.group_meters() {
                 meters.expired_locks.mark(expired);
             }
+
             if let Some((revision, update)) = unsaved {
                 let has_dead_letters =
                     update.batches.iter().any(|it| it.state == DeliveryState::Archiving);
@@ -284,10 +286,12 @@ impl SharePartitionTask {
                 )
             }
         };
+
         // Wait for pending syncs, so that "latest" skips every record that producers have already had acknowledged.
         if let Some(pending) = PendingCommits::for_unsynced([self.handle.partition.clone()]) {
             pending.wait().await;
         }
+
         let find = |seek| {
             Ok(self
                 .handle

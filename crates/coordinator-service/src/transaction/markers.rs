@@ -46,7 +46,9 @@ pub(super) struct PendingMarkers {
 impl PendingMarkers {
     /// Reports the completed partitions to the shard. That may append, so a hung disk must block only a task of its own.
     fn report_done(&self, partitions: &BTreeSet<TopicPartition>) {
-        if let Some(shard) = self.shard.upgrade().filter(|_| !partitions.is_empty()) {
+        if let Some(shard) = self.shard.upgrade()
+            && !partitions.is_empty()
+        {
             let Markers { id, producer, .. } = &self.markers;
             let id = id.clone();
             let producer = *producer;
@@ -184,6 +186,7 @@ fn group_by_leader(
     let image = node.image.load();
     let mut by_leader: BTreeMap<TargetBroker, BTreeSet<TopicPartition>> = BTreeMap::new();
     let mut deleted = BTreeSet::new();
+
     for partition in &pending.markers.partitions {
         let topic = image.topic(&partition.topic);
         match topic.and_then(|topic| topic.partitions.get(&partition.partition)) {
@@ -196,6 +199,7 @@ fn group_by_leader(
             }
         }
     }
+
     pending.report_done(&deleted);
     for (leader, partitions) in by_leader {
         queued.entry(leader).or_default().push(pending.for_partitions(partitions));
@@ -225,6 +229,7 @@ impl MarkerSender {
             *is_blocked.entry(shard.index()).or_insert_with(|| shard.is_blocked())
         };
         let mut retries = Vec::from_iter(pending.extract_if(.., has_blocked_shard));
+
         let mut markers = Vec::new();
         // Drop the markers of closed shards: the new coordinator of their transactions writes them.
         pending.retain(|pending| {
@@ -233,8 +238,9 @@ impl MarkerSender {
             epoch.is_some()
         });
 
-        let written = match channel.target.filter(|_| !pending.is_empty()) {
+        let written = match channel.target {
             None => None,
+            Some(_) if pending.is_empty() => None,
             Some(node) if node == self.replicas.node.id() => {
                 Some(write_markers(&self.replicas, &self.groups, markers).await)
             }
@@ -249,11 +255,13 @@ impl MarkerSender {
                 .ok()
             }
         };
+
         let mut results = ResultsByProducer::new();
         for result in written.into_iter().flatten() {
             results.entry(result.producer_id).or_default().push(result);
         }
         retries.extend(pending.into_iter().filter_map(|pending| apply_results(pending, &results)));
+
         if !retries.is_empty() {
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
@@ -269,6 +277,7 @@ fn apply_results(
     let id = pending.markers.id.clone();
     let producer = pending.markers.producer;
     let producer_results = results.get(&producer.0.to_wire()).map_or(&[][..], Vec::as_slice);
+
     let mut done = BTreeSet::new();
     pending.markers.partitions.retain(|partition| {
         match producer_results.iter().find_map(|result| error_code_for(result, partition)) {
@@ -293,6 +302,7 @@ fn apply_results(
             }
         }
     });
+
     pending.report_done(&done);
     (!pending.markers.partitions.is_empty()).then_some(pending)
 }

@@ -50,6 +50,7 @@ impl PartitionVerification {
         let registry = &node.metrics;
         let started = node.clock.now();
         let mut outcomes = self.call_coordinator(verifier).await;
+
         if node.may_be_fenced() {
             // This broker cannot reach the controller, so its metadata may be stale and the real leader may accept the
             // write. NOT_LEADER_OR_FOLLOWER makes clients refresh their metadata; the errors that Kafka returns here
@@ -57,12 +58,14 @@ impl PartitionVerification {
             let rejected = outcomes.values_mut().filter(|code| **code != ErrorCode::None);
             rejected.for_each(|code| *code = ErrorCode::NotLeaderOrFollower);
         }
+
         let elapsed = node.clock.now().since(started).as_micros();
         let time = registry.histogram(&table::VERIFICATION_TIME, &[]);
         time.record(u64::try_from(elapsed).unwrap_or(u64::MAX));
         let failed = outcomes.values().filter(|code| **code != ErrorCode::None).count();
         let failures = registry.meter(&table::VERIFICATION_FAILURES, &[]);
         failures.mark(u64::try_from(failed).unwrap_or_default());
+
         for code in outcomes.values_mut() {
             *code = match *code {
                 ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
@@ -160,6 +163,7 @@ impl PartitionVerification {
             }
             error => return self.error_for_all_partitions(error),
         }
+
         let mut outcomes = self.error_for_all_partitions(ErrorCode::UnknownServerError);
         for topic in response.results_by_transaction.iter().flat_map(|result| &result.topic_results)
         {
@@ -172,6 +176,7 @@ impl PartitionVerification {
                 }
             }
         }
+
         outcomes
     }
 }

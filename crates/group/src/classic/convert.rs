@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_types::Generation;
 
-use super::{ClassicGroup, Member};
+use super::{ClassicGroup, Member, RestoredMember};
 use crate::consumer::ConsumerGroup;
 use crate::consumer_protocol;
 use crate::effects::Effects;
@@ -26,6 +26,7 @@ impl ClassicGroup {
     ) -> Option<Self> {
         let mut classic = Self::from_record(group.id.clone(), Some(now.wall));
         classic.generation = Generation::from_wire(group.epoch.0)?;
+
         for (id, member) in group.members().filter(|(id, _)| !leaving.contains(*id)) {
             let subscription = &member.subscription;
             let classic_metadata = subscription.classic.as_ref()?;
@@ -33,29 +34,34 @@ impl ClassicGroup {
                 (ProtocolName::from(name.as_str()), metadata.clone())
             };
             let timeout = |millis: i32| Duration::from_millis(u64::try_from(millis).unwrap_or(0));
-            let member = Member::from_record(
-                id.clone(),
+            let member = Member::from_record(RestoredMember {
+                id: id.clone(),
                 // A corrupt log may contain duplicate instance ids.
-                subscription.instance.clone().filter(|instance| !classic.has_instance(instance)),
-                (subscription.client_id.clone(), subscription.client_host.clone()),
-                (
-                    timeout(classic_metadata.session_timeout_ms),
-                    timeout(subscription.rebalance_timeout_ms),
-                ),
-                classic_metadata.protocols.iter().map(to_protocol).collect(),
-                Bytes::new(),
-            );
+                instance: subscription
+                    .instance
+                    .clone()
+                    .filter(|instance| !classic.has_instance(instance)),
+                client_id: subscription.client_id.clone(),
+                client_host: subscription.client_host.clone(),
+                session_timeout: timeout(classic_metadata.session_timeout_ms),
+                rebalance_timeout: timeout(subscription.rebalance_timeout_ms),
+                protocols: classic_metadata.protocols.iter().map(to_protocol).collect(),
+                assignment: Bytes::new(),
+            });
             classic.add_member(member, &ProtocolType::from(CONSUMER));
         }
+
         classic.protocol_name = Some(classic.select_protocol()?);
         classic.restore_as_stable();
         classic.update_subscribed_topics();
+
         let protocol = classic.protocol_name.clone();
         for member in classic.members.values_mut() {
             let metadata = member.metadata(protocol.as_ref());
             let target = group.classic_target_assignment(&member.id, topics);
             member.assignment = consumer_protocol::write_assignment(&target, &metadata);
         }
+
         Some(classic)
     }
 

@@ -73,15 +73,18 @@ impl ClassicGroup {
             }
             return Ok(());
         }
+
         if !request.member_id_required {
             self.add_member_and_rebalance(fx, now, request, id, token);
             return Ok(());
         }
+
         // The client must rejoin with its member id before it takes part in a rebalance. Otherwise a client that
         // retries its join would leave dead members in the group (KIP-394).
         if fx.config.pending_members_max <= self.pending_join.len() {
             return Err((MemberId::default(), GroupError::GroupMaxSizeReached));
         }
+
         self.pending_join.insert(id.clone());
         fx.start_session(now, &self.id, &id, request.session_timeout);
         fx.reject_join(token, &id, GroupError::MemberIdRequired);
@@ -104,9 +107,11 @@ impl ClassicGroup {
             self.add_member_and_rebalance(fx, now, request, id, token);
             return Ok(());
         }
+
         if let Err(error) = self.check_member(&id, request.instance.as_ref()) {
             return Err((id, error));
         }
+
         let member = self.members.get(&id).expect("membership was checked above");
         let same_protocols = member.protocols == request.protocols;
         match self.state {
@@ -123,6 +128,7 @@ impl ClassicGroup {
             State::CompletingRebalance | State::Stable => self.rejoin(fx, now, request, token),
             State::Empty | State::Dead => return Err((id, GroupError::UnknownMemberId)),
         }
+
         Ok(())
     }
 
@@ -137,12 +143,14 @@ impl ClassicGroup {
         if let State::PreparingRebalance(JoinPhase::First { new_member }) = &mut self.state {
             *new_member = true;
         }
+
         let joined = GroupChange::Joined {
             member: id.clone(),
             client_id: request.client_id.clone(),
             client_host: request.client_host.clone(),
         };
         fx.history.record(now, &self.id, joined);
+
         let member = Member {
             id: id.clone(),
             instance: request.instance,
@@ -158,6 +166,7 @@ impl ClassicGroup {
         };
         self.add_member(member, &request.protocol_type);
         self.park_join(fx, &id, token);
+
         // The member cannot send heartbeats while its join is parked, and a lost connection goes unnoticed. A long
         // initial session timeout removes the member if it is dead.
         fx.start_session(now, &self.id, &id, fx.config.new_member_join_timeout);

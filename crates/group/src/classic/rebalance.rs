@@ -38,11 +38,14 @@ impl ClassicGroup {
     /// Starts a rebalance. Members learn of it from their heartbeat responses and rejoin.
     pub(crate) fn prepare_rebalance(&mut self, fx: &mut Effects, now: Now) {
         fx.history.record_rebalance_start(now, &self.id);
+
         if matches!(self.state, State::CompletingRebalance) {
             self.reset_assignments(fx, now, GroupError::RebalanceInProgress);
         }
+
         self.pending_sync.clear();
         fx.timers.cancel(&TimerKey::Sync(self.id.clone()));
+
         if matches!(self.state, State::Empty) {
             let delay = fx.config.initial_rebalance_delay;
             let remaining = self.rebalance_timeout().saturating_sub(delay);
@@ -53,6 +56,7 @@ impl ClassicGroup {
             self.schedule_initial_delay(fx, now, delay, remaining);
             return;
         }
+
         self.transition_to(State::PreparingRebalance(JoinPhase::Again), now.wall);
         if self.all_joined() {
             self.complete_join(fx, now);
@@ -95,6 +99,7 @@ impl ClassicGroup {
             matches!(self.state, State::PreparingRebalance(_)),
             "the join phase can only complete in PreparingRebalance"
         );
+
         fx.timers.cancel(&TimerKey::Join(self.id.clone()));
         let missing = self
             .members
@@ -104,6 +109,7 @@ impl ClassicGroup {
             self.evict(fx, &id, GroupError::UnknownMemberId);
             fx.history.record(now, &self.id, GroupChange::Late(id));
         }
+
         if self.members.is_empty() {
             self.become_empty(fx, now);
         } else if self.elect_leader() {

@@ -47,15 +47,18 @@ impl ClassicGroup {
         });
         let response = SyncGroupResponse { error: Some(fenced), ..Default::default() };
         self.respond_to_sync(fx, old, response);
+
         let joined = GroupChange::Joined {
             member: new.clone(),
             client_id: request.client_id.clone(),
             client_host: request.client_host.clone(),
         };
         fx.history.record(now, &self.id, joined);
+
         let old_leader = self.leader.clone();
         let instance = request.instance.clone().expect("a static member must have an instance id");
         self.rename_member(fx, now, &instance, old, &new);
+
         let member = self.members.get(&new).expect("the member was just renamed");
         let replacement = StaticReplacement {
             instance,
@@ -69,6 +72,7 @@ impl ClassicGroup {
             token,
         };
         self.update_member(fx, &new, request, token);
+
         match self.state {
             State::Stable if self.select_protocol() == self.protocol_name => {
                 let record = records::group_metadata(self, &self.assignments());
@@ -99,10 +103,12 @@ impl ClassicGroup {
         if !matches!(self.state, State::Stable) || !parked {
             return;
         }
+
         if let Err(error) = result {
             self.revert_replacement(fx, now, replacement, error);
             return;
         }
+
         let mut response = self.join_response(new);
         if replacement.skip_assignment {
             // The leader receives the member list and is instructed to skip the assignment.
@@ -113,6 +119,7 @@ impl ClassicGroup {
             response.leader = replacement.old_leader.clone().unwrap_or_default();
             response.members = Vec::new();
         }
+
         self.respond_to_join(fx, new, || response);
     }
 

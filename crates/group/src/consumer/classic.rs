@@ -64,13 +64,17 @@ impl ConsumerGroup {
     ) -> Result<ClassicJoin, GroupError> {
         let instance = request.instance.as_ref();
         let holder = instance.and_then(|instance| self.static_member(instance));
-        if let Some(instance) = instance.filter(|_| !request.member.is_empty()) {
+        if let Some(instance) = instance
+            && !request.member.is_empty()
+        {
             check_instance(self, instance, id).map_err(|rejected| rejected.error)?;
         }
+
         let (_, metadata) =
             request.protocols.first().ok_or(GroupError::InconsistentGroupProtocol)?;
         let consumer_subscription = consumer_protocol::parse_subscription(metadata)
             .ok_or(GroupError::InconsistentGroupProtocol)?;
+
         let before = holder.map(|(_, member)| member).or_else(|| self.member(id));
         let uses_consumer_protocol = |member: &Member| member.subscription.classic.is_none();
         let downgrades = holder.is_some_and(|(_, member)| {
@@ -79,6 +83,7 @@ impl ConsumerGroup {
                 && self.members.len() <= config.group_size_max
                 && config.consumer_migration.allows_downgrade()
         });
+
         Ok(ClassicJoin {
             member: id.clone(),
             subscription: subscription_from_join(
@@ -177,6 +182,7 @@ impl ConsumerGroup {
         let id = &request.member;
         let (member, classic_metadata) =
             self.find_and_check_classic_member(id, request.instance.as_ref(), request.generation)?;
+
         let chosen = classic_metadata.protocols.first();
         let type_mismatch =
             request.protocol_type.as_ref().is_some_and(|requested| &**requested != CONSUMER);
@@ -187,11 +193,13 @@ impl ConsumerGroup {
         if type_mismatch || name_mismatch {
             return Err(GroupError::InconsistentGroupProtocol);
         }
+
         let current = &member.current;
         if current.epoch < self.target_epoch && current.state != MemberState::Unrevoked {
             self.schedule_join_timeout(fx, now, id, member);
             return Err(GroupError::RebalanceInProgress);
         }
+
         fx.timers.cancel(&TimerKey::MemberSync(self.id.clone(), id.clone()));
         fx.start_session(now, &self.id, id, from_millis(classic_metadata.session_timeout_ms));
         let metadata = chosen.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
@@ -232,16 +240,18 @@ impl GroupEditor<'_, ConsumerGroup> {
     /// Applies a validated JoinGroup request and returns the member epoch.
     pub(crate) fn join_classic(&mut self, join: ClassicJoin) -> Epoch {
         let id = &join.member;
-        if let Some(instance) =
-            join.subscription.instance.clone().filter(|_| join.replaces_static_member)
+        if let Some(instance) = &join.subscription.instance
+            && join.replaces_static_member
         {
-            self.replace_static_member(&instance, id);
+            self.replace_static_member(instance, id);
         }
+
         let rebalance_timeout = from_millis(join.subscription.rebalance_timeout_ms);
         let target_update =
             if join.downgrades { TargetUpdate::Keep } else { TargetUpdate::Recompute };
         let (_, next) =
             self.update_member(id, join.subscription, target_update, Some(&join.owned), None);
+
         self.fx.timers.cancel(&TimerKey::MemberJoin(self.group.id.clone(), id.clone()));
         let at = self.now.mono.after(rebalance_timeout);
         self.fx.timers.schedule(at, Timer::MemberSync(self.group.id.clone(), id.clone()));
@@ -254,12 +264,15 @@ impl GroupEditor<'_, ConsumerGroup> {
         for member in members {
             self.apply(member.subscription_change());
         }
+
         let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
         self.apply(Change::Epoch(*epoch, hash));
+
         for member in members {
             self.apply(Change::Target(member.id.clone(), Some(member.assignment.clone())));
         }
         self.apply(Change::TargetEpoch(Some((*epoch, 0))));
+
         for member in members {
             self.apply(member.current_assignment_change(*epoch));
             let imported = self.group.member(&member.id);
@@ -346,6 +359,7 @@ pub(crate) fn convert_classic_group(
         );
         RequestRejection::new(GroupError::GroupIdNotFound, text)
     };
+
     if !config.consumer_migration.allows_upgrade() {
         return Err(upgrade_error("online upgrade is disabled"));
     }
@@ -355,6 +369,7 @@ pub(crate) fn convert_classic_group(
     if config.consumer_group_size_max < classic.members().len() {
         return Err(upgrade_error("the group size exceeds the consumer group maximum size"));
     }
+
     let malformed = || upgrade_error("the embedded consumer protocol is malformed");
     let mut converted_members = Vec::with_capacity(classic.members().len());
     for member in classic.members() {
@@ -370,6 +385,7 @@ pub(crate) fn convert_classic_group(
                        or switch to a default assignor before re-attempting the upgrade";
             return Err(upgrade_error(reason));
         }
+
         let metadata = match &classic.protocol_name {
             Some(name) => member.metadata(Some(name)),
             // The group is still in its first rebalance, so no protocol has been selected yet.
@@ -377,10 +393,12 @@ pub(crate) fn convert_classic_group(
         };
         let consumer_subscription =
             consumer_protocol::parse_subscription(&metadata).ok_or_else(malformed)?;
+
         let mut assignment = Partitions::new();
         for (topic, partitions) in to_topic_ids(&consumer_assignment.partitions, topics) {
             assignment.entry(topic).or_default().extend(partitions);
         }
+
         let protocols = member.protocols.iter().map(|(name, m)| (name.to_string(), m.clone()));
         let member_subscription = Subscription {
             instance: member.instance.clone(),
@@ -402,6 +420,7 @@ pub(crate) fn convert_classic_group(
             assignment,
         });
     }
+
     let epoch = Epoch(classic.generation.to_wire());
     Ok(ConvertedGroup {
         epoch,

@@ -74,11 +74,13 @@ impl ConsumerGroup {
         if epoch < Epoch(0) && self.is_empty() {
             return Ok(());
         }
+
         let member = self.member(&commit.member).ok_or(GroupError::UnknownMemberId)?;
         let classic = member.subscription.classic.is_some();
         if !classic && !commit.knows_group_id_not_found && !transactional {
             return Err(GroupError::UnsupportedVersion);
         }
+
         // Before TxnOffsetCommit v6, Java's producer treats `STALE_MEMBER_EPOCH` as fatal.
         let stale = match classic || !commit.knows_group_id_not_found {
             true => GroupError::IllegalGeneration,

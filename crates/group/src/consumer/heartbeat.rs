@@ -56,8 +56,10 @@ pub(crate) fn check_heartbeat(
         HeartbeatKind::Leave | HeartbeatKind::LeaveForNow => return check_leave(group, heartbeat),
         HeartbeatKind::Join | HeartbeatKind::Stay(_) => {}
     }
+
     check_group_size(group, config, &heartbeat.member, heartbeat.instance.as_ref())?;
     let member = check_member(group, heartbeat)?;
+
     let is_unknown_state =
         member.is_some_and(|member| member.current.state == MemberState::Unknown);
     if is_unknown_state && heartbeat.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
@@ -65,6 +67,7 @@ pub(crate) fn check_heartbeat(
                     its partitions and rejoin.";
         return Err(RequestRejection::new(GroupError::FencedMemberEpoch, text));
     }
+
     let before = member.and_then(|member| member.subscription.regex.as_deref()).unwrap_or("");
     match heartbeat.regex.as_deref() {
         Some(new) if new != before && !new.is_empty() && !group.regexes.contains_key(new) => {
@@ -249,6 +252,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         if joining && let Some(instance) = &heartbeat.instance {
             self.replace_static_member(instance, id);
         }
+
         let before = self.group.member(id).cloned().unwrap_or_default();
         let subscription = updated_subscription(&before.subscription, heartbeat);
         let (before, next) = self.update_member(
@@ -258,6 +262,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             heartbeat.owned.as_deref(),
             Some(view),
         );
+
         let is_full_request = heartbeat.rebalance_timeout.is_some()
             && (heartbeat.topics.is_some() || heartbeat.regex.is_some())
             && heartbeat.owned.is_some();
@@ -301,19 +306,23 @@ impl GroupEditor<'_, ConsumerGroup> {
 
         let mut resolved = false;
         if regex_changed {
-            if let Some(old) = old.clone().filter(|_| is_last_subscriber) {
-                self.apply(Change::Regex(old, None));
+            if let Some(old) = &old
+                && is_last_subscriber
+            {
+                self.apply(Change::Regex(old.clone(), None));
             }
             resolved = match &new {
                 Some(new) => !new_to_group && self.group.resolved.contains_key(new),
                 None => old.is_some(),
             };
         }
+
         // Resolving a regex needs the topics that the client may describe (`view`). Only ConsumerGroupHeartbeat
         // requests provide them, so a classic member's request never starts a resolution.
         if let Some(view) = view {
             self.schedule_regex_resolution(regex_changed && new_to_group, view);
         }
+
         let bump = names_changed || resolved || assignor_changed;
         if bump || self.group.needs_metadata_refresh(self.now, self.topics) {
             self.refresh_topic_metadata(bump);
@@ -321,6 +330,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         if target_update == TargetUpdate::Recompute {
             self.update_target_assignment();
         }
+
         let changed = names_changed || regex_changed;
         let next = self.reconcile(id, changed, owned);
         let timeout =
@@ -362,11 +372,13 @@ impl GroupEditor<'_, ConsumerGroup> {
             self.remove_member(id);
             cancel_member_timers(self.fx, self.group, id);
         }
+
         for regex in regexes {
             if !self.group.regexes.contains_key(&regex) {
                 self.apply(Change::Regex(regex, None));
             }
         }
+
         if !self.records.is_empty() {
             let hash = self.topics.group_hash(self.group.subscribed_topics.keys());
             self.apply(Change::Epoch(self.group.epoch.next(), hash));
@@ -406,6 +418,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         if !changed && current.is_reconciled_to(group.target_epoch) {
             return current;
         }
+
         let empty_target = Arc::default();
         let step = Reconciliation {
             current: &current,
@@ -417,9 +430,18 @@ impl GroupEditor<'_, ConsumerGroup> {
             owned,
         };
         let next = step.next_assignment();
+        debug_assert!(
+            next.state != MemberState::Unknown,
+            "reconciliation must end in a known state"
+        );
+        debug_assert!(
+            next.epoch == group.target_epoch || next.state == MemberState::Unrevoked,
+            "a member must reach the target epoch unless it is revoking partitions"
+        );
         if next == *current {
             return current;
         }
+
         let timeout = member.subscription.rebalance_timeout_ms;
         let timeout = Duration::from_millis(u64::try_from(timeout).unwrap_or(0));
         let is_classic = member.subscription.classic.is_some();
@@ -431,6 +453,7 @@ impl GroupEditor<'_, ConsumerGroup> {
         } else {
             self.fx.timers.cancel(&TimerKey::Rebalance(group.id.clone(), id.clone()));
         }
+
         self.apply(Change::Current(id.clone(), Some(next.clone())));
         Arc::new(next)
     }
@@ -479,6 +502,7 @@ pub(crate) fn cancel_member_timers(fx: &mut Effects, group: &ConsumerGroup, memb
 fn updated_subscription(before: &Subscription, heartbeat: &ConsumerGroupHeartbeat) -> Subscription {
     let mut subscription = before.clone();
     let millis = |timeout: Duration| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+
     if let Some(instance) = &heartbeat.instance {
         subscription.instance = Some(instance.clone());
     }
@@ -497,6 +521,7 @@ fn updated_subscription(before: &Subscription, heartbeat: &ConsumerGroupHeartbea
     if let Some(regex) = &heartbeat.regex {
         subscription.regex = Some(regex.as_str().into());
     }
+
     subscription.client_id.clone_from(&heartbeat.client_id);
     subscription.client_host.clone_from(&heartbeat.client_host);
     subscription.classic = None;

@@ -56,6 +56,7 @@ impl<V: Copy> PartitionMap<V> {
     ) {
         let sorted = self.0.len();
         self.0.extend(other);
+
         let is_ascending = |pair: &[(PartitionIndex, V)]| matches!(pair, [a, b] if a.0 < b.0);
         if self
             .0
@@ -64,6 +65,7 @@ impl<V: Copy> PartitionMap<V> {
         {
             return;
         }
+
         // The sort is stable, so for duplicate partitions the earlier entry comes first.
         self.0.sort_by_key(|(index, _)| *index);
         self.0.dedup_by(|later, earlier| {
@@ -73,6 +75,7 @@ impl<V: Copy> PartitionMap<V> {
             }
             same
         });
+        debug_assert!(self.0.windows(2).all(is_ascending), "partitions must be sorted and unique");
     }
 
     pub(crate) fn retain(&mut self, mut predicate: impl FnMut(PartitionIndex, V) -> bool) {

@@ -82,14 +82,17 @@ impl Reconciliation<'_> {
         let mut revoked = AssignedPartitions::new();
         let mut newly_assigned = AssignedPartitions::new();
         let mut unreleased = false;
+
         for (topic, held) in &current.assigned {
-            let target = self.target.get(topic).filter(|_| self.subscribed.contains(topic));
+            let target =
+                if self.subscribed.contains(topic) { self.target.get(topic) } else { None };
             let mut target = PartitionCursor::new(target.map(PartitionSet::as_map));
             let (retain, revoke): (Vec<_>, Vec<_>) =
                 held.iter().partition(|(index, _)| target.seek(*index));
             insert_nonempty(&mut retained, *topic, retain);
             insert_nonempty(&mut revoked, *topic, revoke);
         }
+
         for (topic, target) in self.target {
             if !self.subscribed.contains(topic) {
                 continue;
@@ -109,6 +112,7 @@ impl Reconciliation<'_> {
             }
             insert_nonempty(&mut newly_assigned, *topic, free);
         }
+
         let next = |progress, epoch, assigned, revoking| CurrentAssignment {
             epoch,
             previous_epoch: current.epoch,
@@ -119,6 +123,7 @@ impl Reconciliation<'_> {
         if !revoked.is_empty() && self.owns_any(&revoked) {
             return next(MemberState::Unrevoked, epoch, retained, revoked);
         }
+
         for (topic, partitions) in newly_assigned {
             retained.entry(topic).or_default().merge(&partitions, |_, later| later);
         }

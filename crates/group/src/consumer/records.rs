@@ -77,7 +77,10 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
             let key =
                 ConsumerGroupTargetAssignmentMemberKey { group_id, member_id: to_wire_str(member) };
             let value = target.as_ref().map(|target| ConsumerGroupTargetAssignmentMemberValue {
-                topic_partitions: target.iter().map(write_target).collect(),
+                topic_partitions: target
+                    .iter()
+                    .map(|(topic, partitions)| write_target(topic, partitions))
+                    .collect(),
             });
             (encode_versioned(TARGET, &key), value.map(|value| encode_versioned(0, &value)))
         }
@@ -101,6 +104,7 @@ pub(crate) fn write(group: &GroupId, change: &Change) -> Record {
             (encode_versioned(REGEX, &key), value.map(|value| encode_versioned(0, &value)))
         }
     };
+
     Record { key, value }
 }
 
@@ -140,7 +144,7 @@ fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue
     }
 }
 
-fn write_target((topic, partitions): (&TopicId, &PartitionSet)) -> TopicPartition {
+fn write_target(topic: &TopicId, partitions: &PartitionSet) -> TopicPartition {
     let partitions = partitions.iter().map(|index| index.to_wire()).collect();
     TopicPartition { topic_id: topic.0, partitions }
 }
@@ -294,13 +298,14 @@ fn read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> 
             let has_all_epochs = epochs.len() == topic.partitions.len();
             for (at, raw) in topic.partitions.iter().enumerate() {
                 let Some(index) = PartitionIndex::from_wire(*raw) else { continue };
-                let stored_epoch = epochs.get(at).filter(|_| has_all_epochs);
+                let stored_epoch = if has_all_epochs { epochs.get(at) } else { None };
                 let since = stored_epoch.map_or(default, |epoch| Epoch(*epoch));
                 held.entry(TopicId(topic.topic_id)).or_default().insert(index, since);
             }
         }
         held
     };
+
     CurrentAssignment {
         epoch: Epoch(value.member_epoch),
         previous_epoch: Epoch(value.previous_member_epoch),

@@ -21,12 +21,14 @@ impl GroupEditor<'_, ConsumerGroup> {
         if group.regexes.is_empty() || !group.resolving.is_empty() {
             return;
         }
+
         let wall = self.now.wall.as_millis();
         let first = group.resolved.values().next();
         let elapsed = first.map(|resolved| wall.saturating_sub(resolved.timestamp));
         if elapsed.is_some_and(|elapsed| elapsed <= RESOLVE_INTERVAL_MIN_MS) {
             return;
         }
+
         let interval = self.fx.config.consumer_regex_refresh_interval.as_millis();
         let interval = i64::try_from(interval).unwrap_or(i64::MAX);
         let resolved_version = first.map_or(0, |resolved| resolved.version);
@@ -36,6 +38,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             || group.regexes.len() != group.resolved.len()
             || created.is_some_and(|created| resolved_version < created)
             || elapsed.is_none_or(|elapsed| interval < elapsed);
+
         if needed {
             group.resolving = group.regexes.keys().cloned().collect();
             // As in Kafka, the regexes of all members are resolved with the permissions of this heartbeat's sender.

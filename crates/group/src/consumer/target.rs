@@ -64,12 +64,14 @@ impl ConsumerGroup {
                 partitions.insert(info.id, info.partitions);
             }
         }
+
         // A corrupt log may assign a partition twice, or assign a nonexistent partition. Drop such entries, because the
         // assignors assume that there are none.
         let mut free: BTreeMap<TopicId, Vec<bool>> = BTreeMap::new();
         for (topic, count) in &partitions {
             free.insert(*topic, vec![true; usize::try_from(*count).unwrap_or(0)]);
         }
+
         let mut members = BTreeMap::new();
         for (id, member) in &self.members {
             let mut before = Partitions::new();
@@ -86,10 +88,12 @@ impl ConsumerGroup {
                     before.insert(*topic, previous);
                 }
             }
+
             let topics = self.subscribed_topic_ids(&member.subscription, topics);
             let instance = member.subscription.instance.clone();
             members.insert(id.clone(), MemberSpec { instance, topics, previous_target: before });
         }
+
         GroupSpec { members, partitions, homogeneous: self.is_homogeneous() }
     }
 }
@@ -106,12 +110,14 @@ impl GroupEditor<'_, ConsumerGroup> {
         if group.epoch <= group.target_epoch {
             return;
         }
+
         let interval = self.fx.config.consumer_assignment_interval(&group.id).as_millis();
         let due =
             group.target_timestamp.saturating_add(i64::try_from(interval).unwrap_or(i64::MAX));
         if group.target_timestamp != 0 && interval != 0 && self.now.wall.as_millis() < due {
             return;
         }
+
         let mut assigned = self.effective_assignor().assign(&group.assignor_spec(self.topics));
         let mut changes: Vec<(MemberId, Partitions)> = Vec::new();
         for id in group.members.keys() {
@@ -120,6 +126,7 @@ impl GroupEditor<'_, ConsumerGroup> {
                 changes.push((id.clone(), target));
             }
         }
+
         let epoch = group.epoch;
         for (id, target) in changes {
             self.apply(Change::Target(id, Some(target)));

@@ -36,6 +36,7 @@ impl GroupShard {
         let matches_filter = |filter: &[String], name: &str| {
             filter.is_empty() || filter.iter().any(|text| text.trim().eq_ignore_ascii_case(name))
         };
+
         // Three passes, so that the CPU overlaps the cache misses of many groups. The atomic operation in a clone would
         // make it wait for each.
         let mut groups = Vec::with_capacity(self.groups.len());
@@ -46,6 +47,7 @@ impl GroupShard {
             matches_filter(&filter.states, state) && matches_filter(&filter.kinds, kind.name())
         });
         groups.sort_unstable_by_key(|(id, ..)| *id);
+
         // Most groups have the same protocol type.
         let mut protocol_type = ProtocolType::default();
         let to_listed = |(id, state, (kind, name)): (&GroupId, _, (_, &str))| {
@@ -115,7 +117,7 @@ impl GroupShard {
 fn describe_classic(id: GroupId, group: &ClassicGroup) -> DescribedGroup {
     // Member metadata depends on the selected protocol, so both are reported only while the group is stable.
     let stable = matches!(group.state(), State::Stable);
-    let protocol = group.protocol_name.as_ref().filter(|_| stable);
+    let protocol = if stable { group.protocol_name.as_ref() } else { None };
     let member = |member: &Member| DescribedMember {
         member: member.id.clone(),
         instance: member.instance.clone(),

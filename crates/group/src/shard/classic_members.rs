@@ -33,22 +33,26 @@ impl GroupShard {
         if fx.config.consumer_migration == MigrationPolicy::Disabled {
             return Err(GroupError::InconsistentGroupProtocol);
         }
+
         copy_and_dedup_protocols(&mut request.protocols);
         let member = match request.member.is_empty() {
             true => MemberId::from(request.random.to_string()),
             false => request.member.clone(),
         };
         group.check_classic_admission(&fx.config, &request, &member)?;
+
         let is_new = request.member.is_empty() && request.instance.is_none();
         if is_new && request.member_id_required {
             fx.reject_join(token, &member, GroupError::MemberIdRequired);
             return Ok(());
         }
+
         let before = group.epoch;
         let is_member = group.member(&member).is_some();
         let join = group.check_classic_join(&fx.config, &*topics.image, &request, &member)?;
         let downgrades = join.downgrades;
         let epoch = edit.join_classic(join);
+
         if !is_member {
             let joined = GroupChange::Joined {
                 member: member.clone(),
@@ -57,6 +61,7 @@ impl GroupShard {
             };
             edit.fx.history.record(now, &request.group, joined);
         }
+
         let name = request.protocols.first().map(|(name, _)| name.clone());
         let response = Response::JoinGroup(JoinGroupResponse {
             member,
@@ -66,13 +71,14 @@ impl GroupShard {
             ..JoinGroupResponse::default()
         });
         let reply = Some((token, response));
+
         if downgrades
             && let Some(classic) =
                 ClassicGroup::from_consumer(edit.group, &BTreeSet::new(), &*edit.topics.image, now)
         {
             let GroupEditor { group, records, ops, .. } = edit;
             let stale = group.is_target_stale();
-            self.downgrade(now, classic, (records, ops), reply, stale);
+            self.downgrade(now, classic, records, ops, reply, stale);
         } else {
             edit.finish(reply);
             self.record_rebalance_progress(now, &request.group, before);
@@ -143,7 +149,7 @@ impl GroupShard {
             && let Some(classic) =
                 ClassicGroup::from_consumer(edit.group, removed, &*edit.topics.image, now)
         {
-            self.downgrade(now, classic, (Vec::new(), Vec::new()), reply, true);
+            self.downgrade(now, classic, Vec::new(), Vec::new(), reply, true);
             return;
         }
         let epoch = edit.group.epoch;
@@ -157,7 +163,8 @@ impl GroupShard {
         &mut self,
         now: Now,
         classic: ClassicGroup,
-        (mut records, mut ops): (Vec<Record>, Vec<JournalOp>),
+        mut records: Vec<Record>,
+        mut ops: Vec<JournalOp>,
         reply: Option<(Token, Response)>,
         rebalance: bool,
     ) {
@@ -166,8 +173,10 @@ impl GroupShard {
         records.push(records::group_metadata(&classic, &classic.assignments()));
         ops.push(JournalOp::GroupCreated(id.clone()));
         self.groups.create(id.clone(), Group::Classic(Box::new(classic)));
+
         let done = reply.map(|(token, response)| Completion::Reply { token, response });
         self.fx.append(records, ops, Vec::from_iter(done));
+
         let Self { groups, fx, .. } = self;
         if let Some(group) = groups.classic_mut(&id) {
             group.start_all_sessions(fx, now);

@@ -29,9 +29,11 @@ impl GroupShard {
                 return self.fx.reply(token, Response::ConsumerGroupHeartbeat(Err(rejected)));
             }
         };
+
         let mut edit = self.edit_or_create::<ConsumerGroup>(now, &heartbeat.group);
         let epoch = edit.group.epoch;
         let is_new = edit.group.member(&heartbeat.member).is_none();
+
         if let Some(converted) = &converted {
             edit.import_classic_members(converted);
         }
@@ -40,6 +42,7 @@ impl GroupShard {
             edit.resume_classic_rebalance(converted);
         }
         let response = Response::ConsumerGroupHeartbeat(Ok(response));
+
         let member = heartbeat.member.clone();
         let change = match heartbeat.beat {
             HeartbeatKind::Join if is_new => Some(GroupChange::Joined {
@@ -54,6 +57,7 @@ impl GroupShard {
         if let Some(change) = change {
             edit.fx.history.record(now, &heartbeat.group, change);
         }
+
         let reply = Some((token, response));
         if heartbeat.beat == HeartbeatKind::Leave {
             self.record_rebalance_progress(now, &heartbeat.group, epoch);
@@ -73,6 +77,7 @@ impl GroupShard {
         let id = &heartbeat.group;
         let not_found = |text: String| RequestRejection::new(GroupError::GroupIdNotFound, text);
         let joining = heartbeat.beat == HeartbeatKind::Join;
+
         let (group, members) = match self.groups.get(id) {
             Some(Group::Consumer(group)) => {
                 return check_heartbeat(group, &self.fx.config, heartbeat).map(|()| None);
@@ -93,6 +98,7 @@ impl GroupShard {
                 return Err(not_found(format!("Group {id} is not a consumer group.")));
             }
         };
+
         if !self.is_within_group_limit(id) {
             return Err(GroupError::CoordinatorNotAvailable.into());
         }
@@ -167,6 +173,7 @@ impl GroupShard {
             }
             Some(Group::Classic(_) | Group::Share(_)) | None => return,
         };
+
         let history = &mut self.fx.history;
         if epoch != before {
             history.record_rebalance_start(now, id);

@@ -63,10 +63,12 @@ impl GroupShard {
             }
             return;
         }
+
         // Compaction may have removed the records that a tombstone deletes.
         if record.value.is_none() {
             return;
         }
+
         let existing = self.groups.get(id);
         // In a compacted log, offset records may come first and create a simple group, which is replaced here.
         let is_vacant =
@@ -77,6 +79,7 @@ impl GroupShard {
             self.groups.replay_set(id.clone(), group.into_group());
             return;
         }
+
         self.skip_record(record, SkipReason::Inapplicable("the group has another type"));
     }
 

@@ -15,6 +15,7 @@ impl GroupShard {
     pub(super) fn fetch_offsets(&mut self, request: OffsetFetch, token: Token) {
         let view =
             if request.require_stable { ReadIsolation::Newest } else { ReadIsolation::Committed };
+
         let member = request.member.as_ref();
         let epoch = request.member_epoch;
         let checked = match self.groups.get(&request.group) {
@@ -26,6 +27,7 @@ impl GroupShard {
             self.fx.reply(token, Response::OffsetFetch(Err(error)));
             return;
         }
+
         let group_exists = self.group_exists_in(view, &request.group);
         let topics = match request.topics {
             None if group_exists => self.fetch_all(view, &request.group),
@@ -35,6 +37,7 @@ impl GroupShard {
                 .map(|topic| self.fetch_topic(view, group_exists, &request.group, topic))
                 .collect(),
         };
+
         let response = Response::OffsetFetch(Ok(topics));
         if request.require_stable {
             self.fx.reply_when_committed(token, response);

@@ -27,14 +27,19 @@ impl Machine for GroupShard {
             }
             return Ok(());
         }
-        let transaction_of = header.producer_id.filter(|_| header.attributes.is_transactional());
+
+        let transaction_of =
+            if header.attributes.is_transactional() { header.producer_id } else { None };
         for record in batch.records(&DecompressLimits::default())? {
             let record = record?;
-            let offset = record.offset;
-            let key = record.key;
-            let value = record.value;
-            self.replay(&LoggedRecord { offset, transaction_of, key, value });
+            self.replay(&LoggedRecord {
+                offset: record.offset,
+                transaction_of,
+                key: record.key,
+                value: record.value,
+            });
         }
+
         Ok(())
     }
 

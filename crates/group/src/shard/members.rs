@@ -36,6 +36,7 @@ impl GroupShard {
         if !allowed.contains(&request.session_timeout) {
             return Err((member, GroupError::InvalidSessionTimeout));
         }
+
         let id = request.group.clone();
         match self.groups.get_mut(&id) {
             Some(Group::Classic(group)) => return group.join(&mut self.fx, now, request, token),
@@ -52,6 +53,7 @@ impl GroupShard {
             _ if !member.is_empty() => return Err((member, GroupError::UnknownMemberId)),
             Some(Group::Consumer(_) | Group::Streams(_)) | None => {}
         }
+
         self.join_new_group(now, request, token)
     }
 
@@ -115,6 +117,7 @@ impl GroupShard {
                 Vec::new()
             }
         };
+
         self.cancel_group_timers(id, member_ids);
         self.groups.remove(id);
         ops.push(JournalOp::GroupRemoved(id.clone()));
@@ -169,6 +172,7 @@ impl GroupShard {
     pub(super) fn leave_group(&mut self, now: Now, request: LeaveGroup, token: Token) {
         let mut response = LeaveGroupResponse::default();
         let pushed = self.fx.journal.push_count();
+
         if request.group.is_empty() {
             response.error = Some(GroupError::InvalidGroupId);
         } else if let Some(group) = self.groups.classic_mut(&request.group) {
@@ -184,6 +188,7 @@ impl GroupShard {
             });
             response.members = unknown.collect();
         }
+
         let response = Response::LeaveGroup(response);
         if pushed == self.fx.journal.push_count() {
             self.fx.reply(token, response);

@@ -45,6 +45,7 @@ impl GroupShard {
                 return;
             }
         };
+
         let mut records = Vec::new();
         let mut ops = Vec::new();
         if create {
@@ -52,6 +53,7 @@ impl GroupShard {
             self.groups.create(request.group.clone(), Group::Classic(Box::new(group)));
             ops.push(JournalOp::GroupCreated(request.group.clone()));
         }
+
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -70,9 +72,13 @@ impl GroupShard {
                 ops.push(self.store_offset(producer, (group, topic, index), value));
                 partitions.push((index, Ok(())));
             }
-            let (topic, topic_id) = (topic.topic, topic.topic_id);
-            results.push(OffsetCommitTopicResult { topic, topic_id, partitions });
+            results.push(OffsetCommitTopicResult {
+                topic: topic.topic,
+                topic_id: topic.topic_id,
+                partitions,
+            });
         }
+
         let response = Response::OffsetCommit(results);
         if records.is_empty() {
             // No offset was stored, so undo the group's creation: without a record, it would not survive a restart.
@@ -82,6 +88,7 @@ impl GroupShard {
             self.fx.reply(token, response);
             return;
         }
+
         self.fx.counters.offset_commits += u64::try_from(records.len()).unwrap_or(u64::MAX);
         let writer = producer.map_or(Writer::Coordinator, Writer::Transaction);
         self.fx.append_as(writer, records, ops, vec![Completion::Reply { token, response }]);
@@ -129,6 +136,7 @@ impl GroupShard {
         let OffsetCommit { group, generation, member, instance, .. } = request;
         let unmanaged = generation.is_none() && member.is_empty() && instance.is_none();
         let Self { groups, fx, .. } = self;
+
         match groups.get_mut(group) {
             None if generation.is_none() => {
                 let within_limit = self.is_within_group_limit(group);
@@ -172,6 +180,7 @@ impl GroupShard {
             self.fx.reply(token, Response::OffsetDelete(Err(error)));
             return;
         }
+
         let mut records = Vec::new();
         let mut ops = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
@@ -189,6 +198,7 @@ impl GroupShard {
             }
             results.push(OffsetDeleteTopicResult { topic, partitions: result });
         }
+
         self.fx.counters.offset_deletions += u64::try_from(records.len()).unwrap_or(u64::MAX);
         let response = Response::OffsetDelete(Ok(results));
         if records.is_empty() {
@@ -252,6 +262,7 @@ impl GroupShard {
             Phase::Closed => return,
             Phase::Active => {}
         }
+
         let mut deleted: BTreeMap<&Topic, BTreeSet<TopicId>> = BTreeMap::new();
         for topic in topics {
             deleted.entry(&topic.topic).or_default().insert(topic.topic_id);
@@ -260,21 +271,24 @@ impl GroupShard {
             let ids = deleted.get(topic);
             ids.is_some_and(|ids| value.topic_id.0.is_zero() || ids.contains(&value.topic_id))
         };
+
         let mut obsolete = BTreeSet::new();
         for topic in deleted.keys().copied() {
             let stored = self.offsets.of_topic(topic);
             let stored = stored.filter(|(_, _, value)| is_for_deleted_topic(topic, value));
             obsolete.extend(stored.map(|(group, index, _)| (group.clone(), topic.clone(), index)));
         }
+
         for (key, value) in self.offsets.pending() {
             let (group, topic, partition) = key;
             let stored = self.offsets.get(ReadIsolation::Newest, group, topic, *partition);
             if is_for_deleted_topic(topic, value)
-                && stored.is_none_or(|it| is_for_deleted_topic(topic, it))
+                && stored.is_none_or(|stored| is_for_deleted_topic(topic, stored))
             {
                 obsolete.insert(key.clone());
             }
         }
+
         for (group, topic, partition) in obsolete {
             let mut records = Vec::new();
             let mut ops = Vec::new();

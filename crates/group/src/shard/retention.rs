@@ -36,6 +36,7 @@ impl GroupShard {
 
     fn expire_group_offsets(&mut self, id: &GroupId, now: Now) {
         let Some(group) = self.groups.get(id) else { return };
+
         let mut expired = Vec::new();
         let mut all_expired = !self.offsets.has_pending(id);
         if let Some(topics) = self.offsets.newest_group_offsets(id) {
@@ -55,6 +56,7 @@ impl GroupShard {
                 }
             }
         }
+
         // A pending member is about to join, so its group is still in use.
         let unused = match group {
             Group::Classic(group) => {
@@ -65,6 +67,7 @@ impl GroupShard {
             Group::Share(_) => false,
             Group::Streams(group) => group.is_empty(),
         };
+
         let mut records = Vec::new();
         let mut ops = Vec::new();
         for (topic, partition) in expired {
@@ -74,6 +77,7 @@ impl GroupShard {
         if all_expired && unused {
             self.remove_group(id, &mut records, &mut ops);
         }
+
         if !records.is_empty() {
             self.fx.append(records, ops, Vec::new());
         }

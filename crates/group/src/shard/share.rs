@@ -27,6 +27,7 @@ impl GroupShard {
         if let Err(rejected) = self.check_share_request(id, &request) {
             return self.fx.reply_when_committed(token, Response::Share(Err(rejected)));
         }
+
         let mut edit = self.edit_or_create::<ShareGroup>(now, id);
         let response = match request {
             ShareRequest::Heartbeat(heartbeat) => {
@@ -71,6 +72,7 @@ impl GroupShard {
                 ShareResponse::Work(ShareStatePartitions::default())
             }
         };
+
         edit.finish(Some((token, Response::Share(Ok(response)))));
     }
 
@@ -86,6 +88,7 @@ impl GroupShard {
             ShareRequest::Heartbeat(heartbeat) => heartbeat.epoch == Epoch(0),
             other => matches!(other, ShareRequest::Reset(_)),
         };
+
         let new = ShareGroup::new(id.clone());
         let group = match self.groups.get(id) {
             _ if id.is_empty() => return Err(GroupError::InvalidGroupId.into()),
@@ -97,6 +100,7 @@ impl GroupShard {
             }
             None => &new,
         };
+
         match request {
             ShareRequest::Heartbeat(heartbeat) => {
                 check_heartbeat(group, &self.fx.config, heartbeat)

@@ -65,6 +65,7 @@ impl GroupShard {
             None if is_join => return Err(Err(GroupError::CoordinatorNotAvailable.into())),
             other => return Err(Err(group_not_found_error(id, other))),
         };
+
         let layout = check_heartbeat(
             existing.unwrap_or(&new),
             &self.fx.config,
@@ -73,9 +74,11 @@ impl GroupShard {
             heartbeat,
             identity,
         )?;
+
         let mut edit = self.edit_or_create::<StreamsGroup>(now, id);
         let member = heartbeat.member.clone();
         let before = edit.group.epoch();
+
         if heartbeat.epoch == Epoch::LEFT {
             edit.fx.history.record(now, id, GroupChange::Left(member, None));
         } else if heartbeat.epoch == Epoch::AWAY {
@@ -85,10 +88,12 @@ impl GroupShard {
             let client_host = heartbeat.client_host.clone();
             edit.fx.history.record(now, id, GroupChange::Joined { member, client_id, client_host });
         }
+
         let mut assignment =
             edit.handle_heartbeat(heartbeat, identity.instance.as_ref(), layout.clone());
         layout.hide_unauthorized_matches(&mut assignment, &identity.view);
         let response = StreamsResponse::Heartbeat(Box::new(assignment));
+
         let has_changed = !edit.records.is_empty();
         edit.finish(Some((token, Response::Streams(Ok(response)))));
         if has_changed {

@@ -19,14 +19,17 @@ pub(super) fn assign(
     topics.for_each(|(partitions, members)| {
         by_subscribers.entry(members).or_default().extend(partitions)
     });
+
     let mut after = vec![PartitionSet::new(); before.len()];
-    for (members, partitions) in
-        by_subscribers.iter().filter(|it| !it.0.is_empty() && !it.1.is_empty())
+    for (members, partitions) in by_subscribers
+        .iter()
+        .filter(|(members, partitions)| !members.is_empty() && !partitions.is_empty())
     {
         let members_per_partition = members.len().div_ceil(partitions.len());
         let slots = members_per_partition * partitions.len();
         let mut capacity: BTreeMap<_, _> =
-            partitions.iter().map(|it| (*it, members_per_partition)).collect();
+            partitions.iter().map(|key| (*key, members_per_partition)).collect();
+
         let mut unfilled = Vec::new();
         for (position, member) in members.iter().enumerate() {
             let (Some(previous), Some(assigned)) = (before.get(*member), after.get_mut(*member))
@@ -35,17 +38,20 @@ pub(super) fn assign(
             };
             let mut quota = slots / members.len() + usize::from(position < slots % members.len());
             for key in previous.iter().flat_map(|(id, all)| all.iter().map(|index| (*id, *index))) {
-                if let Some(capacity) =
-                    capacity.get_mut(&key).filter(|capacity| **capacity > 0 && quota > 0)
+                if let Some(capacity) = capacity.get_mut(&key)
+                    && *capacity > 0
+                    && quota > 0
                 {
-                    (*capacity, quota) = (*capacity - 1, quota - 1);
+                    *capacity -= 1;
+                    quota -= 1;
                     assigned.entry(key.0).or_default().insert(key.1);
                 }
             }
             unfilled.push((*member, quota));
         }
+
         let rounds = (0..members_per_partition)
-            .flat_map(|round| capacity.iter().filter(move |it| round < *it.1));
+            .flat_map(|round| capacity.iter().filter(move |(_, remaining)| round < **remaining));
         let mut free: VecDeque<_> = rounds.map(|(key, _)| *key).collect();
         for (member, quota) in unfilled {
             let Some(assigned) = after.get_mut(member) else { continue };
@@ -60,6 +66,7 @@ pub(super) fn assign(
             }
         }
     }
+
     after
 }
 

@@ -32,6 +32,7 @@ pub(crate) fn check_heartbeat(
     let id = &group.id;
     let member = &heartbeat.member;
     let max_size = config.share_group_size_max;
+
     if !group.members.contains_key(member) {
         if heartbeat.epoch != Epoch(0) {
             let text = format!("Member {member} is not a member of group {id}.");
@@ -44,9 +45,12 @@ pub(crate) fn check_heartbeat(
             return Err(RequestRejection::new(GroupError::GroupMaxSizeReached, text));
         }
     }
+
     // The previous epoch is accepted too, because the response with the current epoch may have been lost.
-    let valid_epochs =
-        group.current_assignments.get(member).map(|it| [it.member_epoch, it.previous_member_epoch]);
+    let valid_epochs = group
+        .current_assignments
+        .get(member)
+        .map(|current| [current.member_epoch, current.previous_member_epoch]);
     if heartbeat.epoch.0 > 0
         && !valid_epochs.is_some_and(|valid_epochs| valid_epochs.contains(&heartbeat.epoch.0))
     {
@@ -77,6 +81,7 @@ impl GroupEditor<'_, ShareGroup> {
             };
             return (response, ShareStatePartitions::default());
         }
+
         let before = self.group.assigned_to(&member);
         let subscription_changed = self.update_subscription(heartbeat);
         let version = Some(self.topics.image.version());
@@ -92,6 +97,7 @@ impl GroupEditor<'_, ShareGroup> {
                 self.fx.share_rebalances += 1;
                 self.bump_epoch(hash);
             }
+
             self.update_target_assignment(&names, times.assignment_interval);
             let missing = self.group.uninitialized_partitions(&*self.topics.image, &names);
             is_up_to_date =
@@ -102,15 +108,17 @@ impl GroupEditor<'_, ShareGroup> {
                 work = self.begin_initializing(missing);
             }
         }
+
         // Resend the assignment to a joining member, and to one whose old epoch shows that it missed a response.
         let has_stale_epoch = self
             .group
             .current_assignments
             .get(&member)
-            .is_none_or(|it| it.member_epoch != heartbeat.epoch.0);
+            .is_none_or(|current| current.member_epoch != heartbeat.epoch.0);
         let (epoch, assigned) = self.reconcile(&member);
-        self.group.up_to_date_version = version.filter(|_| is_up_to_date);
+        self.group.up_to_date_version = if is_up_to_date { version } else { None };
         self.fx.start_session(self.now, &self.group.id, &member, times.session_timeout);
+
         let send_assignment = has_stale_epoch || heartbeat.topics.is_some() || assigned != before;
         let assignment = assigned.into_iter().map(|(id, all)| (id, Vec::from_iter(all)));
         let interval = times.heartbeat_interval.min(if is_up_to_date {
@@ -177,19 +185,23 @@ impl GroupEditor<'_, ShareGroup> {
         {
             return;
         }
+
         let initialized = group.initialized_partitions();
         let shared = names.iter().filter_map(|name| {
             let id = self.topics.image.find(name)?.id;
-            let is_subscriber = |it: &Member| {
-                it.subscribed_topic_names.iter().any(|it| it.as_str() == name.as_str())
+            let is_subscriber = |member: &Member| {
+                member.subscribed_topic_names.iter().any(|topic| topic.as_str() == name.as_str())
             };
-            let members = group.members.values().enumerate().filter(|(_, it)| is_subscriber(it));
+            let members =
+                group.members.values().enumerate().filter(|(_, member)| is_subscriber(member));
             let partitions = initialized.get(&id)?.iter().map(|index| (id, *index));
             Some((partitions.collect(), members.map(|(member_index, _)| member_index).collect()))
         });
+
         let ids = Vec::from_iter(group.members.keys().cloned());
         let before = Vec::from_iter(ids.iter().map(|id| group.target_assignment_of(id)));
         let after = assignor::assign(shared, &before);
+
         for ((id, before), after) in ids.into_iter().zip(before).zip(after) {
             if before != after || !self.group.targets.contains_key(&id) {
                 let all = to_wire(&after)
@@ -197,6 +209,7 @@ impl GroupEditor<'_, ShareGroup> {
                 self.apply(Change::Target(id, Some(Target { topic_partitions: all.collect() })));
             }
         }
+
         let assignment_epoch = self.group.epoch().0;
         let assignment_timestamp = self.now.wall.as_millis();
         self.apply(Change::TargetEpoch(Some(TargetEpoch {
@@ -214,6 +227,7 @@ impl GroupEditor<'_, ShareGroup> {
             names.filter_map(|name: &Str| Some(self.topics.image.find(name)?.id)).collect();
         let mut assigned = group.target_assignment_of(member);
         assigned.retain(|id, _| ids.contains(id));
+
         let old = group
             .current_assignments
             .get(member)
@@ -230,6 +244,7 @@ impl GroupEditor<'_, ShareGroup> {
             };
             self.apply(Change::Current(member.clone(), Some(new)));
         }
+
         (epoch, assigned)
     }
 }

@@ -79,6 +79,7 @@ impl GroupEditor<'_, ShareGroup> {
         if after == before {
             return;
         }
+
         // Deleted topics have no name and are left out of the record; the share coordinators delete their state.
         let name = |id| self.topics.image.name_of(TopicId(id)).map(|name| to_wire_str(&name));
         let with_names = |all: &PartitionSet| {
@@ -90,6 +91,7 @@ impl GroupEditor<'_, ShareGroup> {
             .deleting
             .iter()
             .filter_map(|id| Some(TopicInfo { topic_id: id.0, topic_name: name(id.0)? }));
+
         self.apply(Change::Partitions(Some(Partitions {
             initializing_topics: with_names(&after.initializing),
             initialized_topics: with_names(&after.initialized),

@@ -30,14 +30,17 @@ pub(super) fn assign(
     if threads.is_empty() {
         return Vec::new();
     }
+
     let all = subtopologies.iter().flat_map(|(id, (count, _))| {
         (0..*count).map(|partition| Task { subtopology: id.clone(), partition })
     });
     let mut tasks = Vec::from_iter(all);
     // Sort by partition, so that a thread that must shed tasks keeps some from each subtopology.
     tasks.sort_by_key(|task| task.partition);
+
     let mut builder = AssignmentBuilder::new(threads);
     builder.assign_active(&tasks);
+
     let standby_count = standbys.min(builder.processes.len() - 1);
     let total = tasks.len();
     tasks.retain(|task| subtopologies[&task.subtopology].1);
@@ -46,6 +49,7 @@ pub(super) fn assign(
         standby_count,
         (total + tasks.len() * standby_count).div_ceil(threads.len()),
     );
+
     builder.assignment
 }
 
@@ -70,6 +74,7 @@ impl<'a> AssignmentBuilder<'a> {
         let mut processes = Vec::<Vec<usize>>::new();
         let mut thread_slots = Vec::new();
         let mut before = BTreeMap::<_, Vec<_>>::new();
+
         for (index, thread) in threads.iter().enumerate() {
             let process = *names.entry(thread.process).or_insert(processes.len());
             processes.resize_with(names.len(), Vec::new);
@@ -79,6 +84,7 @@ impl<'a> AssignmentBuilder<'a> {
                 before.entry(task).or_default().push((*role, index));
             }
         }
+
         before.values_mut().for_each(|owners| owners.sort_unstable());
         let by_load =
             thread_slots.iter().enumerate().map(|(index, slot)| (0, slot.1, index)).collect();
@@ -111,9 +117,10 @@ impl<'a> AssignmentBuilder<'a> {
         let quota = tasks.len() / threads;
         let mut remainder = tasks.len() % threads;
         let mut process_remainder = Vec::from_iter(
-            self.processes.iter().map(|it| (remainder * it.len()).div_ceil(threads)),
+            self.processes.iter().map(|process| (remainder * process.len()).div_ceil(threads)),
         );
         let mut unassigned = tasks.to_vec();
+
         for placement in [Placement::SameThread, Placement::ProcessWithState, Placement::Any] {
             if placement == Placement::Any {
                 // Sort by subtopology, so that each one is spread across the threads.
@@ -126,21 +133,25 @@ impl<'a> AssignmentBuilder<'a> {
                         || (load == quota
                             && remainder.min(process_remainder[self.thread_slots[*thread].0]) > 0)
                 };
+
                 let mut owners = self.previous_owners_of(task);
                 let found = match placement {
                     Placement::SameThread => owners
                         .next()
-                        .filter(|it| it.0 == TaskRole::Active)
-                        .map(|it| it.1)
+                        .filter(|(role, _)| *role == TaskRole::Active)
+                        .map(|(_, thread)| thread)
                         .filter(has_capacity),
                     Placement::ProcessWithState => owners.find_map(|(_, thread)| {
                         let siblings = self.processes[self.thread_slots[thread].0].iter().copied();
                         [thread].into_iter().chain(siblings).find(has_capacity)
                     }),
-                    Placement::Any => self.by_load.iter().map(|it| it.2).find(has_capacity),
+                    Placement::Any => {
+                        self.by_load.iter().map(|(_, _, thread)| *thread).find(has_capacity)
+                    }
                 };
                 drop(owners);
                 let Some(thread) = found else { return true };
+
                 if self.assignment[thread].len() == quota {
                     remainder -= 1;
                     process_remainder[self.thread_slots[thread].0] -= 1;
@@ -149,6 +160,7 @@ impl<'a> AssignmentBuilder<'a> {
                 false
             });
         }
+
         assert!(unassigned.is_empty(), "every active task must be assigned");
     }
 

@@ -22,6 +22,7 @@ impl StreamsGroup {
         let mut topology = self.effective_topology().cloned().unwrap_or_default();
         let is_ready =
             self.metadata.as_ref().is_some_and(|it| it.validated_topology_epoch == topology.epoch);
+
         topology.subtopologies.sort_by(|one, other| one.subtopology_id.cmp(&other.subtopology_id));
         for subtopology in &mut topology.subtopologies {
             subtopology.source_topics.sort();
@@ -31,12 +32,15 @@ impl StreamsGroup {
                 &mut subtopology.state_changelog_topics,
             ] {
                 list.sort_by(|one, other| one.name.cmp(&other.name));
-                for topic in list.iter_mut().filter(|_| is_ready) {
-                    topic.partitions =
-                        partition_count(topics, &topic.name).unwrap_or(topic.partitions);
+                if is_ready {
+                    for topic in list.iter_mut() {
+                        topic.partitions =
+                            partition_count(topics, &topic.name).unwrap_or(topic.partitions);
+                    }
                 }
             }
         }
+
         let members = self.members.iter().map(|(id, member)| StreamsMember {
             member: id.clone(),
             epoch: self.current_assignments.get(id).map(|it| it.epoch).unwrap_or_default(),
@@ -49,6 +53,7 @@ impl StreamsGroup {
                 .unwrap_or_default(),
             target: self.targets.get(id).cloned().unwrap_or_default(),
         });
+
         DescribedStreamsGroup {
             state: self.state(),
             epoch: self.epoch(),
@@ -64,6 +69,7 @@ impl StreamsGroup {
         if let Some(cached) = &self.endpoints {
             return cached.clone();
         }
+
         let all: Endpoints = Vec::from_iter(self.members.iter().filter_map(|(id, member)| {
             let (endpoint, current) =
                 member.user_endpoint.as_ref().zip(self.current_assignments.get(id))?;
@@ -76,6 +82,7 @@ impl StreamsGroup {
                 standby,
             })
         }));
+
         let mut hasher = DefaultHasher::new();
         all.hash(&mut hasher);
         let hash = i32::try_from(hasher.finish() >> 33).unwrap_or_default().max(1);
@@ -131,11 +138,13 @@ impl StreamsGroup {
         if epoch < Epoch(0) && self.is_empty() {
             return Ok(());
         }
+
         let current =
             self.current_assignments.get(&commit.member).ok_or(GroupError::UnknownMemberId)?;
         if !commit.knows_group_id_not_found && !transactional {
             return Err(GroupError::UnsupportedVersion);
         }
+
         // An older epoch is accepted if the member has owned the task of every committed partition since that epoch.
         let owned_all_since_epoch = || {
             commit.topics.iter().all(|topic| {
@@ -155,6 +164,7 @@ impl StreamsGroup {
         if epoch == current.epoch || (epoch < current.epoch && owned_all_since_epoch()) {
             return Ok(());
         }
+
         // Before TxnOffsetCommit v6, Java's producer treats `STALE_MEMBER_EPOCH` as fatal.
         Err(if !commit.knows_group_id_not_found {
             GroupError::IllegalGeneration

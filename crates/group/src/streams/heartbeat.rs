@@ -46,6 +46,7 @@ pub(crate) fn check_heartbeat(
     if matches!(heartbeat.epoch, Epoch::LEFT | Epoch::AWAY) {
         return Ok(Arc::default());
     }
+
     let invalid = |text| Ok(StreamsResponse::InvalidTopology(text));
     heartbeat.topology.iter().try_for_each(validate).map_err(invalid)?;
     let new = group.new_topology(heartbeat);
@@ -54,10 +55,11 @@ pub(crate) fn check_heartbeat(
              changing the topology.";
         return Err(Ok(StreamsResponse::InvalidRequest(text.to_owned())));
     }
-    let previous = group.resolved_topology.as_ref().filter(|_| new.is_none());
-    let cached = previous.filter(|it| {
-        it.version == topics.image.version()
-            && it.expanded.as_ref().is_none_or(|it| !it.has_expired(now.mono))
+
+    let previous = if new.is_none() { group.resolved_topology.as_ref() } else { None };
+    let cached = previous.filter(|previous| {
+        previous.version == topics.image.version()
+            && previous.expanded.as_ref().is_none_or(|expanded| !expanded.has_expired(now.mono))
     });
     let resolved = match (cached, new.or(group.topology.as_ref())) {
         (Some(resolved), _) => resolved.clone(),
@@ -78,9 +80,14 @@ pub(crate) fn check_heartbeat(
         // The group has no topology because its record was corrupt. Fence the member, so that it resends the topology.
         (None, None) => return Err(Err(GroupError::FencedMemberEpoch.into())),
     };
+
     // With regular expressions, a member may still own the tasks of a topic that no longer matches.
     let knows_all_tasks = resolved.not_ready_status.is_none() && resolved.expanded.is_none();
-    for (_, task) in heartbeat.owned.iter().flatten().filter(|_| knows_all_tasks) {
+    if !knows_all_tasks {
+        return Ok(resolved);
+    }
+
+    for (_, task) in heartbeat.owned.iter().flatten() {
         let id = &task.subtopology;
         let partition = task.partition;
         let text = match resolved.tasks.get(id) {
@@ -92,6 +99,7 @@ pub(crate) fn check_heartbeat(
         };
         return Err(Ok(StreamsResponse::InvalidRequest(text)));
     }
+
     Ok(resolved)
 }
 
@@ -104,6 +112,7 @@ fn check_member(
     let id = &group.id;
     let member = &heartbeat.member;
     let max_size = config.streams_group_size_max;
+
     if !group.members.contains_key(member) {
         if heartbeat.epoch != Epoch(0) {
             let text = format!("Member {member} is not a member of group {id}.");
@@ -118,18 +127,21 @@ fn check_member(
             return Err(RequestRejection::new(GroupError::GroupMaxSizeReached, text));
         }
     }
-    let is_valid_epoch = group.current_assignments.get(member).is_some_and(|it| {
+
+    let is_valid_epoch = group.current_assignments.get(member).is_some_and(|current| {
         // The previous epoch is accepted too, because the response with the current epoch may have been lost.
         let is_subset = |owned: &Tasks| {
             owned.iter().all(|task| {
-                it.assigned.contains_key(task) || it.assigned.contains_key(&as_active(task))
+                current.assigned.contains_key(task)
+                    || current.assigned.contains_key(&as_active(task))
             })
         };
-        heartbeat.epoch == it.epoch
-            || (heartbeat.epoch == it.previous_epoch
-                && it.epoch != Epoch::AWAY
+        heartbeat.epoch == current.epoch
+            || (heartbeat.epoch == current.previous_epoch
+                && current.epoch != Epoch::AWAY
                 && heartbeat.owned.as_ref().is_some_and(is_subset))
     });
+
     if heartbeat.epoch.0 > 0 && !is_valid_epoch {
         let text = format!(
             "Member {member} sent the invalid member epoch {}. It must abandon all its tasks and rejoin.",
@@ -193,18 +205,21 @@ impl StreamsGroup {
             );
             (StreamsStatus::StaleTopology, text)
         });
+
         let delayed = delay.map(|cause| {
             (
                 StreamsStatus::AssignmentDelayed,
                 format!("Assignment delayed due to the configured {cause}."),
             )
         });
+
         let shutdown = self.shutdown_requested_by.as_ref().map(|member| {
             let text = format!(
                 "Member {member} encountered a fatal error and requested a shutdown of the entire application."
             );
             (StreamsStatus::ShutdownApplication, text)
         });
+
         [stale, delayed, resolved.not_ready_status.clone(), shutdown]
             .into_iter()
             .flatten()
@@ -225,16 +240,19 @@ impl GroupEditor<'_, StreamsGroup> {
         if self.group.is_empty() {
             self.group.initial_delay_deadline = Some(self.now.mono.after(settings.initial_delay));
         }
+
         self.update_membership(heartbeat, instance);
         if matches!(heartbeat.epoch, Epoch::LEFT | Epoch::AWAY) {
             return StreamsAssignment { epoch: heartbeat.epoch, ..Default::default() };
         }
+
         heartbeat
             .offsets
             .iter()
             .for_each(|reported| self.group.update_task_offsets(id, reported, &resolved));
         let has_changed =
             self.update_member(heartbeat, instance) || self.group.has_caught_up(id, &settings);
+
         if let Some(new) = self.group.new_topology(heartbeat) {
             self.apply(Change::Topology(Some(new.clone())));
         }
@@ -246,9 +264,11 @@ impl GroupEditor<'_, StreamsGroup> {
         {
             self.group.endpoints = None;
         }
+
         self.update_epoch(has_changed, &resolved, &settings);
         let delay = self.update_target_assignment(&resolved, &settings);
         let is_up_to_date = self.reconcile(heartbeat, &settings);
+
         // Clients that report task offsets also support topology descriptions.
         let needs_topology_description =
             heartbeat.offsets.is_some() && self.group.request_description(self.now.mono, id);
@@ -258,6 +278,7 @@ impl GroupEditor<'_, StreamsGroup> {
             .current_assignments
             .get(id)
             .expect("reconciliation always gives a new member a current assignment");
+
         // Shorten the heartbeat interval only if the topology is ready: the client gives up on missing source topics
         // after two intervals.
         let is_waiting = resolved.not_ready_status.is_none()
@@ -353,6 +374,7 @@ impl GroupEditor<'_, StreamsGroup> {
         let existing = self.group.members.get(&heartbeat.member);
         let initial = || Member { instance_id: None, rack_id: None, ..Member::default() };
         let old = existing.cloned().unwrap_or_else(initial);
+        let retained_endpoint = if heartbeat.epoch == Epoch(0) { None } else { old.user_endpoint };
         let new = Member {
             instance_id: instance.cloned().or(old.instance_id),
             rack_id: heartbeat.rack.clone().or(old.rack_id),
@@ -363,15 +385,14 @@ impl GroupEditor<'_, StreamsGroup> {
                 .unwrap_or(old.rebalance_timeout_ms),
             topology_epoch: heartbeat.topology.as_ref().map_or(old.topology_epoch, |it| it.epoch),
             process_id: heartbeat.process.clone().unwrap_or(old.process_id),
-            user_endpoint: heartbeat
-                .endpoint
-                .clone()
-                .or_else(|| old.user_endpoint.filter(|_| heartbeat.epoch != Epoch(0))),
+            user_endpoint: heartbeat.endpoint.clone().or(retained_endpoint),
             client_tags: heartbeat.tags.clone().unwrap_or(old.client_tags),
         };
+
         if existing == Some(&new) {
             return false;
         }
+
         // A static member may return with another client id, host or endpoint.
         let keeps_assignment = instance.is_some()
             && existing.is_some_and(|old| {
@@ -389,7 +410,8 @@ impl GroupEditor<'_, StreamsGroup> {
         resolved: &ResolvedTopology,
         settings: &StreamsSettings,
     ) {
-        let ready = self.group.topology.as_ref().filter(|_| resolved.not_ready_status.is_none());
+        let ready =
+            if resolved.not_ready_status.is_none() { self.group.topology.as_ref() } else { None };
         let standbys = LastAssignmentConfig {
             key: to_wire_str("num.standby.replicas"),
             value: to_wire_str(&settings.standbys.to_string()),
@@ -400,6 +422,7 @@ impl GroupEditor<'_, StreamsGroup> {
             last_assignment_configs: Some(vec![standbys]),
             ..self.group.metadata.clone().unwrap_or_default()
         };
+
         if has_changed || self.group.metadata.as_ref() != Some(&new) {
             self.bump_epoch(new);
         }
@@ -418,12 +441,14 @@ impl GroupEditor<'_, StreamsGroup> {
         if group.initial_delay_deadline.is_some_and(|until| self.now.mono < until) {
             return Some("initial rebalance delay");
         }
+
         let last = WallTime::from_millis(
             group.target_epoch.as_ref().map_or(0, |it| it.assignment_timestamp),
         );
         if (last..last.plus(settings.times.assignment_interval)).contains(&self.now.wall) {
             return Some("assignment interval");
         }
+
         let no_tasks = Tasks::new();
         let threads = group.members.iter().map(|(id, member)| StreamThread {
             process: &member.process_id,
@@ -434,10 +459,12 @@ impl GroupEditor<'_, StreamsGroup> {
         if settings.warmups > 0 {
             group.defer_moves_until_warm(&mut targets, resolved, settings);
         }
+
         targets.retain(|id, tasks| group.targets.get(id) != Some(tasks));
         for (id, tasks) in targets {
             self.apply(Change::Target(id, Some(tasks)));
         }
+
         let assignment_epoch = self.group.epoch().0;
         let assignment_timestamp = self.now.wall.as_millis();
         self.apply(Change::TargetEpoch(Some(TargetEpoch {

@@ -67,21 +67,24 @@ impl StreamsGroup {
         let no_tasks = Tasks::new();
         let old = self.current_assignments.get(id).unwrap_or(&initial);
         let target_epoch = self.assignment_epoch();
+
         let may_own = |tasks: &AssignedTasks| {
             // A member that has missed a promotion still reports the task in its former role.
             let reports = |owned: &Tasks, task: &Task| {
                 let mut roles = TaskRole::ALL.into_iter().map(|role| (role, task.clone()));
-                roles.any(|it| {
-                    owned.contains(&it)
-                        && (tasks.contains_key(&it) || !old.assigned.contains_key(&it))
+                roles.any(|key| {
+                    owned.contains(&key)
+                        && (tasks.contains_key(&key) || !old.assigned.contains_key(&key))
                 })
             };
             tasks.keys().any(|(_, task)| owned.is_none_or(|owned| reports(owned, task)))
         };
+
         let is_new = !self.current_assignments.contains_key(id);
         if (old.is_reconciled_to(target_epoch) && !is_new) || may_own(&old.revoking) {
             return None;
         }
+
         let target = self.targets.get(id).unwrap_or(&no_tasks);
         let (mut assigned, revoking): (AssignedTasks, AssignedTasks) = old
             .assigned
@@ -105,6 +108,7 @@ impl StreamsGroup {
                 revoking,
             });
         }
+
         for task in target {
             if !assigned.contains_key(task) && self.can_acquire_task(id, task) {
                 for role in [TaskRole::Standby, TaskRole::Warmup] {
@@ -113,6 +117,11 @@ impl StreamsGroup {
                 assigned.insert(task.clone(), target_epoch);
             }
         }
+        debug_assert!(
+            assigned.keys().all(|task| target.contains(task) || target.contains(&as_active(task))),
+            "a member at the target epoch must own only tasks of its target assignment"
+        );
+
         let state = if target.iter().any(|task| !assigned.contains_key(task)) {
             MemberState::Unreleased
         } else {

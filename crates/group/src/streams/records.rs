@@ -63,9 +63,12 @@ fn encode_tasks(held: &AssignedTasks) -> [Vec<current::TaskIds>; 3] {
     TaskRole::ALL.map(|role| {
         let all = role.partitions_by_subtopology(held.keys()).into_iter().map(
             |(subtopology_id, partitions)| {
-                let epochs =
-                    role.expand_to_tasks(&subtopology_id, &partitions).map(|task| held[&task].0);
-                let assignment_epochs = Some(epochs.filter(|_| role == TaskRole::Active).collect());
+                let assignment_epochs = Some(if role == TaskRole::Active {
+                    let tasks = role.expand_to_tasks(&subtopology_id, &partitions);
+                    tasks.map(|task| held[&task].0).collect()
+                } else {
+                    Vec::new()
+                });
                 current::TaskIds { subtopology_id, partitions, assignment_epochs }
             },
         );

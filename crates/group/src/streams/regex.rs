@@ -46,11 +46,13 @@ impl ExpandedTopology {
                 "The topology has more than {EXPRESSIONS_MAX} regular expressions."
             ));
         }
+
         let named = subtopologies().flat_map(|it| {
             let internal = internal_topics(it).map(|it| &it.name);
             it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal)
         });
         let mut taken: BTreeSet<&str> = named.map(Str::as_str).collect();
+
         let names = topics.image.names();
         let mut topology = topology.clone();
         let mut matches = Vec::new();
@@ -70,12 +72,14 @@ impl ExpandedTopology {
                     }
                 }
             }
+
             for group in &mut subtopology.copartition_groups {
                 // `validate` has checked that no expression is listed twice.
                 let matched = group.source_topic_regex.iter().filter_map(|at| indexes.remove(at));
                 group.source_topics.extend(matched.flatten());
             }
         }
+
         Ok(Self { topology, matches, last_creation_version: topics.last_creation_version, expires })
     }
 
@@ -102,14 +106,19 @@ impl ResolvedTopology {
         let mismatch = response
             .status
             .iter_mut()
-            .find(|it| it.0 == StreamsStatus::IncorrectlyPartitionedTopics);
+            .find(|(status, _)| *status == StreamsStatus::IncorrectlyPartitionedTopics);
         let has_names = mismatch.is_some() || response.endpoints.is_some();
-        let Some(expanded) = self.expanded.as_ref().filter(|_| has_names) else { return };
+        let Some(expanded) = &self.expanded else { return };
+        if !has_names {
+            return;
+        }
+
         let hidden =
             BTreeSet::from_iter(expanded.matches.iter().filter(|it| !view.is_authorized(it)));
         if hidden.is_empty() {
             return;
         }
+
         if let Some((_, detail)) = mismatch {
             "The partition counts of the topology's topics are inconsistent.".clone_into(detail);
         }

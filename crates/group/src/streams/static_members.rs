@@ -19,12 +19,14 @@ impl StreamsGroup {
         let reject = |error, text: String| Err(Err(RequestRejection::new(error, text)));
         let id = &heartbeat.member;
         let is_join = heartbeat.epoch == Epoch(0);
+
         let Some(instance) = instance else {
             return match heartbeat.epoch {
                 Epoch::AWAY => invalid("InstanceId can't be null.".to_owned()),
                 _ => Ok(()),
             };
         };
+
         match self.static_members.get(instance) {
             Some(holder) if holder == id => Ok(()),
             None if is_join => Ok(()),
@@ -86,6 +88,7 @@ impl GroupEditor<'_, StreamsGroup> {
         else {
             return;
         };
+
         let member = group.members.get(&old).cloned();
         let target = group.targets.get(&old).cloned();
         let mut assigned =
@@ -93,8 +96,11 @@ impl GroupEditor<'_, StreamsGroup> {
         // The instance may return in another process, whose threads must not share a task.
         assigned.retain(|(_, task), _| {
             let mut owners = group.task_owners.get(task).into_iter().flatten();
-            owners.all(|(_, it)| *it == old || group.process_of(it) != heartbeat.process.as_ref())
+            owners.all(|(_, owner)| {
+                *owner == old || group.process_of(owner) != heartbeat.process.as_ref()
+            })
         });
+
         self.remove_member_records(&old);
         self.apply(Change::Member(id.clone(), member));
         self.apply(Change::Target(id.clone(), Some(target.unwrap_or_default())));

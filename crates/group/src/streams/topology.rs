@@ -73,6 +73,7 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
     if subtopologies.len() > SUBTOPOLOGIES_MAX {
         return Err(format!("The topology has more than {SUBTOPOLOGIES_MAX} subtopologies."));
     }
+
     let mut ids = BTreeSet::new();
     for subtopology in subtopologies {
         let id = &subtopology.subtopology_id;
@@ -83,6 +84,7 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
                 "Changelog topic {name} must have an undefined partition count, but it is set to {count}."
             ));
         }
+
         let problem = if !ids.insert(id) {
             "is defined more than once"
         } else if input_topics(subtopology).next().is_none()
@@ -104,6 +106,7 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
         };
         return Err(format!("Subtopology {id} {problem}."));
     }
+
     Ok(())
 }
 
@@ -144,6 +147,7 @@ impl ResolvedTopology {
             .flat_map(|it| input_topics(it).chain(internal_topics(it).map(|it| &it.name)));
         let needed: BTreeSet<Topic> = needed.map(|name| name.as_str().into()).collect();
         let hash = known_topics.group_hash(needed.iter());
+
         let topics = &*known_topics.image;
         let mut resolved = Self {
             version: topics.version(),
@@ -151,6 +155,7 @@ impl ResolvedTopology {
             expanded: expanded.cloned(),
             ..Self::default()
         };
+
         let sources = subtopologies.iter().flat_map(|it| &it.source_topics);
         let unmatched = subtopologies.iter().filter(|it| input_topics(it).next().is_none());
         let unmatched = unmatched.flat_map(|it| &it.source_topic_regex);
@@ -162,6 +167,7 @@ impl ResolvedTopology {
             resolved.not_ready_status = Some((StreamsStatus::MissingSourceTopics, text));
             return Ok(resolved);
         }
+
         if let Err(text) = resolved.derive_tasks(
             subtopologies,
             topics,
@@ -169,9 +175,10 @@ impl ResolvedTopology {
         ) {
             resolved.not_ready_status = Some((StreamsStatus::IncorrectlyPartitionedTopics, text));
         }
-        if resolved.tasks.values().map(|it| i64::from(it.0)).sum::<i64>() > TASKS_MAX {
+        if resolved.tasks.values().map(|(count, _)| i64::from(*count)).sum::<i64>() > TASKS_MAX {
             return Err(format!("The topology has more than {TASKS_MAX} tasks."));
         }
+
         if resolved.not_ready_status.is_some() {
             resolved.tasks.clear();
         }
@@ -194,6 +201,7 @@ impl ResolvedTopology {
                 enforce_copartitioning(&group, topics, &mut counts)?;
             }
         }
+
         let mut missing = BTreeMap::new();
         for subtopology in subtopologies {
             let count =
@@ -201,6 +209,7 @@ impl ResolvedTopology {
             let tasks = input_topics(subtopology).filter_map(count).max().unwrap_or(0);
             let has_state = !subtopology.state_changelog_topics.is_empty();
             self.tasks.insert(subtopology.subtopology_id.clone(), (tasks, has_state));
+
             let repartitions = subtopology
                 .repartition_source_topics
                 .iter()
@@ -221,6 +230,7 @@ impl ResolvedTopology {
                 }
             }
         }
+
         if !missing.is_empty() {
             let text = format!(
                 "Internal topics are missing: {}",
@@ -241,6 +251,7 @@ fn repartition_topic_partition_counts(
     let repartition_sources = || subtopologies.iter().flat_map(|it| &it.repartition_source_topics);
     let fixed = repartition_sources().filter(|it| it.partitions != 0);
     let mut counts: PartitionCounts = fixed.map(|it| (it.name.clone(), it.partitions)).collect();
+
     let mut unresolved =
         Vec::from_iter(subtopologies.iter().filter(|it| !it.repartition_sink_topics.is_empty()));
     while !unresolved.is_empty() {
@@ -260,6 +271,7 @@ fn repartition_topic_partition_counts(
             break;
         }
     }
+
     match repartition_sources().find(|it| !counts.contains_key(&it.name)) {
         None => Ok(counts),
         Some(TopicInfo { name, .. }) => Err(format!(
@@ -279,6 +291,7 @@ fn enforce_copartitioning(
     let fixed =
         repartitions.iter().filter(|it| it.partitions != 0).map(|it| (&it.name, it.partitions));
     let fixed_counts: BTreeMap<_, _> = found.chain(fixed).collect();
+
     if fixed_counts.values().min() != fixed_counts.values().max() {
         let all =
             Vec::from_iter(fixed_counts.iter().map(|(name, count)| format!("{name}={count}")));
@@ -287,6 +300,7 @@ fn enforce_copartitioning(
             all.join(", ")
         ));
     }
+
     let repartition_sizes = repartitions.iter().filter_map(|it| {
         partition_count(topics, &it.name).or_else(|| counts.get(&it.name).copied())
     });

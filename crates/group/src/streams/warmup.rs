@@ -66,6 +66,7 @@ impl StreamsGroup {
     ) {
         let before = active_owners(&self.targets);
         let process = |id: &MemberId| self.process_of(id);
+
         let mut moves = Vec::new();
         for (task, to) in active_owners(targets) {
             let Some(from) = before.get(&task).filter(|from| process(from) != process(&to)) else {
@@ -75,7 +76,8 @@ impl StreamsGroup {
                 .targets
                 .get(&to)
                 .is_some_and(|it| it.contains(&(TaskRole::Warmup, task.clone())));
-            let has_state = layout.tasks.get(&task.subtopology).is_some_and(|it| it.1);
+            let has_state =
+                layout.tasks.get(&task.subtopology).is_some_and(|(_, has_state)| *has_state);
             let reports_offsets = is_warming || self.offsets.contains_key(&to);
             if has_state
                 && reports_offsets
@@ -86,8 +88,10 @@ impl StreamsGroup {
             }
         }
         moves.sort();
+
         let mut threads: BTreeMap<_, Vec<_>> = BTreeMap::new();
         self.members.keys().for_each(|id| threads.entry(process(id)).or_default().push(id));
+
         for (position, (_, task, from, to)) in moves.into_iter().enumerate() {
             let mut change = |id: &MemberId, old, new: Option<TaskRole>| {
                 let Some(tasks) = targets.get_mut(id) else { return };

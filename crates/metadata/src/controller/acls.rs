@@ -50,6 +50,7 @@ impl ControllerOperation<'_> {
                 results.push(Err(error));
                 continue;
             }
+
             let mut deleted = Vec::new();
             for (id, acl) in self.image.matching_acls(filter) {
                 if matched_ids.len() >= RECORDS_MAX {
@@ -63,6 +64,7 @@ impl ControllerOperation<'_> {
             }
             results.push(Ok(deleted));
         }
+
         for id in matched_ids {
             self.push_v0(RemoveAccessControlEntryRecord { id });
         }
@@ -77,6 +79,7 @@ fn invalid_request_error(text: impl Into<String>) -> ApiError {
 fn check_acl(acl: &Acl) -> Outcome {
     // The name that Kafka's error message uses for an invalid code. ANY is valid only in filters.
     let name = |code: i8| if code == ANY { "ANY" } else { "UNKNOWN" };
+
     if !codes::RESOURCE_TYPES.contains(&acl.resource_type) {
         return Err(invalid_request_error(format!(
             "Invalid resourceType {}",
@@ -97,6 +100,7 @@ fn check_acl(acl: &Acl) -> Outcome {
             name(acl.permission_type)
         )));
     }
+
     if acl.resource_name.is_empty() {
         return Err(invalid_request_error("Resource name should not be empty"));
     }
@@ -107,6 +111,7 @@ fn check_acl(acl: &Acl) -> Outcome {
             acl.principal
         )));
     }
+
     Ok(())
 }
 

@@ -42,6 +42,7 @@ impl ControllerOperation<'_> {
             );
             return Err(ApiError::new(ErrorCode::InconsistentClusterId, text));
         }
+
         let existing = self.image.broker(node).cloned();
         let same_incarnation =
             existing.as_ref().is_some_and(|old| old.incarnation == request.incarnation);
@@ -54,6 +55,7 @@ impl ControllerOperation<'_> {
                             manager expires the broker's session.";
             return Err(ApiError::new(ErrorCode::DuplicateBrokerRegistration, text));
         }
+
         if request.migrating_zk {
             let text = "Controller does not support registering ZK brokers.";
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, text));
@@ -62,17 +64,18 @@ impl ControllerOperation<'_> {
             self.check_directories(node, &request.log_dirs)?;
         }
         self.check_registered_features(&request)?;
+
         if !same_incarnation {
             self.handle_previous_shutdown(&request);
         }
-        let epoch = match &existing {
-            Some(old) if same_incarnation => old.epoch,
-            _ => BrokerEpoch(self.base_offset.0),
-        };
+
+        let current = if same_incarnation { existing.as_ref() } else { None };
+        let epoch = current.map_or(BrokerEpoch(self.base_offset.0), |current| current.epoch);
         let mut directories = request.log_dirs;
         if !self.version.supports_directory_assignment() {
             directories.clear();
         }
+
         let registration = BrokerRegistration {
             id: node,
             epoch,
@@ -80,14 +83,13 @@ impl ControllerOperation<'_> {
             listeners: request.listeners,
             features: request.features,
             rack: request.rack,
-            fenced: existing.as_ref().filter(|_| same_incarnation).is_none_or(|old| old.fenced),
-            in_controlled_shutdown: existing
-                .filter(|_| same_incarnation)
-                .is_some_and(|old| old.in_controlled_shutdown),
+            fenced: current.is_none_or(|current| current.fenced),
+            in_controlled_shutdown: current.is_some_and(|current| current.in_controlled_shutdown),
             migrating_zk: false,
             directories,
             cordoned: None,
         };
+
         if !same_incarnation {
             self.sessions.reset_for_new_incarnation(node, registration.fenced);
         }
@@ -106,6 +108,7 @@ impl ControllerOperation<'_> {
         if dirs.iter().collect::<BTreeSet<_>>().len() != dirs.len() {
             return Err(invalid("Duplicate directory ID in request".to_owned()));
         }
+
         for dir in dirs {
             let owner =
                 self.image.brokers().values().find(|broker| {
@@ -117,6 +120,7 @@ impl ControllerOperation<'_> {
                 return Err(invalid(text));
             }
         }
+
         Ok(())
     }
 
@@ -125,6 +129,7 @@ impl ControllerOperation<'_> {
         let kraft = (Feature::Kraft.name().to_owned(), self.kraft_version);
         let finalized: Vec<(String, i16)> =
             self.image.features().iter().map(|(n, l)| (n.clone(), *l)).chain([kraft]).collect();
+
         let check = |name: &str, range: VersionRange| {
             let level =
                 finalized.iter().find(|(feature, _)| feature == name).map_or(0, |(_, l)| *l);
@@ -138,6 +143,7 @@ impl ControllerOperation<'_> {
             );
             Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
         };
+
         for (name, range) in &request.features {
             check(name, *range)?;
         }
@@ -145,6 +151,7 @@ impl ControllerOperation<'_> {
             let text = format!("Request features do not contain '{METADATA_VERSION}'");
             return Err(ApiError::new(ErrorCode::InvalidRegistration, text));
         }
+
         for (name, level) in &finalized {
             if *level != 0 && !request.features.contains_key(name) {
                 check(name, VersionRange::DISABLED)?;
@@ -336,6 +343,7 @@ impl ControllerOperation<'_> {
         if failed.is_empty() {
             return;
         }
+
         let mut affected = self.image.partitions_with_isr_member(node);
         affected.extend(self.image.partitions_with_elr_member(node));
         affected.retain(|(topic, partition)| {
@@ -345,6 +353,7 @@ impl ControllerOperation<'_> {
             dir.is_some_and(|dir| failed.contains(&dir))
         });
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(node), affected);
+
         self.change_registration(node, epoch, 2, |record| {
             let online = broker.directories.iter().filter(|dir| !failed.contains(dir));
             record.log_dirs = online.map(|dir| dir.0).collect();

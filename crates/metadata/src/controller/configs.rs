@@ -53,6 +53,7 @@ impl ControllerOperation<'_> {
                 add_duplicate_error(resource, &mut results);
                 continue;
             }
+
             let current = self.image.config(resource).cloned().unwrap_or_default();
             let requested: BTreeSet<&String> = configs.iter().map(|(name, _)| name).collect();
             let mut changes: Vec<(String, Option<String>)> = configs
@@ -64,10 +65,12 @@ impl ControllerOperation<'_> {
                 .collect();
             let removed = current.keys().filter(|name| !requested.contains(name));
             changes.extend(removed.map(|name| (name.clone(), None)));
+
             let checked = self.check_config(resource, &changes, false, request.forwarded);
             let checked = checked.map(|()| all.extend(config_records(resource, &changes)));
             results.push((resource.clone(), checked));
         }
+
         self.push_configs(all, request.validate_only);
         Ok(Response::ConfigsAltered(results))
     }
@@ -113,6 +116,7 @@ impl ControllerOperation<'_> {
     ) -> Result<Vec<Record>, ApiError> {
         let current = self.image.config(resource).cloned().unwrap_or_default();
         let mut changes = Vec::new();
+
         // If a name occurs twice, the last operation is used, as in Kafka, which puts them into a map.
         let ops: BTreeMap<&String, &ConfigOp> = ops.iter().map(|(name, op)| (name, op)).collect();
         for (name, op) in ops {
@@ -136,6 +140,7 @@ impl ControllerOperation<'_> {
                 changes.push((name.clone(), new));
             }
         }
+
         self.check_config(resource, &changes, newly_created, forwarded)?;
         let mut records = config_records(resource, &changes);
         if newly_created {
@@ -157,10 +162,12 @@ impl ControllerOperation<'_> {
             let text = format!("Can't {op} to key {name} because its type is not LIST.");
             return Err(ApiError::new(ErrorCode::InvalidConfig, text));
         }
+
         let old = old.map(ToOwned::to_owned);
         let old = old.or_else(|| self.rules.default_value(resource.kind, name));
         let old = old.unwrap_or_default();
         let mut parts: Vec<&str> = old.split(',').filter(|part| !part.is_empty()).collect();
+
         for part in value.split(',') {
             let at = parts.iter().position(|item| *item == part);
             match (at, appends) {
@@ -171,6 +178,7 @@ impl ControllerOperation<'_> {
                 _ => {}
             }
         }
+
         Ok(parts.join(","))
     }
 
@@ -188,6 +196,7 @@ impl ControllerOperation<'_> {
             ConfigKind::Broker => ApiError { code: ErrorCode::InvalidRequest, ..error },
             _ => error,
         };
+
         let old = self.image.config(resource).cloned().unwrap_or_default();
         let mut merged: BTreeMap<String, String> = (*old).clone();
         for (name, value) in changes {
@@ -220,6 +229,7 @@ impl ControllerOperation<'_> {
                 }
             }
         }
+
         check_name(resource)?;
         self.rules.validate(resource, &merged, &old).map_err(map_error)?;
         if newly_created { Ok(()) } else { self.check_resource_exists(resource) }
@@ -237,10 +247,12 @@ impl ControllerOperation<'_> {
         if resource.kind != ConfigKind::Broker {
             return None;
         }
+
         if let Some(reason) = value.and_then(|it| broker_modes::invalid_reason(resource, name, it))
         {
             return Some(reason);
         }
+
         let elr = self.image.elr_enabled();
         if name == MIN_ISR && elr && !resource.name.is_empty() {
             return Some(format!("Broker-level {MIN_ISR} cannot be altered while ELR is enabled."));
@@ -249,6 +261,7 @@ impl ControllerOperation<'_> {
             let text = format!("Cluster-level {MIN_ISR} cannot be removed while ELR is enabled.");
             return Some(text);
         }
+
         if name != CORDONED {
             return None;
         }
@@ -258,6 +271,7 @@ impl ControllerOperation<'_> {
                  metadata.version >= 4.3-IV0"
             ));
         }
+
         let requested = value.map(str::trim).filter(|value| !value.is_empty() && !forwarded)?;
         let current = old.get(CORDONED).map_or("", String::as_str).trim();
         let current: Vec<&str> = current.split(',').map(str::trim).collect();
@@ -302,10 +316,12 @@ impl ControllerOperation<'_> {
                 value: value.map(Into::into),
             })
         };
+
         let cluster_defaults = self.image.config(&ConfigResource::every_broker());
         if !cluster_defaults.is_some_and(|configs| configs.contains_key(MIN_ISR)) {
             self.push(set("", Some(self.static_min_isr())));
         }
+
         let overriding_brokers: Vec<String> = self
             .image
             .configs()

@@ -287,24 +287,30 @@ impl Controller {
     ) -> Token {
         self.last_token += 1;
         let token = Token(self.last_token);
+
         if matches!(request, Request::Heartbeat(_)) {
             // The response grants a lease. After a pause, only a commit shows that this is still the active controller.
             self.write_due_idle_record(now);
         }
+
         let Some(active) = &mut self.active else {
             let response = Response::Refused(not_controller_error());
             self.outputs.push_back(Output::Respond { token, response });
             return token;
         };
+
         let mut wants_fence = None;
         match &request {
-            Request::Heartbeat(it) => {
-                active.sessions.renew(it.node, it.epoch, now);
-                wants_fence = (it.want_fence && active.image.is_active(it.node)).then_some(it.node);
+            Request::Heartbeat(heartbeat) => {
+                active.sessions.renew(heartbeat.node, heartbeat.epoch, now);
+                if heartbeat.want_fence && active.image.is_active(heartbeat.node) {
+                    wants_fence = Some(heartbeat.node);
+                }
             }
             Request::RegisterBroker(registration) => self.fence_if_restarted(now, registration),
             _ => {}
         }
+
         let split = split_policy(&request);
         let response = self.run_operation(now, MetadataVersion::LATEST, split, |op| {
             op.allowance = *allowance;
@@ -312,7 +318,10 @@ impl Controller {
             *allowance = op.allowance;
             response
         });
-        wants_fence.into_iter().for_each(|node| self.require_catch_up(node));
+        if let Some(node) = wants_fence {
+            self.require_catch_up(node);
+        }
+
         let active =
             self.active.as_mut().expect("the controller stays active while it handles a request");
         // Every response waits until all earlier changes are committed, even one without records of its own. This
@@ -344,7 +353,8 @@ impl Controller {
         logs: Vec<ReplicaLog>,
     ) {
         if let Some(active) = &mut self.active {
-            active.recoveries.add_reports(&active.image, now, broker, logs);
+            let (node, epoch) = broker;
+            active.recoveries.add_reports(&active.image, now, node, epoch, logs);
         }
     }
 
@@ -446,15 +456,18 @@ impl Controller {
             allowance: Allowance::default(),
             inherited_configs: RefCell::default(),
         };
+
         let response = operation(&mut op)?;
         let ControllerOperation { image, records, version, .. } = op;
         if records.is_empty() {
             return Ok(response);
         }
+
         let mut values = Vec::with_capacity(records.len());
         for record in &records {
             values.push(encode(record)?);
         }
+
         let bytes: usize = values.iter().map(Bytes::len).sum();
         if split != SplitPolicy::Allowed && (values.len() > RECORDS_MAX || bytes > BATCH_BYTES_MAX)
         {
@@ -468,6 +481,7 @@ impl Controller {
             values.insert(0, encode(&Record::new(BeginTransactionRecord { name }))?);
             values.push(encode(&Record::new(EndTransactionRecord {}))?);
         }
+
         active.image = image;
         active.next_offset = active.next_offset.plus(values.len() as u64);
         active.next_idle_record = self.config.idle_interval.map(|wait| now.after(wait));
@@ -530,9 +544,11 @@ impl ControllerOperation<'_> {
         if self.image.in_transaction() {
             self.push_v0(AbortTransactionRecord { reason: Some("Controller failover".into()) });
         }
+
         if self.image.metadata_version().is_some() {
             return;
         }
+
         let transactional = self.version.supports_transactions();
         if transactional {
             self.push_v0(BeginTransactionRecord { name: Some("Bootstrap records".into()) });
@@ -540,6 +556,7 @@ impl ControllerOperation<'_> {
         for record in bootstrap.records() {
             self.push(record);
         }
+
         if bootstrap.level(Feature::EligibleLeaderReplicas.name()) > 0 {
             let value = self.static_min_isr();
             self.push(Record::new(ConfigRecord {
@@ -549,6 +566,7 @@ impl ControllerOperation<'_> {
                 value: Some(value.into()),
             }));
         }
+
         if transactional {
             self.push_v0(EndTransactionRecord {});
         }

@@ -193,7 +193,8 @@ impl CrashDetector {
     pub(super) fn on_heartbeat(
         &mut self,
         now: MonoTime,
-        (node, epoch): (NodeId, BrokerEpoch),
+        node: NodeId,
+        epoch: BrokerEpoch,
         connection: u64,
     ) {
         let Some(watched) = self.watched(node, epoch) else { return };
@@ -218,7 +219,11 @@ impl CrashDetector {
     pub(super) fn start_due_probes(&mut self, now: MonoTime) {
         for (node, watched) in &mut self.brokers {
             let is_due = watched.probe_due().is_some_and(|due| due <= now);
-            let Some((host, port)) = watched.endpoint.as_ref().filter(|_| is_due) else { continue };
+            let Some((host, port)) = &watched.endpoint else { continue };
+            if !is_due {
+                continue;
+            }
+
             watched.is_probing = true;
             self.events.push_back(CrashEvent::Probe(BrokerProbe {
                 broker: *node,

@@ -31,6 +31,7 @@ impl ControllerOperation<'_> {
         let mut proposed: BTreeMap<String, i16> =
             self.image.features().iter().map(|(name, level)| (name.clone(), *level)).collect();
         proposed.extend(updates.iter().map(|(name, (level, _))| ((*name).to_owned(), *level)));
+
         for (name, (level, upgrade_type)) in &updates {
             if let Err(mut error) = self.check_update(name, *level, *upgrade_type, &proposed) {
                 let reason = error.message.unwrap_or_default();
@@ -41,6 +42,7 @@ impl ControllerOperation<'_> {
                 return Ok(Response::FeaturesUpdated(Err(error)));
             }
         }
+
         if !request.validate_only {
             let elr = Feature::EligibleLeaderReplicas.name();
             match updates.get(elr) {
@@ -54,6 +56,7 @@ impl ControllerOperation<'_> {
                 }
             }
         }
+
         Ok(Response::FeaturesUpdated(Ok(())))
     }
 
@@ -68,9 +71,11 @@ impl ControllerOperation<'_> {
             let text = format!("Invalid update version {level} for feature {name}. {reason}");
             Err(ApiError::new(ErrorCode::InvalidUpdateVersion, text))
         };
+
         if ![UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE].contains(&upgrade_type) {
             return invalid("The controller does not support the given upgrade type.");
         }
+
         let is_kraft = name == Feature::Kraft.name();
         let current = if is_kraft { self.kraft_version } else { self.image.feature(name) };
         if level < 0 {
@@ -88,6 +93,7 @@ impl ControllerOperation<'_> {
         if level > current && upgrade_type != UPGRADE {
             return invalid("Can't downgrade to a newer version.");
         }
+
         if name == METADATA_VERSION {
             return self.check_metadata_version(level, upgrade_type);
         }
@@ -99,6 +105,7 @@ impl ControllerOperation<'_> {
                 _ => Ok(()),
             };
         }
+
         match Feature::from_name(name).map(|feature| feature.check(level, proposed)) {
             None => invalid(&format!("Feature {name} not found.")),
             Some(Err(reason)) => invalid(&reason.to_string()),
@@ -140,6 +147,7 @@ impl ControllerOperation<'_> {
                 (false, _) => Some(format!("{node_name} only supports versions {range}")),
             }
         };
+
         let local_id = self.config.node_id;
         let local = check(format!("Local controller {local_id}"), &self.config.features);
         let brokers = self.image.brokers().values();

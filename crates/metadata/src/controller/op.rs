@@ -61,11 +61,13 @@ impl ControllerOperation<'_> {
                 "the controller generated a record that cannot be applied to the image: {error}: {record:?}"
             );
         }
+
         if let Some(((key, old), (_, new))) = before.zip(self.changed_partition(&record)) {
             new.assert_valid_transition(&old);
             self.update_formerly_eligible(key, &new);
             self.hints.update_restored(key, &new);
         }
+
         match record.message() {
             MetadataRecord::RegisterBroker(record) => self.track_session(record.broker_id),
             MetadataRecord::BrokerRegistrationChange(record) => {
@@ -80,6 +82,7 @@ impl ControllerOperation<'_> {
             MetadataRecord::Config(_) => self.inherited_configs.get_mut().clear(),
             _ => {}
         }
+
         self.records.push(record);
     }
 

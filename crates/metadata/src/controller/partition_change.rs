@@ -121,8 +121,8 @@ impl<'a> PartitionChangeBuilder<'a> {
                 })
         };
         let is_reported = |node: &NodeId| {
-            let partition = ((self.topic, self.partition), self.state);
-            op.recoveries.reported_log(&op.image, partition, *node).is_some()
+            let key = (self.topic, self.partition);
+            op.recoveries.reported_log(&op.image, key, self.state, *node).is_some()
         };
         let may_report =
             |node: &NodeId| op.image.is_active(*node) && !op.hints.heartbeat_senders.contains(node);
@@ -141,7 +141,9 @@ impl<'a> PartitionChangeBuilder<'a> {
                 elected = (other, is_unclean);
             }
         }
-        self.set_leader_fields(&mut record, elected);
+        let (leader, unclean) = elected;
+        self.set_leader_fields(&mut record, leader, unclean);
+
         // A leader that was elected from the ELR may be able to commit records without its other members.
         if !self.elr.is_empty() && self.isr.len() >= op.min_isr(self.topic) {
             self.elr.clear();
@@ -168,12 +170,14 @@ impl<'a> PartitionChangeBuilder<'a> {
         if self.removing.is_empty() && self.adding.is_empty() {
             return;
         }
+
         let is_retained = |node: &&NodeId| !self.removing.contains(node);
         let isr: Vec<NodeId> = self.isr.iter().filter(is_retained).copied().collect();
         let replicas: Vec<NodeId> = self.replicas.iter().filter(is_retained).copied().collect();
         if isr.is_empty() || replicas.is_empty() {
             return;
         }
+
         let adding = self.adding.iter().filter(is_retained);
         if !adding.clone().all(|node| isr.contains(node)) {
             return;
@@ -183,6 +187,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         if shrinks && !replicas.iter().all(|node| isr.contains(node)) {
             return;
         }
+
         self.isr = isr;
         self.replicas = replicas;
         self.removing.clear();
@@ -253,11 +258,13 @@ impl<'a> PartitionChangeBuilder<'a> {
     fn set_leader_fields(
         &mut self,
         record: &mut PartitionChangeRecord,
-        (leader, unclean): (Option<NodeId>, bool),
+        leader: Option<NodeId>,
+        unclean: bool,
     ) {
         if leader == self.state.leader {
             return;
         }
+
         record.leader = NodeId::option_to_wire(leader);
         let Some(leader) = leader else { return };
         if self.elr.contains(&leader) {
@@ -285,10 +292,12 @@ impl<'a> PartitionChangeBuilder<'a> {
         if self.elr != self.state.elr {
             record.eligible_leader_replicas = Some(nodes_to_wire(&self.elr));
         }
+
         let isr_may_be_empty = elr_enabled;
         if !unclean && (isr_may_be_empty || !self.isr.is_empty()) && self.isr != self.state.isr {
             record.isr = Some(nodes_to_wire(&self.isr));
         }
+
         if let Some(isr) = &record.isr {
             let shrinks = self.state.isr.iter().any(|node| !isr.contains(&node.to_wire()));
             let needs_epoch = !op.version.keeps_epoch_on_isr_shrink();
@@ -296,6 +305,7 @@ impl<'a> PartitionChangeBuilder<'a> {
                 record.leader = NodeId::option_to_wire(self.state.leader);
             }
         }
+
         if elr_enabled {
             let last_known = &self.state.last_known_elr;
             match (record.leader, self.state.leader) {

@@ -47,6 +47,7 @@ impl ControllerOperation<'_> {
         let found = partition.and_then(|index| Some((index, topic.partitions.get(&index)?)));
         let (partition, state) = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let isr = self.check_isr(leader, state, requested)?;
+
         let mut change = PartitionChangeBuilder::new(state, topic.id, partition);
         change.isr = isr;
         change.recovery = requested.recovery;
@@ -56,8 +57,10 @@ impl ControllerOperation<'_> {
         let Some(record) = change.build(self, LeaderFilter::default()) else {
             return Ok(to_altered_partition(state));
         };
+
         let old_leader = state.leader;
         self.push(record);
+
         let topic =
             self.image.topic_by_id(id).expect("a partition change does not remove the topic");
         let state = topic
@@ -94,6 +97,7 @@ impl ControllerOperation<'_> {
         if requested.partition_epoch < epoch {
             return Err(ErrorCode::InvalidUpdateVersion);
         }
+
         let isr: Option<Vec<NodeId>> =
             requested.isr.iter().map(|(id, _)| NodeId::from_wire(*id)).collect();
         let isr = isr.ok_or(ErrorCode::InvalidRequest)?;
@@ -104,11 +108,13 @@ impl ControllerOperation<'_> {
         if !isr.contains(&leader) {
             return Err(ErrorCode::InvalidRequest);
         }
+
         if requested.recovery == LeaderRecovery::Recovering
             && (isr.len() > 1 || state.recovery == LeaderRecovery::Recovered)
         {
             return Err(ErrorCode::InvalidRequest);
         }
+
         for (id, (_, epoch)) in isr.iter().zip(&requested.isr) {
             let eligible = self.image.broker(*id).is_some_and(|broker| {
                 broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
@@ -117,6 +123,7 @@ impl ControllerOperation<'_> {
                 return Err(ErrorCode::IneligibleReplica);
             }
         }
+
         Ok(isr)
     }
 
@@ -129,6 +136,7 @@ impl ControllerOperation<'_> {
                 return Err(ApiError::new(ErrorCode::InvalidRequest, text));
             }
         };
+
         let all_partitions = request.partitions.is_none();
         let topics = request.partitions.unwrap_or_else(|| {
             let names = self.image.topic_ids().keys();
@@ -139,6 +147,7 @@ impl ControllerOperation<'_> {
                 })
                 .collect()
         });
+
         let mut results = Vec::with_capacity(topics.len());
         for (name, partitions) in topics {
             let mut outcomes = Vec::with_capacity(partitions.len());
@@ -155,6 +164,7 @@ impl ControllerOperation<'_> {
             }
             results.push((name, outcomes));
         }
+
         Ok(Response::LeadersElected(results))
     }
 
@@ -168,6 +178,7 @@ impl ControllerOperation<'_> {
         let Some((index, state)) = found else {
             return Err(unknown(format!("No such partition as {name}-{partition}")));
         };
+
         let id = topic.id;
         let state = Arc::clone(state);
         let not_needed = match election {
@@ -178,6 +189,7 @@ impl ControllerOperation<'_> {
             let text = "Leader election not needed for topic partition.";
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, text));
         }
+
         if election == Election::Unclean
             && (!state.has_eligible_replica()
                 || self.have_active_replicas_reported((id, index), &state))
@@ -185,6 +197,7 @@ impl ControllerOperation<'_> {
         {
             return Ok(());
         }
+
         let mut change = PartitionChangeBuilder::new(&state, id, index);
         change.election = election;
         match (change.build(self, LeaderFilter::default()), election) {
@@ -249,6 +262,7 @@ impl ControllerOperation<'_> {
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
         }
         let broker = self.check_broker_epoch(request.broker, request.epoch)?;
+
         let mut offline: Vec<(TopicId, PartitionIndex)> = Vec::new();
         let mut lost = Vec::new();
         let mut results = Vec::with_capacity(request.replicas.len());
@@ -277,6 +291,7 @@ impl ControllerOperation<'_> {
             };
             results.push((dir, id, partition, code));
         }
+
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(request.broker), offline);
         // A replica in a lost directory no longer has all committed records.
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(request.broker), lost);

@@ -106,6 +106,7 @@ impl<'a> RackPlacer<'a> {
         if self.offset == self.racks.len() {
             self.offset = 0;
         }
+
         let mut placed = Vec::with_capacity(replicas);
         let mut first_rack = Some(self.offset);
         let mut at = self.offset;
@@ -118,6 +119,7 @@ impl<'a> RackPlacer<'a> {
                 None => at = (at + 1) % self.racks.len(),
             }
         }
+
         let mut at = self.offset;
         while placed.len() < replicas {
             // On the first pass, skip the rack that already has the first replica.
@@ -128,6 +130,7 @@ impl<'a> RackPlacer<'a> {
             }
             at = (at + 1) % self.racks.len();
         }
+
         self.round += 1;
         self.offset += 1;
         placed
@@ -169,6 +172,7 @@ pub(super) fn place(
             brokers.len()
         ));
     }
+
     let mut racks = RackPlacer::new(brokers, rng);
     Ok((0..partitions).map(|_| racks.place(replica_count)).collect())
 }

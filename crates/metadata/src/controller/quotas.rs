@@ -60,6 +60,7 @@ impl ControllerOperation<'_> {
         let mut results: BTreeMap<QuotaEntity, Outcome> = BTreeMap::new();
         let mut records = Vec::new();
         let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidRequest, text));
+
         for change in &request.entries {
             let entity = QuotaEntity(change.entity.iter().cloned().collect());
             let mut keys: Vec<&String> = change.ops.iter().map(|(key, _)| key).collect();
@@ -74,6 +75,7 @@ impl ControllerOperation<'_> {
             };
             results.insert(entity, outcome);
         }
+
         if !request.validate_only {
             for record in records {
                 self.push(record);
@@ -91,6 +93,7 @@ impl ControllerOperation<'_> {
         let current = self.image.quotas().get(entity).cloned().unwrap_or_default();
         let is_ip = entity.0.contains_key("ip");
         let mut records = Vec::new();
+
         for (key, value) in ops {
             let record = |value: f64, remove| {
                 Record::new(ClientQuotaRecord {
@@ -111,6 +114,7 @@ impl ControllerOperation<'_> {
                 }
             }
         }
+
         Ok(records)
     }
 
@@ -141,6 +145,7 @@ fn check_entity(entity: &QuotaEntity) -> Outcome {
     if entity.0.is_empty() {
         return invalid("Invalid empty client quota entity".to_owned());
     }
+
     for (kind, name) in &entity.0 {
         if !["user", "client-id", "ip"].contains(&kind.as_str()) {
             return invalid(format!("Unhandled client quota entity type: {kind}"));
@@ -149,6 +154,7 @@ fn check_entity(entity: &QuotaEntity) -> Outcome {
             return invalid(format!("Empty {kind} not supported"));
         }
     }
+
     if let Some(ip) = entity.0.get("ip") {
         if entity.0.len() > 1 {
             let text = "Invalid quota entity combination, IP entity shouldnot be combined with \
@@ -160,6 +166,7 @@ fn check_entity(entity: &QuotaEntity) -> Outcome {
             return invalid(format!("{ip} is not a valid IP or resolvable host."));
         }
     }
+
     Ok(())
 }
 
@@ -171,9 +178,11 @@ fn check_quota(is_ip: bool, key: &str, value: f64) -> Outcome {
         (true, "connection_creation_rate") => QuotaType::Int,
         _ => return invalid(format!("Invalid configuration key {key}")),
     };
+
     if value <= 0.0 {
         return invalid(format!("Quota {key} must be greater than 0"));
     }
+
     let (max, name) = match kind {
         QuotaType::Double => return Ok(()),
         QuotaType::Int => (f64::from(i32::MAX), "an INT"),
@@ -186,5 +195,6 @@ fn check_quota(is_ip: bool, key: &str, value: f64) -> Outcome {
     if (value % 1.0).abs() > 1e-6 {
         return invalid(format!("{key} cannot be a fractional value."));
     }
+
     Ok(())
 }

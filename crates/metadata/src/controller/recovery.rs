@@ -114,18 +114,21 @@ impl UncleanRecoveries {
         &mut self,
         image: &ClusterImage,
         now: MonoTime,
-        (node, epoch): (NodeId, BrokerEpoch),
+        node: NodeId,
+        epoch: BrokerEpoch,
         logs: Vec<ReplicaLog>,
     ) {
         if image.broker(node).is_none_or(|broker| broker.epoch != epoch) {
             return;
         }
+
         for log in logs {
             let key = (log.topic, log.partition);
             let leader_epoch = log.leader_epoch;
             let state =
                 leaderless_state(image, key, leader_epoch).filter(|it| it.replicas.contains(&node));
             let Some(state) = state else { continue };
+
             let new =
                 || PartitionReports { leader_epoch, waiting_since: now, logs: BTreeMap::new() };
             let reports = self.partitions.entry(key).or_insert_with(new);
@@ -135,6 +138,7 @@ impl UncleanRecoveries {
             if state.has_eligible_replica() {
                 reports.waiting_since = now;
             }
+
             reports.logs.insert(node, (epoch, log));
             self.pending.push(key);
         }
@@ -149,7 +153,8 @@ impl UncleanRecoveries {
     pub(super) fn reported_log(
         &self,
         image: &ClusterImage,
-        (key, state): (PartitionKey, &PartitionState),
+        key: PartitionKey,
+        state: &PartitionState,
         node: NodeId,
     ) -> Option<&ReplicaLog> {
         let reports = self.partitions.get(&key).filter(|it| it.leader_epoch == state.leader_epoch);
@@ -201,7 +206,7 @@ impl ControllerOperation<'_> {
         state: &PartitionState,
     ) -> bool {
         let mut active = state.replicas.iter().filter(|node| self.image.is_active(**node));
-        active.all(|node| self.recoveries.reported_log(&self.image, (key, state), *node).is_some())
+        active.all(|node| self.recoveries.reported_log(&self.image, key, state, *node).is_some())
     }
 
     fn choose_leader(&self, key: PartitionKey) -> Option<RecoveryCandidate> {
@@ -212,7 +217,7 @@ impl ControllerOperation<'_> {
         }
 
         let waited = self.now.since(reports.waiting_since);
-        let log = |node: &NodeId| self.recoveries.reported_log(&self.image, (key, state), *node);
+        let log = |node: &NodeId| self.recoveries.reported_log(&self.image, key, state, *node);
         let is_ready = |node: &NodeId| log(node).is_some() && self.image.is_active(*node);
         let is_live = |node: &NodeId| {
             let broker = self.image.broker(*node);
@@ -236,8 +241,10 @@ impl ControllerOperation<'_> {
                     other.condition != LogCondition::Incomplete
                         && (std::ptr::eq(other, intact) || other.contains(intact))
                 };
-                let candidate =
-                    self.longest_log(key, state, complete).filter(|_| live_wait_over)?;
+                let candidate = self.longest_log(key, state, complete)?;
+                if !live_wait_over {
+                    return None;
+                }
                 return Some(RecoveryCandidate {
                     recovery: LeaderRecovery::Recovered,
                     ..candidate
@@ -275,7 +282,7 @@ impl ControllerOperation<'_> {
         state: &PartitionState,
     ) -> Option<RecoveryCandidate> {
         state.replicas.iter().copied().find_map(|node| {
-            let log = self.recoveries.reported_log(&self.image, (key, state), node)?;
+            let log = self.recoveries.reported_log(&self.image, key, state, node)?;
             let broker = self.image.broker(node)?;
 
             // An empty log may have been created in place of a deleted one.
@@ -303,7 +310,7 @@ impl ControllerOperation<'_> {
             .hints
             .formerly_eligible(key)
             .iter()
-            .filter_map(|node| self.recoveries.reported_log(&self.image, (key, state), *node));
+            .filter_map(|node| self.recoveries.reported_log(&self.image, key, state, *node));
         let intact =
             reported.filter(|it| it.condition == LogCondition::Intact && !it.epochs.is_empty());
         let complete = intact.filter(|it| committed <= it.end).max_by_key(|it| it.sort_key())?;
@@ -324,15 +331,16 @@ impl ControllerOperation<'_> {
         accept: impl Fn(&ReplicaLog) -> bool,
     ) -> Option<RecoveryCandidate> {
         let reported = state.replicas.iter().rev().filter_map(|node| {
-            let log = self.recoveries.reported_log(&self.image, (key, state), *node)?;
+            let log = self.recoveries.reported_log(&self.image, key, state, *node)?;
             let broker = self.image.broker(*node)?;
             (broker.is_active() && broker.has_online_dir(log.directory)).then_some((*node, log))
         });
+
         // Skip incomplete logs if an active replica has not reported (Apache Kafka brokers never do), because that
         // replica is the better choice.
         let is_unreported = |node: &NodeId| {
             let dir = state.directory(*node).unwrap_or(DirectoryId::UNASSIGNED);
-            self.recoveries.reported_log(&self.image, (key, state), *node).is_none()
+            self.recoveries.reported_log(&self.image, key, state, *node).is_none()
                 && self
                     .image
                     .broker(*node)
@@ -344,12 +352,14 @@ impl ControllerOperation<'_> {
         };
         let rank = |log: &ReplicaLog| (log.sort_key(), log.condition == LogCondition::Intact);
         let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log)));
+
         // A log whose records were all deleted has no epochs, but everything below its end offset was committed. A
         // non-empty log that does not extend past that offset has nothing newer, so skip it.
         let emptied = accepted.iter().filter(|(_, log)| log.epochs.is_empty());
         let deleted_to = emptied.map(|(_, log)| log.end).max().unwrap_or_default();
         let is_current = |log: &ReplicaLog| log.epochs.is_empty() || deleted_to < log.end;
         let current = accepted.into_iter().filter(|(_, log)| is_current(log));
+
         let (node, log) = current.max_by_key(|(_, log)| rank(log))?;
         Some(RecoveryCandidate {
             node,

@@ -33,6 +33,7 @@ impl ControllerOperation<'_> {
         let mut results = Vec::with_capacity(request.topics.len());
         let distinct = request.topics.iter().filter(|t| !duplicates.contains(t.name.as_str()));
         self.check_total_partitions(distinct.filter(|topic| topic.name != METADATA_TOPIC))?;
+
         let before = self.image.clone();
         for topic in &request.topics {
             let name = topic.name.as_str();
@@ -49,6 +50,7 @@ impl ControllerOperation<'_> {
             };
             results.push(CreatedTopic { name: name.to_owned(), result });
         }
+
         if request.validate_only {
             self.records.clear();
         }
@@ -89,6 +91,7 @@ impl ControllerOperation<'_> {
             let text = format!("Null value not supported for topic configs: {}", nulls.join(","));
             return Err(ApiError::new(ErrorCode::InvalidConfig, text));
         }
+
         let configs: BTreeMap<String, String> = topic
             .configs
             .iter()
@@ -98,8 +101,10 @@ impl ControllerOperation<'_> {
         let ops: Vec<(String, ConfigOp)> =
             configs.iter().map(|(n, v)| (n.clone(), ConfigOp::Set(Some(v.clone())))).collect();
         let config_records = self.incremental_alter_records(&resource, &ops, true, true)?;
+
         let states = self.new_partitions(topic)?;
         self.allowance.charge(states.len())?;
+
         let id = TopicId(self.rng.uuid());
         let info = NewTopicInfo {
             id,
@@ -110,6 +115,7 @@ impl ControllerOperation<'_> {
             }),
             configs: self.with_config_layers(&configs, |layers| self.rules.topic_configs(layers)),
         };
+
         self.push_v0(TopicRecord { name: name.as_str().into(), topic_id: id.0 });
         for record in config_records {
             self.push(record);
@@ -137,6 +143,7 @@ impl ControllerOperation<'_> {
         if !topic.assignments.is_empty() {
             return self.partitions_from_assignment(topic);
         }
+
         if topic.replication_factor < -1 || topic.replication_factor == 0 {
             let text = "Replication factor must be larger than 0, or -1 to use the default value.";
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, text));
@@ -145,6 +152,7 @@ impl ControllerOperation<'_> {
             let text = "Number of partitions was set to an invalid non-positive value.";
             return Err(ApiError::new(ErrorCode::InvalidPartitions, text));
         }
+
         let count = u32::try_from(topic.partitions).unwrap_or(self.config.default_partitions);
         let replicas = match topic.replication_factor {
             -1 => self.config.default_replication_factor,
@@ -154,6 +162,7 @@ impl ControllerOperation<'_> {
             let text = format!("Unable to replicate the partition {replicas} time(s): {reason}");
             ApiError::new(ErrorCode::InvalidReplicationFactor, text)
         };
+
         let placed =
             self.place_replicas(count, replicas).map_err(|reason| replication_error(&reason))?;
         let all_fenced = "All brokers are currently fenced or in controlled shutdown.";
@@ -189,14 +198,17 @@ impl ControllerOperation<'_> {
     fn new_partition(&self, replicas: Vec<NodeId>) -> Option<PartitionState> {
         let isr: Vec<NodeId> =
             replicas.iter().copied().filter(|node| self.image.is_active(*node)).collect();
-        let leader =
-            *isr.iter().min_by_key(|it| BrokerMode::Maintenance.applies_to(&self.image, **it))?;
+        let leader = *isr
+            .iter()
+            .min_by_key(|node| BrokerMode::Maintenance.applies_to(&self.image, **node))?;
+
         let default_dir = |node: &NodeId| {
             if !self.version.supports_directory_assignment() {
                 return DirectoryId::MIGRATING;
             }
             self.image.broker(*node).map_or(DirectoryId::UNASSIGNED, |b| b.default_dir())
         };
+
         let epoch = self.image.initial_partition_epoch();
         Some(PartitionState {
             directories: replicas.iter().map(default_dir).collect(),
@@ -222,12 +234,14 @@ impl ControllerOperation<'_> {
                 format!("A manual partition assignment was specified, but {clause} set to -1.");
             ApiError::new(ErrorCode::InvalidRequest, text)
         };
+
         if topic.replication_factor != -1 {
             return Err(not_default_error("replication factor was not"));
         }
         if topic.partitions != -1 {
             return Err(not_default_error("numPartitions was not"));
         }
+
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, text);
         let mut states = BTreeMap::new();
         let mut factor = None;
@@ -242,6 +256,7 @@ impl ControllerOperation<'_> {
             let state = self.new_partition(replicas);
             states.insert(*partition, state.ok_or_else(|| all_fenced_error(*partition))?);
         }
+
         if !(0..).zip(states.keys()).all(|(at, partition): (i32, _)| at == *partition) {
             let text = "partitions should be a consecutive 0-based integer sequence";
             return Err(invalid(text.to_owned()));
@@ -261,6 +276,7 @@ impl ControllerOperation<'_> {
         if brokers.is_empty() {
             return Err(invalid(format!("{includes} an empty replica list.")));
         }
+
         let mut sorted = brokers.to_vec();
         sorted.sort_unstable();
         let mut previous = None;
@@ -271,6 +287,7 @@ impl ControllerOperation<'_> {
                     "{includes} broker {id}, but no such broker is registered."
                 )));
             };
+
             // Kafka 4.4 also rejects a cordoned broker that has the replica already, so that no other replica of the
             // partition can be reassigned. Kafka 4.3.1 accepts it.
             let is_new = !current.contains(&broker.id);
@@ -284,11 +301,13 @@ impl ControllerOperation<'_> {
                     "{includes} broker {id}, but it is draining. Run `ottla broker undrain {id}` to use it again."
                 )));
             }
+
             if previous == Some(id) {
                 return Err(invalid(format!("{includes} the broker {id} more than once.")));
             }
             previous = Some(id);
         }
+
         if let Some(factor) = factor.filter(|factor| *factor != brokers.len()) {
             return Err(invalid(format!(
                 "{includes} a partition with {} replica(s), but this is not consistent with \
@@ -296,6 +315,7 @@ impl ControllerOperation<'_> {
                 brokers.len()
             )));
         }
+
         Ok(brokers.iter().filter_map(|id| NodeId::from_wire(*id)).collect())
     }
 
@@ -307,11 +327,13 @@ impl ControllerOperation<'_> {
         if !self.config.delete_topics_enabled {
             return Err(ErrorCode::TopicDeletionDisabled.into());
         }
+
         let names = request.iter().filter(|topic| topic.id.0.is_zero());
         let duplicate_names = find_duplicates(names.filter_map(|topic| topic.name.as_deref()));
         let ids = request.iter().filter(|topic| topic.name.is_none()).map(|topic| topic.id);
         let duplicate_ids = find_duplicates(ids.clone());
         let ids: BTreeSet<TopicId> = ids.filter(|id| !duplicate_ids.contains(id)).collect();
+
         let mut results: Vec<DeletedTopic> = Vec::with_capacity(request.len());
         let mut reported = BTreeSet::new();
         // If a topic is given both by name and by id, only the entry with its name gets a result.
@@ -322,6 +344,7 @@ impl ControllerOperation<'_> {
             })
             .filter_map(|name| self.image.topic(name).map(|topic| topic.id))
             .collect();
+
         for topic in request {
             let is_duplicate = match topic.name.as_deref() {
                 Some(name) => topic.id.0.is_zero() && duplicate_names.contains(name),
@@ -338,6 +361,7 @@ impl ControllerOperation<'_> {
                 results.push(DeletedTopic { name: topic.name.clone(), id: topic.id, result });
             }
         }
+
         Ok(Response::TopicsDeleted(results))
     }
 
@@ -418,6 +442,7 @@ impl ControllerOperation<'_> {
         let Some(topic) = self.image.topic(&request.name).cloned() else {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
         };
+
         let current = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let invalid_count = |text: String| ApiError::new(ErrorCode::InvalidPartitions, text);
         if request.count == current {
@@ -429,6 +454,7 @@ impl ControllerOperation<'_> {
                 request.name, request.count
             )));
         }
+
         let additional = u32::try_from(request.count - current).expect("checked to be positive");
         // Kafka also counts the replicas that a reassignment is removing, which gives the new partitions too many.
         let first = topic.partitions.values().next();
@@ -449,6 +475,7 @@ impl ControllerOperation<'_> {
             }
             assignments => assignments.as_ref(),
         };
+
         self.allowance.charge(usize::try_from(additional).expect("u32 fits in usize"))?;
         let factor = i16::try_from(replicas).unwrap_or(i16::MAX);
         let invalid_factor = |reason| ApiError::new(ErrorCode::InvalidReplicationFactor, reason);
@@ -471,6 +498,7 @@ impl ControllerOperation<'_> {
                 }
             }
         }
+
         let first = u32::try_from(current).expect("a length is not negative");
         for (at, state) in (first..).zip(&states) {
             self.push_partition(topic.id, PartitionIndex(at), state);

@@ -108,13 +108,16 @@ impl BrokerRegistration {
             .ok_or_else(|| bad("SecurityProtocol"))
         });
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
+
         let features = record.features.iter().map(|feature| {
             let min = feature.min_supported_version;
             let max = feature.max_supported_version;
             (feature.name.to_string(), VersionRange { min, max })
         });
+
         let mut directories = directory_ids(&record.log_dirs);
         directories.sort_unstable();
+
         Ok(Self {
             id: NodeId::from_wire(record.broker_id).ok_or_else(|| bad("BrokerId"))?,
             epoch: BrokerEpoch::from_wire(record.broker_epoch).ok_or_else(|| bad("BrokerEpoch"))?,
@@ -166,11 +169,10 @@ impl BrokerRegistration {
             } else {
                 Vec::new()
             },
-            cordoned_log_dirs: self
-                .cordoned
-                .as_ref()
-                .filter(|_| with_cordoned)
-                .map(|dirs| dirs.iter().map(|dir| dir.0).collect()),
+            cordoned_log_dirs: match &self.cordoned {
+                Some(dirs) if with_cordoned => Some(dirs.iter().map(|dir| dir.0).collect()),
+                _ => None,
+            },
         };
         Record::versioned(record, version.register_broker_record_version())
     }
@@ -216,6 +218,7 @@ impl BrokerRegistration {
     ) -> Result<Self, ApplyError> {
         let bad = |field| ApplyError::BadField { record: "BrokerRegistrationChange", field };
         let mut next = self.clone();
+
         match record.fenced {
             1 => next.fenced = true,
             -1 => next.fenced = false,
@@ -227,6 +230,7 @@ impl BrokerRegistration {
             0 => {}
             _ => return Err(bad("InControlledShutdown")),
         }
+
         if !record.log_dirs.is_empty() {
             next.directories = directory_ids(&record.log_dirs);
             next.directories.sort_unstable();
@@ -234,6 +238,7 @@ impl BrokerRegistration {
         if let Some(cordoned) = &record.cordoned_log_dirs {
             next.cordoned = Some(directory_ids(cordoned));
         }
+
         Ok(next)
     }
 }
@@ -267,11 +272,13 @@ impl ControllerRegistration {
             .ok_or_else(|| bad("SecurityProtocol"))
         });
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
+
         let features = record.features.iter().map(|feature| {
             let min = feature.min_supported_version;
             let max = feature.max_supported_version;
             (feature.name.to_string(), VersionRange { min, max })
         });
+
         Ok(Self {
             id: NodeId::from_wire(record.controller_id).ok_or_else(|| bad("ControllerId"))?,
             incarnation: IncarnationId(record.incarnation_id),

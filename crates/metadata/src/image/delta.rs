@@ -82,6 +82,7 @@ impl ImageDelta {
             ..Self::default()
         }
         .with_security_keys();
+
         for item in old.topics.diff(&new.topics) {
             match item {
                 DiffItem::Add(_, topic) => {
@@ -102,6 +103,7 @@ impl ImageDelta {
                 }
             }
         }
+
         delta
     }
 

@@ -49,6 +49,7 @@ impl ClusterImage {
         let image = self.stable();
         let Some(version) = image.metadata_version() else { return };
         image.write_features(&mut write);
+
         for broker in image.brokers.values() {
             write(broker.to_record(version));
         }
@@ -57,6 +58,7 @@ impl ClusterImage {
                 write(controller.to_record());
             }
         }
+
         let elr_enabled = image.elr_enabled();
         for topic in image.topics.values() {
             write(topic.to_record());
@@ -64,8 +66,10 @@ impl ClusterImage {
                 write(state.to_record(topic.id, *partition, version, elr_enabled));
             }
         }
+
         image.write_configs(&mut write);
         image.write_quotas(&mut write);
+
         if let Some(next) = image.next_producer_id {
             write(Record::new(ProducerIdsRecord {
                 broker_id: -1,
@@ -73,6 +77,7 @@ impl ClusterImage {
                 next_producer_id: next.to_wire(),
             }));
         }
+
         image.security.write_snapshot_records(version, &mut write);
     }
 

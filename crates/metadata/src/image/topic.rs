@@ -84,6 +84,7 @@ impl PartitionState {
         let replicas = node_ids("Replicas", &record.replicas)?;
         let directories = directories_from_wire(&record.directories, replicas.len())
             .ok_or_else(|| bad("Directories"))?;
+
         Ok(Self {
             directories,
             replicas,
@@ -112,6 +113,7 @@ impl PartitionState {
     pub fn merge(&self, record: &PartitionChangeRecord) -> Result<Self, ApplyError> {
         let bad = |field| ApplyError::BadField { record: "PartitionChange", field };
         let mut next = self.clone();
+
         let lists = [
             ("Replicas", &record.replicas, &mut next.replicas),
             ("Isr", &record.isr, &mut next.isr),
@@ -125,12 +127,14 @@ impl PartitionState {
                 *list = nodes_from_wire(raw).ok_or_else(|| bad(field))?;
             }
         }
+
         let old: Vec<Uuid> = self.directories.iter().map(|dir| dir.0).collect();
         next.directories = directories_from_wire(
             record.directories.as_deref().unwrap_or(&old),
             next.replicas.len(),
         )
         .ok_or_else(|| bad("Directories"))?;
+
         if record.leader != NO_LEADER_CHANGE {
             next.leader = NodeId::from_wire(record.leader);
             next.leader_epoch = self.leader_epoch.next();
@@ -139,6 +143,7 @@ impl PartitionState {
             next.recovery = LeaderRecovery::from_code(record.leader_recovery_state)
                 .ok_or_else(|| bad("LeaderRecoveryState"))?;
         }
+
         next.partition_epoch = self.partition_epoch.next();
         Ok(next)
     }

@@ -79,12 +79,15 @@ impl TxnShard {
     pub fn on_append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
         let error = TxnError::from(failure);
         let failed = self.journal.remove_failed(id);
+
         let rejected = failed.waiting.into_iter();
         self.replies.extend(rejected.map(|(token, response)| (token, response.with_error(error))));
+
         for Change { id, next } in failed.changes {
             self.failed_appends += 1;
             let Some(entry) = self.ids.get_mut(&id) else { continue };
             entry.has_pending_change = false;
+
             match (&entry.stage, next) {
                 (None, _) => {
                     self.ids.remove(&id);
@@ -100,6 +103,7 @@ impl TxnShard {
                 }
                 _ => {}
             }
+
             self.resume_waiting(now, &id);
         }
     }

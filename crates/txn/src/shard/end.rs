@@ -49,11 +49,13 @@ impl TxnShard {
         let Self { ids, spare, .. } = self;
         let entry = ids.get(&request.id).ok_or(TxnError::InvalidProducerIdMapping)?;
         let stage = entry.stable_stage()?;
+
         let (id, epoch) = request.producer;
         let producer = stage.producer();
         if producer.id != id && !producer.has_replaced(id, epoch) {
             return Err(TxnError::InvalidProducerIdMapping);
         }
+
         let is_completed = matches!(stage.status(), Status::CompleteCommit | Status::CompleteAbort);
         if is_completed && producer.is_successor_of(id, epoch) {
             let is_same_outcome = is_completed_with(stage, request.outcome);
@@ -63,9 +65,11 @@ impl TxnShard {
                 Err(TxnError::InvalidTxnState)
             };
         }
+
         if (producer.id, producer.epoch) != request.producer {
             return Err(TxnError::ProducerFenced);
         }
+
         match (stage, request.outcome) {
             (TransactionMetadata::Open(open), outcome) => {
                 end_with_new_id_if_exhausted(spare, producer.is_exhausted(), |next_id| {

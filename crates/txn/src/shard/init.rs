@@ -14,6 +14,7 @@ impl TxnShard {
         request: &InitProducerId,
     ) -> Result<RequestOutcome, TxnError> {
         let timeout = self.validate_request(request)?;
+
         let Self { ids, spare, config, .. } = self;
         let Some(entry) = ids.get(&request.id) else {
             let Some(id) = spare.take() else { return Ok(RequestOutcome::WantProducerId) };
@@ -21,6 +22,7 @@ impl TxnShard {
                 id, timeout, now.wall,
             ))));
         };
+
         let stage = entry.stable_stage()?;
         let producer = stage.producer();
         if request
@@ -29,6 +31,7 @@ impl TxnShard {
         {
             return Err(TxnError::ProducerFenced);
         }
+
         match stage {
             TransactionMetadata::Idle(idle) => {
                 let expected = request.expected.map(|(_, epoch)| epoch);
@@ -38,6 +41,7 @@ impl TxnShard {
                 } else {
                     None
                 };
+
                 let next = idle.initialise(expected, new_id, timeout, now.wall);
                 next.map(|next| init_outcome(TransactionMetadata::Idle(next)))
                     .ok_or(TxnError::ProducerFenced)
@@ -49,6 +53,7 @@ impl TxnShard {
                 } else {
                     None
                 };
+
                 let next =
                     TransactionMetadata::Ending(open.fence(config.version, new_id, now.wall));
                 // Abort the open transaction first. The client retries InitProducerId until the abort is complete.

@@ -44,6 +44,7 @@ impl<'a> AssignmentBuilder<'a> {
                 subscribers.entry(*topic).or_default().push(position);
             }
         }
+
         let slots = |topic: &TopicId| {
             let count = group.partitions.get(topic).copied().unwrap_or(0);
             vec![None; usize::try_from(count).unwrap_or(0)]
@@ -51,6 +52,7 @@ impl<'a> AssignmentBuilder<'a> {
         let mut owners: BTreeMap<TopicId, Vec<Option<usize>>> =
             subscribers.keys().map(|topic| (*topic, slots(topic))).collect();
         let mut sizes = vec![0; members.len()];
+
         for (position, member) in group.members.values().enumerate() {
             for (topic, partitions) in &member.previous_target {
                 if !member.topics.contains(topic) {
@@ -65,6 +67,7 @@ impl<'a> AssignmentBuilder<'a> {
                 }
             }
         }
+
         Self { group, members, subscribers, owners, sizes }
     }
 
@@ -124,12 +127,14 @@ impl<'a> AssignmentBuilder<'a> {
         if balancer.load_spread(&self.sizes) <= 1 {
             return false;
         }
+
         let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (slot, owner) in self.owners.get(&topic).into_iter().flatten().enumerate() {
             if let Some(owner) = owner {
                 owned.entry(*owner).or_default().push(slot);
             }
         }
+
         let mut moved = false;
         while !balancer.is_balanced() {
             let from = loop {
@@ -146,9 +151,11 @@ impl<'a> AssignmentBuilder<'a> {
             if balancer.is_balanced() {
                 return moved;
             }
+
             self.assign_partition(topic, slot, to);
             moved = true;
         }
+
         moved
     }
 

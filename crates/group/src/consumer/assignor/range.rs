@@ -19,10 +19,12 @@ struct TopicRanges {
 pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     let mut members: Vec<(&MemberId, &MemberSpec)> = group.members.iter().collect();
     members.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), *id));
+
     let mut subscribers: BTreeMap<TopicId, u32> = BTreeMap::new();
     for topic in members.iter().flat_map(|(_, member)| &member.topics) {
         *subscribers.entry(*topic).or_default() += 1;
     }
+
     let mut topics: BTreeMap<TopicId, TopicRanges> = BTreeMap::new();
     for (id, subscribers) in subscribers {
         let partitions = group.partitions.get(&id).copied().unwrap_or(0);
@@ -30,6 +32,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
         let extra = partitions % subscribers;
         topics.insert(id, TopicRanges { partitions, quota, extra, next: 0 });
     }
+
     let mut assignment = BTreeMap::new();
     for (id, member) in members {
         let mut member_partitions = Partitions::new();
@@ -46,5 +49,10 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
         }
         assignment.insert(id.clone(), member_partitions);
     }
+
+    debug_assert!(
+        topics.values().all(|topic| topic.next == topic.partitions),
+        "the ranges must cover all partitions of a topic"
+    );
     assignment
 }

@@ -16,10 +16,12 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     if subscribed.is_empty() {
         return BTreeMap::new();
     }
+
     let (mut free, total) = unassigned_partitions(group);
     let count = group.members.len();
     let min_quota = total / count;
     let mut extra = total % count;
+
     let mut assignment: BTreeMap<MemberId, Partitions> = BTreeMap::new();
     let mut unfilled: Vec<(&MemberId, usize)> = Vec::new();
     for (position, (id, member)) in group.members.iter().enumerate() {
@@ -44,6 +46,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
                 member_partitions.insert(*topic, retained);
             }
         }
+
         let mut takes_extra = may_have_extra;
         // The member has not filled its extra slot (one partition above `min_quota`). If enough members remain to take
         // all extra slots, leave it to them: one of them may be able to keep a partition that it already owns.
@@ -54,9 +57,11 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
         if quota > 0 {
             unfilled.push((id, quota));
         }
+
         extra -= usize::from(takes_extra);
         assignment.insert(id.clone(), member_partitions);
     }
+
     let mut free = free.into_iter();
     for (id, quota) in unfilled {
         let Some(member_partitions) = assignment.get_mut(id) else { continue };
@@ -68,6 +73,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
             member_partitions.entry(topic).or_default().extend(partitions);
         }
     }
+
     assert!(free.next().is_none(), "the quotas must add up to the partition count");
     assignment
 }

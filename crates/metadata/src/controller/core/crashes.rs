@@ -29,8 +29,11 @@ impl Controller {
         broker: (NodeId, BrokerEpoch),
         connection: u64,
     ) {
-        if let Some(crashes) = self.crashes.as_mut().filter(|_| self.active.is_some()) {
-            crashes.on_heartbeat(now, broker, connection);
+        if let Some(crashes) = &mut self.crashes
+            && self.active.is_some()
+        {
+            let (node, epoch) = broker;
+            crashes.on_heartbeat(now, node, epoch, connection);
         }
     }
 
@@ -45,7 +48,7 @@ impl Controller {
     pub fn on_probe_result(&mut self, now: MonoTime, probe: &BrokerProbe, outcome: ProbeOutcome) {
         let crashes = self.crashes.as_mut();
         if let Some(epoch) = crashes.and_then(|it| it.on_probe_result(now, probe, outcome)) {
-            self.fence_crashed(now, (probe.broker, epoch), CrashEvent::PortClosed(probe.broker));
+            self.fence_crashed(now, probe.broker, epoch, CrashEvent::PortClosed(probe.broker));
         }
     }
 
@@ -68,10 +71,11 @@ impl Controller {
 
     /// Ends the session of a broker's previous process if this registration shows that it has exited.
     pub(super) fn fence_if_restarted(&mut self, now: MonoTime, request: &RegisterBroker) {
-        let crashes =
-            self.crashes.as_ref().filter(|_| request.cluster_id == self.config.cluster_id);
-        if let Some(epoch) = crashes.and_then(|it| it.restarted_epoch(now, request)) {
-            self.fence_crashed(now, (request.node, epoch), CrashEvent::Restarted(request.node));
+        if let Some(crashes) = &self.crashes
+            && request.cluster_id == self.config.cluster_id
+            && let Some(epoch) = crashes.restarted_epoch(now, request)
+        {
+            self.fence_crashed(now, request.node, epoch, CrashEvent::Restarted(request.node));
         }
     }
 
@@ -79,7 +83,8 @@ impl Controller {
     fn fence_crashed(
         &mut self,
         now: MonoTime,
-        (node, epoch): (NodeId, BrokerEpoch),
+        node: NodeId,
+        epoch: BrokerEpoch,
         event: CrashEvent,
     ) {
         let Some(active) = &mut self.active else { return };

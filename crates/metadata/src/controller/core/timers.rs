@@ -33,6 +33,7 @@ impl Controller {
         if let Some(crashes) = &mut self.crashes {
             crashes.start_due_probes(now);
         }
+
         while let Some(active) = &mut self.active {
             let Some((node, epoch)) = active.sessions.take_expired(now) else { break };
             let registered = active.image.broker(node);
@@ -43,6 +44,7 @@ impl Controller {
                 self.require_catch_up(node);
             }
         }
+
         let Some(active) = &mut self.active else { return };
         if active.next_unclean_election <= now
             || active.hints.next_deadline().is_some_and(|at| at <= now)
@@ -55,6 +57,7 @@ impl Controller {
                 active.next_unclean_election = now.after(wait);
             }
         }
+
         let Some(active) = &mut self.active else { return };
         if active.next_balance.is_some_and(|at| at <= now) {
             let more = self.run_internal_operation(now, |op| op.balance_leaders());
@@ -63,6 +66,7 @@ impl Controller {
                 active.next_balance = wait.map(|wait| now.after(wait));
             }
         }
+
         let Some(active) = &mut self.active else { return };
         if active.next_token_check.is_some_and(|at| at <= now) {
             let more = self.run_internal_operation(now, |op| op.remove_expired_tokens());
@@ -72,6 +76,7 @@ impl Controller {
                 active.next_token_check = wait.map(|wait| now.after(wait));
             }
         }
+
         self.write_due_idle_record(now);
     }
 

@@ -102,7 +102,7 @@ impl AclFilter {
     /// The resource name, if the filter matches only ACLs with that name and one resource type.
     pub(super) fn exact_resource_name(&self) -> Option<&str> {
         let is_exact = self.resource_type != ANY && self.pattern_type != MATCH;
-        self.resource_name.as_deref().filter(|_| is_exact)
+        if is_exact { self.resource_name.as_deref() } else { None }
     }
 
     fn matches_name(&self, acl: &Acl) -> bool {

@@ -42,6 +42,7 @@ impl SecurityImage {
     pub(super) fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         use MetadataRecord as M;
         self.record_cache = compat::RecordCache::default();
+
         match record {
             M::AccessControlEntry(record) => {
                 self.remove_acl(record.id);
@@ -74,6 +75,7 @@ impl SecurityImage {
             }
             _ => {}
         }
+
         Ok(())
     }
 
@@ -123,8 +125,10 @@ impl ClusterImage {
             let matching = self.acls().iter().filter(|(_, acl)| filter.matches(acl));
             return matching.map(|(id, acl)| (*id, acl)).collect();
         };
+
         // The index is sorted by resource, pattern type and principal, in that order.
-        let principal = filter.principal.as_ref().filter(|_| filter.pattern_type != codes::ANY);
+        let principal =
+            if filter.pattern_type == codes::ANY { None } else { filter.principal.as_ref() };
         let first = Acl {
             resource_type: filter.resource_type,
             resource_name: name.to_owned(),
@@ -134,11 +138,13 @@ impl ClusterImage {
             operation: i8::MIN,
             permission_type: i8::MIN,
         };
+
         let from_first = self.security.by_content.range((Arc::new(first), Uuid::ZERO)..);
         let candidates = from_first.take_while(|(acl, _)| {
             (acl.resource_type, acl.resource_name.as_str()) == (filter.resource_type, name)
                 && principal.is_none_or(|principal| *principal == acl.principal)
         });
+
         let matching = candidates.filter(|(acl, _)| filter.matches(acl));
         let mut matching: Vec<_> = matching.map(|(acl, id)| (*id, acl)).collect();
         matching.sort_unstable_by_key(|(id, _)| *id);
