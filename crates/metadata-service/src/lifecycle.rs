@@ -81,11 +81,13 @@ impl Lifecycle {
         let (stop, stopping) = watch::channel(false);
         let published = node.published.subscribe();
         let listeners = start.listeners.borrow().clone();
+
         let forwarder = start.forwarder.with_own_connection("directories");
         let assignments = tokio::spawn(essential::task(
             "directory assignments",
             assignments::run(start.replicas.clone(), forwarder),
         ));
+
         let driver = LifecycleTask {
             args: start,
             node: node.clone(),
@@ -171,6 +173,7 @@ const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 impl LifecycleTask {
     async fn run(mut self) {
         let Some(mut epoch) = self.register_with_timeout().await else { return };
+
         let mut failures = DirectoryFailures::default();
         let mut unregistered = false;
         let mut backoff = BACKOFF;
@@ -192,10 +195,12 @@ impl LifecycleTask {
                         failures.mark_reported(offline);
                     }
                     self.stop_if_failure_unreported(&mut failures);
+
                     self.update_phase(&response, stopping);
                     if *self.node.registration.phase.borrow() == BrokerPhase::Stopped {
                         return;
                     }
+
                     // Re-registering clears the cordoned directories, so report them in a heartbeat right away.
                     if self.amend_registration(&mut epoch).await {
                         continue;
@@ -429,6 +434,7 @@ impl LifecycleTask {
             security_protocol: listener.protocol.id(),
         });
         let features = ottla_metadata::features::supported_features();
+
         BrokerRegistrationRequest {
             broker_id: node.id().to_wire(),
             cluster_id: Str::from(node.cluster_id()),
@@ -460,10 +466,12 @@ impl LifecycleTask {
         let supports_cordoning =
             image.metadata_version().is_some_and(MetadataVersion::supports_cordoned_directories);
         let ids = |directories: Vec<DirectoryId>| directories.iter().map(|id| id.0).collect();
+
         let registration = &self.node.registration;
         self.was_running |= *registration.phase.borrow() == BrokerPhase::Running;
         let is_unreachable =
             !self.was_running && registration.has_closed_listener.load(Ordering::Acquire);
+
         let is_stalled = self.stall.check(replicas, &self.args.quorum);
         let was_stalled = registration.has_stale_metadata.fetch_or(is_stalled, Ordering::Relaxed);
         if is_stalled && !was_stalled {
@@ -472,6 +480,7 @@ impl LifecycleTask {
         let is_starting = !image.is_active(self.node.id());
         // After a stall, the metadata stays stale at least until it shows the fencing.
         let is_stale = is_stalled || was_stalled && !is_starting;
+
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: self.node.id().to_wire(),
             broker_epoch: epoch,
@@ -489,11 +498,15 @@ impl LifecycleTask {
             logs: replicas.directories.leaderless_logs(&image),
             usage: self.usage.take_report(),
         };
+
         let HeartbeatResponse { heartbeat: response, usage_request } =
             self.args.forwarder.send_with_timeout(&request, self.response_timeout()).await?;
-        if let Some(request) = usage_request.filter(|_| !stopping) {
+        if let Some(request) = usage_request
+            && !stopping
+        {
             self.usage.handle(request, replicas);
         }
+
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 if !is_stale && !response.is_fenced {

@@ -125,6 +125,7 @@ impl PeerContext {
                 },
             };
             let Some(message) = message else { return };
+
             let open = match connection.take().filter(|open| !open.is_expiring()) {
                 Some(open) => open,
                 None => {
@@ -139,6 +140,7 @@ impl PeerContext {
                         Err(error) => {
                             tracing::debug!(%to, %error, "failed to connect to peer controller");
                             self.controllers.forget_address(to);
+
                             // A late message of a leader that has exited makes this node follow it again.
                             let is_refused = connect_error_kind(&error)
                                 == Some(io::ErrorKind::ConnectionRefused);
@@ -148,6 +150,7 @@ impl PeerContext {
                                 // If the peer is exiting, there may be no further message to find that out.
                                 connection = self.reconnect_or_report_exit(to).await;
                             }
+
                             tokio::time::sleep(backoff).await;
                             backoff = (backoff * 2).min(BACKOFF_MAX);
                             // Messages queued during the backoff are stale.
@@ -157,6 +160,7 @@ impl PeerContext {
                     }
                 }
             };
+
             let bytes = message.len();
             match open
                 .outbound
@@ -205,6 +209,7 @@ impl PeerContext {
             }
             tokio::time::sleep(BACKOFF).await;
         }
+
         // Fails only if this node is stopping.
         let _ = self.commands.send(Command::PeerExited(peer));
         None

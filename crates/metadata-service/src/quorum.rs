@@ -119,6 +119,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
     let QuorumArgs { role, config, controller, disk, bootstrap, node, controllers, publisher } =
         start;
     let (commands, inbox) = channel();
+
     let status = match &role {
         ControllerRole::Raft(quorum) => status::build_status(quorum, None, &disk),
         ControllerRole::Standby(control) => {
@@ -130,6 +131,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
     };
     controllers.set_leader_and_voters(None, &status.voters);
     controllers.set_committed(disk.image.end());
+
     let handle = QuorumHandle {
         commands: commands.clone(),
         status: Arc::new(ArcSwap::from_pointee(status)),
@@ -141,6 +143,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         status_lifetime: config.fetch_timeout,
         local_voter: Arc::new(Voter::new(config.own, config.endpoints.clone())),
     };
+
     let clock = node.clock;
     let client = PeerClient { node: node.clone(), controllers: controllers.clone() };
     let parts = ControllerParts {
@@ -159,6 +162,7 @@ pub fn start(start: QuorumArgs) -> std::io::Result<(QuorumHandle, ControllerHand
         controllers,
         publisher,
     };
+
     let thread = std::thread::Builder::new().name("quorum".to_owned());
     let thread =
         thread.spawn(move || essential::run("quorum", || role::run(parts, role, &inbox)))?;
@@ -250,11 +254,13 @@ impl QuorumDriver {
     fn run(mut self, inbox: &Receiver<Command>) -> (ControllerParts, Option<ControllerRole>) {
         self.watch_brokers();
         self.drain_outputs();
+
         while !self.stopping && !self.becomes_standby {
             self.busy.set(false);
             let event = self.next_event(inbox);
             self.busy.set(true);
             let woken = self.clock.now();
+
             match event {
                 Event::Closed => self.stopping = true,
                 Event::Timeout => self.handle_timeouts(),
@@ -270,9 +276,11 @@ impl QuorumDriver {
                     }
                 }
             }
+
             self.drain_outputs();
             self.recorder.record_busy_time(woken, self.clock.now());
         }
+
         if let Some(controller) = &mut self.controller {
             controller.resign();
         }
@@ -335,14 +343,17 @@ impl QuorumDriver {
                 break;
             }
         }
+
         self.execute_crash_events();
         self.start_snapshot_if_due();
+
         let mut status = status::build_status(&self.quorum, self.controller.as_ref(), &self.disk);
         status.changing_voters = self.voter_changes.is_in_progress();
         status.is_mixed = self.survey.has_kafka_voter();
         let leader = status.leader;
         let status = Arc::new(status);
         self.status.store(status.clone());
+
         if leader.is_some_and(|leader| leader != self.node.id()) {
             self.handover_waiter = None;
         }
@@ -392,6 +403,7 @@ impl QuorumDriver {
         for value in &proposal.values {
             batch.push_pair(Timestamp(now.wall.as_millis()), None, Some(value));
         }
+
         let proposed = batch
             .build()
             .map_err(|error| ProposeError::Batch(error.to_string()))

@@ -152,6 +152,7 @@ impl Forwarder {
                 tokio::time::timeout(LEADER_WAIT_TIMEOUT, controllers.wait_for_leader()).await;
             let leader = leader.map_err(|_| ForwardError::NoController)?;
             let address = controllers.address(node, leader).ok_or(ForwardError::NoController)?;
+
             let mut link = link.lock().await;
             let is_open = link.is_open_to(&address);
             let network = node.config.load().network.clone();
@@ -165,6 +166,7 @@ impl Forwarder {
                 () = controllers.wait_for_other_leader(leader) => return Err(ForwardError::NoController),
             };
             let connection = opened.inspect_err(|_| controllers.forget_address(leader))?;
+
             if !is_open {
                 api_versions.store(Some(Arc::new(connection.api_versions().api_keys.clone())));
             }
@@ -226,9 +228,11 @@ impl Forwarder {
                 tokio::time::sleep(BACKOFF).await;
             }
         };
+
         if let Ok(result) = tokio::time::timeout(timeout, attempts).await {
             return result;
         }
+
         // The connection may be dead. If the link is locked, it is being reopened anyway.
         if let Ok(mut link) = self.0.link.try_lock() {
             link.close();

@@ -149,10 +149,12 @@ pub fn tls_settings(
     settings.key_password.clone_from(&config.key_password);
     settings.key.clone_from(&config.key);
     settings.certificate_chain.clone_from(&config.key_store.certificates);
+
     settings.trust_store = config.trust_store.location.as_ref().map(PathBuf::from);
     settings.trust_store_type = config.trust_store.kind.parse()?;
     settings.trust_store_password.clone_from(&config.trust_store.password);
     settings.trust_certificates.clone_from(&config.trust_store.certificates);
+
     settings.protocols.clone_from(&config.protocols);
     settings.cipher_suites.clone_from(&config.cipher_suites);
     settings.client_auth = match config.client_auth {
@@ -163,6 +165,7 @@ pub fn tls_settings(
     settings.verify_host = config.checks_host;
     settings.allow_dn_changes = config.allows_dn_changes;
     settings.allow_san_changes = config.allows_san_changes;
+
     settings.crl_file = revocation.file.as_ref().map(PathBuf::from);
     settings.crl_fetcher = revocation.fetches.then_some(ottla_net::CRL_FETCHER);
     Ok(settings)

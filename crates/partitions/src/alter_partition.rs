@@ -132,6 +132,7 @@ impl<S: Storage> IsrChangeQueue<S> {
                 }
             }
         }
+
         let mut all_handled = true;
         for (key, partition, request) in batch {
             match responses.get(key).and_then(|result| parse_partition_response(result)) {
@@ -157,6 +158,7 @@ impl<S: Storage> IsrChangeQueue<S> {
                 }
             }
         }
+
         all_handled
     }
 }
@@ -202,6 +204,7 @@ fn build_request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> Alte
     let node_id = node.id();
     let node_epoch = node.registration.raw_epoch();
     let mut topics: Vec<TopicData> = Vec::new();
+
     for ((topic, partition), _, proposal) in batch {
         let member = |(node, epoch): &(NodeId, Option<BrokerEpoch>)| BrokerState {
             broker_id: node.to_wire(),
@@ -219,11 +222,13 @@ fn build_request<S: Storage>(node: &NodeContext, batch: &[IsrChange<S>]) -> Alte
             partition_epoch: proposal.partition_epoch.to_wire(),
             ..Default::default()
         };
+
         match topics.last_mut().filter(|last| last.topic_id == topic.0) {
             Some(last) => last.partitions.push(data),
             None => topics.push(TopicData { topic_id: topic.0, partitions: vec![data] }),
         }
     }
+
     AlterPartitionRequest { broker_id: node_id.to_wire(), broker_epoch: node_epoch, topics }
 }
 

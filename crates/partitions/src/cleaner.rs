@@ -343,7 +343,7 @@ fn compact<S: Storage>(
             ControlFlow::Continue(())
         }
     };
-    let replaced = replace_segments(cleaner, partition, (&mut job, &mut map), &mut pace);
+    let replaced = replace_segments(cleaner, partition, &mut job, &mut map, &mut pace);
     if low_on_space {
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
@@ -369,7 +369,8 @@ fn is_fully_replicated<S: Storage>(node: &NodeContext, partition: &Partition<S>)
 fn replace_segments<S: Storage>(
     cleaner: &Cleaner<S>,
     partition: &CompactionClaim<S>,
-    (job, map): (&mut CompactionJob<S>, &mut OffsetMap),
+    job: &mut CompactionJob<S>,
+    map: &mut OffsetMap,
     pace: ThrottleFn<'_>,
 ) -> Result<(), CompactionError> {
     job.build_offset_map(map, pace)?;

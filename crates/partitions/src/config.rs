@@ -130,25 +130,36 @@ fn partition_config(
     let overrides = overrides.unwrap_or_default();
     let layers = node.layers.load();
     let (mut config, ignored) = layers.topic_config(&overrides);
-    let tiering = TopicTieringConfig::resolve(layers.texts(), &overrides)
-        .filter(|_| may_be_tiered(topic) && TieringConfig::is_enabled(layers.texts()));
+
+    let tiering = match TopicTieringConfig::resolve(layers.texts(), &overrides) {
+        Some(tiering) if may_be_tiered(topic) && TieringConfig::is_enabled(layers.texts()) => {
+            Some(tiering)
+        }
+        _ => None,
+    };
+
     // It is the only index of the remote segments, so the broker's defaults must not delete its records.
     if topic.as_str() == ottla_tier::METADATA_TOPIC {
-        config.retention_age =
-            config.retention_age.filter(|_| overrides.contains_key("retention.ms"));
-        config.retention_bytes =
-            config.retention_bytes.filter(|_| overrides.contains_key("retention.bytes"));
+        if config.retention_age.is_some() && !overrides.contains_key("retention.ms") {
+            config.retention_age = None;
+        }
+        if config.retention_bytes.is_some() && !overrides.contains_key("retention.bytes") {
+            config.retention_bytes = None;
+        }
         config.cleanup.compact = false;
         // Local segments are deleted as soon as their copies are committed here.
         config.durability = ConfiguredDurability::Fsync;
     }
+
     // The controller rejects this combination, but a change of the broker's default policy can still cause it.
     if tiering.is_some() && std::mem::take(&mut config.cleanup.compact) {
         tracing::warn!(%topic, "not compacting a topic with remote.storage.enable=true");
     }
+
     for error in ignored {
         tracing::warn!(%topic, %error, "ignoring an invalid stored config");
     }
+
     let broker = node.config.load();
     PartitionConfig {
         log: Arc::new(log_config(&config, broker.validation, broker.producer_id_expiration)),

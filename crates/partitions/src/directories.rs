@@ -369,14 +369,17 @@ impl<S: Storage> LogDirectories<S> {
     pub fn directory_view(&self, index: usize) -> Option<DirectoryView> {
         let view = |dir: &DataDir<S>| {
             let path = dir.path.clone();
-            let Some(log) = dir.if_online().filter(|_| !dir.handle.is_hung()) else {
-                return DirectoryView {
-                    path,
-                    offline: true,
-                    total_bytes: -1,
-                    usable_bytes: -1,
-                    ..Default::default()
-                };
+            let log = match dir.if_online() {
+                Some(log) if !dir.handle.is_hung() => log,
+                _ => {
+                    return DirectoryView {
+                        path,
+                        offline: true,
+                        total_bytes: -1,
+                        usable_bytes: -1,
+                        ..Default::default()
+                    };
+                }
             };
 
             // Without writes, only this call can show that the directory hangs.
@@ -401,39 +404,51 @@ impl<S: Storage> LogDirectories<S> {
     pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) -> bool {
         let was_online: Vec<bool> = self.dirs.iter().map(|dir| !dir.is_offline()).collect();
         let mut failed = BTreeSet::new();
-        let epoch =
-            epoch.filter(|_| !self.has_lost_replicas_in_elr() && !self.has_refetching_replicas());
+        let must_omit_epoch =
+            epoch.is_some() && (self.has_lost_replicas_in_elr() || self.has_refetching_replicas());
+        let epoch = if must_omit_epoch { None } else { epoch };
+
         self.close_moves();
         for dir in &self.dirs {
             dir.handle.close();
         }
+
         let may_be_clean = |dir: &DataDir<S>| {
             !dir.is_offline()
                 && !dir.has_unclosed_log.load(Ordering::Acquire)
                 && Some(Path::new(&dir.path)) != unclean
         };
         let mut clean: Vec<bool> = self.dirs.iter().map(may_be_clean).collect();
-        for (dir, _) in self.shortages().into_iter().filter(|(_, it)| *it == Shortage::Space) {
+
+        for (dir, _) in
+            self.shortages().into_iter().filter(|(_, shortage)| *shortage == Shortage::Space)
+        {
             tracing::warn!(
                 dir,
                 "the disk is full: records are synced, but the next startup will recover the logs as after an \
                  unclean shutdown"
             );
         }
+
         for dir_index in self.close_partitions() {
             failed.insert(dir_index);
-            clean.get_mut(dir_index).into_iter().for_each(|clean| *clean = false);
+            if let Some(clean) = clean.get_mut(dir_index) {
+                *clean = false;
+            }
         }
+
         // Partitions that failed to open need the same checks at the next startup, so their directories get no marker.
         for dir_index in self.offline.lock().values().filter_map(OfflinePartition::dir_index) {
             if let Some(clean) = clean.get_mut(dir_index) {
                 *clean = false;
             }
         }
+
         // The marker would also hide a power loss that no election has taken into account yet.
         for (dir, clean) in self.dirs.iter().zip(&mut clean) {
             *clean &= !(dir.lost_power && self.has_incomplete_replicas());
         }
+
         for ((dir_index, dir), clean) in
             self.dirs.iter().enumerate().zip(&mut clean).filter(|(_, clean)| **clean)
         {
@@ -443,12 +458,17 @@ impl<S: Storage> LogDirectories<S> {
                 *clean = false;
             }
         }
+
         // A log whose deletion still fails was never closed, and the next startup will find it under its original name.
         // So its directory gets no marker.
         for dir_index in self.finish_deletions() {
-            clean.get_mut(dir_index).into_iter().for_each(|clean| *clean = false);
+            if let Some(clean) = clean.get_mut(dir_index) {
+                *clean = false;
+            }
         }
+
         (0..self.dirs.len()).for_each(|dir_index| self.write_checkpoints(dir_index));
+
         for ((dir_index, dir), _) in
             self.dirs.iter().enumerate().zip(clean).filter(|(_, clean)| *clean)
         {
@@ -458,8 +478,13 @@ impl<S: Storage> LogDirectories<S> {
                 self.has_metadata.load(Ordering::Acquire) && dir.are_all_logs_accounted_for();
             // The next startup trusts the checkpoints if it finds the marker, so they must have been written.
             let done = checked && dir.checkpoints.lock().last_writes_succeeded();
-            failed.extend((checked && !done).then_some(dir_index));
-            let Some(log) = dir.if_online().filter(|_| done) else { continue };
+            if checked && !done {
+                failed.insert(dir_index);
+            }
+            let Some(log) = dir.if_online() else { continue };
+            if !done {
+                continue;
+            }
 
             if let Err(error) = self.store_sizes(dir_index, log, epoch) {
                 tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
@@ -471,6 +496,7 @@ impl<S: Storage> LogDirectories<S> {
                 failed.insert(dir_index);
             }
         }
+
         self.dirs.iter().enumerate().zip(was_online).all(|((dir_index, dir), was_online)| {
             let is_full = dir.handle.shortage() == Some(Shortage::Space);
             !was_online || !dir.is_offline() && (is_full || !failed.contains(&dir_index))

@@ -57,10 +57,14 @@ impl PageCacheLoader {
 
     /// After a change of the limit, earlier reads finish under the old one.
     fn permits(&self, device: Device) -> Arc<Semaphore> {
-        let (threads, mut readers) = (self.io_threads.get(), self.readers.lock());
-        if let Some((permits, _)) = readers.get(&device).filter(|it| it.1 == threads) {
+        let threads = self.io_threads.get();
+        let mut readers = self.readers.lock();
+        if let Some((permits, sized_for)) = readers.get(&device)
+            && *sized_for == threads
+        {
             return permits.clone();
         }
+
         let permits = Arc::new(Semaphore::new(READS_PER_IO_THREAD * threads));
         readers.insert(device, (permits.clone(), threads));
         permits

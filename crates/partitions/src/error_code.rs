@@ -36,6 +36,7 @@ pub fn append_rejection(error: &AppendError) -> Rejection {
         | AppendError::Failed
         | AppendError::Disk { .. } => ErrorCode::KafkaStorageError,
     };
+
     match error.blame() {
         // The log directory already logs each shortage once.
         ErrorOrigin::Operator if Shortage::of(error).is_some() => Rejection::with_static_message(
@@ -93,6 +94,7 @@ fn records_rejection(rejected: &RecordsRefused) -> Rejection {
                 true => ErrorCode::InvalidTimestamp,
                 false => ErrorCode::InvalidRecord,
             };
+
             let text = "One or more records have been rejected".to_owned();
             let mut rejection = Rejection::with_message(code, text);
             rejection.record_errors = records

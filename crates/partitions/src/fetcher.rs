@@ -115,18 +115,22 @@ impl<S: Storage> FetcherTask<S> {
             // Sync newly followed partitions first: a fetch offset implies that all earlier records are durable, but
             // those from an earlier leader or from before a crash may not be.
             wait_until_durable(&self.apply_changes()).await;
+
             // An idle replica must not stay here after a move, because its next append could block on another disk.
             let moves = self.directories.completed_moves();
             if std::mem::replace(&mut known_moves, moves) != moves {
                 self.hand_over_moved(self.partitions.values());
                 continue;
             }
+
             self.update_read_ahead().await;
+
             // Read the clock once, so that a partition's pause cannot expire between the quota check and planning the
             // fetch.
             let now = self.node.clock.now();
             self.pause_throttled_partitions(now);
             self.pause_hung_partitions(now);
+
             let leader = self.leader;
             let partitions = &self.partitions;
             let read_ahead = &self.read_ahead;
@@ -145,6 +149,7 @@ impl<S: Storage> FetcherTask<S> {
                 self.wait_for_work().await;
                 continue;
             };
+
             // A partition can have left and rejoined this leader since the inbox was read.
             wait_until_durable(&unsynced).await;
             let is_durable = |partition: &Arc<Partition<S>>| {
@@ -155,6 +160,7 @@ impl<S: Storage> FetcherTask<S> {
                 self.restart_after_backoff().await;
                 continue;
             }
+
             let request = self.build_request(&plan);
             let Some(response) = self.fetch_unless_outdated(&request).await else { continue };
             match response {
@@ -271,6 +277,7 @@ impl<S: Storage> FetcherTask<S> {
         let config = self.node.config.load();
         let saturate_i32 = |bytes: u64| i32::try_from(bytes).unwrap_or(i32::MAX);
         let replication = &config.replication;
+
         let mut topics: Vec<(TopicId, Vec<FetchPartition>)> = Vec::new();
         for key in &plan.fetch {
             let Some(at) = self.core.last_sent_position(*key) else { continue };
@@ -288,6 +295,7 @@ impl<S: Storage> FetcherTask<S> {
                 None => topics.push((key.0, vec![partition])),
             }
         }
+
         let topics = topics.into_iter().map(|(topic, partitions)| FetchTopic {
             topic_id: topic.0,
             partitions: partitions.into_iter().collect(),
@@ -298,6 +306,7 @@ impl<S: Storage> FetcherTask<S> {
             partitions: vec![partition.to_wire()],
             ..Default::default()
         });
+
         // A delayed fetch would also delay the acknowledgement of the records that are being synced.
         let max_wait = self.read_ahead.is_empty().then_some(replication.fetch_wait_max);
         FetchRequest {
@@ -450,6 +459,7 @@ impl<S: Storage> FetcherTask<S> {
     ) -> FetchOutcome {
         let key = (partition.topic_id(), partition.topic_partition().partition);
         let bytes = fetched.records.len();
+
         match partition.append_with_gap_epochs(
             sent,
             fetched.clone(),
@@ -460,6 +470,7 @@ impl<S: Storage> FetcherTask<S> {
                 self.core.record_success(key);
                 self.core.mark_position_changed(key);
                 self.metrics.record_bytes(bytes);
+
                 let is_reassignment = bytes > 0
                     && partition.is_adding_replica(&self.node.image.load(), self.node.id());
                 self.stats.record_replication_in(bytes, is_reassignment);
@@ -468,6 +479,7 @@ impl<S: Storage> FetcherTask<S> {
                     let now = self.node.clock.now();
                     self.throttles.record(QuotaSide::Follower, bytes, config, now);
                 }
+
                 if has_appended { FetchOutcome::Appended } else { FetchOutcome::Nothing }
             }
             Err(FollowError::Moved) => {

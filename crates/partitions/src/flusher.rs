@@ -164,6 +164,7 @@ impl<S: Storage> Flusher<S> {
             load: parking_lot::Mutex::new((DiskLoad::default(), estimator)),
             io_threads: OnceLock::new(),
         });
+
         let worker = FlushWorker::new(inner.clone(), name);
         let thread = Thread::spawn(format!("flush-{name}"), move || {
             essential::run("flusher", || worker.run())

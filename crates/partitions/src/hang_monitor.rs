@@ -48,13 +48,19 @@ impl<S: Storage> HangMonitor<S> {
             let age = previous.get(&operation).map(|age| *age + HANG_CHECK_INTERVAL);
             *self.ages.entry(operation).or_insert_with(|| age.unwrap_or_default())
         };
+
         let mut longest: Vec<Duration> = Vec::new();
         for (dir_index, oldest) in directories.oldest_syncs().enumerate() {
             let age = oldest.map(|number| observe(Operation::Sync { dir_index, number }));
             longest.push(age.unwrap_or_default());
         }
+
         let mut locked = Vec::new();
-        partitions.visit(|it| locked.extend(it.lock_holder().map(|number| (it.clone(), number))));
+        partitions.visit(|partition| {
+            if let Some(number) = partition.lock_holder() {
+                locked.push((partition.clone(), number));
+            }
+        });
         for (partition, number) in locked {
             let age = observe(Operation::Lock { partition: partition.id(), number });
             if !age.is_zero() {
@@ -64,9 +70,11 @@ impl<S: Storage> HangMonitor<S> {
                 *longest = age.max(*longest);
             }
         }
+
         for (dir_index, age) in longest.into_iter().enumerate() {
             directories.set_responsiveness(dir_index, !age.is_zero(), self.timeout <= age);
         }
+
         if directories.hung_paths().next().is_some() {
             // Housekeeping normally does this, but the cleaner's scan may have blocked it on the hung disk.
             for partition in partitions.all().iter().filter(|partition| !partition.is_hung()) {
@@ -75,6 +83,7 @@ impl<S: Storage> HangMonitor<S> {
                 }
             }
         }
+
         isr_changes.retry_deferred();
         self.replicas.retry_deferred_metadata();
     }

@@ -125,6 +125,7 @@ impl<S: Storage> ReplicaManager<S> {
             host,
         )?;
         let directories = Arc::new(directories);
+
         let cleaner = Cleaner::new(node.clone(), partitions.clone(), directories.clone());
         let scrub = LogScrubber::new(node.clone(), partitions.clone(), directories.clone());
         let isr_changes = IsrChangeQueue::new(node.clone(), partitions.clone(), stats.clone());
@@ -134,6 +135,7 @@ impl<S: Storage> ReplicaManager<S> {
             throttles.clone(),
             stats.clone(),
         );
+
         Ok(Self {
             node,
             partitions,
@@ -176,7 +178,9 @@ impl<S: Storage> ReplicaManager<S> {
         if self.startup_aborted.load(Ordering::Acquire) {
             return;
         }
+
         self.delete_topics(&delta.topics_deleted);
+
         let local_node = self.node.id();
         let mut missing = Vec::new();
         let mut leaderless = false;
@@ -188,6 +192,7 @@ impl<S: Storage> ReplicaManager<S> {
                 self.delete_partition(&changed.topic, changed.partition);
                 continue;
             };
+
             self.directories.update_leaderless(id, Some(state));
             leaderless |= state.leader.is_none()
                 && (state.replicas.len() > 1 || !state.has_eligible_replica());
@@ -198,11 +203,13 @@ impl<S: Storage> ReplicaManager<S> {
                 None => missing.push((changed, state)),
             }
         }
+
         self.directories.sync_deletions();
         for (partition, state) in self.directories.open_partitions(&missing, image) {
             // Pass no previous state: a newly opened partition needs a fetcher even if its leader has not changed.
             self.update_partition(&partition, None, state, image);
         }
+
         self.directories.on_metadata_applied(delta, image);
         self.directories.report_possible_data_loss(delta);
         self.notify_of_inactive_brokers(delta, image);
@@ -246,7 +253,9 @@ impl<S: Storage> ReplicaManager<S> {
         image: &ClusterImage,
     ) {
         // If a failed log is recovered here, ignore its previous state, so that it is added to a fetcher again.
-        let before = before.filter(|_| !self.directories.recover_failed_log(partition));
+        let is_recovered = before.is_some() && self.directories.recover_failed_log(partition);
+        let before = if is_recovered { None } else { before };
+
         let replication = to_replication(state, self.node.id());
         let write_blocked = write_blocked_replicas(state, image);
         let is_write_blocked = write_blocked.contains(&self.node.id());
@@ -259,18 +268,22 @@ impl<S: Storage> ReplicaManager<S> {
         if is_restored && state.leader.is_none() {
             self.directories.resend_assignment(partition.id(), state);
         }
+
         partition.set_ineligible_followers(
             write_blocked.iter().copied().chain(lost_replicas(state)).collect(),
         );
         self.set_replication(partition, &replication, state);
+
         let awaited_repair = self.directories.awaits_repair(partition.id(), state);
         self.directories.continue_repair(partition, state);
         self.directories.reconcile_directory_with_image(partition, state, image);
+
         if self.directories.awaits_repair(partition.id(), state) {
             self.fetchers.follow(partition, None);
         } else {
             // A replica that was awaiting repair has no fetcher, so it needs one even if its leader has not changed.
-            self.follow_leader(partition, before.filter(|_| !awaited_repair), &replication);
+            let before = if awaited_repair { None } else { before };
+            self.follow_leader(partition, before, &replication);
         }
     }
 

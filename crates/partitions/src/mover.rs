@@ -104,17 +104,20 @@ fn run<S: Storage>(node: &NodeContext, directories: &LogDirectories<S>, stopped:
             if stopped.load(Ordering::Acquire) {
                 return;
             }
+
             let per_second = node.config.load().replication.alter_dirs_bytes_per_second;
             let allowed = throttle.allowed_bytes(node.clock.now(), per_second);
             let bytes = usize::try_from(allowed).unwrap_or(MAX_STEP_BYTES).min(MAX_STEP_BYTES);
             if bytes == 0 {
                 break;
             }
+
             if let MoveProgress::Copied(bytes) = directories.step_move(&entry, bytes) {
                 throttle.charge(bytes, node.clock.now(), per_second);
                 copied = true;
             }
         }
+
         if !copied {
             directories.mover_signal().wait((!idle).then_some(RETRY_INTERVAL));
         }

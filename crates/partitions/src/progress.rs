@@ -38,7 +38,8 @@ impl Progress {
 
     /// Counts a finished log.
     pub(crate) fn advance(&self) {
-        let (now, mut state) = (threads::now(), self.state.lock());
+        let now = threads::now();
+        let mut state = self.state.lock();
         let (done, reported) = &mut *state;
         *done += 1;
         if self.logs >= LOGS_MIN && now - *reported >= REPORT_INTERVAL {

@@ -60,10 +60,12 @@ impl BrokerTopicStats {
         let code = rejection.code;
         let topic_metrics = topic.map(|topic| self.get_or_create_topic_metrics(topic));
         let metrics = topic_metrics.as_ref().unwrap_or(&self.broker);
+
         metrics.mark(TopicEvent::Produce, 1);
         if is_unexpected_produce_error(code) {
             metrics.mark(TopicEvent::FailedProduce, 1);
         }
+
         match code {
             ErrorCode::MessageTooLarge => {
                 let bytes = u64::try_from(bytes).unwrap_or_default();

@@ -46,7 +46,9 @@ async fn run_scenarios(
 ) -> Result<Exit, Failure> {
     let segment = args.execution_segment.as_deref().map(parse_segment).transpose()?;
     let plan = read_plan(&args).map_err(to_failure)?;
-    if let Some(brokers) = plan.bootstrap_servers().filter(|_| !connection.brokers_given) {
+    if let Some(brokers) = plan.bootstrap_servers()
+        && !connection.brokers_given
+    {
         brokers.clone_into(&mut connection.brokers);
     } else {
         connection.check_default_brokers()?;

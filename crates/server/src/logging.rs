@@ -48,6 +48,7 @@ pub(crate) fn init(format: LogFormat, default: &str, colour: bool) -> Arc<dyn Lo
     let initial = initial.or_else(|| Targets::from_str(default).ok()).unwrap_or_default();
     // This library logs every retry, with a response that may repeat a session token. Ottla logs the final error.
     let initial = initial.with_target("object_store", LevelFilter::OFF);
+
     let (filter, handle) = reload::Layer::new(initial.clone());
     let layer = tracing_subscriber::fmt::layer::<Registry>().with_writer(std::io::stderr);
     let layer = match format {
@@ -58,6 +59,7 @@ pub(crate) fn init(format: LogFormat, default: &str, colour: bool) -> Arc<dyn Lo
     };
     // This fails only if logging is already initialized.
     let _ = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
+
     for (name, error) in errors {
         tracing::warn!(%error, "ignoring {name}; expected levels such as `info,ottla_log=debug`");
     }

@@ -50,6 +50,7 @@ async fn serve(mut options: StartOptions) -> Result<Exit, Failure> {
     for notice in &options.loaded.notices {
         tracing::warn!("{notice}");
     }
+
     options.cluster_id = ottla_cli::cluster_id_from_env();
     options.formatting = crate::storage::format_options_from_env(&options.loaded.config)?;
     if let (Some(formatting), Some(id)) = (&options.formatting, &options.cluster_id)
@@ -58,21 +59,25 @@ async fn serve(mut options: StartOptions) -> Result<Exit, Failure> {
     {
         tracing::warn!("{warning}");
     }
+
     let marker = StoppingMarker::new(&options.loaded.config);
     let console_scheme = console::node_scheme(&options.loaded);
     let Some(node) = start_node(options, PortSource::ListenersConfig, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
+
     notify_systemd("STATUS=waiting for the controllers and loading logs");
     for (name, address) in node.addresses() {
         tracing::info!("listening on {address} ({name})");
     }
+
     tokio::select! {
         biased;
         () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
         () = node.ready() => announce_ready(&node, console_scheme),
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
+
     tokio::select! {
         () = signals.wait_for_first_signal() => Ok(shut_down(node, &marker, signals).await),
         reason = node.failed() => Err(fatal_failure(&reason)),
@@ -148,14 +153,18 @@ async fn serve_dev_node(
 ) -> Result<Exit, Failure> {
     let mut signals = ShutdownSignals::new()?;
     let marker = StoppingMarker::new(&options.loaded.config);
-    let schemes = (console::http_scheme(&options.loaded), console::node_scheme(&options.loaded));
+    let http_scheme = console::http_scheme(&options.loaded);
+    let console_scheme = console::node_scheme(&options.loaded);
     let Some(node) = start_node(options, PortSource::PortFlag, &mut signals).await? else {
         return Ok(Exit::Interrupted);
     };
+
     tokio::select! {
         biased;
         () = signals.wait_for_first_signal() => return Ok(shut_down(node, &marker, signals).await),
-        () = node.ready() => print_dev_endpoints(&node, schemes, &data.path, format, terminal),
+        () = node.ready() => {
+            print_dev_endpoints(&node, http_scheme, console_scheme, &data.path, format, terminal);
+        }
         reason = node.failed() => return Err(fatal_failure(&reason)),
     }
     tokio::select! {
@@ -202,8 +211,10 @@ async fn start_node(
         Ok(_) => {}
         Err(error) => tracing::warn!(%error, "failed to raise the open-file limit"),
     }
+
     options.lookup = std::sync::Arc::new(ottla_cli::SystemLookup);
     options.console = Some(console::node_routes(&options.loaded)?);
+
     let marker = StoppingMarker::new(&options.loaded.config);
     let mut retries = StartRetries::new(marker.clone());
     loop {
@@ -247,6 +258,7 @@ async fn try_start(
             started
         }
     };
+
     match started {
         Ok(started) => Ok(Some(started)),
         Err(join_error) => Err(Failure::new(Exit::Failed, format!("startup failed: {join_error}"))),
@@ -255,7 +267,8 @@ async fn try_start(
 
 fn print_dev_endpoints(
     node: &Node,
-    (http_scheme, console_scheme): (&str, Option<&str>),
+    http_scheme: &str,
+    console_scheme: Option<&str>,
     data: &std::path::Path,
     format: DevFormat,
     terminal: Terminal,
@@ -266,6 +279,7 @@ fn print_dev_endpoints(
     let http = node.http_address().map(|address| address.to_string());
     let console =
         console_scheme.zip(node.http_address()).map(|(scheme, at)| console::url(scheme, at));
+
     let mut text = Text::default();
     match format {
         DevFormat::Json => {
@@ -292,6 +306,7 @@ fn print_dev_endpoints(
             text.line("Press Ctrl-C to stop.");
         }
     }
+
     if let Err(failure) = terminal.write_raw(text.into_string().as_bytes()) {
         terminal
             .warn(format!("the node is ready at {bootstrap}, but printing that failed: {failure}"));

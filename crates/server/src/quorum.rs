@@ -21,6 +21,7 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
     let loaded = read_settings(Some(&config.config), &config.overrides, false)?;
     let node = StoppedNode::lock(&loaded.config, *dry_run).map_err(to_failure)?;
     let plan = node.plan_recovery(&args.from, args.ignore_local);
+
     // A running controller is reported first, because it may make an unusable copy irrelevant.
     let running = probe(&loaded, &node, plan.as_ref().ok(), terminal).await?;
     if let Some(report) = running.iter().max_by_key(|report| report.leader) {
@@ -40,6 +41,7 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
         }
         terminal.warn(text);
     }
+
     let plan = plan.map_err(to_failure)?;
     let election =
         if args.keep_isr { RecoveryElection::RecordedIsr } else { RecoveryElection::LongestLog };
@@ -51,6 +53,7 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
              metadata is in __cluster_metadata-0.backupN-stray.",
         ));
     }
+
     let mut report = RecoveryReport::new(&loaded.config, &plan, args.keep_isr);
     if plan.is_done {
         report.outcome = Outcome::Unchanged;
@@ -62,11 +65,13 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
             write_stderr(&text.into_string());
         }
         terminal.confirm(*yes, &format!("Make node {} the only voter?", report.node))?;
+
         let backup = node.recover(&plan, election, wall_time()).map_err(to_failure)?;
         report.outcome = Outcome::Changed;
         report.backup = Some(backup.display().to_string());
         report.is_plan_shown = !yes;
     }
+
     terminal.print(&report)?;
     Ok(Exit::Ok)
 }
@@ -76,6 +81,7 @@ pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Resul
     if loaded.config.roles.controller {
         require_dynamic_controller(&loaded.config)?;
     }
+
     let node = StoppedNode::lock(&loaded.config, args.dry_run).map_err(to_failure)?;
     let running = probe(&loaded, &node, None, terminal).await?;
     let mut report = RejoinReport {
@@ -84,6 +90,7 @@ pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Resul
         backup: None,
         is_controller: loaded.config.roles.controller,
     };
+
     let needs_rejoin = node.needs_rejoin(&running).map_err(|error| match error {
         RecoveryError::Metadata(_) | RecoveryError::Quorum(_) => to_failure(error).with_hint(
             "If this node's metadata is corrupt, follow \"Recover one node\" in docs/quorum.md instead.",
@@ -98,6 +105,7 @@ pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Resul
         report.outcome = Outcome::Changed;
         report.backup = Some(backup.display().to_string());
     }
+
     terminal.print(&report)?;
     Ok(Exit::Ok)
 }
@@ -204,6 +212,7 @@ impl RecoveryReport {
     fn new(config: &BrokerConfig, plan: &RecoveryPlan, keep_isr: bool) -> Self {
         let copies: Vec<_> =
             std::iter::once(&plan.newest).chain(&plan.others).map(CopyRow::new).collect();
+
         let copy = &plan.newest.copy;
         let voters =
             copy.contents.control.voters.iter().flat_map(|it| it.keys()).map(|key| key.node);
@@ -212,6 +221,7 @@ impl RecoveryReport {
         let mut nodes: std::collections::BTreeSet<_> =
             registered.chain(voters).map(|id| id.0).collect();
         nodes.retain(|id| *id != config.node_id.0 && copies.iter().all(|copy| copy.node != *id));
+
         let skipped = plan.skipped.iter().map(|(part, cause)| match cause {
             Some(cause) => format!("{part}: {}", format_with_causes(cause)),
             None => part.clone(),
@@ -250,9 +260,11 @@ impl RecoveryReport {
         }
         text.table(&table);
         text.blank_line();
+
         for part in &self.skipped {
             text.line(format!("Skipped {part}"));
         }
+
         if !self.not_compared.is_empty() {
             let nodes: Vec<_> = self.not_compared.iter().map(u32::to_string).collect();
             text.line(format!(
@@ -262,6 +274,7 @@ impl RecoveryReport {
             text.line("If one has a higher epoch, or the same epoch and a higher end offset, pass its copy with --from.");
             text.blank_line();
         }
+
         text.line("Consequences of the recovery:");
         for consequence in &self.consequences {
             text.line(format!("- {consequence}"));

@@ -54,6 +54,7 @@ fn startup_failure(error: &StartError, ports: PortSource) -> Failure {
             "choose another port with --port, or omit --port to use any free port"
         }
     };
+
     match error {
         StartError::Bind(BindError::Refused { address, source, .. }) => {
             let hint = port_hint(source, address.port(), change_port_hint);
@@ -154,6 +155,7 @@ pub(crate) fn storage_failure(error: &StorageError) -> Failure {
         | StorageError::Disk { source, .. } => (Exit::Failed, disk_hint(source)),
         _ => return Failure::new(Exit::Failed, text),
     };
+
     Failure::new(exit, text).with_hint(hint)
 }
 
@@ -166,6 +168,7 @@ fn format_hint(entries: &[String], cluster: Option<&str>) -> String {
         "`ottla storage format --cluster-id {id} --ignore-formatted --config FILE`, with \
          --no-initial-controllers if controller.quorum.voters is not set"
     );
+
     if entries.iter().any(is_partition) {
         let id_note = if cluster.is_some() { "" } else { " Replace ID with the cluster id." };
         return format!(
@@ -173,18 +176,21 @@ fn format_hint(entries: &[String], cluster: Option<&str>) -> String {
              it: {format_command}.{id_note}"
         );
     }
+
     if !entries.is_empty() {
         return format!(
             "These are not broker files: set log.dirs to another directory. If they can stay there, formatting \
              does not touch them: {NEW_CLUSTER_COMMAND}."
         );
     }
+
     if cluster.is_some() {
         return format!(
             "This node's other directories are formatted. If this directory should contain data, check that its \
              disk is mounted; to add it as a new directory, run {format_command}."
         );
     }
+
     format!(
         "To create a single-node cluster, run {NEW_CLUSTER_COMMAND}. In a container, set CLUSTER_ID to format the \
          directory at startup, and also STORAGE_FORMAT_ARGS=--standalone if controller.quorum.voters is not set. \
@@ -201,6 +207,7 @@ fn disk_hint(error: &io::Error) -> &'static str {
         return "The file system does not support locks, so two nodes could write to the directory. On NFS, start \
              the lock service (rpc.statd) or mount with version 4; or set log.dirs to a local disk.";
     }
+
     match error.kind() {
         ErrorKind::PermissionDenied => {
             "This user has no write permission. Change the directory's owner (chown), or set log.dirs to a \

@@ -61,6 +61,7 @@ pub(crate) async fn check_standalone(
     {
         return Ok(None);
     }
+
     let warning = "--standalone creates a new quorum, so use it on only one controller; format the others in \
                    controller.quorum.bootstrap.servers with --no-initial-controllers";
     let running = match storage::find_running_controllers(loaded, cluster_id, None).await {
@@ -68,6 +69,7 @@ pub(crate) async fn check_standalone(
         // Key stores may be installed only after formatting.
         Err(error) => return Ok(Some(format!("{warning} (they were not contacted: {error})"))),
     };
+
     // A controller that is still waiting for its first quorum has epoch 0.
     let Some(member) = running.iter().find(|report| report.epoch.0 > 0) else {
         return Ok(Some(warning.to_owned()));
@@ -224,6 +226,7 @@ fn initial_voters(
              --no-initial-controllers cannot be used",
         ));
     }
+
     if args.standalone {
         if !config.roles.controller {
             return Err(Failure::usage(
@@ -242,6 +245,7 @@ fn initial_voters(
     if is_static {
         return Ok(InitialVoterSource::Static);
     }
+
     Err(Failure::usage("controller.quorum.voters is not set, and no argument specifies the initial voters")
         .with_hint(
             "Use --standalone to make this node the only controller, as in a single-node cluster; \
@@ -308,6 +312,7 @@ pub(crate) fn print_storage_info(
             },
         })
         .collect();
+
     let healthy = directories.iter().all(|directory| directory.state == "formatted");
     terminal.print(&InfoOutput { directories })?;
     Ok(if healthy { Exit::Ok } else { Exit::Failed })

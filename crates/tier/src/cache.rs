@@ -86,7 +86,8 @@ impl Cache {
     /// Returns an entry that a read needs, or starts its download.
     pub(crate) fn get(
         &mut self,
-        (partition, key): (PartitionId, CacheKey),
+        partition: PartitionId,
+        key: CacheKey,
         now: MonoTime,
         download: impl FnOnce() -> Download,
     ) -> Poll<Result<Cached, ReadError>> {
@@ -96,6 +97,7 @@ impl Cache {
         if let Some((error, _)) = self.failed.get(&key).filter(|(_, until)| now < *until) {
             return Poll::Ready(Err(error.clone()));
         }
+
         if !self.running.contains_key(&key) {
             let download = download();
             let fits = self.running_bytes + download.expected_bytes() <= self.limits.bytes / 2;
@@ -160,6 +162,7 @@ impl Cache {
         let Downloaded { key, result, .. } = downloaded;
         let Some((reserved, waiter)) = self.running.remove(&key) else { return Vec::new() };
         self.running_bytes -= reserved;
+
         match result {
             // It would evict everything, including itself, and be downloaded again.
             Ok(value) if self.limits.bytes < value.memory_bytes() => {
@@ -177,6 +180,7 @@ impl Cache {
             }
             Err(error) => _ = self.failed.insert(key, (error, now.after(RETRY_BACKOFF))),
         }
+
         let starved = match self.running.is_empty() {
             true => std::mem::take(&mut self.starved),
             // One download has freed space for about one other.

@@ -166,6 +166,7 @@ impl Download {
                 })
             }
         };
+
         let (bytes, result) = match fetched {
             Ok((bytes, decoded)) => (bytes, decoded.map_err(|failure| failure.of(&objects))),
             Err(error) => (0, Err(ReadError::Store(error))),

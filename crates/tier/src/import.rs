@@ -148,39 +148,48 @@ impl SourcePartition {
     ) -> Result<Option<Import>, ReadError> {
         let listed = current_manifests(keys);
         self.download_manifests(&listed, store).await?;
+
         let mut selected = Vec::new();
         let mut end = None;
         let mut limit = Offset(u64::MAX);
         let mut floor = Offset::ZERO;
         let mut known_states = std::mem::take(&mut self.states);
+
         // One topic has several directories if the key prefix was changed.
         let topic_id = |directory: &str| split_directory(directory).map(|(_, id)| id);
         let generations: Vec<_> = directories.chunk_by(|a, b| topic_id(a) == topic_id(b)).collect();
         for (generation, directories) in generations.into_iter().enumerate().rev() {
-            let members =
-                listed.iter().filter(|key| directories.iter().any(|it| it == key.directory));
+            let members = listed
+                .iter()
+                .filter(|key| directories.iter().any(|directory| directory == key.directory));
             let members: Vec<_> =
                 members.filter_map(|key| Some((key.stem, self.segments.get(key.stem)?))).collect();
+
             // The highest epoch has won all unclean elections, and its last segment lists the epochs before it.
-            let Some(&(stem, last)) =
-                members.iter().max_by_key(|(_, it)| (it.last_epoch(), it.offsets.end))
+            let Some(&(stem, last)) = members
+                .iter()
+                .max_by_key(|(_, segment)| (segment.last_epoch(), segment.offsets.end))
             else {
                 continue;
             };
+
             let state = match known_states.remove(&last.id) {
                 Some(state) => state,
                 None => download_state(stem, last, layout, store).await?,
             };
             let epochs = with_forgotten_epochs(&state, members.iter().map(|(_, segment)| *segment));
             let lineage = Lineage::new(&epochs, last.offsets.end.min(limit));
+
             let generation = u32::try_from(generation).unwrap_or(u32::MAX);
             for (stem, segment) in members {
                 let common = lineage.common_offsets(segment);
-                let common = Some(common.start.max(floor)..common.end).filter(|it| !it.is_empty());
-                selected.extend(common.map(|common| {
-                    (to_imported(segment, common.end, (topic, generation, stem)), common)
-                }));
+                let common = common.start.max(floor)..common.end;
+                if !common.is_empty() {
+                    let imported = to_imported(segment, common.end, topic, generation, stem);
+                    selected.push((imported, common));
+                }
             }
+
             // This generation has itself imported the offsets before its first own epoch.
             let own = state.leader_epochs().iter().find(|(epoch, _)| *epoch >= FIRST_OWN_EPOCH);
             limit = match state.leader_epochs().first() {
@@ -192,6 +201,7 @@ impl SourcePartition {
             end.get_or_insert_with(|| state.clone().into_imported(IMPORTED_EPOCH));
             self.states.insert(last.id, state);
         }
+
         Ok(end.and_then(|end| Import::new(selected, end)))
     }
 
@@ -323,11 +333,14 @@ async fn download_state(
 fn to_imported(
     source: &RemoteSegment,
     valid_to: Offset,
-    (topic, generation, stem): (TopicId, u32, &str),
+    topic: TopicId,
+    generation: u32,
+    stem: &str,
 ) -> RemoteSegment {
     let parts = [source.id, topic.0, Uuid::from_parts(valid_to.0, 0)];
     let id = parts.into_iter().fold(0, |id, part| id ^ u128::from_be_bytes(part.bytes()));
     let epochs = [(IMPORTED_EPOCH, source.offsets.start), (DISCARDED_EPOCH, valid_to)];
+
     let mut segment = RemoteSegment::new(Uuid(id.to_be_bytes()), source.offsets.clone(), &epochs);
     segment.max_timestamp = source.max_timestamp;
     segment.bytes = source.bytes;
@@ -389,12 +402,14 @@ impl Import {
             custom_metadata: None,
         };
         let is_live = |segment: &&RemoteSegment| log_start.max(self.start) < segment.offsets.end;
+
         let finished: BTreeSet<_> =
             known.iter().filter(|it| it.is_finished()).map(|it| it.id).collect();
         let wanted: BTreeSet<_> = self.segments.iter().map(|it| it.id).collect();
         let added = self.segments.iter().filter(is_live).filter(|it| !finished.contains(&it.id));
         let removed =
             known.iter().filter(is_live).filter(|it| it.is_imported() && !wanted.contains(&it.id));
+
         let added = added
             .map(|it| [Event::CopyStarted(it.clone()), update(it, SegmentState::CopyFinished)]);
         let removed = removed.map(|it| {
@@ -402,6 +417,7 @@ impl Import {
                 .map(|state| update(it, state))
         });
         let events: Vec<_> = added.chain(removed).collect();
+
         for batch in events.chunks(SEGMENTS_PER_COMMIT) {
             metadata.commit(partition, batch.as_flattened()).await?;
         }

@@ -63,12 +63,15 @@ pub async fn copy_segment_before<S: Storage>(
     segment.max_timestamp = local.max_timestamp;
     segment.bytes = u32::try_from(local.bytes).unwrap_or(u32::MAX);
     segment.has_no_aborts = local.indexes.transactions.is_empty();
+
     let keys = layout.keys(partition, &segment);
     let encoder =
         SegmentEncoder::new(layout, partition, &segment, local.is_compressed, metadata.author())
             .map_err(JobError::Encryption)?;
+
     let started = [Event::CopyStarted(segment.clone())];
     metadata.commit(partition, &started).await.map_err(JobError::Metadata)?;
+
     let error = match upload(&mut local, encoder, &keys, store).await {
         Ok(stored_bytes) => {
             segment.custom_metadata = layout.custom_metadata(&keys, stored_bytes);
@@ -86,6 +89,7 @@ pub async fn copy_segment_before<S: Storage>(
         }
         Err(error) => error,
     };
+
     // Free the space now. If this fails too, the deletion of the unfinished segment repeats it.
     match (store.delete(keys.all()).await, &error) {
         (Err(cause), JobError::Abandoned) => Err(JobError::Store(cause)),

@@ -133,23 +133,26 @@ impl Plan {
         if !log.is_tiered() {
             return Ok(false);
         }
+
         if self
             .earlier_start
             .is_some_and(|start| log.restore_start_before_tiering(start, self.has_held_records))
         {
             return Ok(true);
         }
+
         if log.leader_epochs().first() == self.lost_epochs.1.as_ref() {
             log.prepend_leader_epochs(&self.lost_epochs.0);
         }
         log.set_copied(self.copied.0.clone(), self.copied.1);
+
         let before = log.log_start_offset();
-        let epoch = replica.leader().map(|it| it.epoch());
-        match self.log_start.filter(|_| epoch == self.leader_epoch) {
-            Some(start) => {
+        let epoch = replica.leader().map(|leader| leader.epoch());
+        match self.log_start {
+            Some(start) if epoch == self.leader_epoch => {
                 Ok(before < replica.delete_records(start.min(replica.high_watermark()))?)
             }
-            None => Ok(false),
+            _ => Ok(false),
         }
     }
 
@@ -271,7 +274,7 @@ impl Planner {
         plan.log_start = starts.into_iter().flatten().max().filter(|start| log.log_start < *start);
         plan.leader_epoch = leader_epoch;
         if policy.mode == Mode::Enabled {
-            plan_copy(&mut plan, (view, copied_to), &leader, policy, now);
+            plan_copy(&mut plan, view, copied_to, &leader, policy, now);
         }
 
         let planned = view.closed.iter().find(|it| Some(it.offsets.start) == plan.copy);
@@ -304,12 +307,18 @@ impl Planner {
         for segment in segments.iter() {
             plan.stats.segments += 1;
             plan.stats.bytes += if segment.is_finished() { segment.bytes.into() } else { 0 };
+
             let is_held = policy.holds_segments && segment.state < SegmentState::DeleteStarted;
-            let Some(delay) = delay(segment).filter(|_| !is_held) else { continue };
+            let Some(delay) = delay(segment) else { continue };
+            if is_held {
+                continue;
+            }
+
             plan.stats.delete_lag_segments += 1;
             plan.stats.delete_lag_bytes += u64::from(segment.bytes);
             let since = known.get(&segment.id).copied().unwrap_or(now);
             self.unneeded_since.insert(segment.id, since);
+
             let due = since.after(match segment.state {
                 SegmentState::CopyStarted => delay.max(policy.upload_timeout),
                 SegmentState::CopyFinished => delay,
@@ -352,6 +361,7 @@ fn is_unneeded(
     if segment.state == SegmentState::DeleteStarted {
         return true;
     }
+
     // Only a later leader can have copied such a segment, and this one does not know its log.
     if Some(leader.epoch) < segment.last_epoch() {
         return false;
@@ -359,14 +369,17 @@ fn is_unneeded(
     if segment.offsets.end <= leader.isr_log_start {
         return true;
     }
+
     let common = log.lineage.common_offsets(segment);
     // In Kafka's catalog, a finished segment replaces the earlier ones with its start offset, even after its deletion.
     if segment.is_finished() && !common.is_empty() {
         return false;
     }
+
     // A replica outside the ISR may still have discarded records, and win another unclean election.
     let is_discarded = || leader.is_fully_replicated && log.lineage.contradicts(segment);
     let is_unused = common.end == segment.offsets.end && !common.is_empty() || is_discarded();
+
     // An unfinished copy may still finish just before its deletion starts, and other replicas would rely on it at once.
     // So other segments must hold everything that it shares with this log.
     let from = segment.offsets.start.max(leader.isr_log_start);
@@ -437,7 +450,8 @@ fn start_by_size(
 
 fn plan_copy(
     plan: &mut Plan,
-    (view, copied_to): (&ReplicaView, Offset),
+    view: &ReplicaView,
+    copied_to: Offset,
     leader: &LeaderView,
     policy: &Policy,
     now: Now,
@@ -447,9 +461,11 @@ fn plan_copy(
     plan.stats.copy_lag_segments = uncopied.len() as u64;
     plan.stats.copy_lag_bytes = uncopied.iter().map(|it| it.bytes).sum();
     plan.stats.oldest_uncopied = uncopied.first().map(|it| it.modified);
+
     let Some(next) = uncopied.first().filter(|it| it.offsets.end <= leader.stable_to) else {
         return;
     };
+
     let newer_bytes = view.local_bytes - next.bytes - copied.iter().map(|it| it.bytes).sum::<u64>();
     let is_due = match (policy.copy_lag, policy.copy_lag_bytes) {
         (None, None) => true,

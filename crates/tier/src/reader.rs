@@ -241,12 +241,12 @@ impl RemoteReader {
     ) -> Poll<Result<Arc<SegmentInfo>, ReadError>> {
         let key = CacheKey::Info(segment.id);
         let download = || self.download(partition, segment, key, Target::Info(segment.clone()));
-        self.state.lock().cache.get((partition.id(), key), now, download).map_ok(|cached| {
-            match cached {
+        self.state.lock().cache.get(partition.id(), key, now, download).map_ok(
+            |cached| match cached {
                 Cached::Info(info) => info,
                 Cached::Block(_) => unreachable!("the key determines the kind of entry"),
-            }
-        })
+            },
+        )
     }
 
     fn download(

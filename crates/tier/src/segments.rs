@@ -59,6 +59,7 @@ impl PartitionSegments {
                 if same_start.any(|it| it.id == segment.id) {
                     return false;
                 }
+
                 self.offsets_max = self.offsets_max.max(segment.offsets.end.since(start));
                 if self.segments.len() == self.segments.capacity() {
                     // Doubling would waste up to half of the memory.
@@ -72,6 +73,7 @@ impl PartitionSegments {
                 let is_expiring = SegmentState::CopyFinished < state && is_first();
                 let found = self.segments.get_mut(at).filter(|it| it.state.may_become(state));
                 let Some(segment) = found else { return false };
+
                 let deleted = (state == SegmentState::DeleteStarted).then(|| segment.clone());
                 if segment.is_finished() && is_expiring {
                     self.deleted_to = self.deleted_to.max(segment.offsets.end);
@@ -79,12 +81,16 @@ impl PartitionSegments {
                 segment.state = state;
                 segment.custom_metadata =
                     custom_metadata.or_else(|| segment.custom_metadata.take());
+
                 if state == SegmentState::DeleteFinished {
                     self.segments.remove(at);
                 }
-                deleted.into_iter().for_each(|segment| self.remember_deleted(segment));
+                if let Some(segment) = deleted {
+                    self.remember_deleted(segment);
+                }
             }
         }
+
         self.version += 1;
         true
     }
@@ -165,8 +171,8 @@ impl PartitionSegments {
     fn deleted_epoch_before(&self, offset: Offset, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         self.deleted_near(&(offset..offset)).find_map(|segment| {
             let epoch_of = |offset: Offset| {
-                let found = epoch_at(segment.epochs(), offset);
-                found.filter(|_| offset < segment.offsets.end).map(|(epoch, _)| epoch)
+                let (epoch, _) = epoch_at(segment.epochs(), offset)?;
+                (offset < segment.offsets.end).then_some(epoch)
             };
             epoch_of(Offset(offset.0.checked_sub(1)?))
                 .filter(|before| *before == epoch || epoch_of(offset) == Some(epoch))
@@ -235,14 +241,17 @@ impl PartitionSegments {
             let candidates = self.containing(last).filter_map(|segment| {
                 let (epoch, _) = epoch_at(segment.epochs(), last)
                     .filter(|(epoch, _)| *epoch != DISCARDED_EPOCH || !segment.is_imported())?;
-                let overlapping =
-                    epoch_at(segment.epochs(), start).filter(|_| start < segment.offsets.end);
-                let agrees = overlapping.is_some_and(|(other, _)| Some(other) == next_epoch);
+                let agrees = match epoch_at(segment.epochs(), start) {
+                    Some((other, _)) if start < segment.offsets.end => Some(other) == next_epoch,
+                    _ => false,
+                };
                 let fits = next_epoch.is_none_or(|next| epoch <= next)
                     && proven.is_none_or(|proven| epoch == proven);
                 fits.then_some((agrees, epoch, segment))
             });
-            let Some((.., segment)) = candidates.max_by_key(|it| (it.0, it.1)) else { break };
+            let best = candidates.max_by_key(|&(agrees, epoch, _)| (agrees, epoch));
+            let Some((.., segment)) = best else { break };
+
             for &(epoch, first) in segment.epochs().iter().rev().filter(|(_, first)| *first <= last)
             {
                 epochs.pop_if(|later: &mut (LeaderEpoch, Offset)| later.0 == epoch);
@@ -251,6 +260,7 @@ impl PartitionSegments {
                 start = first;
             }
         }
+
         epochs.reverse();
         epochs
     }

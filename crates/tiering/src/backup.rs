@@ -46,7 +46,11 @@ pub(crate) async fn run(context: Arc<Context>) {
 
 /// Returns `None` unless this broker is responsible for the backup.
 fn backup_key(context: &Context, image: &ClusterImage) -> Option<String> {
-    let topic = image.topic(METADATA_TOPIC).filter(|_| !context.node.may_be_fenced())?;
+    let topic = image.topic(METADATA_TOPIC)?;
+    if context.node.may_be_fenced() {
+        return None;
+    }
+
     let is_leader = topic.partitions.get(&PartitionIndex(0))?.leader == Some(context.node.id());
     is_leader.then(|| Backup::key(&context.layout.key_prefix, topic.id))
 }

@@ -131,7 +131,8 @@ impl Context {
         subject: &dyn std::fmt::Display,
         error: &(dyn std::error::Error + 'static),
     ) {
-        let (now, mut warnings) = (self.node.clock.now(), self.warnings.lock());
+        let now = self.node.clock.now();
+        let mut warnings = self.warnings.lock();
         let (next, count) = warnings.entry(problem).or_default();
         if now < *next {
             *count += 1;
@@ -140,6 +141,7 @@ impl Context {
         *next = now.after(WARNING_INTERVAL);
         let suppressed = Some(std::mem::take(count)).filter(|count| *count > 0);
         drop(warnings);
+
         let mut error = format_with_causes(error);
         let prefix = &self.layout.key_prefix;
         if self.config().masks_key_prefix && !prefix.is_empty() {
@@ -155,6 +157,7 @@ impl Context {
                 .replace(prefix, "<prefix>/")
                 .replace(&prefix.bytes().map(escape).collect::<String>(), "<prefix>/");
         }
+
         tracing::warn!(partition = %subject, %error, suppressed, "{problem}");
     }
 }

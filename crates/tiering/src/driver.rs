@@ -139,36 +139,39 @@ impl Tracked {
 
     /// Cancels the jobs if the leader epoch has changed, or tiering was enabled or disabled.
     fn follow_role(&mut self, leader_epoch: Option<LeaderEpoch>, policy: &Policy) {
-        let role = (leader_epoch, policy.mode == Mode::Disabled);
-        if role != (self.leader_epoch, self.is_disabled) {
+        let is_disabled = policy.mode == Mode::Disabled;
+        if leader_epoch != self.leader_epoch || is_disabled != self.is_disabled {
             self.cancel_jobs();
         }
-        (self.leader_epoch, self.is_disabled) = role;
-        match self
-            .replica
-            .clone()
-            .filter(|_| leader_epoch.is_some() && policy.mode == Mode::ReadOnly)
+        self.leader_epoch = leader_epoch;
+        self.is_disabled = is_disabled;
+
+        if let Some(replica) = self.replica.clone()
+            && leader_epoch.is_some()
+            && policy.mode == Mode::ReadOnly
         {
-            Some(replica) => {
-                _ = self.importer.get_or_insert_with(|| (Importer::new(replica), MonoTime::ZERO))
-            }
-            None => {
-                self.importer = None;
-                self.import.cancel();
-            }
+            self.importer.get_or_insert_with(|| (Importer::new(replica), MonoTime::ZERO));
+        } else {
+            self.importer = None;
+            self.import.cancel();
         }
     }
 
     /// Drops the plan. The replica then keeps all its local segments.
     fn suspend(&mut self) {
         self.plan = Plan::default();
-        if let Some(replica) = self.replica.clone().filter(|_| self.has_running_job()) {
+        if let Some(replica) = self.replica.clone()
+            && self.has_running_job()
+        {
             self.follow_role(
                 replica.tier_view().and_then(|view| view.leader_epoch()),
                 &replica.tier_policy(),
             );
         }
-        if let Some(replica) = self.replica.as_ref().filter(|_| self.inputs.take().is_some()) {
+
+        if let Some(replica) = &self.replica
+            && self.inputs.take().is_some()
+        {
             replica.apply_tier_plan(&self.plan);
         }
         self.inputs = None;
@@ -179,14 +182,19 @@ impl Tracked {
         let id = self.name.id();
         let now = context.node.clock.mono_and_wall();
         let config = context.config();
-        let fingerprint =
-            self.replica.as_ref().map_or(Some(0), |replica| replica.tier_fingerprint());
-        let Some(fingerprint) =
-            fingerprint.filter(|_| self.is_found && context.metadata.is_current(id))
-        else {
-            self.suspend();
-            return false;
+
+        let fingerprint = match &self.replica {
+            Some(replica) => replica.tier_fingerprint(),
+            None => Some(0),
         };
+        let fingerprint = match fingerprint {
+            Some(fingerprint) if self.is_found && context.metadata.is_current(id) => fingerprint,
+            _ => {
+                self.suspend();
+                return false;
+            }
+        };
+
         let mut policy =
             self.replica.as_ref().map(|replica| replica.tier_policy()).unwrap_or_default();
         if self.replica.is_none() {
@@ -196,6 +204,7 @@ impl Tracked {
         }
         policy.upload_timeout = config.upload_timeout;
         policy.discard_delay = DISCARD_DELAY;
+
         let segments = context.metadata.segments(id);
         if policy.mode == Mode::Disabled {
             self.copy_check = CopyCheck::default();
@@ -208,6 +217,7 @@ impl Tracked {
         if inputs == self.inputs && now.mono < self.replan_at {
             return false;
         }
+
         self.plan = match self.replica.as_ref().map(|replica| replica.tier_view()) {
             None => self.planner.plan_for_deleted_topic(&segments, &policy, now.mono),
             Some(None) => Plan::default(),
@@ -222,8 +232,9 @@ impl Tracked {
 
         self.planning_time = context.node.clock.now().since(now.mono);
         let interval_end = now.mono.after(config.task_interval);
-        (self.inputs, self.replan_at) =
-            (inputs, self.plan.next_change.map_or(interval_end, |at| at.min(interval_end)));
+        self.inputs = inputs;
+        self.replan_at = self.plan.next_change.map_or(interval_end, |at| at.min(interval_end));
+
         let Some(replica) = &self.replica else { return false };
         // The partition logs a failure, and the next plan or append repeats the call.
         if self.leader_epoch.is_some() && replica.abort_ownerless_transactions(now.wall).is_err() {
@@ -237,21 +248,21 @@ impl Tracked {
         match kind {
             // Its copies would block, and leave no slot for the other disks.
             JobKind::Copy if self.is_hung() => None,
-            JobKind::Copy => self
-                .plan
-                .copy
-                .and(self.plan.stats.oldest_uncopied)
-                .filter(|_| self.copy.may_start(now)),
+            JobKind::Copy => {
+                let oldest = self.plan.copy.and(self.plan.stats.oldest_uncopied)?;
+                self.copy.may_start(now).then_some(oldest)
+            }
             JobKind::Deletion => (!self.plan.delete.is_empty() && self.deletion.may_start(now))
                 .then(WallTime::default),
             JobKind::CopyCheck => {
                 (self.plan.next_copy.is_some() && self.check.may_start(now)).then(WallTime::default)
             }
             JobKind::Import => {
-                let (_, due) = self
-                    .importer
-                    .as_ref()
-                    .filter(|_| self.inputs.is_some() && self.import.may_start(now))?;
+                let (_, due) = self.importer.as_ref()?;
+                if self.inputs.is_none() || !self.import.may_start(now) {
+                    return None;
+                }
+
                 // The longest wait comes first, or the last partitions might never get a turn.
                 (*due <= now).then(|| WallTime::default().plus(due.since(MonoTime::ZERO)))
             }
@@ -352,15 +363,18 @@ impl Driver {
 
     fn find_partitions(&mut self) {
         self.tracked.values_mut().for_each(|tracked| tracked.is_found = false);
-        let has_work = |it: &Arc<Partition>| {
-            it.tier_policy().mode != Mode::Disabled
-                || !self.context.metadata.segments(it.id()).is_empty()
+
+        let has_work = |replica: &Arc<Partition>| {
+            replica.tier_policy().mode != Mode::Disabled
+                || !self.context.metadata.segments(replica.id()).is_empty()
         };
         let local = self.replicas.partitions.all().into_iter().filter(has_work);
-        let local = local.map(|it| {
-            (TopicIdPartition::new(it.topic_id(), it.topic_partition().clone()), Some(it))
+        let local = local.map(|replica| {
+            let name = TopicIdPartition::new(replica.topic_id(), replica.topic_partition().clone());
+            (name, Some(replica))
         });
         let deleted = find_deleted_partitions(&self.context).into_iter().map(|name| (name, None));
+
         for (name, replica) in local.chain(deleted) {
             let tracked = self.tracked.entry(name.id()).or_insert_with(|| Tracked::new(name));
             if tracked.replica.as_ref().map(Arc::as_ptr) != replica.as_ref().map(Arc::as_ptr) {
@@ -371,7 +385,9 @@ impl Driver {
                 tracked.planner = Planner::default();
                 tracked.importer = None;
             }
-            if let Some(replica) = tracked.replica.as_ref().filter(|_| !tracked.is_attached) {
+            if let Some(replica) = &tracked.replica
+                && !tracked.is_attached
+            {
                 tracked.is_attached = replica.attach_remote_storage(self.reads.clone());
             }
             tracked.is_found = true;
@@ -430,13 +446,16 @@ impl Driver {
         if kind == JobKind::Copy {
             self.outage.record(id.0, outcome, now, self.context.config().retry_backoff.1);
         }
+
         // No later segment is copied until the scrubber has repaired this one.
-        if let Some(replica) = tracked.replica.clone().filter(|_| outcome == Outcome::Unreadable)
+        if let Some(replica) = tracked.replica.clone()
+            && outcome == Outcome::Unreadable
             && tracked.scrub_at <= now
             && self.replicas.scrub.start_partition(replica)
         {
             tracked.scrub_at = now.after(SCRUB_INTERVAL);
         }
+
         self.replan(id);
     }
 

@@ -38,6 +38,7 @@ fn register_counters(context: &Context) {
         &table::REMOTE_RESTART_ERRORS,
     ];
     meters.into_iter().for_each(|meter| metrics.meter(meter, &[]).mark(0));
+
     for counter in [
         &table::TIER_INVALID_RECORDS,
         &table::TIER_DOWNLOADED_BYTES,
@@ -46,6 +47,7 @@ fn register_counters(context: &Context) {
     ] {
         metrics.counter(counter, &[]).add(0);
     }
+
     metrics.histogram(&table::REMOTE_READER_TIME, &[]);
     for operation in ["download", "upload", "delete"] {
         metrics
@@ -117,15 +119,18 @@ impl Gauges {
     pub(crate) fn register(context: &Arc<Context>) -> Self {
         register_counters(context);
         let metrics = &context.node.metrics;
+
         let percentages = Arc::<Mutex<Percentages>>::default();
         let rows = percentages.clone();
         metrics.register_gauge_table(
             &[&table::RETENTION_PERCENT, &table::LOCAL_RETENTION_PERCENT],
             move || {
-                let (rows, mut labels) = (rows.lock(), LabelTable::default());
-                rows.iter().for_each(|(it, _)| {
-                    labels.push(&[("topic", &it.topic), ("partition", &it.partition)])
-                });
+                let rows = rows.lock();
+                let mut labels = LabelTable::default();
+                for (name, _) in rows.iter() {
+                    labels.push(&[("topic", &name.topic), ("partition", &name.partition)]);
+                }
+
                 let values = rows
                     .iter()
                     .map(|(_, [total, _])| *total)
@@ -133,6 +138,7 @@ impl Gauges {
                 Columns::new(Arc::new(labels), values.collect())
             },
         );
+
         let throttles = [
             &table::REMOTE_COPY_THROTTLE_AVG,
             &table::REMOTE_COPY_THROTTLE_MAX,
@@ -151,6 +157,7 @@ impl Gauges {
                     .map_or(0.0, |(mean, max)| if at % 2 == 0 { mean } else { max })
             });
         }
+
         Self { topics: BTreeSet::new(), percentages }
     }
 
@@ -167,6 +174,7 @@ impl Gauges {
         let now = context.node.clock.wall();
         let mut oldest = now;
         let mut percents = Vec::new();
+
         self.topics.clear();
         for PartitionReport {
             partition,
@@ -179,6 +187,7 @@ impl Gauges {
         {
             stale += u64::from(is_stale);
             let Some(stats) = stats else { continue };
+
             let topic = &partition.topic;
             self.topics.insert(topic.clone());
             percents.extend(percentages(stats, size_limits).map(|it| (partition.clone(), it)));
@@ -187,11 +196,16 @@ impl Gauges {
                     .zip(values(stats, planning_time))
                     .for_each(|(sum, value)| *sum += value);
             }
+
             missing += stats.missing_offsets;
-            oldest =
-                stats.oldest_uncopied.filter(|_| is_copy_due).map_or(oldest, |it| it.min(oldest));
+            if let Some(uncopied) = stats.oldest_uncopied
+                && is_copy_due
+            {
+                oldest = uncopied.min(oldest);
+            }
         }
         *self.percentages.lock() = percents;
+
         let metrics = &context.node.metrics;
         let image = context.node.image.load();
         let set =
@@ -200,9 +214,11 @@ impl Gauges {
         set(&table::TIER_MISSING_OFFSETS, &[], missing);
         set(&table::TIER_STALE_PARTITIONS, &[], stale);
         set(&table::TIER_COPY_LAG, &[], now.as_millis().abs_diff(oldest.as_millis()) / 1000);
+
         let cache = context.reader.stats();
         set(&table::TIER_CACHE_BYTES, &[], cache.bytes as u64);
         set(&table::REMOTE_READER_QUEUE, &[], cache.downloads as u64);
+
         for (topic, sums) in by_topic.iter().filter(|(topic, _)| image.topic(topic).is_some()) {
             for (gauge, value) in PER_TOPIC.into_iter().zip(sums) {
                 metrics.gauge(gauge, &[("topic", topic.as_str())]).set(value.cast_signed());

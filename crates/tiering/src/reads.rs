@@ -68,25 +68,29 @@ impl RemoteReads {
                     // The broker is stopping.
                     Err(_) => return,
                 };
+
                 context
                     .node
                     .metrics
                     .histogram(&table::REMOTE_READER_TIME, &[])
                     .record_time(context.node.clock.now().since(started));
+
                 let to_wake = context.reader.complete(downloaded, context.node.clock.now());
                 let Some(partitions) = context.partitions.upgrade() else { return };
                 to_wake
                     .into_iter()
                     .filter_map(|id| partitions.by_id(id))
-                    .for_each(|it| it.wake_readers());
+                    .for_each(|partition| partition.wake_readers());
             });
         }
+
         read.map_err(|error| {
             if matches!(error, ReadError::Missing(_))
                 && !self.context.metadata.is_current(partition.id())
             {
                 return REMOTE_NOT_READY;
             }
+
             self.context.mark(errors, partition, 1);
             // Each text has its own rate limit, so that one cause does not hide another.
             let problem = match error {
@@ -140,20 +144,24 @@ impl RemoteStorage for RemoteReads {
         if context.fetch_throttle.delay().is_some() {
             return Poll::Pending;
         }
+
         // Consumers that do not read their responses must not stop the others, so each fetch still gets one batch.
         let mut request = request.clone();
         if context.config().cache_bytes < self.unsent_bytes.load(Relaxed) as u64 {
             request.max_bytes = 0;
         }
+
         let segments = context.metadata.segments(partition.id());
         let read =
             context.reader.read(RemoteLog::new(log, &segments), &request, context.node.clock.now());
         let read = ready!(self.finish(partition, &table::REMOTE_FETCH_ERRORS, read));
         context.mark(&table::REMOTE_FETCH_REQUESTS, partition, 1);
+
         let mut found = read?;
         let len = found.size_bytes();
         context.mark(&table::REMOTE_FETCH_BYTES, partition, len as u64);
         context.fetch_throttle.record(len);
+
         self.unsent_bytes.fetch_add(len, Relaxed);
         for part in &mut found.parts {
             let records = if part.len() < SHARED_BYTES_MIN {

@@ -78,15 +78,18 @@ impl TieredStorage {
         find_removed_topics: FindRemovedTopics,
     ) -> std::io::Result<Self> {
         tracing::info!(store = ?store.bucket, "tiered storage is enabled");
+
         let threads = std::thread::available_parallelism()
             .map_or(2, |cores| cores.get().clamp(2, THREADS_MAX));
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(2).thread_name("tiering").enable_all().build()?;
         builder.worker_threads(threads).thread_name("tier-transfer");
         let transfers = builder.on_thread_start(lower_priority).build()?;
+
         let controller = forwarder.with_own_connection("tiering");
         let handles = [&runtime, &transfers].map(|it| it.handle().clone());
         let context = Context::new(store, replicas, controller, handles);
+
         runtime.spawn(essential::task(
             "remote log metadata",
             crate::metadata::consume(context.clone()),
@@ -96,10 +99,12 @@ impl TieredStorage {
             "topic deletions",
             crate::deleted_topics::record_deletions(context.clone(), find_removed_topics),
         ));
+
         let (sender, receiver) = mpsc::channel();
         let driver = Driver::new(context.clone(), replicas.clone(), sender.clone());
         let driver =
             runtime.spawn_blocking(move || essential::run("tiering", || driver.run(&receiver)));
+
         Ok(Self {
             context,
             driver: sender,

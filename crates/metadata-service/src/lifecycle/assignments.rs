@@ -25,6 +25,7 @@ pub(super) async fn run(replicas: Arc<ReplicaManager>, forwarder: Forwarder) {
         if assignments.is_empty() {
             continue;
         }
+
         let request = AssignReplicasToDirsRequest {
             broker_id: node.id().to_wire(),
             broker_epoch: epoch,
@@ -33,7 +34,8 @@ pub(super) async fn run(replicas: Arc<ReplicaManager>, forwarder: Forwarder) {
         let retries = match send(&forwarder, &request).await {
             Ok(codes) => {
                 is_failing = false;
-                let code = |it: &Assignment| codes.get(it).copied().unwrap_or_default();
+                let code =
+                    |assignment: &Assignment| codes.get(assignment).copied().unwrap_or_default();
                 let (accepted, rejected): (Vec<_>, Vec<_>) =
                     assignments.into_iter().partition(|assignment| code(assignment) == 0);
                 directories.on_assignments_accepted(&accepted);
@@ -47,6 +49,7 @@ pub(super) async fn run(replicas: Arc<ReplicaManager>, forwarder: Forwarder) {
                 assignments
             }
         };
+
         if !retries.is_empty() {
             tokio::time::sleep(BACKOFF_MAX).await;
             directories.requeue_assignments(retries);
@@ -63,7 +66,9 @@ async fn wait_until_accepted(node: &NodeContext) -> i64 {
         let registration = image.broker(node.id()).filter(|broker| {
             broker.incarnation == node.identity.incarnation && !broker.directories.is_empty()
         });
-        if let Some(registration) = registration.filter(|_| supports_directories(node)) {
+        if let Some(registration) = registration
+            && supports_directories(node)
+        {
             return registration.epoch.to_wire();
         }
         published.changed().await.expect("the node owns the sender");

@@ -104,11 +104,15 @@ async fn run_epoch(mut driver: Driver, quorum: &QuorumHandle, controller: &Contr
         if !driver.is_due(committed) {
             continue;
         }
-        let requests;
-        (requests, driver) = match tokio::task::spawn_blocking(|| (driver.step(), driver)).await {
-            Ok(result) => result,
+
+        let requests = match tokio::task::spawn_blocking(|| (driver.step(), driver)).await {
+            Ok((requests, returned)) => {
+                driver = returned;
+                requests
+            }
             Err(error) => return tracing::error!(%error, "the balancer failed, and is restarted"),
         };
+
         for request in requests {
             // Later requests depend on earlier ones: a reassignment must not start without its throttle.
             if !is_current()

@@ -58,6 +58,7 @@ impl QuorumDriver {
                     // at the next offset. Propose the controller's pending batches first: their offsets are fixed.
                     self.propose_decisions();
                 }
+
                 match self.quorum.handle(now, Input::Message(message)) {
                     Ok(()) => {}
                     Err(error) => match error.blame() {
@@ -88,7 +89,8 @@ impl QuorumDriver {
             Command::Hello(hello) => self.handle_hello(hello),
             Command::Fetched(_) => unreachable!("only observers fetch"),
             Command::HandOver(waiter) => {
-                self.handover_waiter = Some(waiter).filter(|_| self.quorum.resign(now));
+                let has_resigned = self.quorum.resign(now);
+                self.handover_waiter = has_resigned.then_some(waiter);
             }
             Command::Withdraw(waiter) => self.withdraw(waiter),
             Command::Stop => self.stopping = true,

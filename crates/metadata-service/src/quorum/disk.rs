@@ -276,14 +276,19 @@ impl MetadataDisk {
         let start_epoch = self.oldest_snapshot.filter(|it| it.end == start).map(|it| it.epoch);
         let is_at_start =
             from.end == start && (start == Offset::ZERO || start_epoch == Some(from.epoch));
+
         if !is_at_start {
             let known = log.end_offset_for_epoch(from.epoch).filter(|it| start < it.end_offset);
-            let Some(known) = known.filter(|_| start < from.end) else { return Ok(None) };
+            let Some(known) = known else { return Ok(None) };
+            if from.end <= start {
+                return Ok(None);
+            }
             if known.epoch != from.epoch || known.end_offset < from.end {
                 let agreed = OffsetAndEpoch { end: known.end_offset, epoch: known.epoch };
                 return Ok(Some(FetchOutcome::Diverging(agreed)));
             }
         }
+
         Ok(Some(FetchOutcome::Records(log.read_bytes(from.end, REPLAY_BYTES, end)?)))
     }
 
@@ -403,6 +408,7 @@ impl MetadataDisk {
                 None => log.log_start_offset(),
             })
         })?;
+
         let start = match self.snapshot {
             Some(snapshot) if truncation_offset < snapshot.end => {
                 return Err(MetadataDiskError::Lost { snapshot, agreed });
@@ -410,6 +416,7 @@ impl MetadataDisk {
             Some(snapshot) => self.load_snapshot(snapshot)?,
             None => LoadedSnapshot::empty(),
         };
+
         let replayed = self.modify_log(now, |log| {
             if truncation_offset == Offset::ZERO {
                 log.truncate_fully(truncation_offset, now)?;
@@ -420,6 +427,7 @@ impl MetadataDisk {
             replay(log, &mut state)?;
             Ok(state)
         })?;
+
         self.image = replayed.image;
         self.last_timestamp = replayed.last_timestamp;
         self.bootstrap = replayed.bootstrap;

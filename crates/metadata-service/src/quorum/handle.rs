@@ -313,7 +313,8 @@ impl QuorumHandle {
     /// Identifies the thread's current busy period; it stays the same while a disk call blocks. `None` if the thread is
     /// idle or waiting for free space.
     pub(crate) fn busy_period(&self) -> Option<u64> {
-        self.busy.busy_period().filter(|_| self.space.stalled_by().is_none())
+        let period = self.busy.busy_period()?;
+        if self.space.stalled_by().is_some() { None } else { Some(period) }
     }
 
     /// Whether this node is a standby that has not caught up with the leader, or has stalled since.

@@ -90,6 +90,7 @@ fn build_request(
         high_watermark: Offset::option_to_wire(position.high_watermark),
         ..Default::default()
     };
+
     FetchRequest {
         cluster_id: Some(Str::from(node.cluster_id())),
         replica_state: ReplicaState {
@@ -143,6 +144,7 @@ fn parse_outcome(partition: PartitionData) -> Result<FetchOutcome, FetchError> {
         ) => return Ok(FetchOutcome::NotLeader),
         _ => return Err(error_from_code(partition.error_code)),
     }
+
     let log_position = |end: i64, epoch: i32| {
         Some(OffsetAndEpoch { end: Offset::from_wire(end)?, epoch: LeaderEpoch::from_wire(epoch)? })
     };
@@ -154,6 +156,7 @@ fn parse_outcome(partition: PartitionData) -> Result<FetchOutcome, FetchError> {
     if let Some(log_position) = log_position(diverging.end_offset, diverging.epoch) {
         return Ok(FetchOutcome::Diverging(log_position));
     }
+
     match partition.records {
         None => Ok(FetchOutcome::Records(Bytes::new())),
         Some(RecordData::Bytes(bytes)) => Ok(FetchOutcome::Records(bytes)),

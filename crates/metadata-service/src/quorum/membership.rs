@@ -100,6 +100,7 @@ pub fn spawn_membership_task(args: MembershipArgs) -> JoinHandle<()> {
         failed_updates: 0,
         checked_leader: None,
     };
+
     tokio::spawn(essential::task("quorum membership", async move {
         tokio::join!(
             task.run(),
@@ -371,6 +372,7 @@ impl MembershipTask {
             };
             return self.send_to_leader(&request, |response| response.error_code).await;
         }
+
         tracing::info!("requesting to add this controller as a voter");
         let endpoints = self.local_voter.endpoints.iter();
         let request = AddRaftVoterRequest {

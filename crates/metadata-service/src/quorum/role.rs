@@ -97,9 +97,11 @@ impl QuorumDriver {
                 false,
             );
         }
+
         if !std::mem::replace(&mut self.is_marked_as_voter, true) {
             exit_on_error("recording the controller's role", self.disk.mark_as_voter());
         }
+
         // No Raft message goes to a voter that was last seen running Kafka, so that must not go stale.
         let is_repeating = is_leaderless || self.survey.has_kafka_voter();
         // A controller registers whenever it starts, perhaps as the other implementation.
@@ -108,6 +110,7 @@ impl QuorumDriver {
             self.incarnations = incarnations().collect();
             self.survey.request_probes();
         }
+
         self.survey.poll(
             voters,
             &Inquiry::new(own, self.own_state(), quorum.epoch()),
@@ -120,7 +123,9 @@ impl QuorumDriver {
     pub(super) fn handle_handover(&mut self, command: HandoverCommand) {
         match command {
             HandoverCommand::Probed(probed) => {
-                probed.later_epoch.into_iter().for_each(|epoch| self.overtake(epoch));
+                if let Some(epoch) = probed.later_epoch {
+                    self.overtake(epoch);
+                }
                 self.survey.on_probed(probed);
             }
             HandoverCommand::Inquiry(inquiry, responder) => {
@@ -129,7 +134,7 @@ impl QuorumDriver {
                 if let PeerState::Standby(end) = inquiry.state {
                     self.overtake(inquiry.epoch);
                     let join = self.quorum.state_for_standby(inquiry.sender, end);
-                    response.join = join.filter(|_| inquiry.kind == InquiryKind::Join);
+                    response.join = if inquiry.kind == InquiryKind::Join { join } else { None };
                 }
                 // The sender may have disconnected.
                 let _ = responder.send(response);
@@ -196,10 +201,13 @@ impl QuorumDriver {
     /// leaves the files of a standby.
     pub(super) fn into_next_role(mut self) -> (ControllerParts, Option<ControllerRole>) {
         // A leader that gives way to Kafka gets no `LostLeadership` output.
-        if let Some(controller) = self.controller.as_mut().filter(|_| !self.stopping) {
+        if let Some(controller) = &mut self.controller
+            && !self.stopping
+        {
             controller.resign();
             self.propose_decisions();
         }
+
         let mut control = self.quorum.control().clone();
         let is_stopping = self.stopping;
         let is_mixed = self.has_kafka_guard;

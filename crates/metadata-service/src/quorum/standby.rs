@@ -98,6 +98,7 @@ impl StandbyDriver {
                 return (self.parts, Some(ControllerRole::Raft(Box::new(quorum))));
             }
             self.publish_status();
+
             let clock = self.parts.node.clock;
             let retry = Some(self.retry_at).filter(|at| clock.now() < *at);
             let deadline = retry.into_iter().chain(self.parts.survey.deadline()).min();
@@ -105,6 +106,7 @@ impl StandbyDriver {
             let received =
                 inbox.recv_timeout(deadline.map_or(BACKOFF * 10, |at| clock.time_until(at)));
             self.parts.busy.set(true);
+
             match received {
                 Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => {
                     return (self.parts, None);
@@ -143,6 +145,7 @@ impl StandbyDriver {
         if self.is_fetching_snapshot || self.has_failed || self.raft_state.is_some() {
             return;
         }
+
         let step = self.parts.survey.peers(&voters).standby_step(end);
         if std::mem::replace(&mut self.step, step) != step {
             tracing::debug!(?step, "the standby controller takes its next step");
@@ -153,6 +156,7 @@ impl StandbyDriver {
         if self.in_flight.is_some() || self.parts.node.clock.now() < self.retry_at {
             return;
         }
+
         match step {
             StandbyStep::Follow => self.send_fetch(),
             StandbyStep::Join(leader, _) if self.is_caught_up => {
@@ -226,6 +230,7 @@ impl StandbyDriver {
                         None
                     });
                 }
+
                 // The sender may have disconnected.
                 let _ = responder.send(response);
             }
@@ -292,17 +297,20 @@ impl StandbyDriver {
             self.raft_state = Some(state);
             return;
         }
+
         // The source's log may have changed since it was chosen.
-        let is_newer = matches!(response.state, PeerState::Standby(it) if (end.epoch, end.end) < (it.epoch, it.end));
-        let is_recovered = matches!(response.state, PeerState::Standby(it) if is_recovery_between(epoch, it.epoch));
-        match response.news.filter(|_| is_newer && !is_recovered) {
-            Some(news) => match self.standby.replicate(end, source, news) {
-                // An uncommitted end may be newer than a part of the committed log. Another standby has all of it.
-                Err(error) => self.retry_elsewhere(&error),
-                action => self.apply(action),
-            },
-            None if is_newer => self.retry_elsewhere(&FetchError::TooFarBehind(source)),
-            None => self.retry_at = self.parts.node.clock.now().after(BACKOFF),
+        let is_newer = matches!(response.state, PeerState::Standby(theirs) if (end.epoch, end.end) < (theirs.epoch, theirs.end));
+        let is_recovered = matches!(response.state, PeerState::Standby(theirs) if is_recovery_between(epoch, theirs.epoch));
+        match response.news {
+            Some(news) if is_newer && !is_recovered => {
+                match self.standby.replicate(end, source, news) {
+                    // An uncommitted end may be newer than a part of the committed log. Another standby has all of it.
+                    Err(error) => self.retry_elsewhere(&error),
+                    action => self.apply(action),
+                }
+            }
+            _ if is_newer => self.retry_elsewhere(&FetchError::TooFarBehind(source)),
+            _ => self.retry_at = self.parts.node.clock.now().after(BACKOFF),
         }
     }
 
@@ -380,7 +388,8 @@ impl StandbyDriver {
         let previous = self.parts.disk.image.clone();
         exit_on_error("installing a metadata snapshot", self.parts.disk.install_snapshot(id));
         tracing::info!(%id, "installed a metadata snapshot from the leader");
-        (self.control, self.uncommitted) = (control, [self.parts.disk.image.clone()].into());
+        self.control = control;
+        self.uncommitted = [self.parts.disk.image.clone()].into();
 
         let node = &self.parts.node;
         let replaced = ReplacedLog {
@@ -485,6 +494,7 @@ pub(super) fn standby_status(
     stats.leader = leader;
     stats.vote = standby.election().voted;
     stats.high_watermark = standby.committed();
+
     QuorumStatus {
         epoch,
         leader,

@@ -127,6 +127,7 @@ impl Survey {
     /// Starts the probes that are due. They repeat as long as `is_repeating` is set.
     pub(super) fn poll(&mut self, voters: &VoterSet, inquiry: &Inquiry, is_repeating: bool) {
         self.probes.retain(|node, _| voters.get(*node).is_some());
+
         let is_other = |state: &PeerState| match (state, inquiry.state) {
             (PeerState::Raft(log, _), PeerState::Raft(own, _)) => *log != own,
             (PeerState::Unreachable, PeerState::Raft(..)) => false,
@@ -135,13 +136,17 @@ impl Survey {
         let is_mixed = self.has_kafka_voter() || self.states.values().any(is_other);
         let now = self.client.node.clock.now();
         let interval = if is_mixed { MIXED_INTERVAL } else { INTERVAL };
+
         self.deadline = None;
         for voter in voters.keys().filter(|key| key.node != inquiry.sender.node) {
             let new = || Probes { is_requested: true, ..Probes::default() };
             let probes = self.probes.entry(voter.node).or_insert_with(new);
             let due = probes.last_end.after(interval);
             if probes.is_running {
-            } else if std::mem::take(&mut probes.is_requested) || is_repeating && due <= now {
+                continue;
+            }
+
+            if std::mem::take(&mut probes.is_requested) || is_repeating && due <= now {
                 let link = probes.link.take();
                 probes.is_running = true;
                 self.start_probe(voter, link, inquiry.clone());

@@ -136,6 +136,7 @@ impl QuorumDriver {
                 VoterChange::Upgrade(voters)
             }
         };
+
         let now = self.now();
         self.quorum.change_voters(now, change)?;
         Ok(true)

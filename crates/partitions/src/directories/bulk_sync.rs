@@ -70,12 +70,14 @@ impl<S: Storage> LogDirectories<S> {
                 let flush = partition.prepare_bulk_close(directory);
                 prepared.lock().extend(flush.map(|flush| (flush, *partition)));
             });
+
             let prepared = std::mem::take(&mut *prepared.lock());
-            let is_synced = run(directory, prepared.iter().map(|it| &it.0));
+            let is_synced = run(directory, prepared.iter().map(|(flush, _)| flush));
             for (flush, partition) in prepared {
                 partition.complete_bulk_close(flush, is_synced);
             }
         }
+
         let is_closed = Mutex::new(true);
         for_each_in_parallel(batch, threads, |partition| {
             let succeeded = partition.close();
@@ -87,7 +89,11 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Returns the directory if `count` logs justify syncing its file system. On a full disk, each log needs the reserve.
     fn bulk_directory<'a>(&self, dir: &'a DataDir<S>, count: usize) -> Option<&'a LogDirectory<S>> {
-        dir.if_online().filter(|_| self.bulk_sync_min <= count && dir.handle.shortage().is_none())
+        let log = dir.if_online()?;
+        if count < self.bulk_sync_min || dir.handle.shortage().is_some() {
+            return None;
+        }
+        Some(log)
     }
 }
 

@@ -216,8 +216,8 @@ impl<S: Storage> LogDirectories<S> {
         let is_in_dir = |partition: &Partition<S>| partition.dir_index() == dir_index;
         for partition in self.partitions.all().iter().filter(|it| is_in_dir(it)) {
             // A move may complete in the meantime, and the offset then describes the log in the other directory.
-            if let Some(offset) =
-                partition.checkpoint_offset(which).filter(|_| is_in_dir(partition))
+            if let Some(offset) = partition.checkpoint_offset(which)
+                && is_in_dir(partition)
             {
                 offsets.push((partition.topic_partition().clone(), offset));
             }
@@ -230,6 +230,7 @@ impl<S: Storage> DataDir<S> {
     /// Writes a checkpoint with the preserved entries and `live`, unless nothing has changed. Later entries win.
     fn write_checkpoint(&self, which: Checkpoint, live: Vec<Entry>) -> Result<(), DirectoryError> {
         let log = self.if_online().ok_or_else(|| self.offline_error())?;
+
         let checkpoints = self.checkpoints.lock();
         let mut entries = live;
         entries.splice(..0, checkpoints.preserved_entries(which));
@@ -241,14 +242,17 @@ impl<S: Storage> DataDir<S> {
             }
             is_same
         });
+
         let file = checkpoints.file(which);
         if !file.uncertain && file.offsets.iter().eq(entries.iter().map(|(name, at)| (name, at))) {
             return Ok(());
         }
         drop(checkpoints);
+
         // Collecting fills the map's nodes, whereas inserting in order leaves them half empty.
         let offsets = Offsets::from_iter(entries);
         let written = log.write_checkpoint(which, &offsets);
+
         let mut checkpoints = self.checkpoints.lock();
         let file = checkpoints.file_mut(which);
         let had_failed = std::mem::replace(&mut file.uncertain, written.is_err());
@@ -256,7 +260,9 @@ impl<S: Storage> DataDir<S> {
             Ok(()) => file.offsets = offsets,
             Err(error) => {
                 drop(checkpoints);
-                if let Some(shortage) = Shortage::of(error).filter(|_| !had_failed) {
+                if let Some(shortage) = Shortage::of(error)
+                    && !had_failed
+                {
                     tracing::warn!(%error, "out of {shortage} while writing a checkpoint; will retry later");
                 }
                 self.report_io_error(error);

@@ -38,6 +38,7 @@ impl<S: Storage> LogDirectories<S> {
         let image = self.node.image.load();
         let found = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
         let Some(state) = found else { return };
+
         let node = self.node.id();
         if !state.isr.iter().any(|member| *member != node) {
             return;
@@ -45,10 +46,12 @@ impl<S: Storage> LogDirectories<S> {
         if !self.controller_accepts_assignments() {
             return tracing::warn!(partition = %partition.topic_partition(), "cannot repair a corrupt replica automatically below metadata.version 3.7-IV2; upgrade it, or reassign the partition to another broker");
         }
+
         let from = partition.with_log(|log| log.segment_base_of(from)).flatten().unwrap_or(from);
         if !self.corrupt.lock().contains_key(&(topic, index)) {
             self.forget_leader_check((topic, index));
         }
+
         let mut corrupt = self.corrupt.lock();
         let repair = corrupt.entry((topic, index)).or_insert(RepairStage::Pending(from));
         match repair {
@@ -57,6 +60,7 @@ impl<S: Storage> LogDirectories<S> {
             RepairStage::Refetching { .. } => return,
         }
         drop(corrupt);
+
         self.queue_assignment(Assignment { directory: DirectoryId::LOST, topic, partition: index });
     }
 
@@ -99,6 +103,7 @@ impl<S: Storage> LogDirectories<S> {
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
         let is_in_isr = state.isr.contains(&node);
         let name = partition.topic_partition();
+
         match repair {
             RepairStage::Pending(_) if !is_lost => return,
             // Cancel the repair, because this replica may be needed as leader. The next scrub restarts it; retrying
@@ -115,6 +120,7 @@ impl<S: Storage> LogDirectories<S> {
                 // A new leader epoch invalidates the earlier fetches, and the new leader's log may be shorter.
                 let is_superseded =
                     epoch != state.leader_epoch && (!is_in_isr || state.leader == Some(node));
+
                 if has_refetched {
                     tracing::info!(partition = %name, "re-replicated the corrupt records");
                 } else if state.leader.is_none() {
@@ -127,6 +133,7 @@ impl<S: Storage> LogDirectories<S> {
                 self.retry.lock().insert(id);
             }
         }
+
         // Reporting the replica as lost again removes it from the ISR.
         if is_lost && is_in_isr {
             self.resend_assignment(id, state);

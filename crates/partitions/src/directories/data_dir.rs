@@ -320,7 +320,8 @@ impl<S: Storage> DataDir<S> {
 
     /// The directory, unless it has failed.
     pub(super) fn if_online(&self) -> Option<&LogDirectory<S>> {
-        self.log.as_ref().filter(|_| !self.handle.is_failed())
+        let log = self.log.as_ref()?;
+        if self.handle.is_failed() { None } else { Some(log) }
     }
 
     /// The error for operations that need this directory while it is offline.
@@ -367,11 +368,14 @@ impl<S: Storage> DataDir<S> {
     /// checkpoints alone cannot reveal this: they may predate the first record or belong to a deleted topic.
     pub(super) fn was_emptied(&self, found: &FoundLog) -> bool {
         let has_start = found.info.log_start > Offset::ZERO;
-        let log = self.if_online().filter(|_| !self.clean || has_start);
-        // On an error, recovery will hit the same error and report it.
-        let Some(Ok(entries)) = log.map(|log| log.storage().list(&found.path)) else {
+        let Some(log) = self.if_online() else { return false };
+        if self.clean && !has_start {
             return false;
-        };
+        }
+
+        // On an error, recovery will hit the same error and report it.
+        let Ok(entries) = log.storage().list(&found.path) else { return false };
+
         let has_file = |suffix| entries.iter().any(|entry| entry.name.ends_with(suffix));
         // A crash can legitimately leave no segment in two cases. After a crash during retention, there is a
         // checkpointed log start offset. After a crash during a follower's full truncation, there is no leader epoch
@@ -398,6 +402,7 @@ impl<S: Storage> DataDir<S> {
             found.info.recovery_point = Offset::ZERO;
             opened = self.recover(&found, threads);
         }
+
         let partition = &found.info.partition;
         let is_or_was_compacted = found.info.config.compact
             || self.checkpoints.lock().get(Checkpoint::CleanerOffsets, partition).is_some();
@@ -405,7 +410,9 @@ impl<S: Storage> DataDir<S> {
             Ok(mut log) => {
                 // Refetch a compacted log entirely: the leader may have removed the tombstones and transaction markers
                 // that apply to the remaining records.
-                if let Some(log) = log.as_mut().filter(|_| is_or_was_compacted) {
+                if let Some(log) = &mut log
+                    && is_or_was_compacted
+                {
                     let emptied = log.quarantine_from(Offset::ZERO, found.info.now);
                     emptied.map_err(|error| match error {
                         LogError::Disk(source) => {
@@ -416,6 +423,7 @@ impl<S: Storage> DataDir<S> {
                         }
                     })?;
                 }
+
                 if let Some(end) = log.as_ref().map(PartitionLog::end_offset) {
                     tracing::warn!(%partition, %end, "truncated the corrupt part of the log; re-replicating from the leader");
                 }

@@ -59,6 +59,7 @@ impl<S: Storage> LogDirectories<S> {
         self.update_leaderless(id, None);
         self.set_reported_write_blocked(id, false);
         self.forget_leader_check(id);
+
         let offline = self.offline.lock().remove(&id);
         if let Some(offline) = offline {
             self.stop_preserving_checkpoints(&offline.name);
@@ -68,10 +69,12 @@ impl<S: Storage> LogDirectories<S> {
                 }
                 _ => offline.found.map(|found| (found.dir_index, found.path)),
             };
-            dir.into_iter()
-                .for_each(|(dir_index, path)| self.delete_log(dir_index, &offline.name, path));
+            if let Some((dir_index, path)) = dir {
+                self.delete_log(dir_index, &offline.name, path);
+            }
             self.rename_duplicates(&offline.name);
         }
+
         let Some(partition) = self.partitions.by_id(id) else { return };
         let name = partition.topic_partition();
         self.corrupt.lock().remove(&id);
@@ -79,6 +82,7 @@ impl<S: Storage> LogDirectories<S> {
         if self.partitions.find(None, &topic.name).is_none() {
             self.stats.remove_topic_metrics(&topic.name);
         }
+
         self.cancel_move_of_deleted(&partition);
         if let Some(path) = partition.take_out_of_service() {
             self.start_deletion(partition.dir_index(), name, path);
@@ -167,10 +171,14 @@ impl<S: Storage> LogDirectories<S> {
     ) -> Result<(), DirectoryError> {
         let Some(dir) = self.dirs.get(dir_index) else { return Ok(()) };
         let renamed = std::mem::take(&mut state.renamed);
-        if let Some(log) = dir.if_online().filter(|_| !renamed.is_empty()) {
+        if let Some(log) = dir.if_online()
+            && !renamed.is_empty()
+        {
             match dir.handle.running_syncs().track(|| log.sync_entries()) {
                 Ok(()) => {
-                    renamed.into_iter().for_each(|it| self.schedule_dir_removal(dir_index, it))
+                    for deleted in renamed {
+                        self.schedule_dir_removal(dir_index, deleted);
+                    }
                 }
                 Err(error) if Shortage::of(&error).is_some() => {
                     state.renamed = renamed;
@@ -183,6 +191,7 @@ impl<S: Storage> LogDirectories<S> {
                 }
             }
         }
+
         *deletions.names.lock() = state.pending.iter().map(|it| it.name.clone()).collect();
         Ok(())
     }

@@ -41,14 +41,16 @@ impl<S: Storage> LogDirectories<S> {
             .into_iter()
             .chain(others)
             .filter_map(|index| Some((index, self.dirs.get(index)?)));
+
         if let Some((_, dir)) =
             dirs.clone().find(|(_, dir)| dir.unclaimed.lock().unreachable.contains(&request.name))
         {
             let path = Path::new(&dir.path).join(request.name.to_string());
             return LogOnDisk::Failed(OpenError::Exists { path }, None);
         }
+
         let is_replicated = request.state.replicas.len() > 1;
-        let candidate = |future: bool, (dir_index, dir): (usize, &DataDir<S>)| {
+        let candidate = |future: bool, dir_index: usize, dir: &DataDir<S>| {
             let path = dir.unclaimed.lock().logs(future).get(&request.name)?.clone();
             let info = dir.build_open_info(
                 request.name.clone(),
@@ -67,17 +69,20 @@ impl<S: Storage> LogDirectories<S> {
                 has_changed: false,
             })
         };
+
         let candidates =
             [false, true].into_iter().flat_map(|future| dirs.clone().map(move |dir| (future, dir)));
         let mut candidates: Vec<_> =
-            candidates.filter_map(|(future, dir)| candidate(future, dir)).collect();
+            candidates.filter_map(|(future, (index, dir))| candidate(future, index, dir)).collect();
+
         // Prefer a log with records. The others, left by a deleted topic or failed creation, become `-stray` later.
         if candidates.len() > 1
-            && let Some(best) = candidates.iter().position(|it| self.may_have_records(it))
+            && let Some(best) = candidates.iter().position(|found| self.may_have_records(found))
         {
             candidates.swap(0, best);
         }
         let Some(found) = candidates.into_iter().next() else { return LogOnDisk::Missing };
+
         // If this is a future log or the remains of a failed creation, the real log may be in an offline directory.
         let is_misplaced = request.log_expected && assigned_index != Some(found.dir_index);
         if let Err(error) = self.ensure_all_dirs_online()
@@ -85,10 +90,12 @@ impl<S: Storage> LogDirectories<S> {
         {
             return LogOnDisk::Failed(error, None);
         }
+
         let Some(dir) = self.dirs.get(found.dir_index) else { return LogOnDisk::Missing };
         if is_replicated && !found.future && dir.was_emptied(&found) {
             return LogOnDisk::Missing;
         }
+
         // A future log is known to have caught up only if the controller has accepted its directory.
         let has_assigned_dir = assigned
             .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
@@ -102,6 +109,7 @@ impl<S: Storage> LogDirectories<S> {
                 return LogOnDisk::Missing;
             }
         }
+
         dir.unclaimed.lock().logs(found.future).remove(&request.name);
         LogOnDisk::Unrecovered(Box::new(found))
     }
@@ -121,6 +129,7 @@ impl<S: Storage> LogDirectories<S> {
                 "the topic is compacted, so the future log may contain keys that have since been deleted".into()
             );
         }
+
         let dir = self
             .dirs
             .get(dir_index)
@@ -129,11 +138,13 @@ impl<S: Storage> LogDirectories<S> {
         let name = partition.topic_partition();
         let info =
             dir.build_open_info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
+
         // Lower its checkpoints first, because the future log may be truncated from now on.
         let limit = |which| {
             Some(if which == Checkpoint::LogStarts { info.log_start } else { Offset::ZERO })
         };
         self.lower_checkpoints(dir_index, name, limit).map_err(|error| error.to_string())?;
+
         // Use power-loss recovery even if the last shutdown was clean: power may have been lost several restarts ago,
         // while the partition was offline.
         let opened =
@@ -174,11 +185,13 @@ impl<S: Storage> LogDirectories<S> {
                 queue.push_back(slot);
             }
         }
+
         let progress = Progress::start("loading logs", queues.iter().map(VecDeque::len).sum());
         let count = usize::try_from(self.node.config.load().logs.recovery_threads).unwrap_or(1);
         let helpers: Vec<_> =
-            queues.iter().map(|it| count.min(it.len().saturating_sub(1))).collect();
+            queues.iter().map(|queue| count.min(queue.len().saturating_sub(1))).collect();
         let queues: Vec<_> = queues.into_iter().map(Mutex::new).collect();
+
         let work = |queue: &Mutex<VecDeque<&mut LogOnDisk<S>>>| {
             loop {
                 // The lock is released before a log is opened.
@@ -190,7 +203,9 @@ impl<S: Storage> LogDirectories<S> {
                 }
             }
         };
-        let helpers = queues.iter().zip(helpers).flat_map(|(it, n)| std::iter::repeat_n(it, n));
+
+        let helpers =
+            queues.iter().zip(helpers).flat_map(|(queue, count)| std::iter::repeat_n(queue, count));
         threads::with_helper_threads("recovery", helpers, work, || queues.iter().for_each(work));
     }
 
@@ -201,6 +216,7 @@ impl<S: Storage> LogDirectories<S> {
             true => dir.recover_without_corruption(&found, threads),
             false => dir.recover(&found, threads),
         };
+
         let stored = dir.unclaimed.lock().sizes.get(&found.info.partition).copied();
         let size = recovered.as_ref().ok().and_then(Option::as_ref).map(LogSize::of);
         if let Some((stored, size)) = stored.zip(size).filter(|(stored, size)| stored != size)
@@ -215,6 +231,7 @@ impl<S: Storage> LogDirectories<S> {
                  repair --accept-damage` on its directory"
             );
             found.has_changed = true;
+
             found.info.clean = false;
             found.has_shrunk = found.is_replicated && size.has_shrunk_from(stored);
             if found.has_shrunk {
@@ -222,6 +239,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             return self.recover(found);
         }
+
         let partition = &found.info.partition;
         let rename_to_stray =
             || dir.rename_to_stray(partition, &found.path).map(|()| LogOnDisk::Missing);

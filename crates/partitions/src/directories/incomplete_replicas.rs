@@ -88,18 +88,22 @@ impl<S: Storage> LogDirectories<S> {
             .iter()
             .enumerate()
             .filter(|(at, _)| found_in.is_none_or(|found| found == *at));
+
         let ends = dirs.flat_map(|(_, dir)| {
-            let (checkpoints, name) = (dir.checkpoints.lock(), &request.name);
-            let entry =
-                |which| checkpoints.get(which, name).filter(|_| checkpoints.is_preserved(name));
+            let checkpoints = dir.checkpoints.lock();
+            let entry = |which| {
+                let offset = checkpoints.get(which, &request.name)?;
+                checkpoints.is_preserved(&request.name).then_some(offset)
+            };
+            let recovery_point = entry(Checkpoint::RecoveryPoints);
+            let high_watermark = entry(Checkpoint::HighWatermarks);
+
             // Without fsync the high watermark is ahead of the disk, so a power loss is expected to lose some records
             // below it.
             let is_uncertain = dir.lost_power && request.config.durability == Durability::Os;
-            [
-                entry(Checkpoint::RecoveryPoints),
-                entry(Checkpoint::HighWatermarks).filter(|_| !is_uncertain),
-            ]
+            [recovery_point, if is_uncertain { None } else { high_watermark }]
         });
+
         ends.flatten().max().unwrap_or_default()
     }
 
@@ -235,9 +239,11 @@ impl<S: Storage> LogDirectories<S> {
             if leader == Some(None) || self.is_offline(key) {
                 continue;
             }
+
             // If another broker is leader, this replica fetches the missing records.
             let was_incomplete = self.end_wait_for_leader(key, new);
             let Some(new) = new.filter(|new| new.leader == Some(node)) else { continue };
+
             // With no eligible replica, the controller omits `Recovering` only if it has proof that the elected replica
             // is complete.
             let proven = new.recovery == LeaderRecovery::Recovered
@@ -245,12 +251,14 @@ impl<S: Storage> LogDirectories<S> {
             if proven || !was_incomplete && !others_may_have_more_records(old, new, node) {
                 continue;
             }
+
             count += 1;
             let partition = TopicPartition::new(changed.topic.name.clone(), changed.partition);
             let found = self.partitions.get(&partition);
             let end = found.map(|found| found.stats().log_end).unwrap_or_default();
             tracing::info!(%partition, epoch = %new.leader_epoch, %end, "unclean leader election: committed records may be missing");
         }
+
         if count > 0 {
             tracing::warn!(
                 partitions = count,

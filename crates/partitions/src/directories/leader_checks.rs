@@ -57,8 +57,14 @@ impl<S: Storage> LogDirectories<S> {
     ) -> Option<Offset> {
         let checks = &self.leader_checks;
         let epoch = state.leader_epoch;
-        let confirmed = checks.confirmed.lock().remove(&id).filter(|(it, _)| *it == epoch);
-        let leader = state.leader.filter(|_| can_refetch_from_leader(state, self.node.id()))?;
+        let confirmed =
+            checks.confirmed.lock().remove(&id).filter(|(confirmed_in, _)| *confirmed_in == epoch);
+
+        let leader = state.leader?;
+        if !can_refetch_from_leader(state, self.node.id()) {
+            return None;
+        }
+
         if confirmed.is_none() {
             checks.pending.lock().insert(id, LeaderCheck { id, leader, epoch, name: name.clone() });
             checks.ready.notify_one();

@@ -148,7 +148,8 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Unregisters a move, unless a later move has replaced it.
     fn unregister_move(&self, entry: &Arc<Move<S>>) {
-        let (mut active, name) = (self.moves.active.lock(), entry.partition.topic_partition());
+        let mut active = self.moves.active.lock();
+        let name = entry.partition.topic_partition();
         if active.get(name).is_some_and(|other| Arc::ptr_eq(other, entry)) {
             entry.partition.resume_compaction();
             active.remove(name);
@@ -230,6 +231,7 @@ impl<S: Storage> LogDirectories<S> {
         if self.partitions.by_id(partition.id()).is_none() {
             return Ok(());
         }
+
         if let Some(earlier) = self.move_of(partition).filter(|earlier| earlier.target != target) {
             let mut state = earlier.state.lock();
             if !self.make_log_name_durable(partition) {
@@ -237,10 +239,12 @@ impl<S: Storage> LogDirectories<S> {
             }
             self.cancel_move(&earlier, &mut state);
         }
+
         // Check for a move first, then the directory: a finishing move changes the directory before it is unregistered.
         if self.move_of(partition).is_some() || partition.dir_index() == target {
             return Ok(());
         }
+
         // An offline directory may hold another future log of the replica.
         if self.dirs.iter().any(DataDir::is_offline) {
             return Err(MoveError::Offline);
@@ -250,6 +254,7 @@ impl<S: Storage> LogDirectories<S> {
         let unique_id = Uuid(ottla_sys::random_bytes());
         let now = self.node.clock.wall();
         let storage = log.storage().clone();
+
         // Recovery must find at most one future log, and no checkpoint entry of an earlier log with this name.
         let vacated = self
             .finish_deletions_of(name)
@@ -257,6 +262,7 @@ impl<S: Storage> LogDirectories<S> {
         if vacated.is_err() || !dir.handle.admits_records() {
             return Err(MoveError::Offline);
         }
+
         let started = partition
             .with_log(|source| Relocation::begin(source, storage, log.path(), unique_id, now));
         match started {
@@ -334,6 +340,7 @@ impl<S: Storage> LogDirectories<S> {
                 self.delete_log(target, name, path);
                 continue;
             }
+
             let resumed =
                 self.recover_future_log(partition, config, target, &path).and_then(|future| {
                     let resumed = partition.with_log(|source| Relocation::resume(future, source));
@@ -385,6 +392,7 @@ impl<S: Storage> LogDirectories<S> {
         // The partition has been deleted; the deletion also ends the move.
         let Some(job) = job else { return Ok(MoveProgress::Idle) };
         let job = job?;
+
         if !job.is_empty() {
             // Stop copying before using up the free space that producers need.
             if self.dirs.get(entry.target).is_some_and(|dir| dir.handle.is_low_on_space()) {
@@ -395,6 +403,7 @@ impl<S: Storage> LogDirectories<S> {
             relocation.append(&job, records, now)?;
             state.stalled = false;
         }
+
         // Advance the stage only when a step reaches the log end, so that only the latest appends remain to be copied.
         match state.stage {
             _ if !job.reaches_end() => {}
@@ -416,6 +425,7 @@ impl<S: Storage> LogDirectories<S> {
                 }
             }
         }
+
         Ok(if job.is_empty() { MoveProgress::Idle } else { MoveProgress::Copied(job.len()) })
     }
 
@@ -423,17 +433,12 @@ impl<S: Storage> LogDirectories<S> {
     /// still be in flight.
     fn report_target_to_controller(&self, entry: &Move<S>) -> MoveStage {
         entry.announced.store(true, Ordering::Release);
-        match self
-            .dirs
-            .get(entry.target)
-            .and_then(|dir| dir.id)
-            .filter(|_| self.controller_accepts_assignments())
-        {
-            Some(id) => {
+        match self.dirs.get(entry.target).and_then(|dir| dir.id) {
+            Some(id) if self.controller_accepts_assignments() => {
                 self.queue_assignment(assignment(&entry.partition, id));
                 MoveStage::Announced
             }
-            None => MoveStage::Accepted,
+            _ => MoveStage::Accepted,
         }
     }
 
@@ -444,6 +449,7 @@ impl<S: Storage> LogDirectories<S> {
     ) -> Result<MoveProgress, RelocateError> {
         let Some(relocation) = state.relocation.take() else { return Ok(MoveProgress::Finished) };
         let Some(dir) = self.dirs.get(entry.target) else { return Ok(MoveProgress::Finished) };
+
         let unique_id = Uuid(ottla_sys::random_bytes());
         let now = self.node.clock.wall();
         let source_index = entry.partition.dir_index();
@@ -451,15 +457,18 @@ impl<S: Storage> LogDirectories<S> {
             Ok(deleted) => {
                 self.schedule_dir_removal(source_index, deleted);
                 self.unregister_move(entry);
+
                 // Checkpoint now, or power-loss recovery would truncate the log at a gap of more than 2^31 offsets.
                 self.write_checkpoint(Checkpoint::RecoveryPoints, entry.target);
                 self.write_checkpoint(Checkpoint::RecoveryPoints, source_index);
                 self.write_checkpoints_soon();
                 self.reconcile_directory(&entry.partition);
+
                 // If the target directory has just failed, its failure handling may have missed this partition.
                 if dir.is_offline() {
                     entry.partition.take_offline();
                 }
+
                 let partition = entry.partition.topic_partition();
                 tracing::info!(%partition, to = dir.path, "replaced the current log with the future log; replica move complete");
                 Ok(MoveProgress::Finished)
@@ -488,6 +497,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             _ => {}
         }
+
         match (error, Shortage::of(error)) {
             (RelocateError::Source(LogError::Failed), _) if entry.partition.needs_recovery() => {
                 return MoveProgress::Idle;
@@ -497,6 +507,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             _ => {}
         }
+
         self.report_move_error(&entry.partition, entry.target, error);
         if source_failed {
             // Keep the future log: if the swap failed halfway, it may be the only log. The next startup resolves this.

@@ -97,6 +97,7 @@ impl<S: Storage> LogDirectories<S> {
         if let OfflineReason::Incomplete { confirmed, .. } = &mut offline.reason {
             *confirmed |= assigned == Some(DirectoryId::LOST);
         }
+
         let dir = offline.dir_index().and_then(|dir_index| self.dirs.get(dir_index));
         let directory = match offline.reason {
             // Offline directories are reported in heartbeats.
@@ -106,10 +107,11 @@ impl<S: Storage> LogDirectories<S> {
                 // A lost replica stays marked as lost until its log has been checked.
                 let may_report_write_blocked =
                     request.state.replicas.len() > 1 && assigned != Some(DirectoryId::LOST);
-                id.map(write_blocked_directory_id).filter(|_| may_report_write_blocked)
+                if may_report_write_blocked { id.map(write_blocked_directory_id) } else { None }
             }
             _ => Some(DirectoryId::LOST),
         };
+
         // Schedule the repair as a retry: after a restart the controller may already have the replica marked as lost,
         // and then no metadata change would trigger it.
         let is_repairable = matches!(offline.reason, OfflineReason::Corrupt)
@@ -119,6 +121,7 @@ impl<S: Storage> LogDirectories<S> {
         if is_repairable {
             self.retry.lock().insert(request.id);
         }
+
         if let Some(directory) = directory.filter(|id| Some(*id) != assigned) {
             self.queue_assignment(Assignment {
                 directory,
@@ -135,6 +138,7 @@ impl<S: Storage> LogDirectories<S> {
             drop(offline_partitions);
             return Some(self.find_log(request));
         };
+
         // Retrying a repair that failed, for example on a full disk, needs a new confirmation from the leader too.
         let would_truncate = matches!(offline.reason, OfflineReason::Corrupt)
             || offline.found.as_ref().is_some_and(|found| found.info.accept_damage);
@@ -155,6 +159,7 @@ impl<S: Storage> LogDirectories<S> {
             }
             return None;
         }
+
         // The entry stays until the partition is served, so that clients get the same error meanwhile.
         request.log_expected = offline.log_expected;
         request.is_retry = true;
@@ -166,10 +171,15 @@ impl<S: Storage> LogDirectories<S> {
                     LogOnDisk::Log(dir_index, *log)
                 }));
             }
-            OfflineReason::Corrupt => found.iter_mut().for_each(|it| it.info.accept_damage = true),
+            OfflineReason::Corrupt => {
+                if let Some(found) = &mut found {
+                    found.info.accept_damage = true;
+                }
+            }
             _ => {}
         }
         drop(offline_partitions);
+
         let found =
             found.and_then(|found| self.dirs.get(found.dir_index)?.find_after_failed_open(found));
         let Some(mut found) = found else { return Some(self.find_log(request)) };

@@ -159,6 +159,7 @@ impl<S: Storage> LogDirectories<S> {
                 None
             }
         };
+
         if self
             .check_for_lost_records(request, log.as_ref().map(|(dir_index, log)| (*dir_index, log)))
         {
@@ -167,6 +168,7 @@ impl<S: Storage> LogDirectories<S> {
             self.set_offline(request, request.to_offline_partition(reason, None));
             return None;
         }
+
         if log.is_none() {
             self.stop_preserving_checkpoints(&request.name);
         }
@@ -390,12 +392,14 @@ impl<S: Storage> LogDirectories<S> {
             dir_index.or_else(|| self.least_loaded_dir()).ok_or_else(no_online_directory_error)?;
         let dir = self.dirs.get(dir_index).ok_or_else(no_online_directory_error)?;
         let opened = dir.if_online().ok_or_else(no_online_directory_error)?;
+
         self.finish_deletions_of(name).map_err(to_open_error)?;
         if !may_use_reserve(&name.topic) && !dir.handle.admits_records() {
             let source = io::ErrorKind::StorageFull.into();
             return Err(OpenError::Disk { path: opened.path().to_owned(), source });
         }
         self.lower_checkpoints(dir_index, name, |_| None).map_err(to_open_error)?;
+
         let create = || {
             let storage = opened.storage().clone();
             let config = request.config.log.clone();
@@ -416,6 +420,7 @@ impl<S: Storage> LogDirectories<S> {
             true => dir.handle.with_reserve(Priority::InternalTopic, create),
             false => create(),
         };
+
         let path = opened.partition_path(name);
         let log = match create() {
             Err(OpenError::Exists { path: taken }) if taken == path => {

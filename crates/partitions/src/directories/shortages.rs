@@ -130,7 +130,11 @@ impl<S: Storage> LogDirectories<S> {
     /// Recovers a partition's log that failed because of a resource shortage. Returns whether it was recovered.
     pub(crate) fn recover_failed_log(&self, partition: &Arc<Partition<S>>) -> bool {
         let dir = self.dirs.get(partition.dir_index()).filter(|dir| !dir.is_offline());
-        let Some(dir) = dir.filter(|_| partition.needs_recovery()) else { return false };
+        let Some(dir) = dir else { return false };
+        if !partition.needs_recovery() {
+            return false;
+        }
+
         let name = partition.topic_partition();
         match partition.recover(self.node.clock.wall()) {
             Ok(recovered) => {

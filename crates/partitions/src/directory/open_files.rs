@@ -76,17 +76,21 @@ impl OpenFiles {
     pub(crate) fn add(&self, partition: Arc<dyn FileOwner>) {
         let mut queues = self.queues.lock();
         queues.recent.push_back(Arc::downgrade(&partition));
+
         let is_over = self.hard_limit.load(Ordering::Relaxed) < queues.len();
         let retries = queues.evicted.len().min(RETRIES_PER_ADD);
         let excess = queues.recent.len().saturating_sub(self.soft_limit);
         let excess = excess.max((is_over && retries == 0).into());
+
         let Queues { recent, evicted, closing } = &mut *queues;
         let oldest: Queue = evicted.drain(..retries).chain(recent.drain(..excess)).collect();
         *closing += oldest.len();
         drop(queues);
-        if let Some(oldest) = oldest.front().filter(|_| is_over).and_then(Weak::upgrade) {
+
+        if is_over && let Some(oldest) = oldest.front().and_then(Weak::upgrade) {
             oldest.sync_files();
         }
+
         let taken = oldest.len();
         let still_open = close_each(oldest, FileOwner::close_files);
         if taken > 0 {

@@ -136,7 +136,12 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         if let Some(before) = before.filter(|before| Some(*before) != source) {
             state.remove_from_fetcher(before, key);
         }
-        let Some(source) = source.filter(|_| !state.closed) else { return };
+
+        let Some(source) = source else { return };
+        if state.closed {
+            return;
+        }
+
         let running = state.tasks.entry(source).or_insert_with(|| {
             let inbox = Arc::new(Inbox {
                 changes: Mutex::default(),
@@ -154,6 +159,7 @@ impl<S: Storage> ReplicaFetcherManager<S> {
                 partition_count: 0,
             }
         });
+
         running.partition_count += usize::from(before != Some(source));
         running.inbox.send(FetcherCommand::Follow(partition.clone()));
     }

@@ -29,6 +29,7 @@ impl<S: Storage> FetcherTask<S> {
         if !is_full || self.leader_ignores_read_ahead {
             return false;
         }
+
         // No producer waits for the acknowledgement of records that are already committed.
         let is_catching_up = all().filter(|data| bytes(data) > 0).all(starts_below_high_watermark);
         let sync_time = self.partitions.values().next().map(|partition| partition.sync_time());

@@ -74,7 +74,8 @@ impl ReadAheadPositions {
 /// Sends a Fetch request with read-ahead positions.
 pub(super) async fn send(
     connection: &Connection,
-    (client_id, timeout): (&Str, Duration),
+    client_id: &Str,
+    timeout: Duration,
     request: &FetchRequest,
     positions: &[(Key, Position)],
 ) -> Result<FetchResponse, ClientError> {
@@ -89,6 +90,7 @@ pub(super) async fn send(
         };
         encode(&header, positions, downgraded.as_ref().unwrap_or(request))
     };
+
     let mut frame = Reader::new(connection.outbound().call(timeout, encode).await?);
     ResponseHeader::decode(&mut frame, ApiKey::Fetch.response_header_version(version))
         .and_then(|_| FetchResponse::decode(&mut frame, version))

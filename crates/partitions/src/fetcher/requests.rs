@@ -74,6 +74,6 @@ impl<S: Storage> FetcherTask<S> {
         let timeout = self.node.config.load().replication.socket_timeout;
         self.read_ahead_fetches.add(1);
         let positions: Vec<_> = self.read_ahead.read_positions().collect();
-        read_ahead_tag::send(&connection, (&self.client_id, timeout), request, &positions).await
+        read_ahead_tag::send(&connection, &self.client_id, timeout, request, &positions).await
     }
 }

@@ -71,7 +71,8 @@ impl<S: Storage> FetcherTask<S> {
         out_of_range: Vec<(Arc<Partition<S>>, Position)>,
     ) {
         let (mut tiered, untiered): (Vec<_>, Vec<_>) =
-            out_of_range.into_iter().partition(|it| it.0.is_tiered());
+            out_of_range.into_iter().partition(|(partition, _)| partition.is_tiered());
+
         // The others are fetched again at once, and take turns.
         if let Some(first) =
             self.out_of_range_rounds.wrapping_mul(TIERED_ATTEMPTS_MAX).checked_rem(tiered.len())
@@ -80,12 +81,14 @@ impl<S: Storage> FetcherTask<S> {
             self.out_of_range_rounds = self.out_of_range_rounds.wrapping_add(1);
         }
         tiered.truncate(TIERED_ATTEMPTS_MAX);
+
         let mut truncations = Vec::new();
         for (partition, sent) in untiered.into_iter().chain(tiered) {
             // Back off first, so that two logs that never converge do not keep both brokers busy.
             let key = (partition.topic_id(), partition.topic_partition().partition);
             let max_backoff = self.node.config.load().replication.fetch_backoff;
             self.core.record_failure(key, self.node.clock.now(), max_backoff);
+
             match self.truncation_for_out_of_range(&partition, &sent).await {
                 Ok(truncation) => truncations.extend(truncation.map(|it| (partition, sent, it))),
                 Err(error) => {
@@ -94,6 +97,7 @@ impl<S: Storage> FetcherTask<S> {
                 }
             }
         }
+
         self.truncate_logs(truncations).await;
     }
 

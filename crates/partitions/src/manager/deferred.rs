@@ -26,6 +26,7 @@ impl<S: Storage> ReplicaManager<S> {
     pub fn defer_stuck_partitions(&self, delta: &mut ImageDelta, image: &ClusterImage) {
         let DeferredChanges { mut states, outdated } = std::mem::take(&mut *self.deferred.lock());
         let id_of = |changed: &PartitionDelta| (changed.topic.id, changed.partition);
+
         for changed in &mut delta.partitions {
             if let Some(applied) = states.remove(&id_of(changed)) {
                 changed.state.old = applied;
@@ -36,6 +37,7 @@ impl<S: Storage> ReplicaManager<S> {
             let new = topic.partitions.get(&partition).cloned();
             Some(PartitionDelta { topic, partition, state: Changed { old, new } })
         }));
+
         delta.partitions.retain(|changed| {
             let id = id_of(changed);
             let is_stuck = changed.state.new.is_some()
@@ -45,6 +47,7 @@ impl<S: Storage> ReplicaManager<S> {
             }
             !is_stuck
         });
+
         let mut configs = PartitionConfigCache::default();
         let outdated =
             outdated.into_iter().filter(|(topic, _)| image.topic_by_id(*topic).is_some());

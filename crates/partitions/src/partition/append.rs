@@ -237,6 +237,7 @@ impl<S: Storage> Partition<S> {
         if self.is_hung() {
             return reject_all(batches, ErrorCode::KafkaStorageError);
         }
+
         let full = !self.admits_records(space == SpacePolicy::Reserved);
         let mut state = match self.lock_unless_hung() {
             Ok(state) => state,
@@ -245,6 +246,7 @@ impl<S: Storage> Partition<S> {
         let Some(replica) = &mut state.replica else {
             return reject_all(batches, ErrorCode::UnknownTopicOrPartition);
         };
+
         let min_isr = replica.check_min_isr();
         let mut admitted = InlineVec::with_capacity(batches.len());
         let mut is_awaited = false;
@@ -263,15 +265,17 @@ impl<S: Storage> Partition<S> {
                 Ok(())
             })
             .collect();
+
         let before = replica.log().end_offset();
-        let Some((outcomes, changes)) =
-            self.append_as_leader(replica, &admitted, (space, full), now)
+        let Some((outcomes, changes)) = self.append_as_leader(replica, &admitted, space, full, now)
         else {
             return reject_all(checks, ErrorCode::NotLeaderOrFollower);
         };
+
         let log_start = replica.log().log_start_offset();
         let flush = replica.must_sync_immediately();
         let end = replica.log().end_offset();
+
         let mut outcomes = outcomes.into_iter();
         let results = checks.into_iter().map(|check| {
             check?;
@@ -288,6 +292,7 @@ impl<S: Storage> Partition<S> {
             }
         });
         let results = results.collect();
+
         if changes.grown {
             self.notify_waiters(&mut state.waiting, &changes);
             notify_followers(&mut state, before);
@@ -295,6 +300,7 @@ impl<S: Storage> Partition<S> {
         if changes.grown && acks_early {
             state.early_ack_end = end;
         }
+
         let is_urgent = if is_awaited {
             sync_start == SyncStart::Immediate
         } else {
@@ -312,7 +318,8 @@ impl<S: Storage> Partition<S> {
         &self,
         replica: &mut Replica<S>,
         batches: &[PreparedAppend],
-        (space, full): (SpacePolicy, bool),
+        space: SpacePolicy,
+        full: bool,
         now: WallTime,
     ) -> Option<(InlineVec<Result<AppendInfo, AppendError>>, Changes)> {
         if full {
@@ -322,6 +329,7 @@ impl<S: Storage> Partition<S> {
                 Changes::default(),
             ));
         }
+
         let mut attempt = 0;
         loop {
             let written = replica.append(batches, now)?;

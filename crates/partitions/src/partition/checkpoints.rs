@@ -55,7 +55,11 @@ impl<S: Storage> Partition<S> {
     /// truncating, or a crash could leave a checkpoint that refers to the removed records.
     pub(crate) fn prepare_truncation(&self, to: Offset, empties: bool) -> CheckpointLimits {
         let mut state = self.state.lock();
-        let base = state.log().filter(|_| !empties).and_then(|log| log.segment_base_of(to));
+        let base = match state.log() {
+            Some(log) if !empties => log.segment_base_of(to),
+            _ => None,
+        };
+
         let mut limits = CheckpointLimits {
             end: to,
             guaranteed_end: base.unwrap_or_default(),
@@ -66,6 +70,7 @@ impl<S: Storage> Partition<S> {
             limits.guaranteed_end = limits.guaranteed_end.min(earlier.guaranteed_end);
             limits.is_interrupted = earlier.is_interrupted;
         }
+
         state.truncating_to = Some(Box::new(limits));
         if let Some(replica) = &mut state.replica {
             replica.begin_truncation();

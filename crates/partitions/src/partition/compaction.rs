@@ -179,9 +179,13 @@ impl<S: Storage> Partition<S> {
         now: WallTime,
     ) -> Result<Option<CompactionJob<S>>, CompactionError> {
         let Some(cleanable) = self.cleanable_range(now).transpose()? else { return Ok(None) };
+
         let mut state = self.state.lock();
-        let paused = self.compaction.paused.load(Ordering::Acquire);
-        let Some(log) = state.log_mut().filter(|_| !paused) else { return Ok(None) };
+        if self.compaction.paused.load(Ordering::Acquire) {
+            return Ok(None);
+        }
+        let Some(log) = state.log_mut() else { return Ok(None) };
+
         Ok(log.prepare_compaction(cleanable, now)?)
     }
 

@@ -89,7 +89,8 @@ impl<S: Storage> Partition<S> {
     /// The base offset of the active segment, if the log has failed because its last batch is corrupt.
     pub(crate) fn corrupt_active_segment_offset(&self) -> Option<Offset> {
         let state = self.state.lock();
-        state.log().filter(|_| state.has_wrong_end).map(|log| log.active_segment_base())
+        let log = state.log()?;
+        if state.has_wrong_end { Some(log.active_segment_base()) } else { None }
     }
 
     /// Whether the disk has space for records. Internal topics may use the reserve.

@@ -180,11 +180,16 @@ impl<S: Storage> Partition<S> {
         };
         let (waiting_produce, waiting_fetch) = state.waiting.waiter_counts();
         let Some(replica) = &mut state.replica else { return PartitionStats::default() };
+
         let is_leader = replica.leader().is_some();
         let high_watermark = replica.high_watermark();
         let lag = replica.role().lag();
         let log = replica.log_mut();
-        let unstable = log.first_unstable_offset(high_watermark).filter(|_| is_leader);
+        let unstable = match log.first_unstable_offset(high_watermark) {
+            Some(first) if is_leader => high_watermark.0.saturating_sub(first.0),
+            _ => 0,
+        };
+
         PartitionStats {
             log_start: log.log_start_offset(),
             log_end: log.end_offset(),
@@ -196,7 +201,7 @@ impl<S: Storage> Partition<S> {
             producers: log.producer_count(),
             has_open_transaction: log.first_open_transaction().is_some(),
             is_leader,
-            unstable: unstable.map_or(0, |first| high_watermark.0.saturating_sub(first.0)),
+            unstable,
             retention_percent: retention_percent(log),
             lag,
             uncleanable: self.is_uncleanable(),
@@ -252,7 +257,11 @@ impl<S: Storage> Partition<S> {
 
     /// Like [`Self::with_log`], but also returns `None` if the log directory is hung.
     pub fn with_log_unless_hung<T>(&self, f: impl FnOnce(&mut PartitionLog<S>) -> T) -> Option<T> {
-        self.lock_unless_hung().ok().filter(|_| !self.is_hung())?.log_mut().map(f)
+        let mut state = self.lock_unless_hung().ok()?;
+        if self.is_hung() {
+            return None;
+        }
+        state.log_mut().map(f)
     }
 }
 
@@ -300,6 +309,7 @@ impl<S: Storage> FileOwner for Partition<S> {
         let config = self.config.load();
         let sync_required = config.durability == Durability::Fsync || config.flush_age.is_some();
         let Some(log) = state.healthy_log() else { return true };
+
         if sync_required && log.flushed_to() < log.end_offset() {
             return false;
         }
@@ -309,6 +319,7 @@ impl<S: Storage> FileOwner for Partition<S> {
             self.request_flush(false);
             return false;
         }
+
         match log.release_files() {
             Ok(()) => {
                 state.files = FileState::Closed;

@@ -40,6 +40,7 @@ impl<S: Storage> Partition<S> {
     ) -> Result<(), ErrorCode> {
         let mut state = self.lock_unless_hung()?;
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
+
         // Checked under the lock, so that nothing is imported after the first append.
         if !self.is_read_only() {
             return Ok(());
@@ -47,7 +48,9 @@ impl<S: Storage> Partition<S> {
         if replica.role().epoch() < FIRST_OWN_EPOCH {
             return Err(ErrorCode::InvalidConfig);
         }
-        let before = (replica.log().log_start_offset(), replica.log().end_offset());
+
+        let start_before = replica.log().log_start_offset();
+        let end_before = replica.log().end_offset();
         let extended = end
             .map_or(Ok(None), |end| replica.skip_remote_records(start, end, now))
             .and_then(|changes| {
@@ -57,11 +60,12 @@ impl<S: Storage> Partition<S> {
             self.handle_log_error(&mut state, &error);
             error_code::log_error_code(&error)
         })?;
+
         if let Some(changes) = changes {
             self.notify_waiters(&mut state.waiting, &changes);
-            notify_followers(&mut state, before.1);
+            notify_followers(&mut state, end_before);
         }
-        if before.0 < start {
+        if start_before < start {
             state.waiting.wake_fetches();
             state.waiting.replicas.mark_changed();
         }
@@ -83,6 +87,7 @@ impl<S: Storage> Partition<S> {
         let mut state = self.lock_unless_hung()?;
         let config = self.config.load();
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
+
         let abort = |producer| {
             let marker = TransactionMarker {
                 producer,
@@ -98,15 +103,20 @@ impl<S: Storage> Partition<S> {
         if markers.is_empty() || config.is_read_only() {
             return Ok(());
         }
+
         let before = replica.log().end_offset();
         let (results, changes) =
             replica.append(&markers, now).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let failure = results.into_iter().find_map(Result::err);
-        failure.iter().for_each(|error| self.handle_append_error(&mut state, error));
+        if let Some(error) = &failure {
+            self.handle_append_error(&mut state, error);
+        }
+
         self.notify_waiters(&mut state.waiting, &changes);
         notify_followers(&mut state, before);
         self.unlock_and_track_files(state, changes.grown);
         self.request_flush(true);
+
         if failure.is_some() {
             return Err(ErrorCode::KafkaStorageError);
         }

@@ -49,7 +49,8 @@ impl<S: Storage> Partition<S> {
             let read = self.prepare_remote_read(
                 &mut state,
                 from..upper,
-                (max_bytes, true),
+                max_bytes,
+                true,
                 FetchIsolation::HighWatermark,
             )?;
             drop(state);
@@ -78,13 +79,11 @@ impl<S: Storage> Partition<S> {
         };
         if (result.log_start..upper.min(log.local_log_start_offset())).contains(&offsets.start) {
             let offsets = offsets.start..offsets.end.min(upper);
-            let read =
-                self.prepare_remote_read(&mut state, offsets, (max_bytes, true), isolation)?;
+            let read = self.prepare_remote_read(&mut state, offsets, max_bytes, true, isolation)?;
             drop(state);
             read.run()?.iter().for_each(|found| add_remote_records(found, &mut result));
         } else if (result.log_start..upper).contains(&offsets.start) {
-            let limits = (max_bytes, upper, isolation);
-            read_range_from_log(log, offsets, limits, buffers, &mut result)
+            read_range_from_log(log, offsets, max_bytes, upper, isolation, buffers, &mut result)
                 .map_err(|error| self.handle_read_error(&error))?;
         }
         Ok(result)
@@ -94,7 +93,9 @@ impl<S: Storage> Partition<S> {
 fn read_range_from_log<S: Storage>(
     log: &mut PartitionLog<S>,
     offsets: Range<Offset>,
-    (max_bytes, upper, isolation): (usize, Offset, FetchIsolation),
+    max_bytes: usize,
+    upper: Offset,
+    isolation: FetchIsolation,
     buffers: &Arc<ReadBuffers>,
     result: &mut RangeRead,
 ) -> Result<(), ReadError> {
@@ -108,17 +109,22 @@ fn read_range_from_log<S: Storage>(
             bound = if gap_end.is_some() { offsets.end } else { last.next_offset };
         }
     }
+
     let slice = log.read_into(buffers.take(), from, max_bytes, bound, true)?;
     let Some(part) = slice.records else {
         result.absent.extend(gap_end.map(|end| from..end));
         return Ok(());
     };
+
     result.end = slice.next_offset.min(bound);
-    result.absent.extend((from < slice.first_offset).then_some(from..slice.first_offset));
+    if from < slice.first_offset {
+        result.absent.push(from..slice.first_offset);
+    }
     result.records = match part {
         Part::Bytes(bytes) => RecordData::Bytes(bytes),
         file => RecordData::Parts(InlineVec::from_buf([file])),
     };
+
     let aborted = if isolation == FetchIsolation::LastStable {
         log.aborted_between(from, result.end)?
     } else {
@@ -127,6 +133,7 @@ fn read_range_from_log<S: Storage>(
     if aborted.is_empty() {
         return Ok(());
     }
+
     // Share consumers are unaware of transactions, so the batch headers must be inspected here.
     let bytes = log.read_bytes(from, slice.len, bound)?;
     result.absent.extend(aborted_batches(&bytes, &aborted));

@@ -134,6 +134,7 @@ impl<S: Storage> Partition<S> {
             }
             _ => leader_replica(replica, spec.current_leader_epoch)?,
         };
+
         let offset = Offset::from_wire(spec.offset);
         let last = LeaderEpoch::from_wire(spec.last_fetched_epoch);
         let diverging = match replica.check_fetch_position(offset.unwrap_or_default(), last) {
@@ -144,8 +145,9 @@ impl<S: Storage> Partition<S> {
             PositionCheck::Within => None,
         };
         let is_remote = diverging.is_none()
-            && offset.is_some_and(|it| it < replica.log().local_log_start_offset());
+            && offset.is_some_and(|offset| offset < replica.log().local_log_start_offset());
         let is_moved = is_remote && matches!(spec.reader, ReaderKind::Replica(..));
+
         let needs_isr_change = match spec.reader {
             ReaderKind::Replica(node, Some((mut fetched, now)))
                 if diverging.is_none() && !is_moved =>
@@ -160,6 +162,7 @@ impl<S: Storage> Partition<S> {
             }
             _ => false,
         };
+
         let mut outcome = ReadOutcome {
             topic: self.topic_partition.topic.clone(),
             high_watermark: replica.high_watermark(),
@@ -180,6 +183,7 @@ impl<S: Storage> Partition<S> {
         if diverging.is_some() || is_moved {
             return Ok(outcome);
         }
+
         let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;
         let upper = spec.isolation.visible_end_offset(replica);
         if let (ReaderKind::Replica(node, _), Some(leader)) = (spec.reader, replica.leader()) {
@@ -190,13 +194,19 @@ impl<S: Storage> Partition<S> {
                 return Ok(outcome);
             }
         }
+
         if offset < upper && is_remote {
-            let limits = (spec.max_bytes, spec.at_least_one);
-            let read =
-                self.prepare_remote_read(&mut state, offset..upper, limits, spec.isolation)?;
+            let read = self.prepare_remote_read(
+                &mut state,
+                offset..upper,
+                spec.max_bytes,
+                spec.at_least_one,
+                spec.isolation,
+            )?;
             drop(state);
             return self.read_remote(&read, spec, buffers, outcome);
         }
+
         if offset < upper {
             let read =
                 self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome);

@@ -102,15 +102,18 @@ impl<S: Storage> Partition<S> {
         &self,
         state: &mut PartitionInner<S>,
         offsets: Range<Offset>,
-        (max_bytes, at_least_one): (usize, bool),
+        max_bytes: usize,
+        at_least_one: bool,
         isolation: FetchIsolation,
     ) -> Result<RemoteRead, ErrorCode> {
         let (storage, log) = state.remote()?;
+
         let mut request = ReadRequest::default();
         request.offset = offsets.start;
         request.until = offsets.end;
         request.max_bytes = max_bytes;
         request.at_least_one = at_least_one;
+
         if isolation == FetchIsolation::LastStable {
             let aborted = usable_replica(&mut state.replica)?
                 .log_mut()
@@ -118,6 +121,7 @@ impl<S: Storage> Partition<S> {
             request.aborted_locally =
                 Some(aborted.map_err(|error| self.handle_read_error(&error))?);
         }
+
         Ok(RemoteRead { storage, log, request })
     }
 

@@ -34,14 +34,14 @@ impl ProgressDisplay {
             }
             Event::Running(time, scenarios) if self.next_line_at <= time => {
                 self.next_line_at += PROGRESS_LINE_INTERVAL;
-                scenarios.iter().for_each(|it| {
+                for scenario in scenarios {
                     self.terminal.info(format!(
                         "{} [{:3.0}%] {}",
-                        it.name,
-                        it.fraction * 100.0,
-                        status_line(time, it)
-                    ))
-                });
+                        scenario.name,
+                        scenario.fraction * 100.0,
+                        status_line(time, scenario)
+                    ));
+                }
             }
             Event::Checking(_, 0) => {
                 self.multi.suspend(|| self.terminal.info("Verifying the log."))

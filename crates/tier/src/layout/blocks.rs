@@ -84,18 +84,21 @@ impl Block {
                 true => Err(format!("the block at byte {at} has a wrong checksum")),
                 false => Ok(bytes),
             };
+
         let stored = match &self.cipher {
             Some(cipher) => cipher
                 .decrypt(verify(stored)?)
                 .ok_or_else(|| format!("the chunk at byte {at} cannot be decrypted"))?,
             None => stored,
         };
+
         let bytes = match self.is_compressed {
             true => zstd::bulk::decompress(&stored, self.len)
                 .map_err(|error| format!("the chunk at byte {at} cannot be decompressed: {error}"))?
                 .into(),
             false => stored,
         };
+
         if bytes.len() != self.len {
             return Err(format!(
                 "the block at byte {at} has {} bytes instead of {}",

@@ -49,11 +49,13 @@ impl Checksums {
         let manifest = fixed.u32("manifest checksum")?;
         let count = fixed.u32("block count")?;
         let expected = fixed.u32("checksum")?;
+
         let start = fixed_at.checked_sub((count as usize).saturating_mul(4));
-        let Some(start) = start.filter(|_| crc32c(&object.slice(..fixed_at + 12)) == expected)
-        else {
+        let Some(start) = start else { return Ok(None) };
+        if crc32c(&object.slice(..fixed_at + 12)) != expected {
             return Ok(None);
-        };
+        }
+
         let blocks = object.slice(start..fixed_at);
         let blocks = blocks.as_chunks().0.iter().map(|raw| u32::from_be_bytes(*raw)).collect();
         Ok(Some((object.slice(..start), Self { blocks, block_bytes, manifest })))

@@ -38,9 +38,11 @@ impl SegmentEncoder {
             Compression::IfUncompressed => !is_compressed,
             Compression::Always => true,
         };
+
+        let (broker, now) = author;
         Ok(Self {
             encryption: key.map(|key| (Cipher::with_new_key(&key), key.wrapped)),
-            description: describe_segment(partition, segment, author),
+            description: describe_segment(partition, segment, broker, now),
             segment_bytes: segment.bytes,
             chunk_bytes: layout.chunk_bytes.max(1),
             compressed_sizes: (compresses && segment.bytes > 0).then(Vec::new),

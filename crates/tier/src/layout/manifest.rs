@@ -154,7 +154,8 @@ fn decode_ends(text: &str, count: u32) -> Option<Vec<u64>> {
 pub(super) fn describe_segment(
     partition: &TopicIdPartition,
     segment: &RemoteSegment,
-    (broker, now): (NodeId, WallTime),
+    broker: NodeId,
+    now: WallTime,
 ) -> Value {
     let epochs = segment.epochs().iter().map(|(epoch, start)| (epoch.to_string(), json!(start.0)));
     json!({
@@ -185,6 +186,7 @@ pub(crate) fn decode_description(manifest: &[u8], id: Uuid) -> Result<RemoteSegm
         max_timestamp_ms: i64,
         segment_leader_epochs: BTreeMap<u32, u64>,
     }
+
     let manifest = Manifest::decode(manifest)?;
     let Description { start_offset, end_offset, max_timestamp_ms, segment_leader_epochs } =
         serde_json::from_value(manifest.remote_log_segment_metadata)
@@ -192,6 +194,7 @@ pub(crate) fn decode_description(manifest: &[u8], id: Uuid) -> Result<RemoteSegm
     if !(start_offset..1 << 62).contains(&end_offset) {
         return Err("the manifest has invalid offsets".to_owned());
     }
+
     let epochs: Vec<_> = segment_leader_epochs
         .into_iter()
         .map(|(epoch, start)| (LeaderEpoch(epoch), Offset(start)))
@@ -233,6 +236,7 @@ impl Manifest {
             object.extend_from_slice(&index);
             IndexPosition { position: object.len() - index.len(), size: index.len() }
         };
+
         let manifest = Self {
             version: VERSION.to_owned(),
             compression: matches!(chunk_index, ChunkIndex::Variable { .. }),
@@ -288,6 +292,7 @@ impl Manifest {
             }
             _ => return None,
         };
+
         Some(Blocks {
             segment_bytes: segment_bytes.into(),
             block_bytes: chunk_bytes.into(),
@@ -338,6 +343,7 @@ pub(crate) fn decode_metadata_objects(
     if checksums.as_ref().is_some_and(|it| it.manifest != crc32c(manifest)) {
         return Err("the manifest has a wrong checksum".into());
     }
+
     let manifest = Manifest::decode(manifest)?;
     let cipher = manifest.encryption.as_ref().map(|it| it.cipher(keys)).transpose()?;
     let mut blocks = manifest.blocks(cipher).ok_or("the manifest's chunk index is corrupt")?;
@@ -348,6 +354,7 @@ pub(crate) fn decode_metadata_objects(
         )
         .into());
     }
+
     if let Some(Checksums { blocks: checksums, block_bytes, .. }) = checksums {
         if u64::from(block_bytes) != blocks.block_bytes || checksums.len() as u64 != blocks.count()
         {
@@ -355,6 +362,7 @@ pub(crate) fn decode_metadata_objects(
         }
         blocks.checksums = Some(checksums);
     }
+
     let indexes = manifest
         .segment_indexes
         .split(indexes, blocks.cipher.as_deref())

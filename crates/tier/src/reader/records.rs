@@ -35,6 +35,7 @@ impl RemoteReader {
             .copied();
         let mut cursor =
             cursor.unwrap_or(Cursor { offset: request.offset, position: None, served: 0 });
+
         // Read the local log as soon as it has the records.
         let until = request.until.min(log.view.local_start);
         while cursor.offset < until {
@@ -45,13 +46,15 @@ impl RemoteReader {
             if !matches!(read, Poll::Ready(Err(_))) {
                 self.read_ahead(log, &extent, reader.position, cursor.served, now);
             }
+
             let Some(mut found) = ready!(read)? else {
                 // The segment was once compacted, and has no records in the rest of its offsets.
                 cursor = Cursor { offset: end, position: None, ..cursor };
                 continue;
             };
-            if let Some(local) =
-                request.aborted_locally.as_deref().filter(|_| !found.parts.is_empty())
+
+            if let Some(local) = request.aborted_locally.as_deref()
+                && !found.parts.is_empty()
             {
                 found.aborted = ready!(self.aborted_between(
                     log,
@@ -61,6 +64,7 @@ impl RemoteReader {
                     now
                 ))?;
             }
+
             reader.release_passed_blocks();
             let position = Some((extent.segment.id, reader.position));
             let served = cursor.served + found.size_bytes() as u64;
@@ -71,6 +75,7 @@ impl RemoteReader {
             cursors.push_back(Cursor { offset: found.next_offset, position, served });
             return Poll::Ready(Ok(found));
         }
+
         Poll::Ready(Ok(RemoteRecords { next_offset: cursor.offset, ..RemoteRecords::default() }))
     }
 
@@ -88,16 +93,20 @@ impl RemoteReader {
         let share = (cache.read_ahead_budget() / partitions.len().max(1))
             .min(cache.limits.read_ahead_bytes);
         let mut remaining = (share as u64).min(INITIAL_READ_AHEAD_BYTES + 2 * served);
+
         let partition = &log.view.partition;
         let mut position = Some(position);
-        let is_remote = |end: &Offset| *end < log.view.local_start;
-        let next = |it: &Extent<'_>| log.locate(Some(it.offsets.end).filter(is_remote)?).ok();
+        let next = |previous: &Extent<'_>| {
+            let end = previous.offsets.end;
+            if end < log.view.local_start { log.locate(end).ok() } else { None }
+        };
         let first = log.locate(extent.offsets.start).ok();
         for extent in std::iter::successors(first, next).take(READ_AHEAD_SEGMENTS_MAX) {
             let segment = extent.segment;
-            let key = CacheKey::Info(extent.segment.id);
+            let key = CacheKey::Info(segment.id);
             let download = || self.download(partition, segment, key, Target::Info(segment.clone()));
             let Ok(info) = cache.prefetch(key, now, download) else { return };
+
             let mut len = u64::from(segment.bytes);
             if let Some(Cached::Info(info)) = info {
                 let from = position
@@ -105,17 +114,15 @@ impl RemoteReader {
                 len = len.saturating_sub(from);
                 let block_bytes = info.blocks.block_bytes;
                 for index in from / block_bytes..(from + remaining.min(len)).div_ceil(block_bytes) {
-                    let (key, Some(block)) =
-                        (CacheKey::Block(segment.id, index), info.blocks.get(index))
-                    else {
-                        break;
-                    };
+                    let key = CacheKey::Block(segment.id, index);
+                    let Some(block) = info.blocks.get(index) else { break };
                     let download = || self.download(partition, segment, key, Target::Block(block));
                     if len > 0 && cache.prefetch(key, now, download).is_err() {
                         return;
                     }
                 }
             }
+
             position = None;
             remaining = remaining.saturating_sub(len);
             if remaining == 0 {
@@ -137,6 +144,7 @@ fn read_segment(
         Some((_, position)) => reader.position = position,
         None => ready!(reader.seek(cursor.offset))?,
     }
+
     let start = reader.position;
     let mut next_offset = cursor.offset;
     let mut load_next = |reader: &mut SegmentReader<'_>| -> Poll<Result<Option<bool>, ReadError>> {
@@ -151,12 +159,14 @@ fn read_segment(
         }
         Poll::Ready(Ok(Some(fits)))
     };
+
     match ready!(load_next(reader))? {
         None => return Poll::Ready(Ok(None)),
         // After the first batch, return what there is. The next read waits for the rest, or reports its error.
         Some(true) => while let Poll::Ready(Ok(Some(true))) = load_next(reader) {},
         Some(false) => {}
     }
+
     let parts =
         if start < reader.position { ready!(reader.batches_since(start))? } else { Vec::new() };
     Poll::Ready(Ok(Some(RemoteRecords { parts, next_offset, aborted: Vec::new() })))

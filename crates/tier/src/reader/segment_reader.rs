@@ -92,9 +92,11 @@ impl<'a> SegmentReader<'a> {
             let reason = format!("no batch can start at byte {position} of {size}");
             return Poll::Ready(Err(self.reject(CacheKey::Info(self.segment.id), reason)));
         }
+
         let bytes = ready!(self.bytes(position..position + HEADER_LEN as u64))?;
         let mut header =
             BatchHeader::parse(&bytes).map_err(|error| self.reject_batch(HEADER_LEN, &error))?;
+
         // No batch checksum covers these fields.
         let epoch = epoch_at(self.segment.epochs(), header.base_offset).map(|(epoch, _)| epoch);
         if self.is_imported {
@@ -177,11 +179,12 @@ impl<'a> SegmentReader<'a> {
             let Err(at) = self.blocks.binary_search_by_key(&index, |(index, _)| *index) else {
                 continue;
             };
-            let (key, block) =
-                (CacheKey::Block(self.segment.id, index), self.info.blocks.get(index));
-            let block = block.expect("the range is within the segment");
+
+            let key = CacheKey::Block(self.segment.id, index);
+            let block = self.info.blocks.get(index).expect("the range is within the segment");
             let download =
                 || self.reader.download(partition, self.segment, key, Target::Block(block));
+
             let cache = &mut self.reader.state.lock().cache;
             let blocks = &self.info.blocks;
             let needed =
@@ -189,7 +192,8 @@ impl<'a> SegmentReader<'a> {
             if (cache.read_ahead_budget() as u64) < needed {
                 return Poll::Ready(Err(ReadError::CacheTooSmall(needed)));
             }
-            match cache.get((partition.id(), key), self.now, download)? {
+
+            match cache.get(partition.id(), key, self.now, download)? {
                 Poll::Ready(Cached::Block(bytes)) => self.blocks.insert(at, (index, bytes)),
                 Poll::Ready(Cached::Info(_)) => {
                     unreachable!("the key determines the kind of entry")
@@ -197,6 +201,7 @@ impl<'a> SegmentReader<'a> {
                 Poll::Pending => is_complete = false,
             }
         }
+
         if is_complete { Poll::Ready(Ok(indexes)) } else { Poll::Pending }
     }
 

@@ -25,6 +25,7 @@ impl RemoteReader {
             // ends the search. Further segments are worth a download only if they have aborts.
             if visited < 2 || !extent.segment.has_no_aborts {
                 let info = ready!(self.info(&log.view.partition, extent.segment, now))?;
+
                 // Later markers are in the next extent, or belong to a discarded lineage.
                 let markers = extent.offsets.start..extent.offsets.end.min(local_start);
                 let aborted = info.summary.aborted_transactions();
@@ -33,24 +34,29 @@ impl RemoteReader {
                 for transaction in
                     aborted.iter().skip(first).take_while(|it| it.last_offset < markers.end)
                 {
-                    found.extend((transaction.first_offset < end).then_some(*transaction));
+                    if transaction.first_offset < end {
+                        found.push(*transaction);
+                    }
                     is_complete = end <= transaction.last_stable_offset;
                     if is_complete {
                         break;
                     }
                 }
+
                 let has_ended = markers.end == extent.segment.offsets.end
                     && info.first_open_transaction.is_none_or(|first| end <= first);
                 if is_complete || has_ended {
                     break;
                 }
             }
+
             if local_start <= extent.offsets.end {
                 found.extend(local.iter().filter(|it| it.first_offset < end));
                 break;
             }
             extent = log.locate(extent.offsets.end)?;
         }
+
         found.sort_by_key(|transaction| transaction.first_offset);
         Poll::Ready(Ok(found))
     }

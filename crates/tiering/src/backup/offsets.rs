@@ -48,6 +48,7 @@ async fn collect_log_starts(
             .filter(|(_, state)| state.leader.is_some())
             .map(|(index, _)| *index)
             .collect();
+
         let listed = admin.list_offsets(name, &online, OffsetSpec::Earliest).await;
         for (index, found) in
             listed.or_else(|error| failures.add(error).map(|()| BTreeMap::new()))?
@@ -103,23 +104,26 @@ async fn collect_groups(
         Some(topic.partitions.values().map(|it| (it.leader, it.leader_epoch)).collect::<Vec<_>>())
     };
     let Some(before) = coordinators() else { return Ok(()) };
+
     // Without this permission, ListGroups would omit groups instead of failing.
     if admin
         .describe_quorum()
         .await
-        .is_err_and(|it| it.code() == Some(ErrorCode::ClusterAuthorizationFailed))
+        .is_err_and(|error| error.code() == Some(ErrorCode::ClusterAuthorizationFailed))
     {
         return Err(
             "allow the brokers' principal to describe the cluster, all topics and all groups"
                 .into(),
         );
     }
+
     let listed = admin.list_groups().await?;
     let mut failures = Failures::default();
     if before.iter().all(|(leader, _)| leader.is_some()) && coordinators() == Some(before) {
         let ids: std::collections::BTreeSet<_> = listed.iter().map(|group| &group.id).collect();
         backup.groups.retain(|id, _| ids.contains(id));
     }
+
     for group in rotated(listed) {
         match fetch_offsets(admin, &group).await {
             Ok(saved) if saved.offsets.is_empty() => _ = backup.groups.remove(&group.id),

@@ -43,12 +43,17 @@ pub(crate) async fn consume(context: Arc<Context>) {
     let mut phase = context.node.registration.phase.subscribe();
     // This cannot fail: the node owns the sender.
     drop(phase.wait_for(|phase| BrokerPhase::Running <= *phase).await);
+
     let mut tasks: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
     loop {
         let topic = context.node.image.load().topic(METADATA_TOPIC).cloned();
         track_topic(&context, topic.as_deref());
-        let leaders: BTreeSet<_> =
-            topic.iter().flat_map(|it| it.partitions.values()).filter_map(|it| it.leader).collect();
+
+        let leaders: BTreeSet<_> = topic
+            .iter()
+            .flat_map(|topic| topic.partitions.values())
+            .filter_map(|state| state.leader)
+            .collect();
         tasks
             .extract_if(.., |leader, _| !leaders.contains(leader))
             .for_each(|(_, task)| task.abort());
@@ -60,6 +65,7 @@ pub(crate) async fn consume(context: Arc<Context>) {
                 ))
             });
         }
+
         if topic.is_none()
             && has_tiered_topic(&context)
             && let Err(error) = create_topic(&context).await
@@ -70,14 +76,15 @@ pub(crate) async fn consume(context: Arc<Context>) {
                 &*error,
             );
         }
+
         tokio::time::sleep(LOOKUP_INTERVAL).await;
     }
 }
 
 /// Starts from nothing if the topic is new, or was deleted or recreated.
 fn track_topic(context: &Context, topic: Option<&TopicImage>) {
-    let (id, mut consumed) =
-        (topic.map(|it| it.id).unwrap_or_default(), context.metadata.consumed.write());
+    let id = topic.map(|topic| topic.id).unwrap_or_default();
+    let mut consumed = context.metadata.consumed.write();
     if consumed.topic != id {
         if !consumed.topic.0.is_zero() {
             tracing::error!(
@@ -85,8 +92,11 @@ fn track_topic(context: &Context, topic: Option<&TopicImage>) {
             );
         }
         *consumed = Consumed { topic: id, ..Consumed::default() };
-        topic.into_iter().for_each(|topic| warn_about_replication_factor(context, topic));
+        if let Some(topic) = topic {
+            warn_about_replication_factor(context, topic);
+        }
     }
+
     for index in topic.into_iter().flat_map(|it| it.partitions.keys()) {
         consumed.positions.entry(*index).or_default();
     }
@@ -137,6 +147,7 @@ async fn create_topic(context: &Context) -> Result<(), Error> {
         configs: configs.into_iter().map(config).collect(),
         ..Default::default()
     };
+
     let request =
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
     let response = context.controller.send(&request).await?;
@@ -187,6 +198,7 @@ async fn fetch(context: &Context, link: &mut BrokerLink, leader: NodeId) -> Resu
     if positions.is_empty() {
         return Err("the broker no longer leads a partition".into());
     }
+
     let partitions = positions.iter().map(|(index, position)| FetchPartition {
         partition: index.to_wire(),
         fetch_offset: position.next.to_wire(),
@@ -204,9 +216,11 @@ async fn fetch(context: &Context, link: &mut BrokerLink, leader: NodeId) -> Resu
         topics: topics.into_iter().collect(),
         ..Default::default()
     };
+
     let connection = link.connect(&context.node, FETCH_TIMEOUT).await?;
     let sent = context.node.clock.now();
     let response = send_downgraded(&connection, &request).await?;
+
     let mut result = check_code(response.error_code);
     for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
         let index = PartitionIndex::from_wire(data.partition_index).unwrap_or_default();
@@ -214,7 +228,7 @@ async fn fetch(context: &Context, link: &mut BrokerLink, leader: NodeId) -> Resu
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             restart_at_log_start(context, link, index).await?;
         } else if data.error_code == 0 {
-            result = apply(context, (topic.id, index, position.next), data, sent).and(result);
+            result = apply(context, topic.id, index, position.next, data, sent).and(result);
         } else {
             result = check_code(data.error_code);
         }
@@ -248,6 +262,7 @@ async fn restart_at_log_start(
         partitions: vec![partition],
     }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+
     let response = link.connect(&context.node, FETCH_TIMEOUT).await?.send(&request).await?;
     let found = response
         .topics
@@ -255,6 +270,7 @@ async fn restart_at_log_start(
         .and_then(|it| it.partitions.first())
         .ok_or("the response is empty")?;
     check_code(found.error_code)?;
+
     let next = Offset::from_wire(found.offset).unwrap_or_default();
     tracing::warn!(partition = %index, log_start = %next, "records of {METADATA_TOPIC} were deleted; remote segments that they describe cannot be read until you run `ottla tier rebuild`");
     context
@@ -268,12 +284,15 @@ async fn restart_at_log_start(
 
 fn apply(
     context: &Context,
-    (topic, index, from): (TopicId, PartitionIndex, Offset),
+    topic: TopicId,
+    index: PartitionIndex,
+    from: Offset,
     data: &PartitionData,
     sent: MonoTime,
 ) -> Result<(), Error> {
     let records = data.records.as_ref().and_then(|it| it.as_bytes().cloned()).unwrap_or_default();
     let (events, next) = decode(context, index, records, from)?;
+
     let mut consumed = context.metadata.consumed.write();
     let is_same_topic = consumed.topic == topic;
     // The task of the partition's previous leader may have applied these records already.
@@ -282,6 +301,7 @@ fn apply(
     else {
         return Ok(());
     };
+
     position.next = next;
     if data.high_watermark <= next.to_wire() {
         position.caught_up_at = Some(sent);
@@ -290,6 +310,7 @@ fn apply(
         consumed.catalog.apply(&partition, event);
     }
     drop(consumed);
+
     context.metadata.applied.notify_waiters();
     Ok(())
 }
@@ -309,6 +330,7 @@ fn decode(
         let subject = format!("{METADATA_TOPIC}-{index} at offset {offset}");
         context.warn("skipping an invalid record of remote segment metadata", &subject, &*error);
     };
+
     for batch in Batches::new(records) {
         let batch = match batch {
             Ok(batch) => batch,
@@ -320,11 +342,13 @@ fn decode(
                 );
             }
         };
+
         let header = *batch.header();
         next = next.max(header.next_offset());
         if header.attributes.is_control() {
             continue;
         }
+
         let records = Batch::parse_checked(batch.into_bytes())
             .and_then(|it| it.records(&DecompressLimits::default()));
         let Ok(records) = records.map_err(|error| report(header.base_offset, error.into())) else {

@@ -38,12 +38,14 @@ impl MetadataTopic {
         let index = metadata_partition(partition.id(), topic.partitions.len());
         let leader = topic.partitions.get(&index).and_then(|state| state.leader);
         let leader = leader.ok_or_else(|| format!("partition {index} has no leader"))?;
+
         let mut batch = BatchBuilder::new(Compression::None);
         let (broker, now) = self.author();
         for event in events {
             batch.push_pair(now.timestamp(), None, Some(&event.encode(partition, broker, now)));
         }
         let records = Some(RecordData::Bytes(batch.build().map_err(|error| error.to_string())?));
+
         let data = TopicProduceData {
             name: Str::from_static(METADATA_TOPIC),
             topic_id: topic.id.0,
@@ -58,6 +60,7 @@ impl MetadataTopic {
             timeout_ms: PRODUCE_TIMEOUT_MS,
             topic_data,
         };
+
         let response =
             self.links.send(leader, &request).await.map_err(|error| error.to_string())?;
         let result = response.responses.first().and_then(|topic| topic.partition_responses.first());

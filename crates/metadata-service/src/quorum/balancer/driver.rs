@@ -79,12 +79,14 @@ impl Driver {
         let image = self.node.image.load_full();
         self.reload_config();
         self.receive_reports(now, &image);
+
         let mut requests = Vec::new();
         let mut to_brokers = BTreeMap::new();
         if self.next_sweep <= now {
             self.next_sweep = now.after(SWEEP_INTERVAL);
             requests.extend(self.sweep_throttles(now, &image, &mut to_brokers));
         }
+
         if self.config.is_enabled {
             let is_awaited = |it: &BrokerUsage| it.report.is_none() && !it.is_overdue(now);
             // Alternate with a sweep, whose changes the image does not show yet.
@@ -93,6 +95,7 @@ impl Driver {
                 self.next_check = now.after(self.config.interval);
                 requests = self.balance(now, &image, &mut to_brokers);
             }
+
             let watched =
                 self.balancer.scheduler().map(|it| it.watched_brokers()).unwrap_or_default();
             for (id, usage) in &self.brokers {
@@ -102,6 +105,7 @@ impl Driver {
                 }
             }
         }
+
         self.send_to_brokers(now, to_brokers);
         requests
     }
@@ -123,6 +127,7 @@ impl Driver {
                     else {
                         continue;
                     };
+
                     let partition = TopicPartition::new(topic, index);
                     match result {
                         Ok(()) => scheduler.confirm(&partition),
@@ -138,9 +143,11 @@ impl Driver {
             // The scheduler repeats an election until it sees the new leader.
             _ => None,
         };
-        error
-            .inspect(|error| tracing::warn!(%error, "a request of the balancer failed; retrying"))
-            .is_none()
+
+        if let Some(error) = &error {
+            tracing::warn!(%error, "a request of the balancer failed; retrying");
+        }
+        error.is_none()
     }
 
     fn reload_config(&mut self) {
@@ -148,13 +155,15 @@ impl Driver {
         if Arc::ptr_eq(&previous, &self.layers) {
             return;
         }
+
         let config = BalancerConfig::read(self.layers.texts());
         if config.is_enabled != self.config.is_enabled {
             tracing::info!(
                 "automatic balancing is {}",
                 if config.is_enabled { "enabled" } else { "disabled" }
             );
-            (self.balancer, self.brokers) = Default::default();
+            self.balancer = Balancer::default();
+            self.brokers = BTreeMap::new();
         }
         self.config = config;
         self.next_check = MonoTime::ZERO;
@@ -167,6 +176,7 @@ impl Driver {
             self.next_check = now;
         }
         self.brokers.retain(|id, usage| active.get(id) == Some(&usage.epoch));
+
         let mut reports = std::mem::take(&mut self.handle.0.lock().reports);
         for (id, epoch) in active {
             let usage = self.brokers.entry(id).or_insert(BrokerUsage {
@@ -174,17 +184,21 @@ impl Driver {
                 report: None,
                 requested_at: None,
             });
-            let received =
-                reports.remove(&id).filter(|it| it.0 == epoch && usage.requested_at.is_some());
+
+            let received = reports
+                .remove(&id)
+                .filter(|(sent_in, _)| *sent_in == epoch && usage.requested_at.is_some());
             match received.map(|(_, bytes)| UsageReport::decode(&mut Reader::new(bytes), 0)) {
                 Some(Ok(report)) => {
-                    (usage.report, usage.requested_at) = (Some((now, report)), None)
+                    usage.report = Some((now, report));
+                    usage.requested_at = None;
                 }
                 Some(Err(error)) => {
                     tracing::warn!(broker = %id, %error, "ignoring an invalid disk usage report")
                 }
                 None => {}
             }
+
             if usage.is_overdue(now) {
                 usage.report = None;
             }
@@ -194,10 +208,8 @@ impl Driver {
     fn send_to_brokers(&mut self, now: MonoTime, mut requests: BTreeMap<NodeId, UsageRequest>) {
         let mut encoded = BTreeMap::new();
         for (id, usage) in &mut self.brokers {
-            let repeated = usage
-                .requested_at
-                .filter(|_| !usage.is_overdue(now))
-                .map(|_| UsageRequest::default());
+            let is_awaited = usage.requested_at.is_some() && !usage.is_overdue(now);
+            let repeated = is_awaited.then(UsageRequest::default);
             if let Some(request) = requests.remove(id).or(repeated) {
                 usage.requested_at.get_or_insert(now);
                 encoded.insert(
@@ -206,6 +218,7 @@ impl Driver {
                 );
             }
         }
+
         let stats = self.balancer.stats();
         let mut mailbox = self.handle.0.lock();
         mailbox.requests = encoded;
@@ -222,6 +235,7 @@ impl Driver {
         if throttles.is_managed(Traffic::LogDirs) {
             to_brokers.extend(self.brokers.keys().map(|id| (*id, UsageRequest::default())));
         }
+
         let may_be_moving_logs = |usage: &BrokerUsage| {
             let report = usage.recent_report(now, 2 * SWEEP_INTERVAL);
             report
@@ -234,11 +248,12 @@ impl Driver {
             Traffic::Replication => throttles.throttles_any(&reassigning),
             _ => self.brokers.values().any(may_be_moving_logs),
         }));
+
         let previous = std::mem::take(&mut self.unused_throttles);
-        let expired;
-        (expired, self.unused_throttles) = unused
+        let (expired, not_expired) = unused
             .into_iter()
             .partition(|(resource, changes)| previous.get(resource) == Some(changes));
+        self.unused_throttles = not_expired;
         alter_configs(expired)
             .inspect(|_| tracing::info!("removing the throttles of completed moves"))
     }
@@ -252,26 +267,31 @@ impl Driver {
         let mut cluster =
             snapshot::cluster(image, |id| Some(&self.brokers.get(&id)?.report.as_ref()?.1));
         cluster.disk_threshold_percent = self.config.disk_threshold_percent;
+
         let mut rules = BalancerRules::default();
         rules.delay = self.config.delay;
         rules.dead_timeout = self.config.dead_timeout;
         rules.dead_brokers_max = self.config.dead_brokers_max as usize;
         rules.moves_per_broker = self.config.moves_per_broker as usize;
+
         let known =
             image.config(&ConfigResource::every_broker()).and_then(|it| it.get(KNOWN_BROKERS_KEY));
         let known = BTreeSet::from_iter(known.into_iter().flat_map(|list| parse_broker_ids(list)));
+
         let output = self.balancer.step(now, &cluster, &known, &rules);
         output.events.iter().for_each(log_event);
         if output.events.iter().any(|event| matches!(event, BalancerEvent::Finished(..))) {
             // The next plan must not use sizes from before this one.
             self.brokers.clear();
         }
+
         for (name, placement) in &output.actions.place {
             let entry = image
                 .topic(&name.topic)
                 .map(|topic| ((topic.id, name.partition), placement.path.as_str().into()));
             to_brokers.entry(placement.broker).or_default().0.extend(entry);
         }
+
         let known = output
             .known_brokers
             .map(|ids| (None, vec![(KNOWN_BROKERS_KEY, Change::Set(format_broker_ids(ids)))]));
@@ -361,6 +381,7 @@ fn partition_requests(actions: &Actions) -> Vec<Request> {
             factor_may_change: false,
         }));
     }
+
     if !actions.elect.is_empty() {
         const PREFERRED: i8 = 0;
         let partitions = actions

@@ -17,6 +17,7 @@ pub(super) fn cluster<'a>(
     let mut cluster = Cluster::default();
     let mut logs = BTreeMap::<_, Vec<_>>::new();
     cluster.keeps_cordoned_replicas = true;
+
     for (&id, registration) in image.brokers() {
         let mut broker = Broker::default();
         let report = report_of(id);
@@ -29,6 +30,7 @@ pub(super) fn cluster<'a>(
         broker.is_draining = BrokerMode::Draining.applies_to(image, id);
         broker.in_maintenance = BrokerMode::Maintenance.applies_to(image, id);
         broker.is_cordoned = !registration.has_uncordoned_dirs();
+
         for (disk, usages) in report.into_iter().flat_map(|report| &report.0) {
             for usage in usages {
                 let mut log = ReplicaLog::new(id, broker.disks.len(), usage.bytes);
@@ -39,6 +41,7 @@ pub(super) fn cluster<'a>(
         }
         cluster.brokers.insert(id, broker);
     }
+
     for topic in image.topics().values() {
         for (&index, state) in &topic.partitions {
             let mut partition = Partition::new(state.replicas.clone());
@@ -51,6 +54,7 @@ pub(super) fn cluster<'a>(
             cluster.partitions.insert(TopicPartition::new(topic.name.clone(), index), partition);
         }
     }
+
     cluster
 }
 

@@ -108,7 +108,8 @@ impl Message for UsageReport {
         let disk = |r: &mut Reader| {
             let path = r.compact_string("Path")?;
             let mut disk = Disk::new(path.as_str(), size(r, "TotalBytes")?, size(r, "FreeBytes")?);
-            (disk.is_cordoned, disk.is_offline) = (r.bool("IsCordoned")?, r.bool("IsOffline")?);
+            disk.is_cordoned = r.bool("IsCordoned")?;
+            disk.is_offline = r.bool("IsOffline")?;
             Ok((disk, wire::array(r, "Logs", true, PARTITION_LEN, log)?))
         };
         wire::array(reader, "Directories", true, DISK_LEN, disk).map(Self)

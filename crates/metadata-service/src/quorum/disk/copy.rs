@@ -46,6 +46,7 @@ impl MetadataCopy {
             batches: Vec::new(),
             bootstrap: BootstrapImage::default(),
         };
+
         if let Some((id, _)) = snapshot::list(&storage, &directory)?.pop() {
             let loaded = snapshot::load(&storage, &directory, id)?;
             copy.image = loaded.image;
@@ -54,8 +55,10 @@ impl MetadataCopy {
             copy.contents.control = loaded.control;
             copy.bootstrap = loaded.bootstrap;
         }
+
         copy.replay_segments(&storage, &directory)?;
         copy.bootstrap.check_features(&copy.image)?;
+
         let end = copy.image.end();
         let log = LogEnds { end, last_epoch: (end > Offset::ZERO).then(|| copy.image.epoch()) };
         // Read last: on a running node, the write-ahead log must not be older than the metadata log.
@@ -121,6 +124,7 @@ impl MetadataCopy {
             .filter_map(|it| Some((Offset(it.name.strip_suffix(".log")?.parse().ok()?), it.path)))
             .collect();
         segments.sort_unstable();
+
         let start = self.image.end();
         let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
         for (_, path) in segments.iter().skip(first) {
@@ -138,6 +142,7 @@ impl MetadataCopy {
                 }
                 Ok(!self.has_unreadable_tail)
             })?;
+
             self.has_unreadable_tail |= is_torn;
             if self.has_unreadable_tail {
                 break;

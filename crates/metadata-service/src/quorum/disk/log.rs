@@ -51,6 +51,7 @@ impl MetadataLog {
             accept_damage: false,
             now: options.now,
         };
+
         let directory = root.join(info.partition.to_string());
         let entries = super::snapshot::list_directory(storage, &directory)?;
         let created = (!entries.iter().any(|entry| entry.name.ends_with(".log"))).then(|| {
@@ -64,6 +65,7 @@ impl MetadataLog {
             }
             Some(created) => created?,
         };
+
         Ok(Self { shared: Arc::new(Mutex::new(log)), needs_recovery: Cell::new(false) })
     }
 

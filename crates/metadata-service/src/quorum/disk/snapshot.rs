@@ -135,6 +135,7 @@ pub(super) fn for_each_batch(
     let wrap_error = |source| io_error(path, source);
     let file = storage.open(path).map_err(wrap_error)?;
     let len = StorageFile::len(&file).map_err(wrap_error)?;
+
     let mut position = 0;
     let mut rest = Bytes::new();
     while position < len {
@@ -146,6 +147,7 @@ pub(super) fn for_each_batch(
         buffer.extend_from_slice(&rest);
         buffer.extend_from_slice(&read_exact(&file, position, read_len).map_err(wrap_error)?);
         position += u64::try_from(read_len).unwrap_or_default();
+
         let mut batches = Batches::new(buffer.freeze());
         for batch in batches.by_ref() {
             if !each(batch)? {

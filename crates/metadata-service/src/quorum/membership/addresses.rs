@@ -61,7 +61,9 @@ impl QuorumDriver {
         };
         let Some(follower) = follower else { return };
         tracing::info!(follower = %follower.key, "started replicating to a controller that had no leader");
-        if let Some(endpoint) = follower.endpoints.first().filter(|_| !is_voter) {
+        if let Some(endpoint) = follower.endpoints.first()
+            && !is_voter
+        {
             let address = HostPort::new(endpoint.host.clone(), endpoint.port);
             self.learn_address_if_reachable(follower.key.node, address);
         }

@@ -27,12 +27,17 @@ pub(super) async fn watch_for_other_quorums(args: &MembershipArgs) {
         let outgoing = node.outgoing.load_full();
         let (mut reports, _) =
             probe_controllers(addresses, node.cluster_id(), &outgoing.controllers).await;
+
         let status = quorum.status();
-        let recovered = reports.iter().find(|it| is_recovery_between(status.epoch, it.epoch));
+        let recovered =
+            reports.iter().find(|report| is_recovery_between(status.epoch, report.epoch));
         // A controller that knows no voters has no metadata, and may join any quorum.
-        if let Some(recovered) = recovered.filter(|_| !status.voters.is_empty()) {
+        if let Some(recovered) = recovered
+            && !status.voters.is_empty()
+        {
             return stop_superseded_node(args, recovered).await;
         }
+
         reports.retain(|report| status.active && is_other_quorum(args, &status, report));
         // A single report may be outdated by an election or a voter change.
         let confirmed = reports.iter().filter(|report| suspects.contains(*report));
@@ -45,6 +50,7 @@ pub(super) async fn watch_for_other_quorums(args: &MembershipArgs) {
                 "{conflict}; see \"Several quorums with one cluster id\" in docs/quorum.md"
             );
         }
+
         tokio::time::sleep(if confirmed.len() < reports.len() { INTERVAL_MIN } else { interval })
             .await;
         interval = (interval * 2).min(INTERVAL_MAX);

@@ -46,7 +46,9 @@ impl<S: Storage> LogDirectories<S> {
 
     fn report_source_to_controller(&self, entry: &Move<S>) {
         let current_dir = self.dirs.get(entry.partition.dir_index()).and_then(|dir| dir.id);
-        if let Some(id) = current_dir.filter(|_| entry.announced.load(Ordering::Acquire)) {
+        if let Some(id) = current_dir
+            && entry.announced.load(Ordering::Acquire)
+        {
             self.queue_assignment(assignment(&entry.partition, id));
         }
     }
