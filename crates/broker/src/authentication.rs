@@ -170,9 +170,9 @@ impl ListenerAuth {
         let invalid = |key: &str, error: &dyn std::fmt::Display| {
             format!("invalid {key} for listener {listener}: {error}")
         };
+
         let with_sasl = security.protocol.has_sasl();
-        let enabled = sasl.mechanisms.iter().filter(|_| with_sasl);
-        let mechanisms = enabled.map(|name| {
+        let mechanisms = sasl.mechanisms.iter().map(|name| {
             let supported = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI";
             Mechanism::from_name(name).ok_or_else(|| {
                 let error =
@@ -180,14 +180,17 @@ impl ListenerAuth {
                 invalid("sasl.enabled.mechanisms", &error)
             })
         });
-        let modules = sasl.jaas.iter().filter(|_| with_sasl).map(|(mechanism, text)| {
+        let modules = sasl.jaas.iter().map(|(mechanism, text)| {
             let modules = JaasModule::parse_all(text.expose());
             let modules = modules.map_err(|error| invalid("sasl.jaas.config", &error))?;
             Ok::<_, String>((mechanism.clone(), modules))
         });
+
         let principal_rules = TlsNameRules::parse(&security.tls.principal_rules);
-        let mechanisms: Vec<Mechanism> = mechanisms.collect::<Result<_, _>>()?;
-        let modules: BTreeMap<String, Vec<JaasModule>> = modules.collect::<Result<_, _>>()?;
+        let mechanisms: Vec<Mechanism> =
+            if with_sasl { mechanisms.collect::<Result<_, _>>()? } else { Vec::new() };
+        let modules: BTreeMap<String, Vec<JaasModule>> =
+            if with_sasl { modules.collect::<Result<_, _>>()? } else { BTreeMap::new() };
         for name in mechanisms.iter().map(|mechanism| mechanism.name()) {
             // Omit the class name from the error: with a misplaced quote, part of a password is parsed as the class.
             if modules.get(name).is_some_and(|modules| !modules.iter().all(is_built_in)) {
@@ -198,6 +201,7 @@ impl ListenerAuth {
                 return Err(invalid("sasl.jaas.config", &problem));
             }
         }
+
         let module = |mechanism: Mechanism| modules.get(mechanism.name())?.first();
         // Reuse an unchanged issuer to keep its cached JWKS, because the identity provider may be unreachable now.
         let is_same = |old: &&Self| {
@@ -205,21 +209,22 @@ impl ListenerAuth {
                 && old.modules(Mechanism::OAuth).first() == module(Mechanism::OAuth)
         };
         let reused = old.filter(is_same).and_then(|old| old.issuer.clone());
-        let issuer = sasl.issuer.as_ref().filter(|_| with_sasl).map(|issuer| {
-            let fetches_crls = sasl.own_tokens.contains_key(RevocationConfig::FETCH_KEY);
-            reused.map_or_else(
-                || {
-                    Issuer::new(listener, issuer, module(Mechanism::OAuth), fetches_crls)
-                        .map(Arc::new)
-                },
-                Ok,
-            )
-        });
+        let issuer = match (&sasl.issuer, reused) {
+            (Some(_), Some(reused)) if with_sasl => Some(Ok(reused)),
+            (Some(issuer), None) if with_sasl => {
+                let fetches_crls = sasl.own_tokens.contains_key(RevocationConfig::FETCH_KEY);
+                let issuer = Issuer::new(listener, issuer, module(Mechanism::OAuth), fetches_crls);
+                Some(issuer.map(Arc::new))
+            }
+            _ => None,
+        };
+
         let kerberos = mechanisms.contains(&Mechanism::Kerberos).then(|| {
             let missing = "GSSAPI requires a login module with this node's principal and keytab";
             KerberosAcceptor::new(module(Mechanism::Kerberos).ok_or(missing)?, &sasl.kerberos_rules)
         });
         let kerberos = kerberos.transpose();
+
         let auth = Self {
             settings: security.clone(),
             issuer: issuer.transpose()?,
@@ -231,6 +236,7 @@ impl ListenerAuth {
             principal_rules: principal_rules
                 .map_err(|error| invalid("ssl.principal.mapping.rules", &error))?,
         };
+
         if auth.mechanisms.contains(&Mechanism::OAuth) && auth.issuer.is_none() {
             tracing::warn!(%listener, "OAUTHBEARER accepts unsigned tokens, which any client can forge: use this only for testing, or \
                  set sasl.oauthbearer.jwks.endpoint.url");
@@ -243,6 +249,7 @@ impl ListenerAuth {
                  listener.name.{name}.plain.sasl.jaas.config"
             ));
         }
+
         Ok(auth)
     }
 
@@ -386,10 +393,12 @@ impl Authentication {
                     .to_owned(),
             );
         };
+
         // Check the protocol, not the enabled mechanisms: a SASL listener without mechanisms rejects all clients.
         if protocol(&auth).has_sasl() {
             return AuthState::AwaitingHandshake;
         }
+
         // A certificate with an unreadable name must not be treated like a missing certificate.
         if connection
             .tls
@@ -400,6 +409,7 @@ impl Authentication {
                 "failed to read the subject name of the client certificate".to_owned(),
             );
         }
+
         let certificate = connection.tls.as_ref().and_then(|tls| tls.name.as_deref());
         let principal = match auth.zip(certificate) {
             Some((auth, name)) if auth.settings.protocol == SecurityProtocol::Ssl => {
@@ -410,6 +420,7 @@ impl Authentication {
             }
             _ => Principal::anonymous(),
         };
+
         let host = host_name(connection.peer.ip());
         let identity = Arc::new(ClientIdentity { principal, by_token: false, host });
         AuthState::Authenticated { identity, expires_at: None, mechanism: None }
@@ -423,17 +434,22 @@ impl Authentication {
     /// The context for one step of a SASL exchange with this mechanism.
     pub(crate) fn exchange_context<'a>(
         &'a self,
-        (auth, mechanism): (&'a ListenerAuth, Mechanism),
+        auth: &'a ListenerAuth,
+        mechanism: Mechanism,
         image: &'a ClusterImage,
         nonce: ottla_auth::NonceBytes,
         now: WallTime,
     ) -> ExchangeContext<'a> {
-        let modules = auth.modules(mechanism);
-        let issuer = auth.issuer();
-        let kerberos = auth.kerberos();
-        let decoy = &self.decoy;
-        let tokens = self.tokens.as_ref();
-        ExchangeContext { modules, issuer, kerberos, image, decoy, nonce, now, tokens }
+        ExchangeContext {
+            modules: auth.modules(mechanism),
+            issuer: auth.issuer(),
+            kerberos: auth.kerberos(),
+            image,
+            decoy: &self.decoy,
+            nonce,
+            now,
+            tokens: self.tokens.as_ref(),
+        }
     }
 
     /// Runs a JWKS refresh task for each identity provider, and restarts the tasks whenever the settings are replaced.

@@ -81,7 +81,11 @@ impl Authorization {
 
     /// Applies ACL changes, before the metadata image that contains them is published.
     pub(crate) fn apply(&self, delta: &ImageDelta) {
-        let Some(state) = self.0.as_ref().filter(|_| !delta.acls.is_empty()) else { return };
+        let Some(state) = self.0.as_ref() else { return };
+        if delta.acls.is_empty() {
+            return;
+        }
+
         let removed = delta.acls.iter().filter(|(_, change)| change.new.is_none());
         let added = delta.acls.iter().filter_map(|(id, change)| {
             let acl = change.new.as_ref()?;
@@ -92,6 +96,7 @@ impl Authorization {
             }
             Some((*id, parsed?))
         });
+
         state.acls.apply_changes(removed.map(|(id, _)| *id), added);
     }
 
@@ -203,6 +208,7 @@ impl Permissions {
             ],
             _ => &[],
         };
+
         let allowed =
             possible.iter().filter(|operation| self.allows_silently(**operation, kind, name));
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())

@@ -72,6 +72,7 @@ impl ConfigRules for NodeConfigRules {
                 return Err(ApiError::new(ErrorCode::InvalidConfig, text));
             }
         };
+
         outcome.map_err(|error| {
             let code = match error {
                 ConfigError::Request(_) => ErrorCode::InvalidRequest,

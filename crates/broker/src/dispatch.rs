@@ -64,6 +64,7 @@ impl Service for Dispatcher {
             true => ListenerKind::Controller,
             false => ListenerKind::Broker,
         };
+
         let client = self.parts.telemetry.clients.add(connection, self.parts.node.clock.now());
         let auth_state = self.parts.authentication.initial_state(connection);
         match auth_state {
@@ -73,6 +74,7 @@ impl Service for Dispatcher {
             AuthState::Failed(_) => self.handshake_failed(&connection.listener),
             AuthState::AwaitingHandshake | AuthState::Exchanging { .. } => {}
         }
+
         let receive_max = self.parts.authentication.max_receive_size(&connection.listener);
         ClientSession {
             kind,
@@ -139,11 +141,13 @@ impl Service for Dispatcher {
         {
             return handled;
         }
+
         if session.kind == ListenerKind::Controller && is_raft_message(&frame) {
             return self
                 .handle_raft_message(session, frame)
                 .unwrap_or_else(|reason| Handled::Now(ServiceResponse::Close(reason)));
         }
+
         let received = self.parts.node.clock.now();
         match self.read_header(session, connection, &frame, received) {
             Ok(ParsedHeader::Request(ctx, body))
@@ -266,6 +270,7 @@ impl Dispatcher {
         if !permissions.allows_on_cluster(Operation::ClusterAction) {
             return Err("Raft messages require the ClusterAction permission on the cluster".into());
         }
+
         let mut body = Reader::new(frame);
         let header = RequestHeader::decode(&mut body, PEER_HEADER_VERSION)
             .map_err(|error| header_error(&error))?;
@@ -281,6 +286,7 @@ impl Dispatcher {
                 return Err(text.into());
             }
         }
+
         Ok(Handled::Now(ServiceResponse::Nothing))
     }
 
@@ -360,11 +366,13 @@ impl Dispatcher {
         if session.kind == ListenerKind::Broker && has_stale_metadata.load(Ordering::Relaxed) {
             return Err("this broker's metadata is stale because of a hung disk".into());
         }
+
         let mut peek = Reader::new(frame.clone());
         let key = peek.i16("request_api_key").map_err(|error| header_error(&error))?;
         let version = peek.i16("request_api_version").map_err(|error| header_error(&error))?;
         let correlation_id = peek.i32("correlation_id").map_err(|error| header_error(&error))?;
         let api = ApiKey::from_key(key).ok_or_else(|| format!("unknown API key {key}"))?;
+
         if !api::is_supported(session.kind, api, version) {
             if api == ApiKey::ApiVersions {
                 return Ok(ParsedHeader::Response(
@@ -376,16 +384,21 @@ impl Dispatcher {
                 format!("{name} version {version} is not supported on this listener").into()
             );
         }
+
         let identity = session.auth_state.lock().identity_for_api(api, received)?;
         let mut body = Reader::with_budget(frame.clone(), decode_budget(frame.len()));
         let header = RequestHeader::decode(&mut body, api.request_header_version(version))
             .map_err(|error| header_error(&error))?;
-        let fetch_tags = || ReadAheadPositions::header_tags(frame, body.position());
-        let fetch_header_tags = (api == ApiKey::Fetch).then(fetch_tags).flatten();
+        let fetch_header_tags = match api {
+            ApiKey::Fetch => ReadAheadPositions::header_tags(frame, body.position()),
+            _ => None,
+        };
+
         session.client.record_request(api, version, header.client_id.as_ref());
         if !is_allowed_before_auth(api) {
             session.client.set_principal(identity.principal.as_str());
         }
+
         let waited_nanos = u64::try_from(connection.coalescing_time().as_nanos()).unwrap_or(0);
         let ctx = RequestContext {
             api,
@@ -496,6 +509,7 @@ fn apply_quotas(
     if existing_ms == 0 && !parts.quotas.has_client_quotas() {
         return Duration::ZERO;
     }
+
     let now = parts.node.clock.now();
     let exempt = timer.sender() == RequestSender::Follower || ctx.api == ApiKey::WriteTxnMarkers;
     let config = &parts.node.config.load().quotas;
@@ -507,10 +521,12 @@ fn apply_quotas(
         config,
         now,
     );
+
     let wait = charged.max(Duration::from_millis(u64::try_from(existing_ms).unwrap_or(0)));
     if let Some(throttle_time_ms) = throttle_time_ms {
         *throttle_time_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
     }
+
     // Do not mute the forwarding broker's connection; that broker throttles the client itself.
     if ctx.forwarded {
         return Duration::ZERO;

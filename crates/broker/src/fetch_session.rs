@@ -112,12 +112,14 @@ impl FetchSession {
         if self.uses_ids != uses_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
+
         if let Some(changed) = &self.changed {
             changed.record_fetch(now);
             targets.iter().for_each(|target| changed.add(target.key.clone()));
         }
         targets.into_iter().for_each(|target| self.upsert(target));
         forget.iter().for_each(|key| self.forget(key));
+
         self.last_used = self.last_used.max(now);
         self.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         Ok(())
@@ -155,6 +157,7 @@ impl FetchSession {
             self.partitions.len(),
             "the serving order and the partition map differ in size"
         );
+
         if let Some(changed) = &self.changed {
             let found = |key| self.partitions.get_key_value(&key);
             let mut to_read: Vec<_> = changed.take().into_iter().filter_map(found).collect();
@@ -165,6 +168,7 @@ impl FetchSession {
             };
             return to_read.into_iter().map(target).collect();
         }
+
         let params = |key: &PartitionKey| self.partitions.get(key).map(|cached| cached.params);
         self.order
             .values()
@@ -178,12 +182,16 @@ impl FetchSession {
     /// others.
     fn record_result(&mut self, key: &PartitionKey, summary: PartitionSummary) -> bool {
         let Some(cached) = self.partitions.get_mut(key) else { return summary.must_send };
-        if let Some(changed) = self.changed.as_ref().filter(|_| !summary.caught_up) {
+        if let Some(changed) = &self.changed
+            && !summary.caught_up
+        {
             changed.add(key.clone());
         }
+
         let now = (summary.high_watermark, summary.log_start_offset);
         let changed = cached.last != Some(now);
         cached.last = Some(now);
+
         if summary.must_send {
             let position = self.next_position;
             self.next_position += 1;
@@ -191,6 +199,7 @@ impl FetchSession {
             self.order.remove(&old);
             self.order.insert(position, key.clone());
         }
+
         summary.must_send || changed
     }
 }

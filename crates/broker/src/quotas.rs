@@ -146,12 +146,14 @@ impl Quotas {
         let Some(quota) = limits.clients.find(kind, ctx.user(), ctx.client_id_or_empty()) else {
             return (true, Duration::ZERO);
         };
+
         let window = quota_window(&config.clients);
         let usage = self.get_or_create_sensor(kind, &quota, now);
         let mut meter = usage.meter.lock();
         let was_idle = meter.rate.rate(&window, now) <= 0.0;
         meter.rate.record(bytes as f64, &window, now);
         let throttle = meter.rate.throttle_time(quota.limit, &window, now);
+
         // Always send to a consumer with no recent usage, and throttle it afterwards. Otherwise it could never read a
         // batch that is larger than its whole quota.
         let may_send = throttle.is_zero() || was_idle;
@@ -159,6 +161,7 @@ impl Quotas {
             // The bytes are not sent, so refund them; they are charged when the client fetches again.
             meter.rate.record(-(bytes as f64), &window, now);
         }
+
         usage.record_throttle_time(throttle, now);
         (may_send, throttle)
     }
@@ -292,12 +295,14 @@ impl Quotas {
                 QuotaKind::ControllerMutation => &config.controller,
                 _ => &config.clients,
             });
+
             let mut meter = usage.meter.lock();
             let rate = meter.rate.rate(&window, now);
             let tokens = meter.bucket.tokens(limit, &window, now);
             let throttled_ms = usage.throttled.read(since_start(now)).map_or(0.0, |(mean, _)| mean);
             Some(QuotaUsage { kind, user, client_id, limit, rate, tokens, throttled_ms })
         };
+
         let mut usage_report: Vec<QuotaUsage> =
             self.usage.iter().filter_map(|entry| describe(entry.key(), entry.value())).collect();
         usage_report.sort_by(|one, other| one.key().cmp(&other.key()));

@@ -90,6 +90,7 @@ impl RequestTimer {
             let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
             metrics.record_errors(error.name(), count);
         }
+
         let now = self.parts.node.clock.now();
         let elapsed = now.since(self.started);
         let local = self.local.unwrap_or(elapsed);
@@ -100,6 +101,7 @@ impl RequestTimer {
             throttle: self.throttle,
         };
         metrics.record_request(self.version, self.bytes, &phases);
+
         if let Some(traced) = &self.traced {
             let traces = &self.parts.telemetry.requests.traces;
             let clock = self.parts.node.clock;

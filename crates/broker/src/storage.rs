@@ -241,6 +241,7 @@ pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories
             Err(error) => return Err(detect_duplicate_dir(error, &found.usable)),
         }
     }
+
     let is_data = |directory: &LogDirectory<FsStorage>| {
         config.dirs.log_dirs.iter().any(|path| Path::new(path) == directory.path())
     };
@@ -275,9 +276,11 @@ pub fn format(
     {
         return Err(StorageError::Formatted(formatted.path().to_owned()));
     }
+
     let records = options.bootstrap.records();
     let checkpoint =
         encode_checkpoint(&records, &ControlState::default(), now, Path::new(BOOTSTRAP_FILE))?;
+
     let mut newly_formatted = Vec::new();
     for directory in directories.iter_mut().filter(|dir| dir.meta().is_none()) {
         let path = directory.path().to_owned();
@@ -286,10 +289,12 @@ pub fn format(
             Some(id) if metadata => id,
             _ => DirectoryId(random_uuid()),
         };
+
         replace_file(&path.join(BOOTSTRAP_FILE), &checkpoint)?;
         if metadata {
             write_initial_voters(config, options, &path, id, now)?;
         }
+
         // Written last, because it marks the directory as formatted.
         directory.write_meta(MetaProperties {
             cluster_id: options.cluster_id.clone(),
@@ -299,6 +304,7 @@ pub fn format(
         })?;
         newly_formatted.push(path);
     }
+
     Ok(newly_formatted)
 }
 

@@ -53,6 +53,7 @@ impl AutoTopicCreator {
         if new_topics.is_empty() {
             return;
         }
+
         let creator = self.clone();
         let client = client.cloned();
         tokio::spawn(async move {
@@ -73,6 +74,7 @@ impl AutoTopicCreator {
         let timeout = self.node.config.load().network.request_timeout;
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let request = CreateTopicsRequest { topics, timeout_ms, ..Default::default() };
+
         let results = match client {
             Some(client) => {
                 let api = ApiKey::CreateTopics;
@@ -83,8 +85,9 @@ impl AutoTopicCreator {
             None => self.forwarder.send(&request).await,
         };
         let results = results
-            .map(|it| it.topics)
+            .map(|response| response.topics)
             .inspect_err(|error| tracing::warn!(%error, "failed to auto-create topics"));
+
         let mut rejected = Vec::new();
         for topic in results.unwrap_or_default() {
             let code =
@@ -92,6 +95,7 @@ impl AutoTopicCreator {
             if [ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&code) {
                 continue;
             }
+
             let name = topic.name;
             let why = topic.error_message.as_deref();
             let key = match name.as_str() {
@@ -105,6 +109,7 @@ impl AutoTopicCreator {
             tracing::warn!(%name, %code, why, advice, "failed to auto-create topic");
             rejected.push((name, why.unwrap_or_else(|| code.message()).to_owned()));
         }
+
         rejected
     }
 

@@ -187,6 +187,7 @@ impl<S: Service> Connection<S> {
     /// Serves the connection until it closes, and logs the reason.
     pub(crate) async fn run(mut self) {
         let close_reason = std::future::poll_fn(|cx| self.poll(cx)).await;
+
         let listener = &self.context.listener;
         let peer = self.context.peer;
         if matches!(close_reason, CloseReason::Idle) {
@@ -205,6 +206,7 @@ impl<S: Service> Connection<S> {
                 tracing::debug!(%listener, %peer, reason = ?close_reason, "connection closed");
             }
         }
+
         self.close(&close_reason).await;
     }
 
@@ -469,7 +471,10 @@ impl<S: Service> Connection<S> {
         let accepts_many = shared.service.gathers(session);
         let mut free_slots = shared.limits.in_flight_max - self.slots.len() - 1;
         let mut next = || {
-            free_slots = free_slots.checked_sub(1).filter(|_| accepts_many)?;
+            if !accepts_many {
+                return None;
+            }
+            free_slots = free_slots.checked_sub(1)?;
             match self.reader.next_frame(limit, &shared.budget) {
                 Ok(ReadStep::Frame(frame, memory)) => Some((frame, memory)),
                 _ => None,
@@ -542,6 +547,7 @@ impl<S: Service> Connection<S> {
             let timeout =
                 if holds_memory { limits.stall_max.min(limits.idle_max) } else { limits.idle_max };
             let mut deadline = self.last_progress + timeout;
+
             if !holds_memory || self.waiting_for_budget.is_some() {
                 self.partial_frame = None;
             } else {
@@ -551,12 +557,14 @@ impl<S: Service> Connection<S> {
                 let allowance = Duration::from_millis(arrived as u64 * 1000 / MIN_BYTES_PER_SECOND);
                 deadline = deadline.min(since + limits.stall_max + allowance);
             }
+
             if deadline < self.timer.deadline() {
                 self.timer.as_mut().reset(deadline);
             }
             if self.timer.as_mut().poll(cx).is_pending() {
                 return Poll::Pending;
             }
+
             let now = Instant::now();
             let mut next = deadline;
             if deadline <= now {

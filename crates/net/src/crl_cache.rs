@@ -89,6 +89,7 @@ fn get_or_fetch(url: &str) -> FetchResult {
         let oldest = oldest.map(|(url, _)| url.clone()).unwrap_or_default();
         cache.remove(&oldest);
     }
+
     let entry = cache.entry(url.to_owned()).or_default();
     if entry.claim_fetch_if_due(Instant::now()) {
         let owned_url = url.to_owned();
@@ -101,9 +102,11 @@ fn get_or_fetch(url: &str) -> FetchResult {
             entry.finish(Err(format!("failed to start a thread: {error}")), Instant::now());
         }
     }
+
     while let Some(deadline) = cache.get(url).and_then(|entry| entry.deadline(Instant::now())) {
         run_blocking(|| FETCH_ENDED.wait_until(&mut cache, deadline));
     }
+
     let result = cache.get(url).map_or_else(|| Entry::default().result(), Entry::result);
     result.map_err(|error| format!("failed to fetch {url:?}: {error}"))
 }

@@ -186,10 +186,12 @@ impl FrameReader {
         let Some(mut large) = self.large.take() else {
             return ReadStep::NeedBytes;
         };
+
         if large.data.len() == large.size {
             self.largest_seen = self.largest_seen.max(large.size.min(PREALLOCATION_MAX));
             return ReadStep::Frame(self.pool.freeze(large.data), large.permit);
         }
+
         if large.data.len() == large.capacity {
             let capacity = large.size.min(large.capacity.saturating_mul(GROWTH_FACTOR));
             let Some(more) = self.acquire_permit(capacity - large.capacity, budget) else {
@@ -197,12 +199,14 @@ impl FrameReader {
                 self.large = Some(large);
                 return ReadStep::NeedBudget(missing);
             };
+
             let mut grown = self.pool.take(capacity);
             grown.extend_from_slice(&large.data);
             self.pool.put_back(std::mem::replace(&mut large.data, grown));
             large.permit.merge(more);
             large.capacity = capacity;
         }
+
         self.large = Some(large);
         ReadStep::NeedBytes
     }
@@ -260,12 +264,14 @@ impl FrameReader {
         if self.wants_wide && self.wide_permit.is_none() {
             self.wide_permit = budget.try_acquire_if_half_free(WIDE_CHUNK_LEN);
         }
+
         let len = self.max_buffered_frame_size();
         let needed = len - self.chunk.len().min(len);
         let free = self.chunk.capacity() - self.chunk.len();
         if needed <= free || self.chunk.try_reclaim(needed) {
             return;
         }
+
         let unshared = self.chunk.capacity() == 0 || self.chunk.try_reclaim(free + 1);
         if unshared {
             let is_standard = self.wide_permit.is_none();

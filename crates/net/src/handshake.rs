@@ -127,6 +127,7 @@ async fn exchange_handshake_messages(
     let is_server = matches!(session, rustls::Connection::Server(_));
     let mut received = 0;
     let limit = if is_server { CLIENT_HANDSHAKE_BYTES_MAX } else { SERVER_HANDSHAKE_BYTES_MAX };
+
     loop {
         while session.wants_write() {
             stream.writable().await?;
@@ -135,6 +136,7 @@ async fn exchange_handshake_messages(
         if !session.is_handshaking() {
             return Ok(());
         }
+
         stream.readable().await?;
         match ignore_not_ready(session.read_tls(&mut NonBlockingSocket(stream)))? {
             Some(0) => {
@@ -143,6 +145,7 @@ async fn exchange_handshake_messages(
             Some(len) => received += len,
             None => continue,
         }
+
         if let Err(error) = session.process_new_packets() {
             // Send the alert to the peer, on a best-effort basis.
             let _ = session.write_tls(&mut NonBlockingSocket(stream));

@@ -108,6 +108,7 @@ impl OutputQueue {
         let mut used = 0;
         let mut remaining = SCRATCH_LEN;
         let mut range = None;
+
         for (slot, item) in slices.iter_mut().zip(&self.queue) {
             let bytes: &[u8] = match item {
                 OutputPart::Size { prefix, sent } => prefix.get(*sent..).unwrap_or(&[]),
@@ -125,6 +126,7 @@ impl OutputQueue {
                 break;
             }
         }
+
         let Some(file) = range else { return writer.encrypt(slices.get(..used).unwrap_or(&[])) };
         writer.pool().with_scratch(|scratch| {
             let len = file.len.min(remaining);
@@ -133,6 +135,7 @@ impl OutputQueue {
             if read == 0 {
                 return Err(truncated_file_error());
             }
+
             let mut with_file = slices;
             if let Some(slot) = with_file.get_mut(used) {
                 *slot = IoSlice::new(scratch.get(..read).unwrap_or_default());
@@ -145,6 +148,7 @@ impl OutputQueue {
         if let Some(OutputPart::File(range)) = self.queue.front() {
             return send_file(stream, range);
         }
+
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut used = 0;
         let mut has_more = false;
@@ -161,6 +165,7 @@ impl OutputQueue {
             };
             used += 1;
         }
+
         let slices = slices.get(..used).unwrap_or(&[]);
         SockRef::from(stream).send_vectored_with_flags(slices, send_flags(has_more))
     }

@@ -216,6 +216,7 @@ impl ConnectionQuotas {
         let Some(ListenerInfo { name, group, protected }) = self.listeners.get(listener) else {
             return CountDecision::Rejected;
         };
+
         let listener_count = self.per_listener.get(listener).copied().unwrap_or_default();
         let listener_max =
             self.limits.listeners.get(name).copied().unwrap_or_default().connections_max;
@@ -225,11 +226,13 @@ impl ConnectionQuotas {
         if is_full {
             return CountDecision::Full;
         }
+
         let ip_count = self.per_ip.get(&(*group, ip)).copied().unwrap_or_default();
         let ip_max = self.limits.per_ip_overrides.get(&ip).unwrap_or(&self.limits.per_ip_max);
         if *ip_max <= ip_count {
             return CountDecision::Rejected;
         }
+
         self.per_ip.insert((*group, ip), ip_count + 1);
         if let Some(count) = self.per_listener.get_mut(listener) {
             *count += 1;

@@ -114,6 +114,7 @@ impl Server {
         let open = Arc::clone(&limits.0);
         let budget = options.budget.clone();
         let addresses = listeners.iter().map(|l| (Arc::clone(&l.name), l.address)).collect();
+
         let shared = Arc::new(SharedServerState {
             service,
             budget: options.budget.clone(),
@@ -126,6 +127,7 @@ impl Server {
                 stall_max: options.stall_max.min(TIMEOUT_MAX),
             },
         });
+
         let ids = Arc::new(AtomicU64::new(0));
         let table = Arc::clone(&open);
         let start = move |listener: BoundListener, index| {
@@ -148,11 +150,11 @@ impl Server {
                 acceptor.run().await;
             }))
         };
+
         let handle = ListenersHandle::new(Box::new(start), limits.clone());
-        listeners
-            .into_iter()
-            .enumerate()
-            .for_each(|(index, listener)| handle.add_with_index(listener, index));
+        for (index, listener) in listeners.into_iter().enumerate() {
+            handle.add_with_index(listener, index);
+        }
         Self { addresses, stats, budget, draining, listeners: handle, open }
     }
 
@@ -296,11 +298,13 @@ impl ConnectionTable {
         if count == 0 {
             return;
         }
+
         let started = self.open.iter().filter(|(_, open)| open.task.is_some());
         let mut candidates: Vec<_> =
             started.map(|(id, open)| (open.activity.last_traffic_micros(), *id)).collect();
         candidates.retain(|(_, id)| self.quota.is_evictable(*id, group));
         candidates.sort_unstable();
+
         for (_, id) in candidates.into_iter().take(count) {
             // Release the quota now, because the connection's task may take a moment to exit.
             self.quota.release(id);
@@ -479,9 +483,11 @@ impl<S: Service> Acceptor<S> {
                 return;
             }
         };
+
         let configured =
             configure_socket(&stream, &self.listener.options).and_then(|()| stream.local_addr());
         let Ok(local) = configured.map(canonical) else { return };
+
         let mut context = ConnectionContext {
             id,
             // A copy, because requests clone it, and connections must not share its reference count.
@@ -498,11 +504,13 @@ impl<S: Service> Acceptor<S> {
             coalescing_micros: AtomicU32::default(),
         };
         NetStats::add(&self.shared.stats.accepted, 1);
+
         let shared = Arc::clone(&self.shared);
         let mut drain = drain_signal(self.drained.clone());
         let activity = Arc::clone(&admission.activity);
         #[cfg(feature = "tls")]
         let handshakes = self.listener.handshakes.clone();
+
         let task = tokio::spawn(async move {
             // The guard releases the connection's quota when the task ends, even if it is aborted or panics.
             let _admission = admission;
@@ -520,8 +528,10 @@ impl<S: Service> Acceptor<S> {
                     stream
                 }
             };
+
             Connection::new(shared, Arc::new(context), stream, activity, drain).run().await;
         });
+
         self.open.attach_task(id, task);
     }
 }
@@ -541,6 +551,7 @@ async fn accept_tls<S: Service>(
         result = pool.run_handshake(stream) => result,
         () = stopping => return None,
     };
+
     match result {
         Ok((stream, session)) => {
             NetStats::add(&shared.stats.handshakes, 1);

@@ -42,6 +42,7 @@ pub(crate) fn describe(
     if types.contains(&UNKNOWN) {
         return reject_unknown_type();
     }
+
     let error_reply = |error: &ApiError| {
         let (error_code, error_message) = error_fields(error);
         Reply::Now(DescribeAclsResponse { error_code, error_message, ..Default::default() })
@@ -53,6 +54,7 @@ pub(crate) fn describe(
         let text = "No Authorizer is configured on the broker";
         return error_reply(&ApiError::new(ErrorCode::SecurityDisabled, text));
     }
+
     let text = |value: Option<Str>| value.map(|text| text.to_string());
     let filter = AclFilter {
         resource_type: request.resource_type_filter,
@@ -63,6 +65,7 @@ pub(crate) fn describe(
         operation: request.operation,
         permission_type: request.permission_type,
     };
+
     let resources = matching_acls(&parts.node.image.load(), &filter);
     Reply::Now(DescribeAclsResponse { error_message: None, resources, ..Default::default() })
 }
@@ -74,6 +77,7 @@ fn matching_acls(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsRe
         let pattern = (acl.resource_type, acl.resource_name.as_str(), acl.pattern_type);
         by_pattern.entry(pattern).or_default().push(acl);
     }
+
     let resource = |((resource_type, name, pattern_type), mut acls): (_, Vec<&Acl>)| {
         acls.sort_unstable();
         // A metadata log written by another implementation may contain duplicate ACLs.
@@ -84,10 +88,14 @@ fn matching_acls(image: &ClusterImage, filter: &AclFilter) -> Vec<DescribeAclsRe
             operation: acl.operation,
             permission_type: acl.permission_type,
         });
-        let resource_name = Str::from(name);
-        let acls = acls.collect();
-        DescribeAclsResource { resource_type, resource_name, pattern_type, acls }
+        DescribeAclsResource {
+            resource_type,
+            resource_name: Str::from(name),
+            pattern_type,
+            acls: acls.collect(),
+        }
     };
+
     by_pattern.into_iter().map(resource).collect()
 }
 

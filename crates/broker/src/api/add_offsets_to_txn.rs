@@ -23,6 +23,7 @@ pub(crate) fn handle(
         let error_code = code.code();
         return Reply::Now(AddOffsetsToTxnResponse { error_code, ..Default::default() });
     }
+
     let producer = ProducerId::from_wire(request.producer_id);
     let producer = producer.zip(ProducerEpoch::from_wire(request.producer_epoch));
     let topic = TopicName::parse(OFFSETS_TOPIC).ok();
@@ -41,6 +42,7 @@ pub(crate) fn handle(
             TxnError::InvalidProducerIdMapping,
         ))),
     };
+
     pending.reply(move |response| {
         let Response::AddPartitions(result) = response else {
             unreachable!("expected an AddPartitions response")

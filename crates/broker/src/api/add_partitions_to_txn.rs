@@ -49,6 +49,7 @@ pub(crate) fn handle(
     if let Err(code) = authorize(ctx, &transactions) {
         return Reply::Now(error_response(version, &transactions, code));
     }
+
     let (pending, resolved): (Vec<_>, Vec<_>) = transactions
         .into_iter()
         .map(|transaction| {
@@ -63,6 +64,7 @@ pub(crate) fn handle(
             (pending, (transaction, partitions))
         })
         .unzip();
+
     reply_all(pending, move |responses| {
         let results = resolved.into_iter().zip(responses);
         let mut results = results.map(|((transaction, partitions), response)| {
@@ -71,12 +73,13 @@ pub(crate) fn handle(
                 Ok(outcomes) => partition.and_then(|partition| outcomes.get(&partition).copied()),
                 Err(failed) => Some(match partition {
                     None => ErrorCode::UnknownTopicOrPartition,
-                    Some(it) => {
-                        failed.get(&it).copied().unwrap_or(ErrorCode::OperationNotAttempted)
+                    Some(partition) => {
+                        failed.get(&partition).copied().unwrap_or(ErrorCode::OperationNotAttempted)
                     }
                 }),
             })
         });
+
         if version < FIRST_BROKER_VERSION {
             return client_response(results.next());
         }
@@ -139,6 +142,7 @@ fn resolve_partitions(
                 has_invalid_name = true;
                 continue;
             };
+
             let topic = image.topic(&partition.topic);
             let exists =
                 topic.is_some_and(|topic| topic.partitions.contains_key(&partition.partition));
@@ -153,6 +157,7 @@ fn resolve_partitions(
             }
         }
     }
+
     if failed.is_empty() && !has_invalid_name { Ok(found) } else { Err(failed) }
 }
 

@@ -179,22 +179,26 @@ pub(crate) fn handle<Q: AlterRequest>(
     let local = preprocess(parts, ctx, &resources, Q::MODE, request.validate_only());
     let names: Vec<ResourceKey> =
         resources.iter().map(|resource| (resource.kind, Str::from(resource.name))).collect();
+
     let mut to_forward = request.clone();
     let mut results = local.iter();
     to_forward.retain(|| results.next().is_some_and(Option::is_none));
     let all_local = local.iter().all(Option::is_some);
+
     let is_security_change = |(resource, local): (_, &LocalResult)| {
         local.is_none() && affects_security_configs(resource)
     };
     let needs_reload =
         !request.validate_only() && resources.iter().zip(&local).any(is_security_change);
     let parts_to_reload = needs_reload.then(|| parts.clone());
+
     let assemble = move |remote: Option<Q::Response>| {
         // As in Kafka, setting a key store's or trust store's path to the same value reloads the file.
         parts_to_reload.iter().for_each(|parts| apply_security(parts));
         let remote = remote.map(Q::into_results).unwrap_or_default();
         Q::response(merge_results(names, local, remote))
     };
+
     if all_local {
         Reply::Now(assemble(None))
     } else {
@@ -259,6 +263,7 @@ fn preprocess(
     let same = |first: &AlteredResource<'_>, other: &AlteredResource<'_>| {
         (first.kind, first.name) == (other.kind, other.name)
     };
+
     resources
         .iter()
         .map(|resource| {
@@ -266,6 +271,7 @@ fn preprocess(
                 return Err(invalid_request("Each resource must appear at most once.".to_owned()));
             }
             check_changes(&resource.changes)?;
+
             match ConfigKind::from_code(resource.kind) {
                 Some(ConfigKind::BrokerLogger) if mode == AlterMode::Incremental => {
                     // Authorize logger changes here, because they are not forwarded to the controller, which authorizes
@@ -321,6 +327,7 @@ fn validate_broker_configs(
     if target == Target::Broker {
         broker_loggers::check_node_id(altered.name, node, "Node")?;
     }
+
     let resource = ConfigResource::new(ConfigKind::Broker, altered.name);
     let stored = match mode {
         AlterMode::Incremental => node.image.load().config(&resource).cloned(),
@@ -344,22 +351,26 @@ fn validate_broker_configs(
             other => return Err(invalid_request(format!("Unknown operations type {other}"))),
         }
     }
+
     let layers = node.layers.load();
     layers.validate_change(target, &configs).map_err(|error| invalid_request(error.to_string()))?;
     let changed = layers.with_target(target, &configs);
+
     // Check the changed keys as well as the requested ones, because AlterConfigs removes the configs that it omits.
     if !affects_security_configs(altered) && !changed_keys(&layers, &changed).any(affects_listeners)
     {
         return Ok(());
     }
+
     // Validation errors reveal which files exist on this host, so authorize here instead of leaving it to the
     // controller.
     if !ctx.permissions.allows_on_cluster(Operation::AlterConfigs) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         return Err(Rejection::with_static_message(code, code.message()));
     }
-    validate_security(parts, &changed, &Vec::from_iter(altered.changes.iter().map(|it| it.name)))
-        .map_err(invalid_request)
+
+    let request_keys = Vec::from_iter(altered.changes.iter().map(|change| change.name));
+    validate_security(parts, &changed, &request_keys).map_err(invalid_request)
 }
 
 fn affects_security_configs(resource: &AlteredResource<'_>) -> bool {
@@ -406,6 +417,7 @@ fn apply_list_op(
         let op = if appends { "append" } else { "subtract" };
         return invalid_config(format!("Config value {op} is not allowed for config key: {name}"));
     }
+
     let old = old.or_else(|| key.default_text()).unwrap_or_default();
     let mut items: Vec<&str> = old.split(',').filter(|item| !item.is_empty()).collect();
     let operands: Vec<&str> = value.split(',').collect();
@@ -417,6 +429,7 @@ fn apply_list_op(
         }
         false => items.retain(|item| !operands.contains(item)),
     }
+
     Ok(items.join(","))
 }
 

@@ -74,6 +74,7 @@ fn validate_request(
     {
         return Err(ErrorCode::InvalidRequest);
     }
+
     // KIP-1242: the client has connected to a different cluster or node than it intended.
     let other_cluster =
         request.cluster_id.as_ref().is_some_and(|id| id.as_str() != node.cluster_id());
@@ -81,6 +82,7 @@ fn validate_request(
     if other_cluster || other_node {
         return Err(ErrorCode::RebootstrapRequired);
     }
+
     Ok(())
 }
 
@@ -97,6 +99,7 @@ fn versions_response(
             !matches!(api, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
         });
     }
+
     let local = advertised.into_iter().map(|(api, min_version, max_version)| {
         (api, ApiVersion { api_key: api.key(), min_version, max_version })
     });
@@ -107,6 +110,7 @@ fn versions_response(
         }
         None => local.map(|(_, local)| local).collect(),
     };
+
     if kind == ListenerKind::Controller {
         // This tells other controllers and `ottla migrate` that the node is not Kafka.
         api_keys.push(ApiVersion {
@@ -115,10 +119,12 @@ fn versions_response(
             max_version: INQUIRY_VERSION,
         });
     }
+
     let image = node.image.load();
     let levels = image.features().iter().map(|(name, level)| (name.clone(), *level));
     let kraft = Some(quorum.kraft_version()).filter(|level| *level >= 1);
     let levels = levels.chain(kraft.map(|level| ("kraft.version".to_owned(), level)));
+
     ApiVersionsResponse {
         api_keys,
         supported_features: ottla_metadata::features::supported_features()

@@ -79,6 +79,7 @@ fn validate_changes<'a>(
             Err(Rejection::with_message(ErrorCode::InvalidConfig, text))
         }
     };
+
     changes
         .iter()
         .map(|change| {

@@ -31,6 +31,7 @@ pub(crate) fn handle(
             ..Default::default()
         });
     }
+
     let image = node.image.load();
     let entries = image
         .quotas()
@@ -51,6 +52,7 @@ pub(crate) fn handle(
                 .collect(),
         })
         .collect();
+
     Reply::Now(DescribeClientQuotasResponse {
         error_message: None,
         entries: Some(entries),
@@ -76,6 +78,7 @@ fn validate_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, Strin
                 format!("Custom entity type {kind} not supported"),
             ));
         }
+
         match (component.match_type, &component.match_) {
             (EXACT, None) => {
                 return invalid("Request specified EXACT, but set match to null.".to_owned());
@@ -89,6 +92,7 @@ fn validate_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, Strin
             (other, _) => return invalid(format!("Unknown match type {other}")),
         }
     }
+
     let has_type = |kind: &str| components.iter().any(|c| c.entity_type.as_str() == kind);
     if has_type("ip") && (has_type("user") || has_type("client-id")) {
         return Err((
@@ -96,6 +100,7 @@ fn validate_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, Strin
             "IP filters cannot be combined with user or client-id filters.".to_owned(),
         ));
     }
+
     Ok(())
 }
 

@@ -57,6 +57,7 @@ fn get_subscriptions(
     let id = Some(request.client_instance_id).filter(|id| !id.is_zero());
     let id = id.unwrap_or_else(random_uuid);
     let properties = client_properties(ctx, id, software);
+
     let image = node.image.load();
     match telemetry.client_metrics.get_subscription(&image, id, properties, node.clock.now()) {
         Ok(subscription) => GetTelemetrySubscriptionsResponse {
@@ -90,6 +91,7 @@ fn push(
     if id == Uuid::ZERO || id == Uuid::ONE {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let client = (id, client_properties(ctx, id, software));
     let image = node.image.load();
     let clients = &telemetry.client_metrics;
@@ -100,6 +102,7 @@ fn push(
         request.terminating,
         node.clock.now(),
     )?;
+
     let codec = u16::try_from(request.compression_type).ok().and_then(Compression::from_id);
     let codec = codec.ok_or_else(|| clients.reject_unsupported_compression(id))?;
     let max_bytes = node.config.load().telemetry_max_bytes;
@@ -107,12 +110,14 @@ fn push(
     if max_bytes < request.metrics.len() {
         return Err(ErrorCode::TelemetryTooLarge);
     }
+
     // As in Kafka, the size limit also applies to the decompressed payload.
     let limits = DecompressLimits { output_max: max_bytes, ..DecompressLimits::default() };
     let metrics = decompress(codec, &request.metrics, &limits).map_err(|error| match error {
         BatchError::TooLarge { .. } => ErrorCode::TelemetryTooLarge,
         _ => ErrorCode::InvalidRecord,
     })?;
+
     clients.store(id, &metrics)
 }
 

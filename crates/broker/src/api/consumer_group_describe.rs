@@ -34,6 +34,7 @@ pub(crate) fn handle(
         let groups = request.group_ids.iter().map(|id| group_error(id, code, None)).collect();
         return Reply::Now(ConsumerGroupDescribeResponse { groups, ..Default::default() });
     }
+
     let include_operations = request.include_authorized_operations;
     let mut groups = Vec::new();
     let mut pending = Vec::new();
@@ -46,6 +47,7 @@ pub(crate) fn handle(
         let request = Request::ConsumerGroupDescribe(vec![group.clone()]);
         pending.push(coordinators.groups.submit(&group, request));
     }
+
     let ctx = ctx.clone();
     reply_all(pending, move |responses| {
         let described = responses.into_iter().flat_map(into_groups);

@@ -33,12 +33,14 @@ pub(crate) fn handle(
     if !is_enabled(node) {
         return Reply::Now(error_response(ErrorCode::UnsupportedVersion.code(), None));
     }
+
     let mut topics = request.subscribed_topic_names.iter().flatten();
     let authorized = ctx.check_group(&request.group_id);
     if let Err(code) = authorized.and_then(|()| topics.try_for_each(|topic| ctx.check_topic(topic)))
     {
         return Reply::Now(error_response(code.code(), None));
     }
+
     let config = node.config.load();
     if let Err(rejection) =
         validate_request(&request, ctx.version, &config.groups.consumer.assignors)
@@ -46,6 +48,7 @@ pub(crate) fn handle(
         let text = rejection.message().map(str::to_owned);
         return Reply::Now(error_response(rejection.code.code(), text));
     }
+
     let group = GroupId::from(&*request.group_id);
     let heartbeat = Box::new(to_heartbeat(ctx, &group, request));
     let heartbeat = if ctx.permissions.has_authorizer() {
@@ -57,6 +60,7 @@ pub(crate) fn handle(
     } else {
         Request::ConsumerGroupHeartbeat(heartbeat)
     };
+
     coordinators.groups.submit(&group, heartbeat).reply(to_response)
 }
 
@@ -75,6 +79,7 @@ fn validate_request(
     let epoch = request.member_epoch;
     let is_blank = |text: &str| text.trim().is_empty();
     let blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| is_blank(text));
+
     let needs_id = version >= CLIENT_MEMBER_ID_VERSION || epoch > 0 || epoch == -1;
     if needs_id && is_blank(&request.member_id) {
         return invalid("MemberId can't be empty.");
@@ -88,6 +93,7 @@ fn validate_request(
     if blank(&request.rack_id) {
         return invalid("RackId can't be empty.");
     }
+
     if epoch == 0 {
         if request.rebalance_timeout_ms == -1 {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -106,6 +112,7 @@ fn validate_request(
     } else if epoch < -2 {
         return invalid("MemberEpoch is invalid.");
     }
+
     let is_supported = |name: &str| assignors.iter().any(|assignor| assignor == name);
     match &request.server_assignor {
         Some(name) if !is_supported(name) => {
@@ -136,6 +143,7 @@ fn to_heartbeat(
         let all = topic.partitions.into_iter().filter_map(PartitionIndex::from_wire);
         (TopicId(topic.topic_id), all.collect())
     };
+
     ConsumerGroupHeartbeat {
         group: group.clone(),
         member: member.into(),
@@ -170,6 +178,7 @@ fn to_response(response: Response) -> ConsumerGroupHeartbeatResponse {
         }
         Ok(heartbeat) => heartbeat,
     };
+
     let topic = |(topic, partitions): (TopicId, Vec<PartitionIndex>)| TopicPartitions {
         topic_id: topic.0,
         partitions: partitions.into_iter().map(PartitionIndex::to_wire).collect(),

@@ -58,6 +58,7 @@ pub(crate) fn create(
         |name| format!("{}:{name}", request.owner_principal_type.as_deref().unwrap_or_default()),
     );
     let is_for_requester = owner == requester.as_str();
+
     let may_create = || {
         is_for_requester
             || ctx.permissions.allows(Operation::CreateTokens, ResourceType::User, &owner)
@@ -69,6 +70,7 @@ pub(crate) fn create(
     if checked.is_ok() && ctx.kind == ListenerKind::Broker {
         return forward(&parts.forwarder, ctx, request);
     }
+
     let renewers = request.renewers.iter();
     let controller_request = Request::CreateToken(CreateToken {
         requester: requester.to_string(),
@@ -76,6 +78,7 @@ pub(crate) fn create(
         renewers: renewers.map(|r| format!("{}:{}", r.principal_type, r.principal_name)).collect(),
         max_lifetime_ms: request.max_lifetime_ms,
     });
+
     let authorized = checked.map_err(ApiError::from);
     send_to_controller(authorized, parts.controller.as_ref(), controller_request, move |result| {
         match result {
@@ -195,14 +198,17 @@ pub(crate) fn describe(
     if let Err(code) = check_token_requests_allowed(parts, ctx) {
         return error_reply(code);
     }
+
     let config = parts.node.config.load();
     let Some(rules) = &config.security.tokens else {
         return error_reply(ErrorCode::DelegationTokenAuthDisabled);
     };
+
     let key = TokenKey::new(&rules.secret);
     let owners: Option<Vec<String>> = request.owners.map(|owners| {
         owners.iter().map(|o| format!("{}:{}", o.principal_type, o.principal_name)).collect()
     });
+
     let image = parts.node.image.load();
     let tokens = image.delegation_tokens().iter().filter(|(id, token)| {
         let is_requested = owners
@@ -238,6 +244,7 @@ fn described_token(
         let (principal_type, principal_name) = split_principal(renewer);
         DescribedDelegationTokenRenewer { principal_type, principal_name }
     };
+
     let mut described_token = DescribedDelegationToken {
         principal_type,
         principal_name,
@@ -249,6 +256,7 @@ fn described_token(
         renewers: token.renewers.iter().map(renewer).collect(),
         ..Default::default()
     };
+
     if version >= 3 {
         let (kind, name) = split_principal(&token.requester);
         described_token.token_requester_principal_type = kind;

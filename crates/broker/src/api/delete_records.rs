@@ -25,6 +25,7 @@ pub(crate) fn handle(
 ) -> Reply<DeleteRecordsResponse> {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = node.clock.now().after(timeout);
+
     let mut targets = Vec::new();
     for topic in &request.topics {
         let hosted = replicas.partitions.find(None, &topic.name);
@@ -33,21 +34,23 @@ pub(crate) fn handle(
             partition.deletion_end_offset(requested.offset).map(|end| (partition, end))
         }));
     }
-    let ends: Vec<_> = targets.iter().map(|it| it.as_ref().map(|(_, end)| *end)).collect();
+    let ends: Vec<_> = targets.iter().map(|target| target.as_ref().map(|(_, end)| *end)).collect();
     let pending = PendingCommits::for_offsets(targets.into_iter().flatten());
+
     let node = node.clone();
     let replicas = replicas.clone();
     let ctx = ctx.clone();
     let Some(pending) = pending else {
-        let deletion = Deletion::start(&node, &replicas, &ctx, (&request, &ends), false);
+        let deletion = Deletion::start(&node, &replicas, &ctx, &request, &ends, false);
         return match deletion.replicating.is_empty() {
             true => Reply::Now(deletion.response),
             false => Reply::later(deletion.finish(node, deadline)),
         };
     };
+
     Reply::later(async move {
         let timed_out = !pending.wait().await;
-        Deletion::start(&node, &replicas, &ctx, (&request, &ends), timed_out)
+        Deletion::start(&node, &replicas, &ctx, &request, &ends, timed_out)
             .finish(node, deadline)
             .await
     })
@@ -69,20 +72,22 @@ impl Deletion {
         node: &NodeContext,
         replicas: &ReplicaManager,
         ctx: &RequestContext,
-        (request, ends): (&DeleteRecordsRequest, &[Option<Offset>]),
+        request: &DeleteRecordsRequest,
+        ends: &[Option<Offset>],
         timed_out: bool,
     ) -> Self {
         let mut replicating = Vec::new();
         let mut ends = ends.iter().copied();
         let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
+
         for topic in &request.topics {
             let authorized = ctx.check_topic(&topic.name);
             let mut partitions = Vec::new();
             for requested in &topic.partitions {
                 let end = ends.next().flatten();
-                let (low_watermark, error_code) = match authorized
-                    .and_then(|()| delete((replicas, ctx), &topic.name, requested, end, timed_out))
-                {
+                let deleted = authorized
+                    .and_then(|()| delete(replicas, ctx, &topic.name, requested, end, timed_out));
+                let (low_watermark, error_code) = match deleted {
                     Ok((partition, start)) => {
                         if low_watermark(node, &partition) != Ok(start) {
                             replicating.push(((topics.len(), partitions.len()), partition, start));
@@ -91,6 +96,7 @@ impl Deletion {
                     }
                     Err(code) => (-1, code.code()),
                 };
+
                 let partition_index = requested.partition_index;
                 partitions.push(DeleteRecordsPartitionResult {
                     partition_index,
@@ -100,6 +106,7 @@ impl Deletion {
             }
             topics.push(DeleteRecordsTopicResult { name: topic.name.detached(), partitions });
         }
+
         Self { response: DeleteRecordsResponse { topics, ..Default::default() }, replicating }
     }
 
@@ -143,7 +150,8 @@ fn low_watermark(node: &NodeContext, partition: &Partition) -> Result<Offset, Er
 }
 
 fn delete(
-    (replicas, ctx): (&ReplicaManager, &RequestContext),
+    replicas: &ReplicaManager,
+    ctx: &RequestContext,
     topic: &Str,
     requested: &DeleteRecordsPartition,
     end: Option<Offset>,
@@ -153,17 +161,20 @@ fn delete(
     let leader = replicas
         .partition_or_error(hosted.as_ref(), None, topic, requested.partition_index)
         .map_err(|rejection| rejection.code)?;
+
     // Fail if the records to delete are still waiting for a sync. Otherwise a request for offset -1 would succeed but
     // leave records that Kafka would have deleted.
     let is_uncommitted = end > Some(leader.high_watermark());
     if timed_out && is_uncommitted && leader.end_awaiting_local_sync().is_some() {
         return Err(ErrorCode::RequestTimedOut);
     }
+
     // Keep the records that were produced during the wait.
     let offset = match end {
         Some(end) if requested.offset == -1 => end.min(leader.high_watermark()).to_wire(),
         _ => requested.offset,
     };
+
     // For a restore. A wrong offset stops the imports, so it needs the same permission as `ottla.tier.source`.
     if leader.is_read_only()
         && Offset::from_wire(offset) > Some(leader.high_watermark())
@@ -171,6 +182,7 @@ fn delete(
     {
         leader.extend_for_deletion(offset, replicas.node.clock.wall())?;
     }
+
     let start = leader.delete_records(offset)?;
     replicas.directories.write_checkpoints_soon();
     Ok((leader, start))

@@ -34,6 +34,7 @@ pub(crate) fn handle(
                 (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}"))
             }
         };
+
         // Version 0 has no endpoint type field.
         let code = if ctx.version == 0 { ErrorCode::InvalidRequest } else { code };
         return Reply::Now(DescribeClusterResponse {
@@ -43,6 +44,7 @@ pub(crate) fn handle(
             ..Default::default()
         });
     }
+
     let leaderless = quorum.leader().is_none();
     if ctx.kind == ListenerKind::Controller && leaderless {
         let node = node.clone();
@@ -55,6 +57,7 @@ pub(crate) fn handle(
             describe(&node, &quorum, &ctx, &request)
         });
     }
+
     Reply::Now(describe(node, quorum, ctx, &request))
 }
 
@@ -72,12 +75,17 @@ fn describe(
         ListenerKind::Broker => brokers(node, ctx, request.include_fenced_brokers),
         ListenerKind::Controller => controllers(node, quorum, ctx),
     };
+
     // `ottla migrate` takes a controller id as proof that a standby can take over.
-    let controller = controller.filter(|_| !quorum.is_lagging_standby(node.clock.now()));
+    let controller = match controller {
+        Some(id) if !quorum.is_lagging_standby(node.clock.now()) => Some(id),
+        _ => None,
+    };
     let authorized = match request.include_cluster_authorized_operations {
         true => ctx.cluster_operations(),
         false => i32::MIN,
     };
+
     DescribeClusterResponse {
         endpoint_type: request.endpoint_type,
         cluster_id: Str::from(node.cluster_id()),

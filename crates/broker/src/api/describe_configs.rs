@@ -29,6 +29,7 @@ pub(crate) fn handle(
         synonyms: request.include_synonyms,
         documentation: request.include_documentation,
     };
+
     // As in Kafka, a single unknown resource type fails the whole request.
     let unknown_type = |resource: &&DescribeConfigsResource| {
         ConfigKind::from_code(resource.resource_type).is_none()
@@ -37,10 +38,12 @@ pub(crate) fn handle(
         let text = format!("Unexpected resource type for resource {}", resource.resource_name);
         Rejection::with_message(ErrorCode::InvalidRequest, text)
     });
+
     // As in Kafka, unauthorized resources come last.
     let checked = request.resources.iter().map(|resource| (resource, authorize(ctx, resource)));
     let (allowed, denied): (Vec<_>, Vec<_>) =
         checked.partition(|(_, authorized)| authorized.is_ok());
+
     let results = allowed
         .into_iter()
         .chain(denied)
@@ -55,15 +58,15 @@ pub(crate) fn handle(
                 Some(rejection) => Err(rejection.clone()),
                 None => authorized.and_then(|()| {
                     // Status pages are large, so a request gets at most one.
-                    let is_alone = request.resources.len() == 1;
-                    let page =
-                        is_alone.then(|| status::describe(telemetry, ctx, resource)).flatten();
-                    page.map_or_else(
-                        || describe(&telemetry.node, log_levels, resource, options),
-                        Ok,
-                    )
+                    if request.resources.len() == 1
+                        && let Some(page) = status::describe(telemetry, ctx, resource)
+                    {
+                        return Ok(page);
+                    }
+                    describe(&telemetry.node, log_levels, resource, options)
                 }),
             };
+
             match described {
                 Ok(configs) => result.configs = retain_requested(configs, resource),
                 Err(rejection) => {
@@ -74,6 +77,7 @@ pub(crate) fn handle(
             result
         })
         .collect();
+
     Reply::Now(DescribeConfigsResponse { results, ..Default::default() })
 }
 
@@ -136,6 +140,7 @@ fn describe(
     let overrides =
         |kind| image.config(&ConfigResource::new(kind, name)).cloned().unwrap_or_default();
     let invalid = |text: String| Err(Rejection::with_message(ErrorCode::InvalidRequest, text));
+
     let described = match kind {
         Some(ConfigKind::Topic) => {
             TopicName::parse(name).map_err(|error| Rejection::invalid_topic(name, &error))?;
@@ -170,11 +175,14 @@ fn describe(
         }
         None => return invalid(format!("Unsupported resource type: {}", resource.resource_type)),
     };
+
     Ok(described.into_iter().map(|config| config_to_wire(config, options)).collect())
 }
 
 fn config_to_wire(config: ConfigEntry, options: DescribeOptions) -> DescribeConfigsResourceResult {
     let synonyms = if options.synonyms { config.synonyms } else { Vec::new() };
+    let documentation = if options.documentation { config.doc } else { None };
+
     DescribeConfigsResourceResult {
         name: Str::from(config.name),
         value: config.value.map(Str::from),
@@ -190,6 +198,6 @@ fn config_to_wire(config: ConfigEntry, options: DescribeOptions) -> DescribeConf
             })
             .collect(),
         config_type: config.kind,
-        documentation: config.doc.filter(|_| options.documentation).map(Str::from_static),
+        documentation: documentation.map(Str::from_static),
     }
 }

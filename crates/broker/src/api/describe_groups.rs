@@ -25,6 +25,7 @@ pub(crate) fn handle(
 ) -> Reply<DescribeGroupsResponse> {
     let version = ctx.version;
     let include_operations = version >= OPERATIONS_VERSION && request.include_authorized_operations;
+
     let mut groups = Vec::new();
     let mut pending = Vec::new();
     for id in &request.groups {
@@ -38,6 +39,7 @@ pub(crate) fn handle(
         let request = Request::DescribeGroups(vec![group.clone()]);
         pending.push(coordinators.groups.submit(&group, request));
     }
+
     let ctx = ctx.clone();
     reply_all(pending, move |responses| {
         let described = responses.into_iter().flat_map(into_groups);
@@ -63,8 +65,9 @@ fn described_group(
     // Before version 6, an unknown group is reported as Dead.
     let hides_error =
         version < NOT_FOUND_VERSION && group.error == Some(GroupError::GroupIdNotFound);
-    let error = group.error.filter(|_| !hides_error);
-    let message = group.error_message.filter(|_| version >= NOT_FOUND_VERSION);
+    let error = if hides_error { None } else { group.error };
+    let message = if version >= NOT_FOUND_VERSION { group.error_message } else { None };
+
     let members = group.members.into_iter().map(|member| DescribedGroupMember {
         member_id: Str::from(member.member.as_str()),
         group_instance_id: member.instance.as_deref().map(Str::from),
@@ -73,6 +76,7 @@ fn described_group(
         member_metadata: member.metadata,
         member_assignment: member.assignment,
     });
+
     let mut described_group = DescribedGroup {
         error_code: group_wire_code(error),
         error_message: message.map(Str::from),
@@ -83,7 +87,10 @@ fn described_group(
         members: members.collect(),
         ..Default::default()
     };
-    if let Some(ctx) = requester.filter(|_| error.is_none()) {
+
+    if let Some(ctx) = requester
+        && error.is_none()
+    {
         described_group.authorized_operations = ctx.group_operations(&described_group.group_id);
     }
     described_group

@@ -26,6 +26,7 @@ pub(crate) fn handle(
             let authorized = TopicName::parse(&topic.name)
                 .map_err(|error| Rejection::invalid_topic(&topic.name, &error))
                 .and_then(|_| ctx.check_topic(&topic.name).map_err(Rejection::from));
+
             let partitions = topic.partition_indexes.iter().map(|&partition_index| {
                 let mut response = PartitionResponse { partition_index, ..Default::default() };
                 let found = authorized.clone().and_then(|()| {
@@ -48,6 +49,7 @@ pub(crate) fn handle(
             TopicResponse { name: topic.name.detached(), partitions: partitions.collect() }
         })
         .collect();
+
     Reply::Now(DescribeProducersResponse { topics, ..Default::default() })
 }
 

@@ -31,16 +31,19 @@ pub(crate) fn handle(
     } else {
         request.topics.iter().map(|topic| topic.name.to_string()).collect()
     };
+
     let start = request.cursor.as_ref().map(|c| (c.topic_name.to_string(), c.partition_index));
     // A cursor must point at one of the requested topics.
     let is_unrequested = |topic: &String| !request.topics.is_empty() && !names.contains(topic);
     if start.as_ref().is_some_and(|(topic, partition)| *partition < 0 || is_unrequested(topic)) {
         return Reply::Now(invalid_cursor_response(&request.topics));
     }
+
     let limit = node.config.load().fetch.describe_partitions_max;
     let mut remaining = usize::try_from(request.response_partition_limit.max(1))
         .unwrap_or(1)
         .min(usize::try_from(limit).unwrap_or(usize::MAX));
+
     let mut response = DescribeTopicPartitionsResponse::default();
     let mut denied = Vec::new();
     for name in names {
@@ -49,6 +52,7 @@ pub(crate) fn handle(
             Some((topic, partition)) if name == *topic => *partition,
             _ => 0,
         };
+
         if let Err(code) = ctx.check_topic(&name) {
             denied.push(topic_error(&name, code));
             continue;
@@ -61,6 +65,7 @@ pub(crate) fn handle(
             response.topics.push(unknown_topic(&name, ctx));
             continue;
         };
+
         let (entry, next) = describe(&image, topic, ctx, first, remaining);
         remaining -= entry.partitions.len();
         response.topics.push(entry);
@@ -69,6 +74,7 @@ pub(crate) fn handle(
             break;
         }
     }
+
     response.topics.extend(denied);
     Reply::Now(response)
 }
@@ -137,6 +143,7 @@ fn describe(
             }
         })
         .collect();
+
     let entry = DescribeTopicPartitionsResponseTopic {
         name: Some(Str::from(topic.name.as_str())),
         topic_id: topic.id.0,

@@ -25,6 +25,7 @@ pub(crate) fn handle(
     let allowed = ids.iter().filter(|(_, authorized)| authorized.is_ok());
     let pending =
         allowed.map(|(id, _)| coordinators.transactions.submit(Request::Describe((&**id).into())));
+
     let ctx = ctx.clone();
     reply_all(pending.collect(), move |responses| {
         let mut responses = responses.into_iter();
@@ -52,6 +53,7 @@ fn transaction_state(result: Result<Box<DescribedTransaction>, TxnError>) -> Tra
             };
         }
     };
+
     let mut topics: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
     for partition in &described.partitions {
         topics.entry(&partition.topic).or_default().push(partition.partition.to_wire());
@@ -59,6 +61,7 @@ fn transaction_state(result: Result<Box<DescribedTransaction>, TxnError>) -> Tra
     let topics = topics
         .into_iter()
         .map(|(topic, partitions)| TopicData { topic: Str::from(topic.as_str()), partitions });
+
     TransactionState {
         transaction_state: Str::from_static(described.status.name()),
         transaction_timeout_ms: i32::try_from(described.timeout.as_millis()).unwrap_or(i32::MAX),

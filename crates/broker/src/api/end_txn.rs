@@ -27,10 +27,12 @@ pub(crate) fn handle(
     if let Err(code) = ctx.check_transactional_id(&request.transactional_id) {
         return Reply::Now(error_response(code));
     }
+
     let producer = ProducerId::from_wire(request.producer_id);
     let Some(producer) = producer.zip(ProducerEpoch::from_wire(request.producer_epoch)) else {
         return Reply::Now(error_response(ErrorCode::InvalidProducerIdMapping));
     };
+
     let transactions = &parts.coordinators.transactions;
     let id = &*request.transactional_id;
     let request = Request::EndTxn(EndTxn {
@@ -42,6 +44,7 @@ pub(crate) fn handle(
             false => TransactionVersion::V2,
         },
     });
+
     let has_lease = parts.node.registration.has_lease(received);
     let pending = transactions.submit(request.clone());
     if has_lease || !is_final_without_commit(&pending) {
@@ -51,14 +54,9 @@ pub(crate) fn handle(
     let partition = transactions.partition_for(id);
     let parts = parts.clone();
     Reply::later(async move {
-        let response = if coordinator_check::confirm(
-            &parts,
-            TRANSACTION_TOPIC,
-            &[partition],
-            received,
-        )
-        .await
-        {
+        let is_confirmed =
+            coordinator_check::confirm(&parts, TRANSACTION_TOPIC, &[partition], received).await;
+        let response = if is_confirmed {
             parts.coordinators.transactions.submit(request).wait().await
         } else {
             None

@@ -63,14 +63,17 @@ pub(crate) fn handle(
     if ctx.permissions.is_waiting_for_acls() {
         return Reply::Now(error_response(ErrorCode::NotController));
     }
+
     // The principal in the envelope is trusted, so only brokers may send one.
     if !ctx.permissions.allows_on_cluster(Operation::ClusterAction) {
         return Reply::Now(error_response(ErrorCode::ClusterAuthorizationFailed));
     }
+
     // A controller that has just become active may not have loaded its ACLs yet.
     if !parts.quorum.status().active || !parts.authorization.is_loaded() {
         return Reply::Now(error_response(ErrorCode::NotController));
     }
+
     let (inner, body) = match inner_request(parts, ctx, &request) {
         Ok(inner) => inner,
         Err(code) => return Reply::Now(error_response(code)),
@@ -111,6 +114,7 @@ fn inner_request(
 ) -> Result<(RequestContext, Reader), ErrorCode> {
     let address = decode_ip(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let identity = decode_identity(request.request_principal.as_ref(), address)?;
+
     // An undecodable inner request gets UNSUPPORTED_VERSION, whereas an invalid envelope gets INVALID_REQUEST.
     let decode_failed = |_| ErrorCode::UnsupportedVersion;
     let mut peek = Reader::new(request.request_data.clone());
@@ -123,9 +127,11 @@ fn inner_request(
     if !api::is_supported(ctx.kind, api, version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
+
     let mut body = Reader::new(request.request_data.clone());
     let header = RequestHeader::decode(&mut body, api.request_header_version(version))
         .map_err(decode_failed)?;
+
     let inner_request = RequestContext {
         api,
         version,

@@ -54,15 +54,20 @@ pub(crate) fn handle(
         Ok(context) => context,
         Err(code) => return Reply::Now(error_response(code)),
     };
+
     crate::long_request::prepare(context.targets().len(), 0);
     let mut fetch = PendingFetch::new(parts, ctx, &request, context, now);
+
     let is_follower = fetch.replica.is_some() && fetch.denied == DeniedTopics::Nothing;
-    if let Some(tags) = ctx.fetch_header_tags.clone().filter(|_| is_follower) {
+    if let Some(tags) = ctx.fetch_header_tags.clone()
+        && is_follower
+    {
         match ReadAheadPositions::from_header_tags(tags) {
             Ok(positions) => fetch.read_ahead = Some(positions),
             Err(error) => return Reply::Close(format!("malformed Fetch header: {error}").into()),
         }
     }
+
     let deadline =
         now.after(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let no_wait = request.max_wait_ms <= 0;
@@ -72,6 +77,7 @@ pub(crate) fn handle(
         Some(watch) => watch.read_active(&fetch, true),
         None => fetch.read(true),
     };
+
     if read.uncached.is_empty() && (no_wait || fetch.is_ready_to_respond(&read)) {
         if let Some(watch) = watch {
             read = watch.add_idle(&fetch, read);
@@ -81,6 +87,7 @@ pub(crate) fn handle(
             Some(pending) => Reply::later(fetch.respond_after(pending)),
         };
     }
+
     let uncached = read.uncached;
     Reply::later(async move {
         if !uncached.is_empty() {
@@ -90,10 +97,12 @@ pub(crate) fn handle(
                 return fetch.respond_when_committed(read, true).await;
             }
         }
+
         let mut read = match fetch.changed.clone() {
             Some(changed) => fetch.wait_as_replica(&changed, deadline).await,
             None => fetch.wait_for_data(watch, deadline).await,
         };
+
         // Authorize again: the client chooses how long to wait, and its permissions may have been revoked meanwhile.
         let targets = fetch.context.targets();
         let denied = DeniedTopics::authorize(
@@ -106,6 +115,7 @@ pub(crate) fn handle(
             fetch.denied = denied;
             read = fetch.read(false);
         }
+
         fetch.respond_when_committed(read, false).await
     })
 }
@@ -194,6 +204,7 @@ fn parse_targets(
     let key = |id, name: &Str| {
         if uses_ids { TopicKey::Id(TopicId(id)) } else { TopicKey::Name(name.clone()) }
     };
+
     let targets = request
         .topics
         .iter()
@@ -212,6 +223,7 @@ fn parse_targets(
         })
         .collect();
     let targets = dedup_targets(targets);
+
     let forgotten = request
         .forgotten_topics_data
         .iter()
@@ -220,6 +232,7 @@ fn parse_targets(
             topic.partitions.iter().map(move |&partition| (topic_key.clone(), partition))
         })
         .collect();
+
     (targets, forgotten)
 }
 
@@ -357,28 +370,36 @@ impl PendingFetch {
             // Register before reading, so that no later change is missed.
             partition.subscribe(changed, &target.key)?;
         }
+
         let reader = match self.replica {
             None => ReaderKind::Consumer {
                 may_read_follower: self.ctx.version >= FETCH_FROM_FOLLOWER_VERSION,
             },
             Some(replica) if replica.is_stale => return Err(ErrorCode::NotLeaderOrFollower),
             Some(replica) => {
-                let state = first.then(|| replica.to_follower_fetch(&target.params)).flatten();
+                let state = if first { replica.to_follower_fetch(&target.params) } else { None };
                 ReaderKind::Replica(
                     replica.node,
                     state.map(|state| (state, self.parts.node.clock.now())),
                 )
             }
         };
+
         let throttled = self.replica.is_some()
             && partition.is_throttled(QuotaSide::Leader, self.parts.node.id());
         let is_delayed = throttled && self.is_quota_exceeded(partition);
+
         let read_ahead = self.read_ahead_position(target);
         let (offset, last_fetched_epoch) =
             read_ahead.unwrap_or((target.params.fetch_offset, target.params.last_fetched_epoch));
-        let rack = self.rack.as_ref().filter(|_| self.replica.is_none());
-        let preferred = rack.and_then(|rack| self.preferred_read_replica(partition, offset, rack));
+        let preferred = match &self.rack {
+            Some(rack) if self.replica.is_none() => {
+                self.preferred_read_replica(partition, offset, rack)
+            }
+            _ => None,
+        };
         let omits_records = is_delayed || preferred.is_some();
+
         let spec = ReadSpec {
             offset,
             max_bytes: if omits_records {
@@ -393,13 +414,14 @@ impl PendingFetch {
             reader,
             avoids_disk: first,
         };
+
         let mut read = self.read_records(partition, &spec, bytes_read)?;
         read.throttled = throttled;
         read.full &= !omits_records;
         read.caught_up &= read_ahead.is_none();
         read.is_reassignment = read.bytes() > 0
-            && self.replica.is_some_and(|it| {
-                partition.is_adding_replica(&self.parts.node.image.load(), it.node)
+            && self.replica.is_some_and(|replica| {
+                partition.is_adding_replica(&self.parts.node.image.load(), replica.node)
             });
         read.preferred_read_replica = preferred;
         Ok(read)

@@ -49,12 +49,13 @@ pub(crate) fn handle(
     }
 
     let find = |key: &str| {
-        let partition = coordinator_partition(coordinators, ctx, request.key_type, key)?;
-        find_leader(node, topic_creation, &ctx.listener, partition)
+        let (topic, partition) = coordinator_partition(coordinators, ctx, request.key_type, key)?;
+        find_leader(node, topic_creation, &ctx.listener, topic, partition)
     };
     if ctx.version < BATCHED_VERSION {
         return Reply::Now(single_key_response(find(&request.key)));
     }
+
     let coordinators = request.coordinator_keys.iter().map(|key| batched_entry(key, find(key)));
     Reply::Now(FindCoordinatorResponse {
         coordinators: coordinators.collect(),
@@ -143,7 +144,8 @@ fn find_leader(
     node: &NodeContext,
     topic_creation: &Arc<AutoTopicCreator>,
     listener: &str,
-    (name, partition): (&str, PartitionIndex),
+    name: &str,
+    partition: PartitionIndex,
 ) -> Result<BrokerEndpoint, Rejection> {
     let image = node.image.load();
     let Some(topic) = image.topic(name) else {
@@ -152,6 +154,7 @@ fn find_leader(
         }
         return Err(ErrorCode::CoordinatorNotAvailable.into());
     };
+
     let leader = topic.partitions.get(&partition).and_then(|state| state.leader);
     let leader = leader.filter(|leader| image.is_active(*leader));
     leader

@@ -29,6 +29,7 @@ pub(crate) fn forward<Q: ForwardedRequest>(
         Ok(envelope) => envelope,
         Err(error) => return Reply::Close(error.to_string().into()),
     };
+
     Reply::Later(Box::pin(async move {
         let forwarded = match ctx.api {
             ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => {
@@ -43,6 +44,7 @@ pub(crate) fn forward<Q: ForwardedRequest>(
             }
             Err(error) => error,
         };
+
         let api = ctx.api.name();
         // The client gets no details, because they may contain the controllers' addresses.
         let (code, text) = match error {
@@ -54,6 +56,7 @@ pub(crate) fn forward<Q: ForwardedRequest>(
             ForwardError::TimedOut(_) => (ErrorCode::RequestTimedOut, TIMED_OUT),
             _ => (ErrorCode::UnknownServerError, FAILED),
         };
+
         tracing::warn!(%error, "failed to forward {api} to the controller");
         let mut response = request.into_error_response(code.code(), Some(Str::from_static(text)));
         match Q::fit_to_version(&mut response, ctx.version) {
@@ -92,6 +95,7 @@ fn build_envelope<Q: Message>(
     let mut writer = Writer::default();
     header.encode(ctx.api.request_header_version(ctx.version), &mut writer).map_err(codec_error)?;
     request.encode(ctx.version, &mut writer).map_err(codec_error)?;
+
     let address = match ctx.peer {
         SocketAddr::V4(v4) => Bytes::copy_from_slice(&v4.ip().octets()),
         SocketAddr::V6(v6) => Bytes::copy_from_slice(&v6.ip().octets()),

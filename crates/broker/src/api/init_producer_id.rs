@@ -28,6 +28,7 @@ pub(crate) fn handle(
         Ok(expected) => expected,
         Err(code) => return Reply::Now(to_response(Err(code))),
     };
+
     if let Some(id) = &request.transactional_id {
         let version = ctx.version;
         let request = Request::InitProducerId(InitProducerId {
@@ -46,10 +47,12 @@ pub(crate) fn handle(
             to_response(result.map_err(to_code))
         });
     }
+
     let with_first_epoch = |id| (id, ProducerEpoch(0));
     if let Some(id) = coordinators.producer_ids.take() {
         return Reply::Now(to_response(Ok(with_first_epoch(id))));
     }
+
     let coordinators = coordinators.clone();
     Reply::later(async move {
         to_response(coordinators.producer_ids.take_or_fetch().await.map(with_first_epoch))

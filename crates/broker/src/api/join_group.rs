@@ -87,6 +87,7 @@ fn to_response(response: Response, version: i16) -> JoinGroupResponse {
     let Response::JoinGroup(joined) = response else {
         unreachable!("expected a JoinGroup response")
     };
+
     let protocol = joined.protocol_name.as_deref().filter(|name| !name.is_empty());
     let protocol_name = match protocol {
         None if version < NULL_PROTOCOL_VERSION => Some(Str::default()),
@@ -97,6 +98,7 @@ fn to_response(response: Response, version: i16) -> JoinGroupResponse {
         group_instance_id: member.instance.as_deref().map(Str::from),
         metadata: member.metadata,
     });
+
     JoinGroupResponse {
         error_code: group_wire_code(joined.error),
         generation_id: Generation::option_to_wire(joined.generation),

@@ -22,6 +22,7 @@ pub(crate) fn handle(
     if let Err(code) = ctx.check_group(&request.group_id) {
         return Reply::Now(LeaveGroupResponse { error_code: code.code(), ..Default::default() });
     }
+
     let group = GroupId::from(&*request.group_id);
     let version = ctx.version;
     let members = if version < BATCHED_VERSION {
@@ -34,6 +35,7 @@ pub(crate) fn handle(
         instance: member.group_instance_id.map(|id| id.as_str().into()),
         reason: member.reason.map(|reason| reason.as_str().to_owned()),
     });
+
     let request = LeaveGroup { group: group.clone(), members: members.collect() };
     coordinators
         .groups

@@ -30,6 +30,7 @@ pub(crate) fn handle(
         let error_code = code.code();
         return Reply::Now(ListConfigResourcesResponse { error_code, ..Default::default() });
     }
+
     let kinds: Option<BTreeSet<i8>> = match (ctx.version, request.resource_types.as_slice()) {
         // Version 0 lists only client metrics subscriptions.
         (0, _) => Some(BTreeSet::from([ConfigKind::ClientMetrics.code()])),
@@ -42,6 +43,7 @@ pub(crate) fn handle(
         let error_code = ErrorCode::UnsupportedVersion.code();
         return Reply::Now(ListConfigResourcesResponse { error_code, ..Default::default() });
     };
+
     let image = node.image.load();
     let mut found: BTreeSet<(i8, String)> = BTreeSet::new();
     for kind in ALL_TYPES.iter().filter(|kind| kinds.contains(&kind.code())) {
@@ -59,6 +61,7 @@ pub(crate) fn handle(
             }
         }
     }
+
     let config_resources = found
         .into_iter()
         .map(|(resource_type, name)| ConfigResource {

@@ -49,6 +49,7 @@ pub(crate) fn handle(
     });
     let denied =
         denied.iter().map(|(topic, code)| topic_error(ctx.version, topic, *code)).collect();
+
     let hosted = request.topics.iter().filter_map(|topic| {
         let hosted = replicas.partitions.find(None, &topic.name)?;
         Some(
@@ -59,17 +60,25 @@ pub(crate) fn handle(
         )
     });
     let Some(pending) = PendingCommits::for_unsynced(hosted.flatten()) else {
-        return match look_up_offsets(replicas, ctx, &request, denied) {
-            (response, remote) if remote.is_empty() => Reply::Now(response),
-            found => Reply::later(wait_for_remote(parts.clone(), ctx.clone(), request, found)),
-        };
+        let (response, remote) = look_up_offsets(replicas, ctx, &request, denied);
+        if remote.is_empty() {
+            return Reply::Now(response);
+        }
+        return Reply::later(wait_for_remote(
+            parts.clone(),
+            ctx.clone(),
+            request,
+            response,
+            remote,
+        ));
     };
+
     let parts = parts.clone();
     let ctx = ctx.clone();
     Reply::later(async move {
         pending.wait().await;
-        let found = look_up_offsets(&parts.replicas, &ctx, &request, denied);
-        wait_for_remote(parts, ctx, request, found).await
+        let (response, remote) = look_up_offsets(&parts.replicas, &ctx, &request, denied);
+        wait_for_remote(parts, ctx, request, response, remote).await
     })
 }
 
@@ -78,11 +87,13 @@ async fn wait_for_remote(
     parts: Arc<NodeParts>,
     ctx: RequestContext,
     request: ListOffsetsRequest,
-    (mut response, mut pending): (ListOffsetsResponse, Vec<PendingLookup>),
+    mut response: ListOffsetsResponse,
+    mut pending: Vec<PendingLookup>,
 ) -> ListOffsetsResponse {
     let requested =
         u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
     let timeout = requested.or_else(|| Some(parts.tiering.as_ref()?.config().list_offsets_timeout));
+
     let repeat = async {
         let (mut interval, longest) = REMOTE_POLL_INTERVAL;
         while !pending.is_empty() {
@@ -103,12 +114,14 @@ async fn wait_for_remote(
             });
         }
     };
+
     tokio::select! {
         biased;
         () = repeat => {}
         () = tokio::time::sleep(timeout.unwrap_or_default()) => {}
         () = parts.wait_for_shutdown() => {}
     }
+
     response
 }
 
@@ -148,6 +161,7 @@ fn look_up_offsets(
             }
         }
     }
+
     // A partition that is listed twice gets a single result, which is an error.
     let mut reported = HashSet::new();
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -163,6 +177,7 @@ fn look_up_offsets(
             } else {
                 continue;
             };
+
             let found = match found {
                 Poll::Ready(found) => found,
                 Poll::Pending => {
@@ -174,6 +189,7 @@ fn look_up_offsets(
         }
         topics.push(ListOffsetsTopicResponse { name: topic.name.detached(), partitions });
     }
+
     topics.extend(denied);
     (ListOffsetsResponse { topics, ..Default::default() }, pending)
 }

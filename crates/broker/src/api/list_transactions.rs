@@ -26,12 +26,13 @@ pub(crate) fn handle(
     let Ok(pattern) = pattern.map(compile_regex).transpose() else {
         return error_reply(ErrorCode::InvalidRegularExpression);
     };
+
     let parse_status = |name: &Str| Status::ALL.into_iter().find(|status| status.name() == &**name);
     let (known, unknown): (Vec<_>, Vec<_>) = request
         .state_filters
         .iter()
         .map(|name| (name, parse_status(name)))
-        .partition(|it| it.1.is_some());
+        .partition(|(_, status)| status.is_some());
     let filter = ListFilter {
         producers: request
             .producer_id_filters
@@ -44,6 +45,7 @@ pub(crate) fn handle(
         longer_than: u64::try_from(request.duration_filter).ok().map(Duration::from_millis),
     };
     let unknown_state_filters = unknown.into_iter().map(|(name, _)| name.detached()).collect();
+
     let ctx = ctx.clone();
     reply_all(coordinators.transactions.submit_to_all(&Request::List(filter)), move |responses| {
         let mut transactions = Vec::new();
@@ -59,9 +61,11 @@ pub(crate) fn handle(
                 }
             }
         }
+
         transactions
             .retain(|listed| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&listed.id)));
         transactions.retain(|listed| ctx.check_transactional_id(&listed.id).is_ok());
+
         let states = transactions.into_iter().map(|listed| TransactionState {
             transactional_id: Str::from(listed.id.as_str()),
             producer_id: listed.producer.to_wire(),

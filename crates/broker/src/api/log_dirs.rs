@@ -27,18 +27,21 @@ pub(crate) fn describe(
         let error_code = code.code();
         return Reply::Now(DescribeLogDirsResponse { error_code, ..Default::default() });
     }
+
     let is_requested = |topic: &str, partition: i32| match &request.topics {
         None => true,
         Some(topics) => topics
             .iter()
             .any(|requested| requested.topic == topic && requested.partitions.contains(&partition)),
     };
+
     let views = replicas.directories.directory_views();
     // Before metadata.version 4.3-IV0, the controller does not support cordoned directories.
     let version = node.image.load().metadata_version();
     let reports_cordoned = version.is_some_and(|version| version.supports_cordoned_directories());
     let is_offline = |(dir_index, view): (usize, &DirectoryView)| view.offline.then_some(dir_index);
     let offline: Vec<usize> = views.iter().enumerate().filter_map(is_offline).collect();
+
     let mut results: Vec<_> = views
         .into_iter()
         .map(|view: DirectoryView| DescribeLogDirsResult {
@@ -50,6 +53,7 @@ pub(crate) fn describe(
             is_cordoned: view.cordoned && reports_cordoned,
         })
         .collect();
+
     let mut topics: BTreeMap<(usize, String), Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     let mut add = |dir_index: usize, topic: &str, described: DescribeLogDirsPartition| {
         if !offline.contains(&dir_index) && is_requested(topic, described.partition_index) {
@@ -57,6 +61,7 @@ pub(crate) fn describe(
         }
     };
     let size = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+
     for partition in replicas.partitions.all() {
         let name = partition.topic_partition();
         let stats = partition.stats();
@@ -67,6 +72,7 @@ pub(crate) fn describe(
         };
         add(partition.dir_index(), &name.topic, described);
     }
+
     for MoveView { partition, target, end, bytes } in replicas.directories.move_views() {
         let name = partition.topic_partition();
         let stats = partition.stats();
@@ -78,12 +84,14 @@ pub(crate) fn describe(
         };
         add(target, &name.topic, described);
     }
+
     for ((directory, name), mut partitions) in topics {
         partitions.sort_by_key(|partition| partition.partition_index);
         if let Some(result) = results.get_mut(directory) {
             result.topics.push(DescribeLogDirsTopic { name: Str::from(name), partitions });
         }
     }
+
     Reply::Now(DescribeLogDirsResponse { results, ..Default::default() })
 }
 
@@ -108,6 +116,7 @@ pub(crate) fn alter(
             }
         }
     }
+
     let results = topics
         .into_iter()
         .map(|(name, partitions)| AlterReplicaLogDirTopicResult {
@@ -130,6 +139,7 @@ fn alter_replica_dir(
     let name = TopicName::parse(topic).map_err(|_| unknown())?;
     let name = TopicPartition::new(name, index);
     let target = replicas.directories.resolve_target_dir(path, &name).map_err(MoveError::code)?;
+
     let hosted = replicas.partitions.find(None, topic);
     match replicas.partition_or_error(hosted.as_ref(), None, topic, partition) {
         Ok(replica) if replica.stats().failed => Err(ErrorCode::KafkaStorageError),

@@ -31,12 +31,14 @@ pub(crate) fn handle(
         None => true,
         Some(topics) => ctx.version == 0 && topics.is_empty(),
     };
+
     let topics = if all_topics {
         let topics: Vec<_> =
             image.topic_ids().values().filter_map(|id| image.topic_by_id(*id)).collect();
         // Describing a partition is much cheaper than reading or writing it.
         let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
         crate::long_request::prepare(partitions / 16, 0);
+
         let mut described = Vec::with_capacity(topics.len());
         let visible = topics.into_iter().filter(|topic| ctx.may_describe_topic(&topic.name));
         described.extend(visible.map(|topic| describe_topic(&image, topic, ctx)));
@@ -48,6 +50,7 @@ pub(crate) fn handle(
         if named_by_id && ctx.version < 12 {
             return Reply::Now(topic_ids_unsupported_response(&requested));
         }
+
         dedup_topics(&mut requested);
         let auto_create = node.config.load().topics.auto_create
             && (ctx.version < 4 || request.allow_auto_topic_creation);
@@ -57,10 +60,12 @@ pub(crate) fn handle(
         }
         results
     };
+
     let mut topics: Vec<MetadataResponseTopic> = topics;
     if request.include_topic_authorized_operations {
         topics.iter_mut().for_each(|topic| set_authorized_operations(topic, ctx));
     }
+
     let mut response = MetadataResponse {
         brokers: brokers(&image, &ctx.listener),
         cluster_id: Some(Str::from(node.cluster_id())),
@@ -68,9 +73,11 @@ pub(crate) fn handle(
         topics,
         ..Default::default()
     };
+
     if (8..=10).contains(&ctx.version) && request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = ctx.cluster_operations();
     }
+
     Reply::Now(response)
 }
 
@@ -78,7 +85,9 @@ pub(crate) fn handle(
 /// error is TOPIC_AUTHORIZATION_FAILED.
 fn set_authorized_operations(topic: &mut MetadataResponseTopic, ctx: &RequestContext) {
     let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
-    if let Some(name) = topic.name.as_deref().filter(|_| !is_denied) {
+    if let Some(name) = topic.name.as_deref()
+        && !is_denied
+    {
         topic.topic_authorized_operations = ctx.topic_operations(name);
     }
 }
@@ -143,6 +152,7 @@ fn topic_results(
     let mut create_denied = Vec::new();
     let mut describe_denied = Vec::new();
     let mut missing = Vec::new();
+
     for topic in requested {
         let Some(name) = &topic.name else {
             let id = TopicId(topic.topic_id);
@@ -155,10 +165,12 @@ fn topic_results(
             }
             continue;
         };
+
         if let Err(code) = ctx.check_topic(name) {
             describe_denied.push(topic_error(code, Some(name.detached()), TopicId::default()));
             continue;
         }
+
         if auto_create && image.topic(name).is_none() && !ctx.may_create(name) {
             let is_internal = TopicName::parse(name).is_ok_and(|name| is_internal(&name));
             let code = ErrorCode::TopicAuthorizationFailed;
@@ -166,8 +178,10 @@ fn topic_results(
             create_denied.push(MetadataResponseTopic { is_internal, ..entry });
             continue;
         }
+
         topic_results.push(describe_by_name(image, name, ctx, &mut missing));
     }
+
     topic_results.extend(create_denied.into_iter().chain(describe_denied));
     (topic_results, missing)
 }

@@ -43,6 +43,7 @@ pub(crate) fn handle(
     if let Err(code) = ctx.check_group(&request.group_id) {
         return Reply::Now(error_response(request.topics, by_id, code));
     }
+
     let mut builder = CommitResponseBuilder::new(by_id);
     let mut topics = Vec::new();
     for topic in request.topics {
@@ -51,6 +52,7 @@ pub(crate) fn handle(
     if topics.is_empty() {
         return Reply::Now(builder.build());
     }
+
     let group = GroupId::from(&*request.group_id);
     let retention = request.retention_time_ms;
     let request = OffsetCommit {
@@ -63,6 +65,7 @@ pub(crate) fn handle(
         knows_group_id_not_found: ctx.version >= GROUP_ID_NOT_FOUND_VERSION,
         topics,
     };
+
     coordinators
         .groups
         .submit(&group, Request::OffsetCommit(request))
@@ -94,6 +97,7 @@ pub(super) fn resolve_topic(
         if by_id { image.topic_by_id(id) } else { image.topic(&topic.name) };
     let unknown =
         if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
+
     // An unknown topic id has no name to authorize.
     let name = if by_id { found.map(|found| found.name.as_str()) } else { Some(&*topic.name) };
     let authorized = name.map_or(Ok(()), |name| ctx.check_topic(name));
@@ -104,6 +108,7 @@ pub(super) fn resolve_topic(
             return None;
         }
     };
+
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for partition in topic.partitions {
         let index = PartitionIndex::from_wire(partition.partition_index)
@@ -116,6 +121,7 @@ pub(super) fn resolve_topic(
             }
         }
     }
+
     let topic = found.name.as_str().into();
     (!partitions.is_empty()).then_some(OffsetCommitTopic { topic, topic_id: found.id, partitions })
 }

@@ -27,6 +27,7 @@ pub(crate) fn handle(
         let error_code = code.code();
         return Reply::Now(OffsetDeleteResponse { error_code, ..Default::default() });
     }
+
     let group = GroupId::from(&*request.group_id);
     let image = node.image.load_full();
     let mut topics = Vec::new();
@@ -36,6 +37,7 @@ pub(crate) fn handle(
             .check_topic(&topic.name)
             .and_then(|()| image.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition));
         let code = resolved.err().unwrap_or(ErrorCode::UnknownTopicOrPartition).code();
+
         let mut to_delete = Vec::new();
         for partition in topic.partitions {
             let raw = partition.partition_index;
@@ -46,10 +48,12 @@ pub(crate) fn handle(
                 None => add_result(&mut rejected, &topic.name, raw, code),
             }
         }
+
         if !to_delete.is_empty() {
             topics.push((Topic::from(&*topic.name), to_delete));
         }
     }
+
     let request = OffsetDelete { group: group.clone(), topics };
     coordinators
         .groups

@@ -61,12 +61,15 @@ pub(crate) fn handle(
     let fetch = move |may_be_stale: bool| {
         let pending = plans.iter().map(|plan| {
             let group = plan.group.clone();
-            let topics = plan.to_fetch.clone();
-            let member = plan.member.clone();
-            let member_epoch = plan.member_epoch;
-            let request =
-                OffsetFetch { group: group.clone(), member, member_epoch, topics, require_stable };
+            let request = OffsetFetch {
+                group: group.clone(),
+                topics: plan.to_fetch.clone(),
+                member: plan.member.clone(),
+                member_epoch: plan.member_epoch,
+                require_stable,
+            };
             let request = Request::OffsetFetch(request);
+
             if plan.denied.is_some() {
                 return CoordinatorResponse::Ready(Response::OffsetFetch(Ok(Vec::new())));
             }
@@ -77,6 +80,7 @@ pub(crate) fn handle(
             }
             coordinators.groups.submit(&group, request)
         });
+
         reply_all(pending.collect(), move |responses| {
             let groups = plans.into_iter().zip(responses);
             let groups =
@@ -90,9 +94,9 @@ pub(crate) fn handle(
 
     let parts = parts.clone();
     Reply::Later(Box::pin(async move {
-        match fetch(
-            !coordinator_check::confirm(&parts, OFFSETS_TOPIC, &unconfirmed, received).await,
-        ) {
+        let is_confirmed =
+            coordinator_check::confirm(&parts, OFFSETS_TOPIC, &unconfirmed, received).await;
+        match fetch(!is_confirmed) {
             Reply::Later(reply) => reply.await,
             reply => reply,
         }
@@ -150,6 +154,7 @@ fn plan_group(
         failed: Vec::new(),
     };
     let Some(topics) = group.topics else { return plan };
+
     let mut to_fetch = Vec::with_capacity(topics.len());
     for topic in topics {
         let id = TopicId(topic.topic_id);
@@ -159,6 +164,7 @@ fn plan_group(
         } else {
             Ok(topic.name.detached())
         };
+
         // If the group is denied, its error covers all of its topics.
         let check = |name: Str| match plan.denied {
             Some(_) => Ok(name),
@@ -178,6 +184,7 @@ fn plan_group(
                 continue;
             }
         };
+
         let indexes = topic.partition_indexes.iter();
         to_fetch.push(OffsetFetchTopic {
             topic: (&*name).into(),
@@ -187,6 +194,7 @@ fn plan_group(
         });
         plan.requested.push((name, topic.topic_id, topic.partition_indexes));
     }
+
     plan.to_fetch = Some(to_fetch);
     plan
 }

@@ -23,8 +23,12 @@ pub(crate) fn handle(
     let mut denied = Vec::new();
     let allowed = request.topics.iter().filter(|topic| {
         let authorized = if is_follower { Ok(()) } else { ctx.check_topic(&topic.topic) };
-        authorized.map_err(|code| denied.push(error_results(topic, code))).is_ok()
+        if let Err(code) = authorized {
+            denied.push(error_results(topic, code));
+        }
+        authorized.is_ok()
     });
+
     let mut topics: Vec<_> = allowed
         .map(|topic| {
             let hosted = replicas.partitions.find(None, &topic.topic);
@@ -35,6 +39,7 @@ pub(crate) fn handle(
                     .and_then(|leader| {
                         leader.end_of_epoch(requested.leader_epoch, requested.current_leader_epoch)
                     });
+
                 let mut response =
                     EpochEndOffset { partition: requested.partition, ..Default::default() };
                 match found {
@@ -53,6 +58,7 @@ pub(crate) fn handle(
             }
         })
         .collect();
+
     topics.append(&mut denied);
     Reply::Now(OffsetForLeaderEpochResponse { topics, ..Default::default() })
 }

@@ -59,5 +59,5 @@ fn scarce_range(records: &RecordData) -> Option<&FileRange> {
 /// in use when the file was opened.
 pub(super) fn is_scarce(range: &FileRange) -> bool {
     let number = u64::from(range.file.as_raw_fd().unsigned_abs());
-    ottla_sys::open_files_max().is_some_and(|limit| limit / 8 * 5 <= number)
+    ottla_sys::open_files_max().is_some_and(|limit| number >= limit / 8 * 5)
 }

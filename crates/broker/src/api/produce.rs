@@ -87,17 +87,23 @@ pub(crate) fn handle_pipelined(
 struct PendingAppend {
     partition: Arc<Partition>,
     batch: ClientBatch,
-    /// Index of the request among those handled together; `position` is the topic and partition index in its response.
+    /// Index of the request among those handled together.
     request: usize,
-    position: (usize, usize),
+    position: ResponsePosition,
 }
 
 /// An append that cannot be acknowledged until the high watermark has passed it.
 struct PendingAck {
     partition: Arc<Partition>,
-    /// Topic index and partition index of the result in the response.
-    position: (usize, usize),
+    position: ResponsePosition,
     appended: AppendResult,
+}
+
+/// The indexes of a partition's result in a response.
+#[derive(Clone, Copy)]
+struct ResponsePosition {
+    topic: usize,
+    partition: usize,
 }
 
 /// A Produce request in progress.
@@ -142,17 +148,20 @@ impl ProduceState {
         if state.has_null_records {
             return state;
         }
+
         let id = request.transactional_id;
         // Transactional records require a transactional id that the client is authorized to use.
         let txn_authorized = id.as_ref().is_some_and(|id| ctx.check_transactional_id(id).is_ok());
         let txn_denied =
             !txn_authorized && transaction::has_transactional_batch(&request.topic_data);
+
         let topics = request.topic_data.into_iter();
         let mut txn_appends = InlineVec::new();
         let target = if id.is_some() { &mut txn_appends } else { &mut *appends };
         for topic in topics.filter(|topic| !topic.partition_data.is_empty()) {
             state.validate_and_queue_topic(parts, ctx, txn_denied, topic, target);
         }
+
         if let Some(id) = id {
             match transaction::begin_verification(
                 &parts.node,
@@ -165,6 +174,7 @@ impl ProduceState {
                 Err(verification) => state.verification = Some(verification),
             }
         }
+
         state
     }
 
@@ -185,6 +195,7 @@ impl ProduceState {
             true => Err(ErrorCode::TransactionalIdAuthorizationFailed),
             false => ctx.check_topic_by_id_or_name(&parts.node, id, &topic.name),
         };
+
         let mut entries = InlineVec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let size = data.records.as_ref().map_or(0, ottla_codec::RecordData::len);
@@ -201,10 +212,12 @@ impl ProduceState {
                     }
                     Ok((partition, client_batch(ctx, acks, records)?))
                 });
+
             let mut entry = PartitionProduceResponse { index: data.index, ..Default::default() };
             match target {
                 Ok((partition, batch)) => {
-                    let position = (topic_index, entries.len());
+                    let position =
+                        ResponsePosition { topic: topic_index, partition: entries.len() };
                     appends.push(PendingAppend {
                         partition,
                         batch,
@@ -221,6 +234,7 @@ impl ProduceState {
             }
             entries.push(entry);
         }
+
         self.response.responses.push(TopicProduceResponse {
             name: if id.is_none() { topic.name.detached() } else { Str::default() },
             topic_id: topic.topic_id,
@@ -246,7 +260,7 @@ impl ProduceState {
         &mut self,
         replicas: &ReplicaManager,
         partition: &Arc<Partition>,
-        position: (usize, usize),
+        position: ResponsePosition,
         size: usize,
         outcome: Result<AppendResult, Rejection>,
     ) {
@@ -256,6 +270,7 @@ impl ProduceState {
             Ok(appended) => {
                 replicas.stats.record_produce(partition.topic(), &appended, size);
                 set_offsets(&mut entry, &appended);
+
                 let is_committed = || {
                     appended.last_offset < partition.high_watermark()
                         && partition.check_committed(&appended).is_ok()
@@ -280,6 +295,7 @@ impl ProduceState {
                 );
             }
         }
+
         if let Some(slot) = result_at(&mut self.response, position) {
             *slot = entry;
         }
@@ -314,10 +330,12 @@ impl ProduceState {
                 Some(error) => Reply::Close(format!("produce with acks=0 failed: {error}").into()),
             };
         }
+
         if pending_acks.is_empty() {
             add_leader_hints(&parts.node, &parts.replicas, version, &listener, &mut response);
             return Reply::Now(response);
         }
+
         let parts = parts.clone();
         // Without `Reply::later`, and with the response borrowed, the future holds only one copy of its state.
         Reply::Later(Box::pin(async move {
@@ -368,9 +386,9 @@ fn append_to_partition(
 
 fn result_at(
     response: &mut ProduceResponse,
-    (topic, index): (usize, usize),
+    position: ResponsePosition,
 ) -> Option<&mut PartitionProduceResponse> {
-    response.responses.get_mut(topic)?.partition_responses.get_mut(index)
+    response.responses.get_mut(position.topic)?.partition_responses.get_mut(position.partition)
 }
 
 /// Wraps one partition's records for the append; fails if there are none.

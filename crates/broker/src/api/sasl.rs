@@ -38,17 +38,20 @@ pub(crate) fn handshake(
         Err(error) => return decode_failure(&ctx, &error),
     };
     let timer = RequestTimer::start(parts, &ctx, RequestSender::Client);
+
     let now = parts.node.clock.now();
     let accepts_handshake = session.auth_state.lock().accepts_handshake(session.last_reauth, now);
-    let Some(listener_auth) =
-        parts.authentication.sasl_listener_auth(&ctx.listener).filter(|_| accepts_handshake)
-    else {
-        let response = SaslHandshakeResponse {
-            error_code: ErrorCode::IllegalSaslState.code(),
-            ..Default::default()
-        };
-        return Handled::Now(dispatch::encode_response(&ctx, response, timer));
+    let listener_auth = match parts.authentication.sasl_listener_auth(&ctx.listener) {
+        Some(listener_auth) if accepts_handshake => listener_auth,
+        _ => {
+            let response = SaslHandshakeResponse {
+                error_code: ErrorCode::IllegalSaslState.code(),
+                ..Default::default()
+            };
+            return Handled::Now(dispatch::encode_response(&ctx, response, timer));
+        }
     };
+
     let selected = listener_auth.mechanism(&request.mechanism);
     let response = SaslHandshakeResponse {
         error_code: selected.map_or(ErrorCode::UnsupportedSaslMechanism.code(), |_| 0),
@@ -61,13 +64,15 @@ pub(crate) fn handshake(
             format!("failed authentication: unsupported SASL mechanism {:?}", &*request.mechanism);
         return Handled::Now(send_then_close(reply, reason));
     };
+
     let mut auth_state = session.auth_state.lock();
     let previous = match &*auth_state {
         AuthState::Authenticated { identity, mechanism, .. } => {
-            mechanism.map(|it| (identity.clone(), it))
+            mechanism.map(|mechanism| (identity.clone(), mechanism))
         }
         AuthState::AwaitingHandshake | AuthState::Exchanging { .. } | AuthState::Failed(_) => None,
     };
+
     session.last_reauth = previous.is_some().then_some(now);
     let exchange = SaslExchange::First(mechanism);
     *auth_state = AuthState::Exchanging { exchange, mechanism, framed: ctx.version >= 1, previous };
@@ -182,10 +187,11 @@ fn wait_for_key_refresh(
         &*session.auth_state.lock(),
         AuthState::Exchanging { exchange: SaslExchange::First(Mechanism::OAuth), .. }
     );
-    let listener_auth = parts
-        .authentication
-        .sasl_listener_auth(&connection.listener)
-        .filter(|_| is_first_oauth_message)?;
+    let listener_auth = parts.authentication.sasl_listener_auth(&connection.listener)?;
+    if !is_first_oauth_message {
+        return None;
+    }
+
     let message = OAuthMessage::parse(message).ok()?;
     listener_auth
         .issuer()?
@@ -255,8 +261,9 @@ fn advance_exchange(
             ..AuthFailure::new(text, text)
         });
     };
-    if let Some((_, previous_mechanism)) =
-        previous.as_ref().filter(|(_, previous_mechanism)| *previous_mechanism != mechanism)
+
+    if let Some((_, previous_mechanism)) = &previous
+        && *previous_mechanism != mechanism
     {
         let name = mechanism.name();
         let previous_mechanism = previous_mechanism.name();
@@ -265,6 +272,7 @@ fn advance_exchange(
         );
         return Err(AuthFailure::new(text.clone(), &text));
     }
+
     let authentication = &parts.authentication;
     let listener_auth = authentication.sasl_listener_auth(&connection.listener);
     let Some(listener_auth) =
@@ -273,11 +281,12 @@ fn advance_exchange(
         let text = format!("SASL mechanism {} is no longer enabled", mechanism.name());
         return Err(AuthFailure::new(text.clone(), &text));
     };
+
     let image = parts.node.image.load();
     let nonce = ottla_sys::random_bytes();
     let now = parts.node.clock.mono_and_wall();
     let context =
-        authentication.exchange_context((&listener_auth, mechanism), &image, nonce, now.wall);
+        authentication.exchange_context(&listener_auth, mechanism, &image, nonce, now.wall);
     let user = exchange.claimed_user(message);
     let step = exchange.step(message, &context);
     let (authenticated, response) = match step {
@@ -294,6 +303,7 @@ fn advance_exchange(
             return Err(AuthFailure::new(failure.to_string(), &cause));
         }
     };
+
     let AuthenticatedUser { principal, by_token, expires } = authenticated;
     if let Some((previous, _)) = previous.filter(|(previous, _)| previous.principal != principal) {
         let text = format!(
@@ -302,6 +312,7 @@ fn advance_exchange(
         );
         return Err(AuthFailure::new(text.clone(), &text));
     }
+
     let lifetime = listener_auth.session_lifetime(mechanism, expires, now.wall);
     let host = ottla_auth::host_name(connection.peer.ip());
     let identity = Arc::new(ClientIdentity { principal, by_token, host });

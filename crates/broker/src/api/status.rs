@@ -26,6 +26,7 @@ pub(super) fn describe(
     let page = key.strip_prefix("ottla.status.")?;
     let kind = ConfigKind::from_code(resource.resource_type)?;
     let name = &*resource.resource_name;
+
     let may_describe = |group: &str| {
         ctx.permissions.allows_silently(Operation::Describe, ResourceType::Group, group)
     };
@@ -49,6 +50,7 @@ pub(super) fn describe(
         (_, "traffic") => telemetry.traffic_status(),
         _ => return None,
     };
+
     let text = json.to_string();
     let mut parts = Vec::new();
     let mut rest = text.as_str();
@@ -63,5 +65,6 @@ pub(super) fn describe(
         });
         rest = after;
     }
+
     Some(parts)
 }

@@ -55,12 +55,14 @@ async fn describe(
     includes_description: bool,
 ) -> Result<DescribedGroup, Rejection> {
     check_group(parts, ctx, id)?;
+
     let response =
         parts.coordinators.groups.submit_streams(&id.into(), StreamsRequest::Describe).await?;
     let StreamsResponse::Described(group) = response else {
         unreachable!("expected a Described response")
     };
     topology_topics(&group.topology).try_for_each(|name| ctx.check_topic(name))?;
+
     let subtopologies =
         Some(group.topology.subtopologies.into_iter().map(subtopology_to_wire).collect());
     let stored = includes_description.then_some(group.topology_description);
@@ -71,6 +73,7 @@ async fn describe(
             Some(Some(Err(_))) => (ERROR, None),
             Some(Some(Ok(description))) => (AVAILABLE, Some(description)),
         };
+
     Ok(DescribedGroup {
         topology_description,
         topology_description_status,
@@ -120,6 +123,7 @@ fn member_to_wire(member: StreamsMember) -> described::Member {
             })
             .collect()
         });
+
     described::Member {
         member_id: Str::from(member.member.as_str()),
         member_epoch: member.epoch.0,

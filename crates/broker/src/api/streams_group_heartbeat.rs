@@ -41,15 +41,19 @@ pub(crate) fn handle(
 ) -> Reply<StreamsGroupHeartbeatResponse> {
     let heartbeat = to_heartbeat(ctx, &request);
     let checked = check_group(parts, ctx, &request.group_id)
-        .and_then(|()| heartbeat.topology.iter().try_for_each(|it| check_topics(ctx, it)))
+        .and_then(|()| {
+            heartbeat.topology.iter().try_for_each(|topology| check_topics(ctx, topology))
+        })
         .and_then(|()| validate_request(&request));
     if let Err(rejection) = checked {
         return Reply::Now(error_response!(StreamsGroupHeartbeatResponse, rejection));
     }
+
     let heartbeat =
         StreamsRequest::IdentifiedHeartbeat(Box::new(heartbeat), to_identity(ctx, &request));
     let pending =
         parts.coordinators.groups.submit_streams(&request.group_id.as_str().into(), heartbeat);
+
     let parts = parts.clone();
     let ctx = ctx.clone();
     Reply::later(async move {
@@ -159,6 +163,7 @@ fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) ->
             .flatten()
             .flat_map(move |ids| role.expand_to_tasks(&ids.subtopology_id, &ids.partitions))
     });
+
     let task_offset = |entry: &wire_request::TaskOffset| {
         (
             Task { subtopology: entry.subtopology_id.clone(), partition: entry.partition },
@@ -167,10 +172,12 @@ fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) ->
     };
     let [reached, ends] = [&request.task_offsets, &request.task_end_offsets]
         .map(|all| all.as_ref().map(|all| all.iter().map(task_offset).collect()));
+
     let tag = |tag: &wire_request::KeyValue| KeyValue {
         key: copy_str(&tag.key),
         value: copy_str(&tag.value),
     };
+
     StreamsHeartbeat {
         member: request.member_id.as_str().into(),
         epoch: Epoch(request.member_epoch),
@@ -233,17 +240,26 @@ async fn create_topics(
     assignment: &mut StreamsAssignment,
 ) {
     let missing = std::mem::take(&mut assignment.missing_topics);
-    let unauthorized =
-        Vec::from_iter(missing.iter().map(|it| it.name.as_str()).filter(|it| !ctx.may_create(it)));
+    let unauthorized = Vec::from_iter(
+        missing.iter().map(|topic| topic.name.as_str()).filter(|name| !ctx.may_create(name)),
+    );
     let reason = if unauthorized.is_empty() {
-        let config = |it: TopicConfig| CreatableTopicConfig { name: it.key, value: Some(it.value) };
-        let topics = missing.into_iter().map(|it| CreatableTopic {
-            name: it.name,
-            num_partitions: it.partitions,
-            replication_factor: if it.replication_factor == 0 { -1 } else { it.replication_factor },
-            configs: it.topic_configs.into_iter().map(config).collect(),
+        let config = |config: TopicConfig| CreatableTopicConfig {
+            name: config.key,
+            value: Some(config.value),
+        };
+        let topics = missing.into_iter().map(|topic| CreatableTopic {
+            name: topic.name,
+            num_partitions: topic.partitions,
+            replication_factor: if topic.replication_factor == 0 {
+                -1
+            } else {
+                topic.replication_factor
+            },
+            configs: topic.topic_configs.into_iter().map(config).collect(),
             ..Default::default()
         });
+
         let failures = tokio::time::timeout(
             assignment.interval,
             parts.topic_creation.create(topics.collect(), Some(ctx)),
@@ -257,10 +273,11 @@ async fn create_topics(
     } else {
         format!("Unauthorized to CREATE on topics {:.1000}", unauthorized.join(", "))
     };
-    for (_, detail) in
-        assignment.status.iter_mut().filter(|it| it.0 == StreamsStatus::MissingInternalTopics)
-    {
-        *detail = format!("{detail}; {reason}.");
+
+    for (status, detail) in &mut assignment.status {
+        if *status == StreamsStatus::MissingInternalTopics {
+            *detail = format!("{detail}; {reason}.");
+        }
     }
 }
 
@@ -276,11 +293,13 @@ fn to_response(
         })
     };
     let [active_tasks, standby_tasks, warmup_tasks] = TaskRole::ALL.map(list);
+
     // The detail may contain client-supplied strings, and must fit in a protocol string.
     let status = |(code, detail)| wire_response::Status {
         status_code: code as i8,
         status_detail: Str::from(format!("{detail:.4000}")),
     };
+
     let v1_fields = match version < TASK_OFFSETS_VERSION || assigned.epoch < Epoch(0) {
         true => StreamsGroupHeartbeatResponse::default(),
         false => StreamsGroupHeartbeatResponse {
@@ -289,6 +308,7 @@ fn to_response(
             ..Default::default()
         },
     };
+
     StreamsGroupHeartbeatResponse {
         member_id,
         member_epoch: assigned.epoch.0,

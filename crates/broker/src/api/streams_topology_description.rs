@@ -82,6 +82,7 @@ pub(super) fn decode_description(
         stores: it.stores,
         successors: it.successors,
     };
+
     let subtopologies =
         description.subtopologies.into_iter().map(|it| described::TopologyDescriptionSubtopology {
             subtopology_id: it.subtopology_id,
@@ -92,6 +93,7 @@ pub(super) fn decode_description(
             source: node(it.source),
             processor: node(it.processor),
         });
+
     Ok(described::TopologyDescription {
         subtopologies: subtopologies.collect(),
         global_stores: stores.collect(),

@@ -28,6 +28,7 @@ pub(crate) fn handle(
     if let Err(code) = ctx.check_group(&request.group_id) {
         return Reply::Now(SyncGroupResponse { error_code: code.code(), ..Default::default() });
     }
+
     let group = GroupId::from(&*request.group_id);
     let request = SyncGroup {
         group: group.clone(),
@@ -42,6 +43,7 @@ pub(crate) fn handle(
             .map(|assignment| (assignment.member_id.as_str().into(), assignment.assignment))
             .collect(),
     };
+
     coordinators.groups.submit(&group, Request::SyncGroup(request)).reply(to_response)
 }
 

@@ -53,6 +53,7 @@ pub(crate) fn handle(
     if let Err(code) = authorized.and_then(|()| ctx.check_group(&request.group_id)) {
         return Reply::Now(to_txn_response(error_response(requested, by_id, code), version));
     }
+
     let mut builder = CommitResponseBuilder::new(by_id);
     let mut topics = Vec::new();
     for topic in requested {
@@ -61,6 +62,7 @@ pub(crate) fn handle(
     if topics.is_empty() {
         return Reply::Now(to_txn_response(builder.build(), version));
     }
+
     let group = GroupId::from(&*request.group_id);
     let commit = OffsetCommit {
         group: group.clone(),
@@ -71,11 +73,13 @@ pub(crate) fn handle(
         knows_group_id_not_found: version >= TOPIC_IDS_VERSION,
         topics,
     };
+
     // Only OffsetCommit allows an empty group id.
     if group.is_empty() {
         reject_all(&commit, ErrorCode::InvalidGroupId, &mut builder);
         return Reply::Now(to_txn_response(builder.build(), version));
     }
+
     let id = TransactionalId::from(&*request.transactional_id);
     let producer = ProducerId::from_wire(request.producer_id);
     let producer = producer.zip(ProducerEpoch::from_wire(request.producer_epoch));
@@ -84,20 +88,21 @@ pub(crate) fn handle(
         return Reply::Now(to_txn_response(builder.build(), version));
     };
     let producer = TransactionProducer { id: producer_id, epoch };
+
     let node = node.clone();
     let replicas = replicas.clone();
     let coordinators = coordinators.clone();
     Reply::later(async move {
-        let admission =
-            match verify_partition(&node, &replicas, &coordinators, version, id, &group, producer)
-                .await
-            {
-                Ok(admission) => admission,
-                Err(code) => {
-                    reject_all(&commit, code, &mut builder);
-                    return to_txn_response(builder.build(), version);
-                }
-            };
+        let verified =
+            verify_partition(&node, &replicas, &coordinators, version, id, &group, producer).await;
+        let admission = match verified {
+            Ok(admission) => admission,
+            Err(code) => {
+                reject_all(&commit, code, &mut builder);
+                return to_txn_response(builder.build(), version);
+            }
+        };
+
         let commit_copy = commit.clone();
         let request = Request::TxnOffsetCommit(TxnOffsetCommit { commit, producer });
         let groups = &coordinators.groups;
@@ -105,6 +110,7 @@ pub(crate) fn handle(
             .submit_transactional(groups.partition_for(&group), request, admission)
             .wait()
             .await;
+
         let Some(response) = response else {
             reject_all(&commit_copy, ErrorCode::NotCoordinator, &mut builder);
             return to_txn_response(builder.build(), version);

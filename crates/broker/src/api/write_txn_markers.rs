@@ -22,6 +22,7 @@ pub(crate) fn handle(
         let markers = request.markers.iter().map(|marker| marker_error(marker, code)).collect();
         return Reply::Now(WriteTxnMarkersResponse { markers });
     }
+
     let replicas = replicas.clone();
     let groups = coordinators.groups.clone();
     Reply::later(async move {

@@ -65,6 +65,7 @@ impl Issuer {
             .map_err(|error| {
                 format!("sasl.oauthbearer.jwks.endpoint.url of listener {listener}: {error}")
             })?;
+
         let unchecked = [
             (config.audiences.is_empty(), "sasl.oauthbearer.expected.audience"),
             (config.name.is_none(), "sasl.oauthbearer.expected.issuer"),
@@ -76,14 +77,15 @@ impl Issuer {
         if endpoint.is_remote_plaintext() {
             tracing::warn!(%listener, from = %endpoint, "the JWKS is fetched without TLS: an attacker on the network could substitute their own keys");
         }
+
         let interval = if endpoint.is_file() {
             config.refresh.min(FILE_REFRESH_INTERVAL)
         } else {
             config.refresh
         };
-        let retry_first = config.retry_first;
-        let retry_max = config.retry_max;
-        let times = RefreshTimes { interval, retry_first, retry_max };
+        let times =
+            RefreshTimes { interval, retry_first: config.retry_first, retry_max: config.retry_max };
+
         Ok(Self {
             listener: listener.to_owned(),
             endpoint,
@@ -160,6 +162,7 @@ impl Issuer {
             JsonWebKeys::parse(&String::from_utf8_lossy(&document))
                 .map_err(|error| error.to_string())
         });
+
         let previous = self.keys.load_full();
         match keys {
             Ok(keys) => {
@@ -177,6 +180,7 @@ impl Issuer {
                 if !failures.is_power_of_two() {
                     return;
                 }
+
                 let effect = match previous {
                     Some(_) => "keeping the previous keys",
                     None => "no client can authenticate with a token until a fetch succeeds",

@@ -67,6 +67,7 @@ impl GssapiState {
             Self::Ticket(mut context) => {
                 let step = context.accept(&kerberos.credential, message);
                 let step = step.map_err(|error| error.to_string())?;
+
                 if !step.is_done {
                     return Ok(GssapiStep::Next(Self::Ticket(context), step.message));
                 }
@@ -85,6 +86,7 @@ impl GssapiState {
                 if choice.len() < 4 || choice.first() != SECURITY_LAYER_OFFER.first() {
                     return Err("the client chose a security layer that was not offered".to_owned());
                 }
+
                 let name = context.peer().ok_or("the client's ticket has no principal name")?;
                 kerberos
                     .rules

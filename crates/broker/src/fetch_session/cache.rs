@@ -70,6 +70,7 @@ impl FetchSessionCache {
                 FetchContext::Full { targets, uses_ids }
             });
         }
+
         let shared = self.sessions.get(&id).map(|session| Arc::clone(&session));
         let shared = shared.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let mut session = shared.lock();
@@ -77,6 +78,7 @@ impl FetchSessionCache {
         let has_shrunk = session.partitions.len() < session.indexed_size;
         let targets = (!session.partitions.is_empty()).then(|| session.targets());
         drop(session);
+
         let Some(targets) = targets else {
             self.close(id);
             return Ok(FetchContext::Sessionless(InlineVec::new()));
@@ -103,6 +105,7 @@ impl FetchSessionCache {
         if targets.is_empty() {
             return 0;
         }
+
         let priority = (changed.is_some(), targets.len());
         // Declared before the lock guard, so that the evicted session is freed after the lock is released.
         let _evicted;
@@ -113,6 +116,7 @@ impl FetchSessionCache {
             _evicted = index.remove(victim);
             index.evictions += 1;
         }
+
         let is_unused = |id: &i32| *id > 0 && !index.entries.contains_key(id);
         let id = std::iter::repeat_with(new_id).find(is_unused).unwrap_or_default();
         let session = FetchSession::new(id, *uses_ids, changed.cloned(), now, targets.len());
@@ -120,6 +124,7 @@ impl FetchSessionCache {
         self.sessions.insert(id, shared.clone());
         index.insert(id, shared.clone(), now, priority);
         assert!(index.entries.len() <= self.slots, "more sessions than slots");
+
         // The session is filled under its own lock only.
         let mut session = shared.lock();
         drop(index);
@@ -127,6 +132,7 @@ impl FetchSessionCache {
         for (key, summary) in summaries {
             session.record_result(key, *summary);
         }
+
         id
     }
 

@@ -79,21 +79,26 @@ pub(super) fn assemble(
         certificates,
         remote_store,
     } = inputs;
+
     let config = node.config.load_full();
     let controllers = Arc::new(ControllerView::new(local_controller_address(&config, listeners)));
     let replicas = ReplicaManager::open(node.clone(), directories, &HostInfo::local());
     let replicas = Arc::new(replicas.map_err(StorageError::from)?);
+
     let forwarder = Forwarder::new(node.clone(), controllers.clone());
     let coordinators =
         Arc::new(Coordinators::start(&replicas, &forwarder.with_own_connection("coordinators")));
+
     let quotas = Arc::new(Quotas::default());
     let connections = LimitsHandle::new(listeners, connection_limits(&config, &quotas));
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(usize::MAX);
     let sessions = Arc::new(FetchSessionCache::new(slots, SESSION_EVICTION));
+
     let (quorum, controller, thread) = {
         let _entered = control_plane.enter();
         start_quorum(&node, &controllers, metadata, publisher)?
     };
+
     let metadata_log = quorum.clone();
     let find_removed_topics = Arc::new(move |offsets| {
         metadata_log.find_removed_topics(offsets).map_err(std::io::Error::other)
@@ -101,11 +106,13 @@ pub(super) fn assemble(
     let tiering = remote_store
         .map(|store| TieredStorage::start(store, &replicas, &forwarder, find_removed_topics))
         .transpose()?;
+
     let requests = RequestStats::new(&node.metrics, Arc::default(), request_memory(&config));
-    let for_quotas = quotas.clone();
-    let for_sessions = sessions.clone();
-    let metrics_source =
-        ServerMetricsSource { node: node.clone(), quotas: for_quotas, sessions: for_sessions };
+    let metrics_source = ServerMetricsSource {
+        node: node.clone(),
+        quotas: quotas.clone(),
+        sessions: sessions.clone(),
+    };
     let telemetry = Telemetry::new(
         replicas.clone(),
         coordinators.clone(),
@@ -113,6 +120,7 @@ pub(super) fn assemble(
         requests,
         Arc::new(metrics_source),
     );
+
     let components = NodeComponents {
         controllers,
         quorum,
@@ -155,6 +163,7 @@ pub(super) fn start_controller_tasks(
     let node = &parts.node;
     let forwarder = &parts.forwarder;
     let config = node.config.load();
+
     let mut tasks = Vec::new();
     if config.roles.controller {
         tasks.push(controller_registration::start(controller_registration::RegistrationArgs {
@@ -169,9 +178,11 @@ pub(super) fn start_controller_tasks(
             quorum: parts.quorum.clone(),
         }));
     }
+
     if let Some(controller) = parts.controller.clone() {
         tasks.push(parts.balancer.start(node.clone(), parts.quorum.clone(), controller));
     }
+
     let lifecycle = config.roles.broker.then(|| {
         tasks.push(parts.replicas.isr_changes.start(&forwarder.with_own_connection("isr")));
         Lifecycle::start(lifecycle::LifecycleArgs {
@@ -182,5 +193,6 @@ pub(super) fn start_controller_tasks(
             previous_epoch: parts.replicas.directories.clean_shutdown_epoch(),
         })
     });
+
     (lifecycle, tasks)
 }

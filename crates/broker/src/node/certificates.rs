@@ -40,7 +40,7 @@ pub(super) fn listener_settings<'a>(
             tls_settings(&security.tls, &RevocationConfig::of_listener(texts, name)),
         ))
     });
-    let http = config.http.tls.as_ref().filter(|_| config.http_listener.is_some());
+    let http = if config.http_listener.is_some() { config.http.tls.as_ref() } else { None };
     secured.chain(http.map(|tls| (HTTP_LISTENER, tls_settings(tls, &RevocationConfig::default()))))
 }
 
@@ -89,7 +89,9 @@ pub(super) fn apply_tls_settings(
 ) -> BTreeSet<String> {
     let old = parts.certificates.load_full();
     let now = parts.node.clock.wall();
-    let (mut new, mut failed) = (Certificates::new(), BTreeSet::new());
+    let mut new = Certificates::new();
+    let mut failed = BTreeSet::new();
+
     for (listener, settings) in listener_settings(config, texts) {
         new.extend(old.get(listener).map(|tls| (listener.to_owned(), tls.clone())));
         let reloaded = settings.and_then(|settings| match old.get(listener) {
@@ -113,9 +115,13 @@ pub(super) fn apply_tls_settings(
                 load(listener, settings).map(|tls| new.insert(listener.to_owned(), tls).is_none())
             }
         });
-        failed.extend(reloaded.is_err().then(|| listener.to_owned()));
+
+        if reloaded.is_err() {
+            failed.insert(listener.to_owned());
+        }
         log_reload(listener, reloaded);
     }
+
     register_expiry_metrics(&new, &parts.node.metrics);
     parts.certificates.store(Arc::new(new));
     failed
@@ -221,6 +227,7 @@ fn warn_about_expiry(parts: &NodeParts, warnings: &mut ExpiryWarnings) {
                      CA will be rejected");
             }
         }
+
         let Some(certificate) = tls.certificate() else { continue };
         let name = &certificate.name;
         match warnings.days_left_if_due(listener, certificate.days_left(now), now) {

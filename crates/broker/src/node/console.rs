@@ -76,6 +76,7 @@ impl ConsoleAccess {
         let endpoint = image.endpoint(self.telemetry.node.id(), name).ok_or_else(|| {
             format!("this broker has not registered listener {name} yet; wait until it is ready")
         })?;
+
         let mut options = ClientOptions::new(vec![HostPort::new(&endpoint.host, endpoint.port)]);
         let security = config.security.listeners.get(name);
         if let Some(security) = security.filter(|it| it.protocol.has_tls()) {
@@ -94,6 +95,7 @@ impl ConsoleAccess {
             let tls = without_key().map_err(|error| format!("listener {name}: {error}"))?;
             options.connection.outbound.tls = Some(Arc::new(tls));
         }
+
         Ok((options, password_mechanisms(config, name)))
     }
 
@@ -116,16 +118,19 @@ fn select_listeners<'a>(
     config: &'a BrokerConfig,
     configured: Option<&str>,
 ) -> Result<Vec<&'a Listener>, String> {
-    let mut listeners = Vec::from_iter(config.listeners.broker().filter(|_| config.roles.broker));
+    let mut listeners =
+        if config.roles.broker { Vec::from_iter(config.listeners.broker()) } else { Vec::new() };
     if listeners.is_empty() {
         return Err("this node is a dedicated controller; open the console on a broker".to_owned());
     }
+
     if let Some(name) = configured {
         listeners.retain(|it| it.name == name);
         if listeners.is_empty() {
             return Err(format!("ottla.console.listener.name: this broker has no listener {name}"));
         }
     }
+
     listeners.sort_by_key(|it| (it.name != config.listeners.inter_broker, !it.protocol.has_tls()));
     let client_auth = |listener: &Listener| {
         let security = config.security.listeners.get(&listener.name);

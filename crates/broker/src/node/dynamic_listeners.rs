@@ -113,12 +113,14 @@ impl ListenerReconciler {
         let desired = configured_listeners(&self.parts);
         let previous = self.open.clone();
         let config = self.parts.node.config.load_full();
+
         self.open.retain(|it| contains_listener(&desired, it));
         let mut is_changed = self.open.len() < previous.len();
         for (removed, _) in previous.iter().filter(|it| !contains_listener(&desired, it)) {
             self.server.remove(&removed.name).await;
             tracing::info!(listener = removed.name, "closed the listener and its connections");
         }
+
         for (listener, tls) in desired.iter().filter(|it| !contains_listener(&previous, it)) {
             match run_blocking(|| self.open_listener(&config, listener, tls.clone())) {
                 Ok(()) => {
@@ -132,6 +134,7 @@ impl ListenerReconciler {
                 ),
             }
         }
+
         if is_changed {
             apply_connection_limits(&self.parts);
             let mut advertised = self.parts.node.config.load().listeners.advertised.clone();
@@ -139,6 +142,7 @@ impl ListenerReconciler {
             let advertised = with_bound_ports(&advertised, &self.server.addresses());
             self.advertised.send_if_modified(|old| std::mem::replace(old, advertised) != *old);
         }
+
         self.open.len() == desired.len()
     }
 

@@ -43,6 +43,7 @@ pub(super) fn format_if_new(
     // node would start with empty metadata.
     let may_add_directories = explicit.as_ref().is_some_and(|explicit| explicit.ignore_formatted)
         && directories.iter().any(|dir| dir.path() == metadata && dir.meta().is_some());
+
     let mut existing_id = None;
     for directory in directories.iter() {
         match directory.meta() {
@@ -51,6 +52,7 @@ pub(super) fn format_if_new(
             _ => return Ok(()),
         }
     }
+
     let options = match explicit {
         Some(explicit) => Some(explicit),
         None => default_format_options(config, cluster_id.is_some())?,
@@ -65,6 +67,7 @@ pub(super) fn format_if_new(
         }
         None => return Ok(()),
     };
+
     let formatted = storage::format(config, directories, &options, clock.wall())?;
     if !formatted.is_empty() {
         tracing::info!(cluster_id = options.cluster_id, directories = ?formatted, "formatted empty log directories");

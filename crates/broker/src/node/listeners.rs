@@ -140,8 +140,10 @@ pub(super) fn connection_limits(config: &BrokerConfig, quotas: &Quotas) -> Conne
     limits.per_ip_max = count(network.connections_per_ip_max);
     limits.rate_max = network.connection_rate_max;
     (limits.ip_rates, limits.ip_rate_default) = quotas.connection_rate_limits();
+
     let window = config.quotas.clients;
     limits.rate_window = window.sample_length * window.samples.saturating_sub(1).max(1);
+
     for (host, max) in &network.connections_per_ip_overrides {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         match (host, 0).to_socket_addrs() {
@@ -154,6 +156,7 @@ pub(super) fn connection_limits(config: &BrokerConfig, quotas: &Quotas) -> Conne
             }
         }
     }
+
     // Listener names in config keys are case-insensitive.
     let canonical_name = |name: &str| {
         let mut all = config.listeners.all.iter().map(|listener| listener.name.as_str());
@@ -165,6 +168,7 @@ pub(super) fn connection_limits(config: &BrokerConfig, quotas: &Quotas) -> Conne
     for (name, max) in &network.listener_connection_rate_max {
         limits.listeners.entry(canonical_name(name)).or_default().rate_max = *max;
     }
+
     limits
 }
 

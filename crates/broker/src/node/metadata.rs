@@ -61,8 +61,10 @@ pub(super) fn open_metadata(
     let directory = directories.iter().find(|directory| directory.log.path() == root);
     let directory = directory.expect("a node does not start without its metadata log directory");
     crate::file_permissions::restrict_metadata_files(root);
+
     let id = directory.log.meta().and_then(|meta| meta.directory_id);
     let replica_key = ReplicaKey::new(config.node_id, id.unwrap_or_default());
+
     let now = clock.mono_and_wall();
     let log = LogConfig {
         segment_bytes: config.controller.segment_bytes.into(),
@@ -89,6 +91,7 @@ pub(super) fn open_metadata(
         )
     };
     let (files, disk) = open_disk()?;
+
     if !config.roles.controller {
         let stored_state =
             disk.quorum_state.as_ref().map(|text| QuorumState::parse(text)).transpose();
@@ -97,6 +100,7 @@ pub(super) fn open_metadata(
         let role = QuorumRole::Observer { control: disk.control, epoch };
         return Ok(OpenedMetadata { disk: files, replica_key, role });
     }
+
     let quorum_config = quorum_config(config, bound, cluster_id, replica_key);
     let (files, disk) = match files.set_aside_observer_log(&disk, &quorum_config)? {
         Some(files) => (files, disk),
@@ -106,12 +110,14 @@ pub(super) fn open_metadata(
     if matches!(&role, ControllerRole::Raft(quorum) if quorum.has_adopted_directory()) {
         tracing::info!("taking over a metadata log written by Kafka or by `ottla quorum recover`");
     }
+
     let rules = Box::new(NodeConfigRules::new(layers.clone()));
     let mut controller = Box::new(Controller::new(controller_config(config, cluster_id), rules));
     controller.set_static_voters(static_voters(config).keys().map(|key| key.node).collect());
     if FailureDetectionConfig::read(layers.texts()).detects_crashes {
         controller.enable_crash_detection(&config.listeners.inter_broker);
     }
+
     let bootstrap = match storage::read_bootstrap(root)? {
         Some(bootstrap) => Some(bootstrap),
         // As in Kafka, a directory without bootstrap records gets the default feature levels.
@@ -119,6 +125,7 @@ pub(super) fn open_metadata(
             .map_err(StorageError::from)
             .map(Some)?,
     };
+
     let role = QuorumRole::Member { role, config: Box::new(quorum_config), controller, bootstrap };
     Ok(OpenedMetadata { disk: files, replica_key, role })
 }
@@ -239,16 +246,19 @@ pub(super) fn apply_image(parts: &NodeParts, last: &ClusterImage, image: &Shared
     let mut delta = ImageDelta::between(last, image);
     parts.replicas.directories.add_retries(&mut delta, image);
     parts.replicas.defer_stuck_partitions(&mut delta, image);
+
     let registered = image.is_registered(node.id(), node.identity.incarnation);
     let applies_to_partitions = !node.is_broker() || last.end() > Offset::ZERO || registered;
     if applies_to_partitions {
         parts.telemetry.record_elections(last.elections(), image.elections());
     }
+
     let previous = node.image.load();
     // As in Kafka, rewriting a config with the same value reloads its files and config provider values (KAFKA-14136).
     let own_configs_written = [node.id().to_string(), String::new()].into_iter().any(|name| {
         image.is_config_written_since(&previous, &ConfigResource::new(ConfigKind::Broker, name))
     });
+
     // Skip images from before the bootstrap records: they have no topics, so every partition on disk would look stray.
     if (own_configs_written || !delta.is_empty()) && image.metadata_version().is_some() {
         // Configs and ACLs are applied from every image, even one that is not applied to partitions. Their delta must
@@ -258,11 +268,13 @@ pub(super) fn apply_image(parts: &NodeParts, last: &ClusterImage, image: &Shared
         let settings = since_previous.as_ref().unwrap_or(&delta);
         apply_configs(parts, settings, image, own_configs_written);
         parts.authorization.apply(settings);
+
         if applies_to_partitions && node.is_broker() {
             parts.replicas.apply_metadata(&delta, image);
             parts.coordinators.apply(&delta, image);
         }
     }
+
     node.image.store(image.clone());
     applies_to_partitions
 }
@@ -333,16 +345,19 @@ fn apply_own_configs(parts: &NodeParts, image: &ClusterImage) {
     for error in ignored {
         tracing::warn!(%error, "ignoring an invalid dynamic config");
     }
+
     match layers.config() {
         Ok(config) => {
             parts.replicas.directories.set_cordoned(&config.dirs.cordoned_log_dirs);
             let threads = ottla_config::ThreadConfig::read(layers.texts());
             parts.replicas.directories.set_io_threads(threads.io_threads);
+
             let previous = node.config.swap(Arc::new(config));
             if let Some(controller) = &parts.controller {
                 controller.set_config_rules(Box::new(NodeConfigRules::new(layers.clone())));
             }
             node.layers.store(Arc::new(layers));
+
             apply_security(parts);
             if previous.network != node.config.load().network {
                 apply_connection_limits(parts);

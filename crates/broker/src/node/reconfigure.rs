@@ -62,12 +62,14 @@ pub(crate) fn validate_security(
 ) -> Result<(), String> {
     let current = parts.node.layers.load_full();
     let keys = Vec::from_iter(changed_keys(&current, layers).chain(request_keys.iter().copied()));
+
     // An unreadable store on one listener must not block a change to another listener.
     let is_affected = |listener: &str| {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
         let mut keys = keys.iter().filter(|key| affects_listeners(key));
         keys.any(|key| key.starts_with(&prefix) || !key.starts_with("listener.name."))
     };
+
     let mut is_resolved = false;
     let validated = run_blocking(|| {
         let (config, texts) = resolve_config(parts, layers)?;
@@ -83,6 +85,7 @@ pub(crate) fn validate_security(
         }
         dynamic_listeners::check_addresses(parts, &config)
     });
+
     // Withhold an error that may quote a config provider's value; otherwise a client could read any secret that the
     // provider can access. Check all configs, not only those in the request, because a change can activate a config
     // that was stored earlier.
@@ -90,7 +93,7 @@ pub(crate) fn validate_security(
         if is_resolved { may_appear_in_errors(key, layers.texts()) } else { !is_sensitive(key) }
     };
     let mut references =
-        layers.texts().iter().filter(|(_, text)| text.contains("${")).map(|it| it.0);
+        layers.texts().iter().filter(|(_, text)| text.contains("${")).map(|(key, _)| key);
     match references.find(|key| is_security_config(key) && may_leak(key)) {
         Some(key) if validated.is_err() => Err(format!(
             "the change is invalid. The reason is withheld, because {key} refers to a config provider and the \
@@ -198,8 +201,10 @@ fn try_apply_security(parts: &NodeParts) -> Result<BTreeSet<String>, String> {
     if !has_caught_up(parts) {
         awaiting.lock().extend(Destination::ALL);
     }
+
     let (config, texts) = resolve_config(parts, &parts.node.layers.load())?;
     let mut outdated = certificates::apply_tls_settings(parts, &config, &texts);
+
     let mut outgoing = OutgoingSecurity::clone(&parts.node.outgoing.load());
     for destination in Destination::ALL {
         let is_running = !awaiting.lock().contains(&destination);
@@ -218,6 +223,7 @@ fn try_apply_security(parts: &NodeParts) -> Result<BTreeSet<String>, String> {
         }
     }
     parts.node.outgoing.store(Arc::new(outgoing));
+
     parts.authentication.replace(parts.authentication.build_listeners(&config)?);
     Ok(outdated)
 }
@@ -287,6 +293,7 @@ fn outgoing_security(
         };
         check().map_err(|error| format!("listener {listener}: {}", format_with_causes(&error)))?;
     }
+
     let security = match destination {
         Destination::Brokers => OutgoingSecurity::for_brokers(config, texts),
         Destination::Controllers => OutgoingSecurity::for_controllers(config, texts),

@@ -36,18 +36,23 @@ fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
             Err(error) => return Err(StorageError::from(error).into()),
         }
     }
-    let (formatted, unformatted): (Vec<_>, Vec<_>) =
-        found.iter().map(|(path, meta)| (*path, meta.as_ref())).partition(|it| it.1.is_some());
+
+    let (formatted, unformatted): (Vec<_>, Vec<_>) = found
+        .iter()
+        .map(|(path, meta)| (*path, meta.as_ref()))
+        .partition(|(_, meta)| meta.is_some());
     // A config is usually checked before its directories are formatted.
     if formatted.is_empty() {
         return Ok(notes);
     }
+
     notes.extend(
         unformatted
             .iter()
             .map(|(path, _)| format!("log directory {} is not formatted", path.display())),
     );
     check_identities(config, &formatted)?;
+
     let root = Path::new(&config.dirs.metadata_log_dir);
     let Some((_, Some(meta))) = formatted.iter().find(|(path, _)| *path == root) else {
         return Ok(notes);
@@ -58,6 +63,7 @@ fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
         );
         return Ok(notes);
     }
+
     match MetadataCopy::read(root) {
         Err(MetadataDiskError::Io { path, source })
             if matches!(
@@ -79,6 +85,7 @@ fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
             }
         }
     }
+
     Ok(notes)
 }
 
@@ -96,12 +103,14 @@ fn check_metadata(
             copy.image.end()
         )));
     }
+
     copy.contents
         .quorum_state
         .as_deref()
         .map(QuorumState::parse)
         .transpose()
         .map_err(OpenError::from)?;
+
     if config.roles.controller {
         let key = ReplicaKey::new(config.node_id, meta.directory_id.unwrap_or_default());
         let quorum = quorum_config(config, &[], &meta.cluster_id, key);

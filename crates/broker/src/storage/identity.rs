@@ -32,6 +32,7 @@ pub(super) fn check_identities(
 ) -> Result<String, StorageError> {
     check_migrated(config, directories)?;
     check_metadata_location(config)?;
+
     let cluster =
         directories.iter().find_map(|(_, meta)| *meta).map(|meta| meta.cluster_id.clone());
     for &(path, meta) in directories {
@@ -43,6 +44,7 @@ pub(super) fn check_identities(
             });
         };
         check_owner(config, (path, Some(meta)), cluster.as_deref().unwrap_or_default())?;
+
         // Earlier releases formatted controllers with reserved ids. Only a broker's registration rejects all of them.
         let is_registered =
             config.roles.broker && config.dirs.log_dirs.iter().any(|dir| Path::new(dir) == path);
@@ -55,6 +57,7 @@ pub(super) fn check_identities(
             );
         }
     }
+
     Ok(cluster.unwrap_or_default())
 }
 

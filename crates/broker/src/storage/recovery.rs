@@ -104,10 +104,15 @@ pub struct RecoveryPlan {
 impl RecoveryPlan {
     /// If the recovery is done, how it elects leaders; `None` also if no partition is replicated.
     pub fn applied_election(&self) -> Option<RecoveryElection> {
-        let topics = self.newest.copy.image.topics().values().filter(|_| self.is_done);
+        if !self.is_done {
+            return None;
+        }
+
+        let topics = self.newest.copy.image.topics().values();
         let partitions = topics.flat_map(|topic| topic.partitions.values());
-        let replicated = partitions.filter(|it| it.replicas.len() > 1);
-        let has_candidates = replicated.map(|it| !it.isr.is_empty() || !it.elr.is_empty()).max()?;
+        let replicated = partitions.filter(|state| state.replicas.len() > 1);
+        let has_candidates =
+            replicated.map(|state| !state.isr.is_empty() || !state.elr.is_empty()).max()?;
         Some(if has_candidates {
             RecoveryElection::RecordedIsr
         } else {
@@ -175,6 +180,7 @@ impl<'a> StoppedNode<'a> {
         let mut skipped = Vec::new();
         let mut local_epoch = LeaderEpoch::ZERO;
         let local = "this node's own metadata".to_owned();
+
         quorum::check_not_superseded(self.root.path())?;
         match self.read_source(self.root.path(), &mut skipped) {
             Err(error) if ignore_local || !others.is_empty() && is_corruption(&error) => {
@@ -186,6 +192,7 @@ impl<'a> StoppedNode<'a> {
             }
             own => sources.extend(Some(own?).filter(RecoverySource::has_metadata)),
         }
+
         for path in others {
             let source = self.read_source(path, &mut skipped).and_then(|source| {
                 if is_recovery_between(source.end().epoch, local_epoch) {
@@ -196,12 +203,14 @@ impl<'a> StoppedNode<'a> {
             sources
                 .push(source.map_err(|error| RecoveryError::Source(path.clone(), error.into()))?);
         }
+
         // The sort is stable, so this node's own copy wins a tie.
         sources.sort_by_key(|source| {
             std::cmp::Reverse((source.end().epoch, source.end().without_gaps().end))
         });
         let mut sources = sources.into_iter();
         let newest = sources.next().ok_or(RecoveryError::NoMetadata)?;
+
         // Controllers that ran from wiped or restored disks can have the highest epoch without the newest metadata.
         let is_missing = |other: &&RecoverySource| {
             other.copy.recovered_from().is_none() && newest.copy.lacks_log_of(&other.copy)
@@ -212,6 +221,7 @@ impl<'a> StoppedNode<'a> {
                 other: other.describe(),
             });
         }
+
         let is_done = newest.path == self.root.path() && newest.copy.recovered_from().is_some();
         Ok(RecoveryPlan { newest, others: sources.collect(), skipped, is_done })
     }
@@ -287,6 +297,7 @@ impl<'a> StoppedNode<'a> {
             return Err(RecoveryError::Interrupted);
         }
         quorum::check_not_superseded(path)?;
+
         let mut copy = MetadataCopy::read(path)?;
         if copy.has_unreadable_tail {
             let path = path.display();
@@ -296,6 +307,7 @@ impl<'a> StoppedNode<'a> {
                 None,
             ));
         }
+
         match copy.apply_write_ahead_log()? {
             Err(error) if error.blame() == ErrorOrigin::Disk => {
                 skipped.push((
@@ -305,6 +317,7 @@ impl<'a> StoppedNode<'a> {
             }
             applied => applied?,
         }
+
         Ok(RecoverySource { path: path.to_owned(), node: meta.node_id, copy })
     }
 }

@@ -27,6 +27,7 @@ pub(crate) fn create(
     let checks: Vec<Outcome> = request.creations.iter().map(check_name).collect();
     let valid = request.creations.iter().zip(&checks).filter(|(_, check)| check.is_ok());
     let acls: Vec<Acl> = valid.map(|(creation, _)| to_acl(creation)).collect();
+
     let authorized = authorize(parts, ctx);
     let permissions = ctx.permissions.clone();
     let requested = acls.clone();
@@ -39,12 +40,14 @@ pub(crate) fn create(
                 Ok(Response::AclsCreated(results)) => Ok(results),
                 other => Err(other.err().unwrap_or_else(unexpected_response)),
             };
+
             let created = response.as_deref().unwrap_or_default().iter();
-            created.clone().zip(&requested).filter(|(result, _)| result.is_ok()).for_each(
-                |(_, acl)| {
+            for (result, acl) in created.clone().zip(&requested) {
+                if result.is_ok() {
                     audit_change(&permissions, "created", acl);
-                },
-            );
+                }
+            }
+
             let mut created = created;
             let mut result = |check: &Outcome| match (&response, check) {
                 (Err(error), _) | (_, Err(error)) => error_fields(error),
@@ -110,6 +113,7 @@ pub(crate) fn delete(
     let filter_count = filters.len();
     let authorized = authorize(parts, ctx);
     let permissions = ctx.permissions.clone();
+
     send_audited(
         authorized,
         parts.controller.as_ref(),
@@ -119,11 +123,13 @@ pub(crate) fn delete(
                 Ok(Response::AclsDeleted(results)) => results,
                 other => vec![Err(other.err().unwrap_or_else(unexpected_response)); filter_count],
             };
+
             results
                 .iter()
                 .flatten()
                 .flatten()
                 .for_each(|acl| audit_change(&permissions, "deleted", acl));
+
             let filter_results = results.into_iter().map(|result| match result {
                 Ok(deleted) => DeleteAclsFilterResult {
                     error_message: None,

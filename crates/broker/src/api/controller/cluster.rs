@@ -50,6 +50,7 @@ pub(crate) fn update_features(
             ..Default::default()
         });
     }
+
     let version = ctx.version;
     let names: Vec<Str> = request.feature_updates.iter().map(|u| u.feature.detached()).collect();
     let updates: Vec<_> = request
@@ -64,11 +65,13 @@ pub(crate) fn update_features(
             (update.feature.to_string(), update.max_version_level, kind)
         })
         .collect();
+
     let validate_only = request.validate_only;
     let upgrades_kraft = is_kraft_upgrade(quorum, &updates);
     let updates = UpdateFeatures { updates, validate_only };
     let pending = call_controller(controller, Request::UpdateFeatures(updates));
     let quorum = quorum.clone();
+
     Reply::later(async move {
         // Validate every update before applying any.
         let mut outcome = if upgrades_kraft { upgrade_kraft(&quorum, true).await } else { Ok(()) };
@@ -82,6 +85,7 @@ pub(crate) fn update_features(
         if outcome.is_ok() && upgrades_kraft && !validate_only {
             outcome = upgrade_kraft(&quorum, false).await;
         }
+
         let (error_code, error_message) = outcome.map_or_else(|e| error_fields(&e), |()| (0, None));
         let mut response =
             UpdateFeaturesResponse { error_code, error_message, ..Default::default() };

@@ -39,6 +39,7 @@ pub(crate) fn incremental_alter(
     if request.resources.iter().any(is_malformed) {
         return Reply::Now(malformed_response(&request));
     }
+
     let mut rejected = remove_invalid_security_changes(parts, ctx, &mut request);
     let mut loggers = Vec::new();
     for (at, resource) in request.resources.iter().enumerate() {
@@ -56,6 +57,7 @@ pub(crate) fn incremental_alter(
             None => rejected.push(unknown_type_result(resource_key)),
         }
     }
+
     let logger_results: Vec<(ResourceKey, ResourceResult)> = loggers
         .into_iter()
         .filter_map(|(at, resource_key)| {
@@ -68,6 +70,7 @@ pub(crate) fn incremental_alter(
             ))
         })
         .collect();
+
     let controller_request = Request::AlterConfigs(AlterConfigs {
         resources: resources.clone(),
         validate_only: request.validate_only,
@@ -76,6 +79,7 @@ pub(crate) fn incremental_alter(
     let names = |ops: Vec<(String, ConfigOp)>| ops.into_iter().map(|(name, _)| name).collect();
     let subject = audit_subject(ctx, request.validate_only);
     let requested = resources.into_iter().map(|(resource, ops)| (resource, names(ops))).collect();
+
     send_audited(Ok(()), controller, controller_request, move |response| {
         let mut all_results = rejected;
         all_results.extend(resource_results(response, requested, subject.as_ref()));
@@ -179,6 +183,7 @@ pub(crate) fn legacy_alter(
             rejected.push((resource_key, error_fields(&error)));
             continue;
         }
+
         // If a key repeats, the last value wins.
         let configs: BTreeMap<String, Option<String>> = resource
             .configs
@@ -187,6 +192,7 @@ pub(crate) fn legacy_alter(
             .collect();
         resources.push((config_resource, configs.into_iter().collect()));
     }
+
     let names = |configs: &NameValues| configs.iter().map(|(name, _)| name.clone()).collect();
     let requested: Vec<(ConfigResource, Vec<String>)> =
         resources.iter().map(|(resource, configs)| (resource.clone(), names(configs))).collect();
@@ -196,6 +202,7 @@ pub(crate) fn legacy_alter(
         validate_only: request.validate_only,
         forwarded: ctx.forwarded,
     });
+
     send_audited(Ok(()), controller, controller_request, move |response| {
         let mut all_results = rejected;
         all_results.extend(resource_results(response, requested, subject.as_ref()));
@@ -231,6 +238,7 @@ fn resource_results(
             subject.log_change(format_args!("changed configs of {kind:?} {name:?} ({names})"));
         }
     }
+
     match response {
         Ok(Response::ConfigsAltered(altered)) => altered
             .into_iter()
@@ -270,10 +278,12 @@ pub(crate) fn alter_quotas(
                 .collect(),
         })
         .collect();
+
     let requested: Vec<_> = entries.iter().map(|change| change.entity.clone()).collect();
     let validate_only = request.validate_only;
     let subject = audit_subject(ctx, validate_only);
     let controller_request = Request::AlterQuotas(AlterQuotas { entries, validate_only });
+
     send_audited(authorize_cluster(ctx), controller, controller_request, move |response| {
         use alter_client_quotas_response::{EntityData, EntryData};
         let results: Vec<(NameValues, ResourceResult)> = match response {
@@ -291,6 +301,7 @@ pub(crate) fn alter_quotas(
                 requested.into_iter().map(|entity| (entity, error_fields(&error))).collect()
             }
         };
+
         let entries = results
             .into_iter()
             .map(|(entity, (error_code, error_message))| EntryData {

@@ -46,6 +46,7 @@ pub(crate) fn fetch(
     if let Err(code) = authorize_raft_client(ctx) {
         return Reply::Now(error_response(code));
     }
+
     let other_cluster =
         request.cluster_id.as_ref().is_some_and(|id| id.as_str() != parts.node.cluster_id());
     if other_cluster {
@@ -54,6 +55,7 @@ pub(crate) fn fetch(
     let Some(requested) = single_partition(&request, ctx.version) else {
         return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
+
     let quorum = parts.quorum.clone();
     let configured_max = parts.node.config.load().quorum.fetch_bytes_max;
     let limit = u64::try_from(request.max_bytes).unwrap_or_default().min(configured_max);
@@ -66,6 +68,7 @@ pub(crate) fn fetch(
         limit: usize::try_from(limit).unwrap_or(usize::MAX),
         listener: ctx.listener.clone(),
     };
+
     let status = fetch.quorum.status();
     let wait = u64::try_from(request.max_wait_ms).map(Duration::from_millis);
     let (Ok(wait), true) = (wait, is_valid_position(requested)) else {
@@ -73,6 +76,7 @@ pub(crate) fn fetch(
         data.error_code = ErrorCode::InvalidRequest.code();
         return Reply::Now(fetch.build_response(&status, data));
     };
+
     match fetch.try_read(&status) {
         FetchAttempt::Empty(_) if !wait.is_zero() => Reply::later(fetch.wait_and_respond(wait)),
         FetchAttempt::Empty(data) | FetchAttempt::Ready(data) => {
@@ -142,6 +146,7 @@ impl ObserverFetch {
             data.error_code = code.code();
             return FetchAttempt::Ready(data);
         }
+
         data.high_watermark = status.high_watermark.to_wire();
         let offset = Offset::from_wire(self.requested.fetch_offset).unwrap_or_default();
         let last_epoch =
@@ -162,18 +167,17 @@ impl ObserverFetch {
                 return FetchAttempt::Ready(data);
             }
             PositionStatus::Snapshot(id) => {
-                let end_offset = id.end.to_wire();
-                let epoch = id.epoch.to_wire();
-                data.snapshot_id = WireSnapshotId { end_offset, epoch };
+                data.snapshot_id =
+                    WireSnapshotId { end_offset: id.end.to_wire(), epoch: id.epoch.to_wire() };
                 return FetchAttempt::Ready(data);
             }
             PositionStatus::Diverging { epoch, end } => {
-                let epoch = epoch.to_wire();
-                let end_offset = end.to_wire();
-                data.diverging_epoch = EpochEndOffset { epoch, end_offset };
+                data.diverging_epoch =
+                    EpochEndOffset { epoch: epoch.to_wire(), end_offset: end.to_wire() };
                 return FetchAttempt::Ready(data);
             }
         }
+
         if let Some(observer) = self.observer {
             self.quorum.record_observer_fetch(observer, offset);
         }
@@ -184,6 +188,7 @@ impl ObserverFetch {
                 false => FetchAttempt::Empty(data),
             };
         }
+
         match log.read(offset, self.limit, status.high_watermark, true) {
             Ok(slice) => {
                 let parts = slice.records.into_iter().collect();
@@ -213,21 +218,20 @@ impl ObserverFetch {
         let (leader_id, endpoint) =
             leader_fields(self.quorum.leader_hint(&self.parts.node, status, &self.listener));
         data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch: status.epoch.to_wire() };
+
         let (topic, topic_id) = match self.version {
             13.. => (Str::default(), Uuid::ONE),
             _ => (Str::from_static(METADATA_TOPIC), Uuid::ZERO),
         };
         let responses = vec![FetchableTopicResponse { topic, topic_id, partitions: [data].into() }];
-        let node_endpoints = endpoint
-            .filter(|_| self.version >= 17)
-            .map(|(host, port)| NodeEndpoint {
-                node_id: leader_id,
-                host,
-                port: port.into(),
-                rack: None,
-            })
-            .into_iter()
-            .collect();
+
+        let node_endpoints = match endpoint {
+            Some((host, port)) if self.version >= 17 => {
+                vec![NodeEndpoint { node_id: leader_id, host, port: port.into(), rack: None }]
+            }
+            _ => Vec::new(),
+        };
+
         FetchResponse { responses: responses.into(), node_endpoints, ..Default::default() }
     }
 }
@@ -322,20 +326,26 @@ pub(crate) fn fetch_snapshot(
     if let Err(code) = authorize_raft_client(ctx) {
         return Reply::Now(error_response(code));
     }
+
     let other_cluster =
         request.cluster_id.as_ref().is_some_and(|id| id.as_str() != node.cluster_id());
     if other_cluster {
         return Reply::Now(error_response(ErrorCode::InconsistentClusterId));
     }
+
     let [topic] = request.topics.as_slice() else {
         return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
     let [requested] = topic.partitions.as_slice() else {
         return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
+
     let status = quorum.status();
     let (leader_id, endpoint) = leader_fields(quorum.leader_hint(node, &status, &ctx.listener));
-    let leader = endpoint.filter(|_| ctx.version >= 1).map(|(host, port)| (leader_id, host, port));
+    let leader = match endpoint {
+        Some((host, port)) if ctx.version >= 1 => Some((leader_id, host, port)),
+        _ => None,
+    };
     let respond = snapshot_responder(topic.name.detached(), leader);
     if topic.name != METADATA_TOPIC || requested.partition != 0 {
         return Reply::Now(respond(PartitionSnapshot {
@@ -344,6 +354,7 @@ pub(crate) fn fetch_snapshot(
             ..Default::default()
         }));
     }
+
     let requested = requested.clone();
     let quorum = quorum.clone();
     let configured_max = node.config.load().quorum.fetch_snapshot_bytes_max;

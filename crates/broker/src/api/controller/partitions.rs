@@ -28,11 +28,13 @@ pub(crate) fn alter(
         // As in Kafka, an empty request succeeds without a check of the broker epoch.
         return Reply::Now(AlterPartitionResponse::default());
     }
+
     let broker = NodeId::from_wire(request.broker_id);
     let epoch = BrokerEpoch::from_wire(request.broker_epoch);
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
         return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
+
     let mut partitions = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -46,6 +48,7 @@ pub(crate) fn alter(
             let Some(recovery) = recovery else {
                 return Reply::Now(error_response(ErrorCode::InvalidRequest));
             };
+
             let change = IsrChange {
                 partition: partition.partition_index,
                 leader_epoch: partition.leader_epoch,
@@ -56,6 +59,7 @@ pub(crate) fn alter(
             partitions.push((TopicId(topic.topic_id), change));
         }
     }
+
     let controller_request = Request::AlterPartition(AlterPartition { broker, epoch, partitions });
     send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::PartitionsAltered(altered)) => to_alter_response(altered),
@@ -98,6 +102,7 @@ pub(crate) fn elect(
     if let Err(error) = authorize_cluster(ctx) {
         return Reply::Now(election_error(&error, request));
     }
+
     // Version 0 supports only preferred elections.
     let kind = if ctx.version == 0 { 0 } else { request.election_type };
     if !(0..=1).contains(&kind) {
@@ -107,11 +112,13 @@ pub(crate) fn elect(
             request,
         ));
     }
+
     let all_partitions = request.topic_partitions.is_none();
     let partitions = request
         .topic_partitions
         .map(|topics| topics.iter().map(|t| (t.topic.to_string(), t.partitions.clone())).collect());
     let controller_request = Request::ElectLeaders(ElectLeaders { kind, partitions });
+
     send_to_controller(Ok(()), controller, controller_request, move |response| {
         let elected = match response {
             Ok(Response::LeadersElected(elected)) => elected,
@@ -121,6 +128,7 @@ pub(crate) fn elect(
                 return ElectLeadersResponse { error_code, ..Default::default() };
             }
         };
+
         let not_needed = ErrorCode::ElectionNotNeeded.code();
         let replica_election_results = elected
             .into_iter()

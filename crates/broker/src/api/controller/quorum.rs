@@ -23,13 +23,14 @@ pub(crate) fn describe(
 ) -> Reply<DescribeQuorumResponse> {
     if let Err(error) = authorize_cluster(ctx) {
         let (error_code, error_message) = error_fields(&error);
-        let error_message = error_message.filter(|_| ctx.version >= 2);
+        let error_message = if ctx.version >= 2 { error_message } else { None };
         return Reply::Now(DescribeQuorumResponse {
             error_code,
             error_message,
             ..Default::default()
         });
     }
+
     let is_metadata_partition = match request.topics.as_slice() {
         [topic] => topic.topic_name == METADATA_TOPIC && is_only_partition_zero(&topic.partitions),
         _ => false,
@@ -37,6 +38,7 @@ pub(crate) fn describe(
     if !is_metadata_partition {
         return Reply::Now(unknown_partitions_response(&request));
     }
+
     let node = node.clone();
     let quorum = quorum.clone();
     let version = ctx.version;
@@ -102,8 +104,11 @@ fn quorum_response(
     let nodes = if version >= 2 { voter_nodes(node, quorum) } else { Vec::new() };
     let mut response =
         DescribeQuorumResponse { topics: vec![metadata_topic(data)], nodes, ..Default::default() };
+
     // Kafka's clients ignore the message of a response without an error code.
-    if let Some(conflict) = node.quorum_conflict.describe().filter(|_| version >= 2) {
+    if let Some(conflict) = node.quorum_conflict.describe()
+        && version >= 2
+    {
         response.error_message = Some(Str::from(conflict));
     }
     response
@@ -111,7 +116,7 @@ fn quorum_response(
 
 /// Converts a replica's state to its wire form. The directory id is included since version 2.
 fn replica_state(view: &ReplicaView, version: i16) -> ReplicaState {
-    let directory = view.key.directory.filter(|_| version >= 2);
+    let directory = if version >= 2 { view.key.directory } else { None };
     ReplicaState {
         replica_id: view.key.node.to_wire(),
         replica_directory_id: directory.unwrap_or_default().0,

@@ -28,6 +28,7 @@ pub(crate) fn alter(
     if request.topics.is_empty() && authorized.is_ok() {
         return Reply::Now(AlterPartitionReassignmentsResponse::default());
     }
+
     let topics: Vec<TopicTargets> = request
         .topics
         .iter()
@@ -37,10 +38,12 @@ pub(crate) fn alter(
             (topic.name.to_string(), targets)
         })
         .collect();
+
     let requested = topics.clone();
     let factor_may_change = request.allow_replication_factor_change;
     let controller_request =
         Request::AlterReassignments(AlterReassignments { topics, factor_may_change });
+
     send_to_controller(authorized, controller, controller_request, move |response| {
         let (responses, error) = match response {
             Ok(Response::ReassignmentsAltered(topics)) => (topics, None),
@@ -49,12 +52,16 @@ pub(crate) fn alter(
                 (fail_all_partitions(requested, &error), Some(error))
             }
         };
+
         let (error_code, error_message) = error.map_or((0, None), |error| error_fields(&error));
         AlterPartitionReassignmentsResponse {
             allow_replication_factor_change: factor_may_change,
             error_code,
             error_message,
-            responses: responses.into_iter().map(topic_outcomes_to_wire).collect(),
+            responses: responses
+                .into_iter()
+                .map(|(name, partitions)| topic_outcomes_to_wire(name, partitions))
+                .collect(),
             ..Default::default()
         }
     })
@@ -72,7 +79,8 @@ fn fail_all_partitions(requested: Vec<TopicTargets>, error: &ApiError) -> Outcom
 }
 
 fn topic_outcomes_to_wire(
-    (name, partitions): (String, Vec<(i32, Outcome)>),
+    name: String,
+    partitions: Vec<(i32, Outcome)>,
 ) -> ReassignableTopicResponse {
     let partitions = partitions.into_iter().map(|(partition_index, result)| {
         let (error_code, error_message) = outcome_fields(&result);
@@ -91,6 +99,7 @@ pub(crate) fn list(
         topics,
         ..Default::default()
     };
+
     let requested: Option<Vec<(String, Vec<i32>)>> = request.topics.map(|topics| {
         topics.iter().map(|t| (t.name.to_string(), t.partition_indexes.clone())).collect()
     });
@@ -98,24 +107,29 @@ pub(crate) fn list(
     if requested.as_ref().is_some_and(Vec::is_empty) && authorized.is_ok() {
         return Reply::Now(respond(Vec::new()));
     }
+
     let echoed = requested.clone().unwrap_or_default();
     let controller_request = Request::ListReassignments(requested);
     send_to_controller(authorized, controller, controller_request, move |response| match response {
         Ok(Response::Reassignments(topics)) => {
-            respond(topics.into_iter().map(reassignments_to_wire).collect())
+            let topics = topics
+                .into_iter()
+                .map(|(name, partitions)| reassignments_to_wire(name, partitions));
+            respond(topics.collect())
         }
         other => {
             let (error_code, error_message) =
                 error_fields(&other.err().unwrap_or_else(unexpected_response));
-            let topics = echoed.into_iter().map(echo_requested_topic).collect();
+            let topics = echoed
+                .into_iter()
+                .map(|(name, partitions)| echo_requested_topic(name, partitions))
+                .collect();
             ListPartitionReassignmentsResponse { error_code, error_message, ..respond(topics) }
         }
     })
 }
 
-fn reassignments_to_wire(
-    (name, partitions): (String, Vec<Reassignment>),
-) -> OngoingTopicReassignment {
+fn reassignments_to_wire(name: String, partitions: Vec<Reassignment>) -> OngoingTopicReassignment {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.to_wire()).collect();
     let partitions = partitions.into_iter().map(|reassignment| OngoingPartitionReassignment {
         partition_index: reassignment.partition.to_wire(),
@@ -127,7 +141,7 @@ fn reassignments_to_wire(
 }
 
 /// Builds a topic entry for a failed request. As in Kafka, it echoes the requested partitions.
-fn echo_requested_topic((name, partitions): (String, Vec<i32>)) -> OngoingTopicReassignment {
+fn echo_requested_topic(name: String, partitions: Vec<i32>) -> OngoingTopicReassignment {
     let partitions = partitions.into_iter().map(|partition_index| OngoingPartitionReassignment {
         partition_index,
         ..Default::default()

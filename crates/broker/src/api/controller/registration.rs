@@ -34,6 +34,7 @@ pub(crate) fn register_broker(
     if let Err(error) = authorize_cluster(ctx) {
         return Reply::Now(error_response(error.code));
     }
+
     let listeners = request
         .listeners
         .iter()
@@ -42,6 +43,7 @@ pub(crate) fn register_broker(
     let (Some(node), Some(listeners)) = (NodeId::from_wire(request.broker_id), listeners) else {
         return Reply::Now(error_response(ErrorCode::InvalidRequest));
     };
+
     let controller_request = Request::RegisterBroker(RegisterBroker {
         node,
         cluster_id: request.cluster_id.to_string(),
@@ -62,6 +64,7 @@ pub(crate) fn register_broker(
         previous_epoch: BrokerEpoch::from_wire(request.previous_broker_epoch),
         knows_clean_shutdown: ctx.version >= 3,
     });
+
     send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::BrokerRegistered(epoch)) => {
             BrokerRegistrationResponse { broker_epoch: epoch.to_wire(), ..Default::default() }
@@ -92,19 +95,22 @@ pub(crate) fn heartbeat(
     if let Err(error) = authorize_cluster(ctx) {
         return Reply::Now(error_response(error.code));
     }
+
     let broker = NodeId::from_wire(request.broker_id);
     let epoch = BrokerEpoch::from_wire(request.broker_epoch);
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
         return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
+
     if let Some(controller) = controller {
         controller.report_heartbeat_connection((broker, epoch), ctx.connection.id);
         if !logs.is_empty() {
             controller.report_logs((broker, epoch), logs);
         }
     }
+
     let dirs = |ids: &[ottla_types::Uuid]| ids.iter().map(|id| DirectoryId(*id)).collect();
-    let cordoned = request.cordoned_log_dirs.as_deref().filter(|_| ctx.version >= 2);
+    let cordoned = if ctx.version >= 2 { request.cordoned_log_dirs.as_deref() } else { None };
     let controller_request = Request::Heartbeat(Heartbeat {
         node: broker,
         epoch,
@@ -114,6 +120,7 @@ pub(crate) fn heartbeat(
         offline_dirs: dirs(&request.offline_log_dirs),
         cordoned_dirs: cordoned.map(dirs),
     });
+
     let clock = parts.node.clock;
     let telemetry = parts.telemetry.clone();
     let balancer = parts.balancer.clone();
@@ -147,6 +154,7 @@ pub(crate) fn register_controller(
             ..Default::default()
         });
     }
+
     let listeners = request
         .listeners
         .iter()
@@ -157,6 +165,7 @@ pub(crate) fn register_controller(
         let error_code = ErrorCode::InvalidRequest.code();
         return Reply::Now(ControllerRegistrationResponse { error_code, ..Default::default() });
     };
+
     let controller_request = Request::RegisterController(RegisterController {
         node,
         incarnation: IncarnationId(request.incarnation_id),
@@ -171,6 +180,7 @@ pub(crate) fn register_controller(
             })
             .collect(),
     });
+
     send_to_controller(Ok(()), controller, controller_request, |response| {
         let (error_code, error_message) = response.map_or_else(|e| error_fields(&e), |_| (0, None));
         ControllerRegistrationResponse { error_code, error_message, ..Default::default() }
@@ -216,11 +226,13 @@ pub(crate) fn allocate_producer_ids(
     if let Err(error) = authorize_cluster(ctx) {
         return Reply::Now(error_response(error.code));
     }
+
     let broker = NodeId::from_wire(request.broker_id);
     let epoch = BrokerEpoch::from_wire(request.broker_epoch);
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
         return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
+
     let controller_request = Request::AllocateProducerIds { broker, epoch };
     send_to_controller(Ok(()), controller, controller_request, move |response| match response {
         Ok(Response::ProducerIds { first, len }) => AllocateProducerIdsResponse {
@@ -246,11 +258,13 @@ pub(crate) fn assign_replicas(
     if let Err(error) = authorize_cluster(ctx) {
         return Reply::Now(error_response(error.code));
     }
+
     let broker = NodeId::from_wire(request.broker_id);
     let epoch = BrokerEpoch::from_wire(request.broker_epoch);
     let (Some(broker), Some(epoch)) = (broker, epoch) else {
         return Reply::Now(error_response(ErrorCode::StaleBrokerEpoch));
     };
+
     let mut replicas = Vec::new();
     for directory in &request.directories {
         for topic in &directory.topics {
@@ -262,6 +276,7 @@ pub(crate) fn assign_replicas(
             }
         }
     }
+
     let controller_request =
         Request::AssignReplicasToDirs(AssignReplicasToDirs { broker, epoch, replicas });
     send_to_controller(Ok(()), controller, controller_request, move |response| match response {

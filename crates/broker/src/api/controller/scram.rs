@@ -20,6 +20,7 @@ pub(crate) fn alter(
     let deleted = request.deletions.iter().map(|deletion| deletion.name.to_string());
     let upserted = request.upsertions.iter().map(|upsertion| upsertion.name.to_string());
     let users: BTreeSet<String> = deleted.chain(upserted).collect();
+
     let deletions = request.deletions.iter().map(|entry| (entry.name.to_string(), entry.mechanism));
     let upsertions = request.upsertions.iter().map(|entry| ScramUpsertion {
         user: entry.name.to_string(),
@@ -30,6 +31,7 @@ pub(crate) fn alter(
     });
     let changes = AlterScram { deletions: deletions.collect(), upsertions: upsertions.collect() };
     let controller_request = Request::AlterScram(changes);
+
     let permissions = ctx.permissions.clone();
     send_audited(authorize_cluster(ctx), controller, controller_request, move |response| {
         let results: Vec<(String, Outcome)> = match response {
@@ -39,9 +41,11 @@ pub(crate) fn alter(
                 users.into_iter().map(|user| (user, Err(error.clone()))).collect()
             }
         };
+
         for (user, _) in results.iter().filter(|(_, result)| result.is_ok()) {
             permissions.log_change(format_args!("changed the SCRAM credentials of User:{user}"));
         }
+
         let results = results.into_iter().map(|(user, result)| {
             let (error_code, error_message) = outcome_fields(&result);
             AlterUserScramCredentialsResult { user: Str::from(user), error_code, error_message }

@@ -33,6 +33,7 @@ pub(crate) fn create(
         |topic| &topic.name,
         |name| may_create_any || permissions.allows(Operation::Create, ResourceType::Topic, name),
     );
+
     // Such a topic can expose the records of any other topic in the bucket.
     let is_denied_import = |topic: &mut create_topics_request::CreatableTopic| {
         topic.configs.iter().any(|config| config.name == TopicTieringConfig::SOURCE)
@@ -43,6 +44,7 @@ pub(crate) fn create(
         .extract_if(.., is_denied_import)
         .map(|topic| topic.name.detached())
         .collect();
+
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.detached()).collect();
     let topics = request
         .topics
@@ -63,9 +65,11 @@ pub(crate) fn create(
                 .collect(),
         })
         .collect();
+
     let validate_only = request.validate_only;
     let has_details = ctx.version >= 5;
     let controller_request = Request::CreateTopics(CreateTopics { topics, validate_only });
+
     send_within_quota(parts, ctx, 6, controller_request, move |response| {
         let mut topics: Vec<_> = match response {
             Ok(Response::TopicsCreated(created)) => {
@@ -77,11 +81,13 @@ pub(crate) fn create(
             }
             Err(error) => names.into_iter().map(|name| error_result(name, &error)).collect(),
         };
+
         let error = ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed.");
         topics.extend(denied.into_iter().map(|name| error_result(name, &error)));
         let text = "Setting ottla.tier.source requires the Alter operation on the cluster.";
         let error = ApiError::new(ErrorCode::ClusterAuthorizationFailed, text);
         topics.extend(denied_imports.into_iter().map(|name| error_result(name, &error)));
+
         CreateTopicsResponse { topics, ..Default::default() }
     })
 }
@@ -169,10 +175,12 @@ pub(crate) fn delete(
             |name: &Str| TopicSelector { name: Some(name.to_string()), id: TopicId::default() };
         request.topic_names.iter().map(by_name).collect()
     };
+
     let image = parts.1.image.load();
     let (selectors, denied) = split_by_authorization(&ctx.permissions, &image, selectors);
     let requested = selectors.clone();
     let is_old_version = ctx.version < 3;
+
     send_within_quota(parts, ctx, 5, Request::DeleteTopics(selectors), move |response| {
         // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
         let response = response.map_err(|error| match error.code {
@@ -182,6 +190,7 @@ pub(crate) fn delete(
             }
             _ => error,
         });
+
         let mut deleted = match response {
             Ok(Response::TopicsDeleted(deleted)) => deleted,
             other => {
@@ -195,14 +204,14 @@ pub(crate) fn delete(
             }
         };
         deleted.extend(denied);
+
         let responses = deleted.into_iter().map(|topic| {
             let (error_code, error_message) = outcome_fields(&topic.result);
             let name = topic.name.map(Str::from);
             let topic_id = topic.id.0;
             DeletableTopicResult { name, topic_id, error_code, error_message }
         });
-        let responses = responses.collect();
-        DeleteTopicsResponse { responses, ..Default::default() }
+        DeleteTopicsResponse { responses: responses.collect(), ..Default::default() }
     })
 }
 
@@ -216,6 +225,7 @@ fn split_by_authorization(
     if permissions.allows_silently(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME) {
         return (topics, Vec::new());
     }
+
     let is_allowed =
         |operation, name: &str| permissions.allows(operation, ResourceType::Topic, name);
     let error = |topic: &TopicSelector| match (&topic.name, topic.id.0.is_zero()) {
@@ -225,8 +235,11 @@ fn split_by_authorization(
                 true => ErrorCode::UnknownTopicOrPartition,
                 false => ErrorCode::TopicAuthorizationFailed,
             };
-            (!may_describe || !is_allowed(Operation::Delete, name))
-                .then(|| (Some(name.clone()), code))
+            if may_describe && is_allowed(Operation::Delete, name) {
+                None
+            } else {
+                Some((Some(name.clone()), code))
+            }
         }
         (None, false) => match image.topic_by_id(topic.id) {
             None => Some((None, ErrorCode::UnknownTopicId)),
@@ -235,12 +248,13 @@ fn split_by_authorization(
                 let name = existing.name.to_string();
                 let may_describe =
                     permissions.allows_silently(Operation::Describe, ResourceType::Topic, &name);
-                Some((Some(name).filter(|_| may_describe), ErrorCode::TopicAuthorizationFailed))
+                Some((may_describe.then_some(name), ErrorCode::TopicAuthorizationFailed))
             }
         },
         // The controller rejects entries that have neither a name nor an id, or both.
         _ => None,
     };
+
     let mut permitted = Vec::new();
     let mut denied = Vec::new();
     for topic in topics {
@@ -264,6 +278,7 @@ pub(crate) fn create_partitions(
         |topic| &topic.name,
         |name| ctx.permissions.allows(Operation::Alter, ResourceType::Topic, name),
     );
+
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.detached()).collect();
     let topics = request
         .topics
@@ -277,8 +292,10 @@ pub(crate) fn create_partitions(
                 .map(|all| all.iter().map(|assignment| assignment.broker_ids.clone()).collect()),
         })
         .collect();
+
     let validate_only = request.validate_only;
     let controller_request = Request::CreatePartitions(CreatePartitions { topics, validate_only });
+
     send_within_quota(parts, ctx, 3, controller_request, move |response| {
         let mut results: Vec<(Str, Outcome)> = match response {
             Ok(Response::PartitionsCreated(results)) => {
@@ -289,13 +306,14 @@ pub(crate) fn create_partitions(
                 names.into_iter().map(|name| (name, Err(error.clone()))).collect()
             }
         };
+
         let denied_result = |name| (name, Err(ErrorCode::TopicAuthorizationFailed.into()));
         results.extend(denied.into_iter().map(denied_result));
+
         let results = results.into_iter().map(|(name, result)| {
             let (error_code, error_message) = outcome_fields(&result);
             CreatePartitionsTopicResult { name, error_code, error_message }
         });
-        let results = results.collect();
-        CreatePartitionsResponse { results, ..Default::default() }
+        CreatePartitionsResponse { results: results.collect(), ..Default::default() }
     })
 }

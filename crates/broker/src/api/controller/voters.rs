@@ -56,9 +56,11 @@ async fn add_voter(
     request: &AddRaftVoterRequest,
 ) -> Result<(), VoterError> {
     check_cluster_and_leader(node, quorum, request.cluster_id.as_ref())?;
+
     let key = replica_key(request.voter_id, request.voter_directory_id);
     let key =
         key.ok_or_else(|| invalid_request("Add voter request didn't include a valid voter"))?;
+
     let endpoint = |l: &ottla_protocol::add_raft_voter_request::Listener| Endpoint {
         name: l.name.to_string(),
         host: l.host.to_string(),
@@ -76,6 +78,7 @@ async fn add_voter(
              default listener ListenerName({default_name})"
         )));
     }
+
     let voter = Voter::new(key, endpoints);
     let change = VoterRequest::Add { voter, until_committed: request.ack_when_committed };
     let timeout = u64::try_from(request.timeout_ms).unwrap_or_default();
@@ -168,11 +171,13 @@ pub(crate) fn update(
         let error_code = error.code.code();
         return Reply::Now(UpdateRaftVoterResponse { error_code, ..Default::default() });
     }
+
     let node = node.clone();
     let quorum = quorum.clone();
     let listener = ctx.listener.clone();
     Reply::later(async move {
         let outcome = update_voter(&node, &quorum, &request).await;
+
         let mut current_leader = CurrentLeader::default();
         let status = quorum.status();
         current_leader.leader_epoch = status.epoch.to_wire();
@@ -182,6 +187,7 @@ pub(crate) fn update(
             current_leader.host = host;
             current_leader.port = port.into();
         }
+
         let error_code = outcome.err().unwrap_or(ErrorCode::None).code();
         UpdateRaftVoterResponse { error_code, current_leader, ..Default::default() }
     })
@@ -194,6 +200,7 @@ async fn update_voter(
 ) -> Result<(), ErrorCode> {
     check_cluster_id(node, request.cluster_id.as_ref()).map_err(|(code, _)| code)?;
     check_epoch(&quorum.status(), request.current_leader_epoch)?;
+
     let key = replica_key(request.voter_id, request.voter_directory_id);
     let mut voter = Voter::new(key.ok_or(ErrorCode::InvalidRequest)?, Vec::new());
     let feature = &request.kraft_version_feature;
@@ -203,6 +210,7 @@ async fn update_voter(
         .iter()
         .map(|l| Endpoint { name: l.name.to_string(), host: l.host.to_string(), port: l.port })
         .collect();
+
     let default_name = default_listener(node);
     let endpoint = voter.endpoints.iter().find(|endpoint| endpoint.name == default_name);
     let endpoint = endpoint.ok_or(ErrorCode::InvalidRequest)?;
@@ -213,6 +221,7 @@ async fn update_voter(
     if !quorum.status().voters.is_voter(voter.key) {
         return Err(ErrorCode::VoterNotFound);
     }
+
     // Committing an address that does not work would cut the voter off, and enough of those would lose the majority.
     let address = HostPort::new(endpoint.host.clone(), endpoint.port);
     if let Err(error) = check_controller_address(node, &address).await {
@@ -222,6 +231,7 @@ async fn update_voter(
         );
         return Err(ErrorCode::RequestTimedOut);
     }
+
     // The leader may have changed during the check.
     check_epoch(&quorum.status(), request.current_leader_epoch)?;
     let outcome = quorum.change_voters(VoterRequest::Describe(voter)).await;
@@ -280,6 +290,7 @@ fn to_kafka_error(
     };
     let node = key.node;
     let key = format_replica_key(key);
+
     let text = match error {
         VoterChangeError::NotLeader => None,
         VoterChangeError::Static => Some(format!(
@@ -307,6 +318,7 @@ fn to_kafka_error(
         }
         VoterChangeError::Unsupported(_) => Some(error.to_string()),
     };
+
     (voter_change_error(error), text)
 }
 

@@ -27,6 +27,7 @@ impl PendingFetch {
             let session_id = self.context.session_id();
             return FetchResponse { throttle_time_ms, session_id, ..FetchResponse::default() };
         }
+
         if read.throttled > 0 {
             let config = self.parts.node.config.load();
             let now = self.parts.node.clock.now();
@@ -37,6 +38,7 @@ impl PendingFetch {
                 now,
             );
         }
+
         let mut response = FetchResponse { throttle_time_ms, ..FetchResponse::default() };
         let mut summaries = InlineVec::new();
         let full = matches!(self.context, FetchContext::Full { .. });
@@ -63,6 +65,7 @@ impl PendingFetch {
                 summaries.push((key, summary));
             }
         }
+
         let now = self.parts.node.clock.now();
         let random_id = || i32::from_be_bytes(ottla_sys::random_bytes()) & i32::MAX;
         response.session_id = self.parts.sessions.open_session_if_requested(
@@ -72,6 +75,7 @@ impl PendingFetch {
             self.changed.as_ref(),
             random_id,
         );
+
         if self.ctx.version >= LEADER_HINTS_VERSION {
             response.node_endpoints = self.node_endpoints(&leaders);
         }
@@ -114,6 +118,7 @@ impl PendingFetch {
                         .stats
                         .record_replication_out(found.bytes(), found.is_reassignment),
                 }
+
                 data.high_watermark = found.high_watermark.to_wire();
                 data.last_stable_offset = found.last_stable.to_wire();
                 data.log_start_offset = found.log_start.to_wire();
@@ -134,6 +139,7 @@ impl PendingFetch {
             Err(code) => {
                 self.parts.replicas.stats.record_failed_fetch(code);
                 data.error_code = downgrade_error(ApiKey::Fetch, self.ctx.version, code).code();
+
                 // As in Kafka, `aborted_transactions` is an empty list if the partition is unknown or unauthorized, and
                 // null for other errors.
                 let failed_before_read = matches!(
@@ -143,6 +149,7 @@ impl PendingFetch {
                         | ErrorCode::TopicAuthorizationFailed
                 );
                 data.aborted_transactions = failed_before_read.then(Vec::new);
+
                 if self.ctx.version >= LEADER_HINTS_VERSION
                     && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
                 {
@@ -162,6 +169,7 @@ impl PendingFetch {
                 }
             }
         }
+
         data
     }
 

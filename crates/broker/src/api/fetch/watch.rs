@@ -52,11 +52,13 @@ impl PartitionWatch {
     /// those of a read of all partitions, but the outcomes lack the idle ones.
     pub(super) fn read_active(&mut self, fetch: &PendingFetch, first: bool) -> ReadResult {
         self.activate_changed();
+
         let mut read = ReadResult::default();
         self.active.retain(|&mut position| {
             let found = fetch.context.targets().get(position);
             let (target, watched) =
                 found.zip(self.partitions.get_mut(position)).expect("a position is out of range");
+
             let mut may_keep = false;
             let outcome = fetch.find_partition(&target.key).and_then(|partition| {
                 // Register before reading, so that no later change is missed.
@@ -65,6 +67,7 @@ impl PartitionWatch {
                 may_keep = watched.is_registered && fetch.is_notified_of_changes(&partition);
                 fetch.read_partition(&partition, target, read.bytes, first)
             });
+
             match outcome {
                 Ok(found) if may_keep && fetch.is_idle(target, &found) => {
                     watched.idle = Some(found)
@@ -73,6 +76,7 @@ impl PartitionWatch {
             }
             watched.idle.is_none()
         });
+
         read
     }
 

@@ -65,6 +65,7 @@ pub(super) fn begin_verification(
         appends.iter_mut().for_each(|append| append.batch.admission = Admission::Free);
         return Ok(appends);
     }
+
     let Some(first) = appends.iter().find_map(transactional_write) else { return Ok(appends) };
     let is_open = |append: &PendingAppend| {
         let Some(write) = transactional_write(append) else { return true };
@@ -79,6 +80,7 @@ pub(super) fn begin_verification(
     if !coordinators.verifier.queues.is_busy(first.producer) && appends.iter().all(is_open) {
         return Ok(appends);
     }
+
     appends.iter_mut().for_each(|append| append.request = 0);
     let turn = coordinators.verifier.queues.enqueue(first.producer);
     Err(Box::new(PendingVerification { turn, id: id.into(), version, appends }))
@@ -96,6 +98,7 @@ impl PendingVerification {
         state: &mut ProduceState,
     ) {
         self.turn.wait().await;
+
         let producers: BTreeSet<ProducerIdAndEpoch> = self
             .appends
             .iter()
@@ -117,6 +120,7 @@ impl PendingVerification {
                 )
             }
         };
+
         for append in ready {
             append_to_partition(
                 parts,
@@ -125,6 +129,7 @@ impl PendingVerification {
                 std::slice::from_mut(state),
             );
         }
+
         for (append, rejection) in rejected {
             let size = append.batch.records.len();
             state.record_result(
@@ -169,6 +174,7 @@ impl PendingVerification {
         if unverified.is_empty() {
             return (ready, rejected);
         }
+
         let partitions = unverified.iter().map(|append| append.partition.topic_partition().clone());
         let entry = PartitionVerification {
             id: self.id.clone(),
@@ -181,6 +187,7 @@ impl PendingVerification {
             true => entry.verify_with_retry(&coordinators.verifier).await,
             false => entry.verify(&coordinators.verifier).await,
         };
+
         for append in unverified {
             let outcome = outcomes.get(append.partition.topic_partition());
             match outcome.copied().unwrap_or(ErrorCode::UnknownServerError) {
@@ -188,6 +195,7 @@ impl PendingVerification {
                 code => rejected.push((append, coordinator_rejection(code, entry.adds_partitions))),
             }
         }
+
         (ready, rejected)
     }
 }

@@ -29,6 +29,7 @@ pub(crate) fn handle(
     if request.share_session_epoch == admin::SESSION_EPOCH {
         return admin::force_acknowledge(parts, ctx, request);
     }
+
     let share_partitions = &parts.coordinators.shares.partitions;
     let id = validate_member(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())
         .and_then(|id| {
@@ -39,12 +40,13 @@ pub(crate) fn handle(
         Ok(id) => id,
         Err(rejection) => return Reply::Now(error_response!(ShareAcknowledgeResponse, rejection)),
     };
+
     let mut acks = PendingAcks::default();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let batches = partition.acknowledgement_batches.iter();
-            let batches =
-                batches.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
+            let batches = batches
+                .map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
             let key = (TopicId(topic.topic_id), partition.partition_index);
             acks.apply_partition_acks(
                 parts,
@@ -56,9 +58,11 @@ pub(crate) fn handle(
         }
     }
     acks.end_session_if_final(parts, &id, request.share_session_epoch);
+
     let parts = parts.clone();
     let listener = ctx.listener.clone();
     let acquisition_lock_timeout_ms = to_wire_millis(share_partitions.config(&id.0).lock);
+
     Reply::later(async move {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
         let mut leaders = Vec::new();
@@ -74,16 +78,18 @@ pub(crate) fn handle(
                 current_leader,
             });
         }
+
         let topics = topics
             .into_iter()
             .map(|(id, partitions)| ShareAcknowledgeTopicResponse { topic_id: id.0, partitions });
         let nodes = broker_endpoints(&parts.node.image.load(), &leaders, &listener).into_iter();
-        let nodes = nodes.map(|it| NodeEndpoint {
-            node_id: it.id,
-            host: it.host,
-            port: it.port,
-            rack: it.rack,
+        let nodes = nodes.map(|broker| NodeEndpoint {
+            node_id: broker.id,
+            host: broker.host,
+            port: broker.port,
+            rack: broker.rack,
         });
+
         ShareAcknowledgeResponse {
             acquisition_lock_timeout_ms,
             responses: topics.collect(),
@@ -220,6 +226,7 @@ impl PendingAcks {
             let stored = timeout_at(deadline, share_partition.wait_until_persisted(revision)).await;
             stored.unwrap_or_else(|_| Err(ErrorCode::CoordinatorNotAvailable.into()))
         };
+
         let mut results = Vec::with_capacity(self.partitions.len());
         for (key, applied) in self.partitions {
             results.push(match applied {
@@ -227,12 +234,15 @@ impl PendingAcks {
                 other => (key, other.map(drop)),
             });
         }
+
         for (key, _) in results.iter().filter(|(_, result)| result.is_err()) {
             parts.coordinators.shares.partitions.record_failure(&FAILED_SHARE_ACKNOWLEDGES, *key);
         }
+
         for release in self.releases {
             let _ = stored(release).await;
         }
+
         results
     }
 }

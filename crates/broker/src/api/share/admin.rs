@@ -79,6 +79,7 @@ pub(super) fn list_in_flight(
         Ok(session) => session,
         Err(rejection) => return Reply::Now(error_response!(ShareFetchResponse, rejection)),
     };
+
     Reply::later(async move {
         let mut responses = Vec::new();
         let mut seen = std::collections::HashSet::new();
@@ -89,6 +90,7 @@ pub(super) fn list_in_flight(
                 if !seen.insert(key) {
                     continue;
                 }
+
                 let found = session
                     .with_share_partition(key, async |share_partition| {
                         share_partition.pending_records()
@@ -104,11 +106,13 @@ pub(super) fn list_in_flight(
                     ..Default::default()
                 });
             }
+
             responses.push(fetched::ShareFetchableTopicResponse {
                 topic_id: topic.topic_id,
                 partitions,
             });
         }
+
         ShareFetchResponse { responses, ..Default::default() }
     })
 }
@@ -121,16 +125,15 @@ pub(super) fn force_acknowledge(
     let parsed = AdminSession::begin(parts, ctx, request.group_id.as_ref()).and_then(|session| {
         let text =
             "an admin request must release or reject exactly one offset range of one partition";
-        Ok((
-            session,
-            parse_single_range(&request)
-                .ok_or_else(|| Rejection::with_static_message(ErrorCode::InvalidRequest, text))?,
-        ))
+        let range = parse_single_range(&request)
+            .ok_or_else(|| Rejection::with_static_message(ErrorCode::InvalidRequest, text))?;
+        Ok((session, range))
     });
     let (session, (key, offsets, rejects)) = match parsed {
         Ok(parsed) => parsed,
         Err(rejection) => return Reply::Now(error_response!(ShareAcknowledgeResponse, rejection)),
     };
+
     Reply::later(async move {
         let group = &session.id.0;
         let first = offsets.start;
@@ -142,12 +145,14 @@ pub(super) fn force_acknowledge(
             Ok(share_partition.partition.topic_partition().clone())
         });
         let result = result.await;
+
         if let Ok(partition) = &result {
             let verb = if rejects { "archived" } else { "released" };
             session.ctx.permissions.log_change(format_args!(
                 "{verb} offset {first} of {partition} in share group {group:?}"
             ));
         }
+
         let (error_code, error_message) = error_fields(&result);
         let partitions = vec![acknowledged::PartitionData {
             partition_index: key.1,

@@ -38,22 +38,24 @@ pub(crate) fn handle(
     if request.share_session_epoch == admin::SESSION_EPOCH {
         return admin::list_in_flight(parts, ctx, request);
     }
+
     let timeout = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     match PendingShareFetch::validate_and_acknowledge(parts, ctx, &request) {
         Ok((mut fetch, acks)) => {
             let config = parts.coordinators.shares.partitions.config(&fetch.id.0);
             let deadline = Instant::now() + timeout;
-            let uncached = fetch
-                .share_partitions
-                .iter()
-                .filter_map(|(_, it)| it.begin_fetch(&config, fetch.max_bytes));
+            let uncached = fetch.share_partitions.iter().filter_map(|(_, share_partition)| {
+                share_partition.begin_fetch(&config, fetch.max_bytes)
+            });
             // A range holds its file open until it has been loaded.
             let uncached = Vec::from_iter(uncached.filter(|range| !is_scarce(range)));
+
             let is_ready = uncached.is_empty() && fetch.revalidations.is_empty();
             if is_ready {
                 // Acquire available records right away, to preserve the order of the connection's requests.
                 fetch.acquire_records(!timeout.is_zero());
             }
+
             Reply::later(async move {
                 if !uncached.is_empty() {
                     fetch.parts.disk_reads.load(uncached).await;
@@ -128,11 +130,12 @@ fn update_session(
             "a lock renewal request fetches no records, so its byte, record and wait limits must be 0",
         );
     }
+
     let sessions = &parts.coordinators.shares.partitions.sessions;
     match request.share_session_epoch {
         ShareSessions::INITIAL_EPOCH
             if requested_partitions(request)
-                .any(|(_, it)| !it.acknowledgement_batches.is_empty()) =>
+                .any(|(_, partition)| !partition.acknowledgement_batches.is_empty()) =>
         {
             return invalid("the first request of a session cannot acknowledge records");
         }
@@ -143,11 +146,13 @@ fn update_session(
         )?,
         epoch => sessions.advance_epoch(id, epoch)?,
     }
+
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten
         .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), *index)));
     let requested = requested_partitions(request).map(|(key, _)| key);
     let all = sessions.update((id, request.share_session_epoch), requested, forgotten);
+
     Ok(if request.is_renew_ack || request.share_session_epoch == ShareSessions::FINAL_EPOCH {
         Vec::new()
     } else {
@@ -164,10 +169,12 @@ impl PendingShareFetch {
         let id =
             validate_member(parts, ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
         let keys = update_session(parts, ctx, &id, request)?;
+
         let config = parts.node.config.load();
         let limit = parts.quotas.max_fetch_bytes(ctx, &config.quotas).unwrap_or(usize::MAX);
         let limit = limit.min(usize::try_from(config.fetch.bytes_max).unwrap_or(usize::MAX));
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(limit);
+
         let mut fetch = Self {
             parts: parts.clone(),
             ctx: ctx.clone(),
@@ -186,6 +193,7 @@ impl PendingShareFetch {
             is_done: keys.is_empty(),
             id,
         };
+
         let share_partitions = &parts.coordinators.shares.partitions;
         let mut unknown = 0;
         for (key, is_new) in keys {
@@ -202,6 +210,7 @@ impl PendingShareFetch {
                     fetch.record_result(key, Err(rejection));
                 }
             }
+
             if unknown > MAX_UNKNOWN_PARTITIONS {
                 share_partitions.end_session(&fetch.id);
                 let text =
@@ -209,13 +218,15 @@ impl PendingShareFetch {
                 return Err(Rejection::with_static_message(ErrorCode::InvalidRequest, text));
             }
         }
+
         let mut acks = PendingAcks::default();
         for (key, partition) in requested_partitions(request) {
             fetch.responses.entry(key).or_default();
             if !partition.acknowledgement_batches.is_empty() {
                 let batches = partition.acknowledgement_batches.iter();
-                let batches =
-                    batches.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
+                let batches = batches.map(|batch| {
+                    (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..])
+                });
                 acks.apply_partition_acks(
                     parts,
                     ctx,
@@ -226,6 +237,7 @@ impl PendingShareFetch {
             }
         }
         acks.end_session_if_final(parts, &fetch.id, request.share_session_epoch);
+
         Ok((fetch, acks))
     }
 
@@ -265,29 +277,27 @@ impl PendingShareFetch {
         let config = parts.coordinators.shares.partitions.config(&self.id.0);
         let now = parts.node.clock.now();
         self.record_acquirable_partitions(&config, may_wait);
+
         let mut min_bytes = if may_wait { self.min_bytes } else { 0 };
         let mut results = Vec::new();
         let mut bytes_read = 0;
         for (key, share_partition) in &self.share_partitions {
-            let member = &self.id.1;
-            let mode = self.mode;
-            let records = self.max_records;
-            let max_bytes = self.max_bytes;
             let acquire = AcquireRequest {
-                member,
+                member: &self.id.1,
                 config: &config,
-                mode,
-                max_records: records,
+                mode: self.mode,
+                max_records: self.max_records,
                 min_bytes,
-                max_bytes,
+                max_bytes: self.max_bytes,
             };
             let mut result = share_partition.deliver(now, &acquire, parts.read_buffers.local());
             if let Ok(Delivery { records, acquired }) = &mut result {
                 if acquired.is_empty() {
                     continue;
                 }
+
                 let count: u64 =
-                    acquired.iter().map(|it| it.offsets.end.since(it.offsets.start)).sum();
+                    acquired.iter().map(|range| range.offsets.end.since(range.offsets.start)).sum();
                 self.max_records =
                     self.max_records.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
                 self.max_bytes = self.max_bytes.saturating_sub(records.len());
@@ -296,16 +306,19 @@ impl PendingShareFetch {
                     self.max_bytes = 0;
                 }
                 bytes_read += records.len();
+
                 parts
                     .replicas
                     .stats
                     .record_share_fetch(share_partition.partition.topic(), records.len());
             }
+
             results.push((*key, result));
             if self.max_records == 0 || self.max_bytes == 0 {
                 break;
             }
         }
+
         results.into_iter().for_each(|(key, result)| self.record_result(key, result));
     }
 
@@ -314,6 +327,7 @@ impl PendingShareFetch {
         if result.is_err() {
             self.parts.coordinators.shares.partitions.record_failure(&FAILED_SHARE_FETCHES, key);
         }
+
         let entry = self.responses.entry(key).or_default();
         (entry.error_code, entry.error_message) = error_fields(&result);
         let Delivery { records, acquired } = result.unwrap_or_default();
@@ -347,16 +361,19 @@ impl PendingShareFetch {
         let is_pending = |fetch: &Self| !fetch.is_done && fetch.is_session_open();
         let mut may_wait = Instant::now() < deadline;
         let meters = &parts.coordinators.shares.partitions.meters;
+
         while may_wait && is_pending(&self) {
             let _waiting = meters.track_waiting_fetch();
             let wait = RequestWaiter::new(1);
             self.share_partitions
                 .iter()
                 .for_each(|(_, share_partition)| share_partition.wake_on_change(&wait));
+
             // Records may have arrived before the waiter was registered.
             self.acquire_records(true);
             may_wait = self.is_done || timeout_at(deadline, wait.wait_until_done()).await.is_ok();
             meters.expired_fetches.mark((!may_wait).into());
+
             if !self.is_done {
                 self.reauthorize();
             }
@@ -364,27 +381,31 @@ impl PendingShareFetch {
                 self.acquire_records(may_wait);
             }
         }
+
         let partitions = self
             .share_partitions
             .iter()
             .map(|(_, share_partition)| share_partition.partition.clone());
-        if let Some(pending) =
-            is_pending(&self).then(|| PendingCommits::for_unsynced(partitions)).flatten()
+        if is_pending(&self)
+            && let Some(pending) = PendingCommits::for_unsynced(partitions)
         {
             pending.wait().await;
             if is_pending(&self) {
                 self.acquire_records(false);
             }
         }
+
         for (key, result) in acks.wait_until_persisted(&parts).await {
             let entry = self.responses.entry(key).or_default();
             (entry.acknowledge_error_code, entry.acknowledge_error_message) = error_fields(&result);
         }
+
         self.build_response()
     }
 
     fn build_response(self) -> ShareFetchResponse {
         let Self { parts, ctx, id, responses, .. } = self;
+
         let mut topics = BTreeMap::<_, Vec<_>>::new();
         let mut leaders = Vec::new();
         let mut bytes = 0;
@@ -399,22 +420,25 @@ impl PendingShareFetch {
                 ..entry
             });
         }
+
         let topics = topics
             .into_iter()
             .map(|(id, partitions)| ShareFetchableTopicResponse { topic_id: id.0, partitions });
         let nodes = broker_endpoints(&parts.node.image.load(), &leaders, &ctx.listener).into_iter();
-        let nodes = nodes.map(|it| NodeEndpoint {
-            node_id: it.id,
-            host: it.host,
-            port: it.port,
-            rack: it.rack,
+        let nodes = nodes.map(|broker| NodeEndpoint {
+            node_id: broker.id,
+            host: broker.host,
+            port: broker.port,
+            rack: broker.rack,
         });
+
         let throttle = parts.quotas.charge_share_fetch(
             bytes,
             &ctx,
             &parts.node.config.load().quotas,
             parts.node.clock.now(),
         );
+
         ShareFetchResponse {
             throttle_time_ms: to_wire_millis(throttle),
             acquisition_lock_timeout_ms: to_wire_millis(

@@ -28,22 +28,25 @@ pub(crate) fn heartbeat(
     if let Err(rejection) = validate_heartbeat(parts, ctx, &request) {
         return Reply::Now(error_response!(ShareGroupHeartbeatResponse, rejection));
     }
+
     let heartbeat = ShareHeartbeat {
         member: request.member_id.as_str().into(),
         epoch: Epoch(request.member_epoch),
         rack: request.rack_id.map(|rack| rack.to_string()),
         topics: request
             .subscribed_topic_names
-            .map(|all| all.iter().map(|it| it.as_str().into()).collect()),
+            .map(|names| names.iter().map(|name| name.as_str().into()).collect()),
         client_id: ctx.client_id_or_empty().to_owned(),
         client_host: format!("/{}", ottla_net::format_like_java(ctx.peer)),
     };
+
     let parts = parts.clone();
     let group = GroupId::from(&*request.group_id);
     let pending = parts
         .coordinators
         .groups
         .submit_share(&group, ShareRequest::Heartbeat(Box::new(heartbeat)));
+
     Reply::later(async move {
         let (heartbeat, work) = match pending.await {
             Ok(ShareResponse::Heartbeat(heartbeat, work)) => (heartbeat, work),
@@ -53,6 +56,7 @@ pub(crate) fn heartbeat(
         if !work.partitions.is_empty() {
             tokio::spawn(initialize_share_state(parts, group, work));
         }
+
         let topic = |(id, partitions): (ottla_types::TopicId, Vec<_>)| TopicPartitions {
             topic_id: id.0,
             partitions: partitions_to_wire(partitions),
@@ -136,11 +140,13 @@ async fn describe_one(
     else {
         unreachable!("expected a Described response")
     };
+
     group
         .members
         .iter()
-        .flat_map(|it| &it.assignment)
-        .try_for_each(|it| ctx.check_topic(&it.topic))?;
+        .flat_map(|member| &member.assignment)
+        .try_for_each(|assigned| ctx.check_topic(&assigned.topic))?;
+
     Ok(DescribedGroup {
         group_state: Str::from_static(group.state),
         group_epoch: group.epoch.0,

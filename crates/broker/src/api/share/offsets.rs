@@ -99,6 +99,7 @@ async fn describe_group(
     group: &DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Rejection> {
     check_group(parts, ctx, &group.group_id)?;
+
     let initialized = match request_state_partitions(
         parts,
         &group.group_id.as_str().into(),
@@ -109,20 +110,22 @@ async fn describe_group(
         Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
         found => found?.partitions,
     };
+
     let requested: Vec<(Str, Vec<i32>)> = match &group.topics {
-        Some(topics) => {
-            topics.iter().map(|it| (it.topic_name.clone(), it.partitions.clone())).collect()
-        }
+        Some(topics) => topics
+            .iter()
+            .map(|topic| (topic.topic_name.clone(), topic.partitions.clone()))
+            .collect(),
         None => Vec::from_iter(initialized.iter().filter_map(|(id, indexes)| {
             let name = Str::from(parts.node.image.load().topic_by_id(*id)?.name.as_str());
-            ctx.check_topic(&name)
-                .ok()
-                .map(|()| (name, indexes.iter().map(|it| it.to_wire()).collect()))
+            ctx.check_topic(&name).ok()?;
+            Some((name, indexes.iter().map(|index| index.to_wire()).collect()))
         })),
     };
     let requested = Vec::from_iter(
         requested.into_iter().map(|(name, indexes)| (find_topic(parts, ctx, &name), name, indexes)),
     );
+
     let keys = requested.iter().flat_map(|(id, _, all)| {
         all.iter().filter_map(|index| find_partition(parts, id, *index).ok())
     });
@@ -142,6 +145,7 @@ async fn describe_group(
     let states: BTreeMap<_, _> =
         states.into_iter().map(|(key, state)| ((key.topic, key.partition), state)).collect();
     let ends = fetch_high_watermarks(parts, &to_summarize).await;
+
     let topics = requested.into_iter().map(|(id, topic_name, indexes)| {
         let partition = |partition_index| {
             let key = find_partition(parts, &id, partition_index);
@@ -156,12 +160,14 @@ async fn describe_group(
                     .and_then(|key| states.get(key).cloned())
                     .unwrap_or_else(|| Ok(PersistedState::default())),
             };
+
             partition_response(
                 partition_index,
                 state,
                 key.ok().and_then(|key| ends.get(&key).copied()),
             )
         };
+
         let partitions = indexes.into_iter().map(partition).collect();
         DescribeShareGroupOffsetsResponseTopic {
             topic_name,
@@ -217,16 +223,19 @@ async fn fetch_high_watermarks(
             });
         }
     }
+
     let mut ends = BTreeMap::new();
     for ((leader, id), topic) in requests {
         let request =
             ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
         let response = parts.coordinators.shares.store.links().send(leader, &request).await;
-        for it in response.into_iter().flat_map(|it| it.topics).flat_map(|it| it.partitions) {
-            let key = PartitionIndex::from_wire(it.partition_index).map(|index| (id, index));
-            ends.extend(key.zip(Offset::from_wire(it.offset)));
+        let topics = response.into_iter().flat_map(|response| response.topics);
+        for partition in topics.flat_map(|topic| topic.partitions) {
+            let key = PartitionIndex::from_wire(partition.partition_index).map(|index| (id, index));
+            ends.extend(key.zip(Offset::from_wire(partition.offset)));
         }
     }
+
     ends
 }
 
@@ -251,19 +260,19 @@ async fn reset_offsets(
     request: AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlterShareGroupOffsetsResponseTopic>, Rejection> {
     check_group(parts, ctx, &request.group_id)?;
+
     let topics = Vec::from_iter(
-        request.topics.into_iter().map(|it| (find_topic(parts, ctx, &it.topic_name), it)),
+        request.topics.into_iter().map(|topic| (find_topic(parts, ctx, &topic.topic_name), topic)),
     );
+
     let mut starts = BTreeMap::new();
     for (id, topic) in &topics {
-        let all = topic.partitions.iter();
-        starts.extend(all.filter_map(|it| {
-            Some((
-                find_partition(parts, id, it.partition_index).ok()?,
-                Offset::from_wire(it.start_offset),
-            ))
+        starts.extend(topic.partitions.iter().filter_map(|partition| {
+            let key = find_partition(parts, id, partition.partition_index).ok()?;
+            Some((key, Offset::from_wire(partition.start_offset)))
         }));
     }
+
     let group = GroupId::from(&*request.group_id);
     let work = request_state_partitions(
         parts,
@@ -272,6 +281,7 @@ async fn reset_offsets(
     )
     .await?;
     ensure_state_topic(parts);
+
     let failed = parts
         .coordinators
         .shares
@@ -279,13 +289,14 @@ async fn reset_offsets(
         .await?;
     let failed: BTreeMap<_, _> =
         failed.into_iter().map(|(id, index, rejection)| ((id, index), rejection)).collect();
+
     let topics = topics.into_iter().map(|(id, topic)| {
-        let partitions = Vec::from_iter(topic.partitions.iter().map(|it| {
-            let key = find_partition(parts, &id, it.partition_index);
+        let partitions = Vec::from_iter(topic.partitions.iter().map(|partition| {
+            let key = find_partition(parts, &id, partition.partition_index);
             let (error_code, error_message) =
                 error_fields(&key.and_then(|key| failed.get(&key).cloned().map_or(Ok(()), Err)));
             AlterShareGroupOffsetsResponsePartition {
-                partition_index: it.partition_index,
+                partition_index: partition.partition_index,
                 error_code,
                 error_message,
             }
@@ -307,12 +318,14 @@ pub(crate) fn delete(
     if let Err(rejection) = check_group(parts, ctx, &request.group_id) {
         return Reply::Now(error_response!(DeleteShareGroupOffsetsResponse, rejection));
     }
+
     let topics = Vec::from_iter(
         request
             .topics
             .into_iter()
-            .map(|it| (find_topic(parts, ctx, &it.topic_name), it.topic_name)),
+            .map(|topic| (find_topic(parts, ctx, &topic.topic_name), topic.topic_name)),
     );
+
     let shares = parts.coordinators.shares.clone();
     let group = GroupId::from(&*request.group_id);
     if parts.coordinators.groups.is_share_group(&group) {
@@ -325,6 +338,7 @@ pub(crate) fn delete(
             Ok(results) => results.into_iter().collect(),
             Err(rejection) => return error_response!(DeleteShareGroupOffsetsResponse, rejection),
         };
+
         let no_offsets = || {
             Err(Rejection::with_static_message(
                 ErrorCode::UnknownTopicOrPartition,

@@ -19,21 +19,25 @@ macro_rules! handler {
     ($name:ident, $request:ident => $response:ident, $module:ident::$topic:ident,
      |$data:pat_param| $call:expr, |$stored:pat_param| { $($field:ident: $value:expr),* }) => {
         pub(crate) fn $name(parts: &Arc<NodeParts>, ctx: &RequestContext, request: $request) -> Reply<$response> {
-            let (allowed, mut pending) = (ctx.check_cluster(), Vec::new());
+            let allowed = ctx.check_cluster();
+            let mut pending = Vec::new();
             for topic in &request.topics {
                 let partitions = topic.partitions.iter().map(|data| {
-                    let (index, $data) = (data.partition, data);
-                    (index, call_share_coordinator(parts, allowed, (&request.group_id, topic.topic_id, index), $call))
+                    let index = data.partition;
+                    let $data = data;
+                    (index, call_share_coordinator(parts, allowed, &request.group_id, topic.topic_id, index, $call))
                 });
                 pending.push((topic.topic_id, Vec::from_iter(partitions)));
             }
+
             Reply::later(async move {
                 let mut results = Vec::new();
                 for (topic_id, responses) in pending {
                     let mut partitions = Vec::new();
                     for (partition, response) in responses {
                         let result = response.await;
-                        let ((error_code, error_message), $stored) = (error_fields(&result), result.unwrap_or_default());
+                        let (error_code, error_message) = error_fields(&result);
+                        let $stored = result.unwrap_or_default();
                         partitions.push($module::PartitionResult { partition, error_code, error_message, $($field: $value),* });
                     }
                     results.push($module::$topic { topic_id, partitions });
@@ -47,10 +51,12 @@ macro_rules! handler {
 fn call_share_coordinator(
     parts: &NodeParts,
     authorized: Result<(), ErrorCode>,
-    (group, topic, index): (&str, Uuid, i32),
+    group: &str,
+    topic: Uuid,
+    index: i32,
     request: StateRequest,
 ) -> impl Future<Output = Result<PersistedState, Rejection>> + use<> {
-    let partition = PartitionIndex::from_wire(index).filter(|_| !group.is_empty());
+    let partition = if group.is_empty() { None } else { PartitionIndex::from_wire(index) };
     let pending =
         authorized.and_then(|()| partition.ok_or(ErrorCode::InvalidRequest)).map(|partition| {
             let key = ShareKey { group: group.into(), topic: TopicId(topic), partition };
