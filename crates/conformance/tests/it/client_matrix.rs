@@ -3,6 +3,7 @@
 //! The results are the rows in docs/compatibility.md, and a test fails if its row is out of date. `UPDATE_EXPECT=1`
 //! rewrites the rows.
 
+mod applications_page;
 pub(crate) mod columns;
 pub(crate) mod table;
 

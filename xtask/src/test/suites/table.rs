@@ -189,6 +189,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/client/",
             "crates/conformance/clients/",
             "crates/protocol/",
+            "docs/develop/applications.md",
         ],
         seconds: 150,
         kind: SuiteKind::Plain,
@@ -263,6 +264,9 @@ pub(crate) const SUITES: &[Suite] = &[
         paths: &[
             "crates/cli",
             "crates/kafka-tools/",
+            "docs/concepts/basics.md",
+            "docs/operate/racks.md",
+            "docs/operate/retention.md",
             "docs/five-minutes.md",
             "docs/queues.md",
             "docs/running-a-cluster.md",
