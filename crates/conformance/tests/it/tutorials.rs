@@ -1,5 +1,4 @@
-//! Runs the commands from the introductory documents in a shell: `docs/five-minutes.md`, `docs/queues.md`,
-//! `docs/tiered-storage.md` and `docs/running-a-cluster.md`. The output shown there must match the actual output.
+//! Runs the commands on the manual's tutorial pages in a shell. The output shown there must match the actual output.
 //!
 //! The output of Kafka's tools is in `readme/kafka.txt`. `UPDATE_EXPECT=1` rewrites that file and the pages. Values
 //! that differ between runs (ids, times, free space) are replaced with placeholders. Only the ports differ from the
@@ -32,7 +31,9 @@ const ONE_NODE: &[(&str, &str)] = &[
     ("KAFKA_OTTLA_HTTP_LISTENER", "127.0.0.1:9404"),
 ];
 const HEALTH: &str = "ottla cluster health";
-const TIER_CHECKS: [&str; 2] = ["ottla tier status", "ottla tier check"];
+/// Prefixes of the commands whose output depends on background work, such as an election, an upload or compaction.
+const REPEATED_COMMANDS: [&str; 4] =
+    [HEALTH, "ottla tier status", "ottla tier check", "ottla consume prices"];
 /// The exit codes of [`HEALTH`] for an unhealthy cluster and for no reachable broker.
 const UNHEALTHY_CODES: [Option<i32>; 2] = [Some(10), Some(4)];
 /// The timeout for a cluster to reach the state that a page shows.
@@ -92,6 +93,81 @@ fn cluster_page_matches_actual_output() -> Result<()> {
     check_page("../../docs/running-a-cluster.md", Terminal::without_node(&ports, &[])?)
 }
 
+#[test]
+fn basics_page_matches_actual_output() -> Result<()> {
+    let terminal = Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?;
+    check_page("../../docs/concepts/basics.md", terminal)
+}
+
+#[test]
+fn retention_page_matches_actual_output() -> Result<()> {
+    let mut terminal = Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?;
+    terminal.run("ottla server --override log.cleaner.backoff.ms=100 > node.log 2>&1 &")?;
+    check_page("../../docs/operate/retention.md", terminal)
+}
+
+#[test]
+fn racks_page_matches_actual_output() -> Result<()> {
+    const PATH: &str = "../../docs/operate/racks.md";
+    let ports = [9092, 9093, 9192, 9193, 9292, 9293, 9392, 9404, 9504, 9604, 9704];
+    let mut terminal = Terminal::without_node(&ports, &[])?;
+    start_cluster_in_zones(&mut terminal, &read_page(PATH)?)?;
+    terminal.run_and_transcribe([
+        "ottla topic create orders --partitions 2",
+        "ottla partition move orders --to 1,4,2",
+        "ottla partition elect",
+    ])?;
+
+    check_page_in(PATH, &mut terminal)?;
+
+    // Broker 3, the only one in the consumer's zone, is a follower of both partitions.
+    let metric = terminal
+        .run("ottla metrics get bytesout_total orders --no-header --http 127.0.0.1:9604")?;
+    let bytes: u64 = metric.split_whitespace().last().context("no such metric")?.parse()?;
+    ensure!(bytes > 0, "the follower served no records");
+
+    // Writes continue without zone-a, which has both leaders.
+    terminal.run("kill -9 $node1 $node4; wait $node1 $node4")?;
+    terminal.run("seq 100 | ottla produce orders -b 127.0.0.1:9192")?;
+    let count = "ottla consume orders -b 127.0.0.1:9192 --from-beginning --count 200 | wc -l";
+    assert_eq!(terminal.run(count)?.trim(), "200");
+    Ok(())
+}
+
+/// Starts a combined node in each of three zones and a second broker in the first, with the configs on the page.
+fn start_cluster_in_zones(terminal: &mut Terminal, page: &str) -> Result<()> {
+    let (_, block) = page.split_once("```properties zone.properties\n").context("no configs")?;
+    let (configs, _) = block.split_once("```").context("unterminated code block")?;
+    terminal.run("id=$(ottla storage random-uuid)")?;
+
+    for (id, zone) in (1..).zip(["zone-a", "zone-b", "zone-c", "zone-a"]) {
+        let [client, controller, http] = [8992, 8993, 9304].map(|base| base + 100 * id);
+        let (roles, controller) = match id {
+            4 => ("broker", String::new()),
+            _ => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{controller}")),
+        };
+        let properties = format!(
+            "node.id={id}\n\
+             process.roles={roles}\n\
+             listeners=PLAINTEXT://127.0.0.1:{client}{controller}\n\
+             log.dirs=node-{id}\n\
+             ottla.http.listener=127.0.0.1:{http}\n\
+             controller.listener.names=CONTROLLER\n\
+             controller.quorum.voters=1@127.0.0.1:9093,2@127.0.0.1:9193,3@127.0.0.1:9293\n\
+             {}",
+            configs.replace("zone-a", zone)
+        );
+        let file = format!("node-{id}.properties");
+        std::fs::write(terminal.work_dir.join(&file), terminal.to_real_ports(&properties))?;
+        terminal.run(&format!("ottla storage format -c {file} -t $id"))?;
+        terminal.run(&format!("ottla server {file} > node-{id}.log 2>&1 & node{id}=$!"))?;
+    }
+
+    let healthy = "healthy: 4 brokers, 0 topics, 0 partitions\n";
+    assert_eq!(terminal.run_until_expected(HEALTH, healthy)?, healthy);
+    Ok(())
+}
+
 /// The other tests start nodes with these configs, but do not use each feature.
 #[test]
 fn printed_configs_support_groups_transactions_share_groups_and_topic_creation() -> Result<()> {
@@ -103,8 +179,13 @@ fn printed_configs_support_groups_transactions_share_groups_and_topic_creation()
     ];
     let mut checked = 0;
 
-    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs"))? {
-        let path = entry?.path();
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            for entry in std::fs::read_dir(&path)? {
+                paths.push(entry?.path());
+            }
+        }
         if path.extension().is_none_or(|it| it != "md") {
             continue;
         }
@@ -137,7 +218,16 @@ fn printed_configs_support_groups_transactions_share_groups_and_topic_creation()
 
 /// Runs the commands on a page and compares their output with the page.
 fn check_page(path: &str, mut terminal: Terminal) -> Result<()> {
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path))?;
+    check_page_in(path, &mut terminal)
+}
+
+fn read_page(path: &str) -> Result<String> {
+    Ok(std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path))?)
+}
+
+/// Like [`check_page`], but leaves the terminal and its nodes running for further checks.
+fn check_page_in(path: &str, terminal: &mut Terminal) -> Result<()> {
+    let page = read_page(path)?;
     let mut actual = String::new();
     let mut block = None;
     let mut properties = String::new();
@@ -272,18 +362,16 @@ impl Terminal {
         Ok(actual)
     }
 
-    /// Like [`Self::run`], but repeats a health or status check until it prints the expected output, as a user would.
+    /// Like [`Self::run`], but repeats one of [`REPEATED_COMMANDS`] until it prints the expected output, as a user would.
     fn run_until_expected(&mut self, command: &str, expected: &str) -> Result<String> {
         let mut actual = self.run(command)?;
-        if (command == HEALTH || TIER_CHECKS.iter().any(|it| command.starts_with(it)))
-            && actual != expected
-        {
+        if REPEATED_COMMANDS.iter().any(|it| command.starts_with(it)) && actual != expected {
             let retry = || {
                 actual = self.run(command).unwrap_or_else(|error| error.to_string());
                 actual == expected
             };
             // Ignore a timeout here: the caller's comparison with the page will report the wrong output.
-            let _ = wait_until("the expected cluster health", HEALTH_TIMEOUT, retry);
+            let _ = wait_until("the expected output", HEALTH_TIMEOUT, retry);
         }
         Ok(actual)
     }
