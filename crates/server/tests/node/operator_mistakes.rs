@@ -100,6 +100,7 @@ fn dry_run_of_trim_ends_as_the_real_command() -> Result<()> {
         ("t --before 1000", 1, "OFFSET_OUT_OF_RANGE"),
         ("t --before 1", 3, "records of t-1"),
         ("c --before end", 1, "POLICY_VIOLATION"),
+        ("c --before end", 1, "cleanup.policy"),
         ("t --before 2 -p 0", 0, ""),
     ] {
         for mode in ["--dry-run", "--yes"] {

@@ -41,7 +41,8 @@ pub(super) async fn run(
         omissions.iter().for_each(|omission| terminal.warn(omission));
         warn_about_side_effects(&cluster, &plan, &BTreeSet::new(), terminal);
         if plan.moves.iter().any(|it| !it.is_running) {
-            terminal.info(summarize(&cluster, &plan, execution.rate()));
+            let summary = summarize(&cluster, &plan, execution.rate());
+            summary.lines().for_each(|line| terminal.info(line));
             terminal.confirm(args.yes || args.execution.dry_run, "Execute this plan?")?;
         }
         execution.run(&cluster, &plan).await?;

@@ -17,6 +17,8 @@ use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 use crate::units::{Time, format_time};
 
+const ONLY_COMPACTED: &str = "cleanup.policy does not include delete";
+
 /// Arguments of `ottla topic trim`.
 #[derive(Debug, Args)]
 pub(crate) struct TrimArgs {
@@ -105,7 +107,13 @@ pub(super) async fn run(
             Ok(start) => {
                 terminal.info(format!("{}-{index}: log start offset is now {start}", args.topic))
             }
-            Err(rejection) => failures.push(rejection.into()),
+            Err(mut rejection) => {
+                // The response has no message, and the error code has only this cause.
+                if rejection.code == ErrorCode::PolicyViolation {
+                    rejection.message = Some(ONLY_COMPACTED.to_owned());
+                }
+                failures.push(rejection.into());
+            }
         }
     }
     Ok(report_failures(terminal, targets.len(), failures))
@@ -157,10 +165,9 @@ async fn predict_failures(
             Ok(end) if Some(end) < before && !is_restoring => {
                 rejection(ErrorCode::OffsetOutOfRange, format!("the log ends at offset {end}"))
             }
-            Ok(_) if is_only_compacted => rejection(
-                ErrorCode::PolicyViolation,
-                "cleanup.policy does not include delete".to_owned(),
-            ),
+            Ok(_) if is_only_compacted => {
+                rejection(ErrorCode::PolicyViolation, ONLY_COMPACTED.to_owned())
+            }
             Ok(_) => continue,
         };
         failures.push(error.into());

@@ -29,7 +29,8 @@ fn killed_balance_is_resumed_and_keeps_the_operators_throttle() -> Result<()> {
     let operator = Operator(cluster.bootstrap_of(1));
     ensure!(operator.advisories()? == "single_voter,empty_brokers,imbalance");
     operator.run("config alter topic t --set leader.replication.throttled.replicas=0:1")?;
-    check_failure("unconfirmed", &operator.attempt("cluster balance")?, 2, &["6 -> 3", "--yes"])?;
+    let expected = ["SIZE\n", "6 -> 3", "--yes"];
+    check_failure("unconfirmed", &operator.attempt("cluster balance")?, 2, &expected)?;
     operator.expect(
         "cluster balance --dry-run",
         "state",
