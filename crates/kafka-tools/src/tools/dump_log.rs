@@ -272,9 +272,12 @@ fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
     let decoded =
         message.and_then(|message| message.read_json(version, &mut reader, JsonStyle::Kafka).ok());
 
-    let (1, Some(decoded)) = (version, decoded) else {
-        print_error("Snapshot failed schema validation");
-        return Ok(());
+    let decoded = match decoded {
+        Some(decoded) if version == 1 => decoded,
+        _ => {
+            print_error("Snapshot failed schema validation");
+            return Ok(());
+        }
     };
 
     let stored = decoded.get("crc").and_then(Value::as_i64).unwrap_or_default();

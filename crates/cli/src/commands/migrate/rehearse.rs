@@ -221,7 +221,7 @@ fn check_message_format(segment: &Path) -> Result<(), Failure> {
     }
 
     match start.get(MAGIC_POSITION) {
-Some(old @ (0 | 1)) => Err(Failure {
+        Some(old @ (0 | 1)) => Err(Failure {
             hint: Some("Wait until retention has deleted the segment, or copy the topic's records to a new topic.".to_owned()),
             ..not_understood(segment, format!("Ottla cannot read message format {old}"))
         }),
