@@ -101,7 +101,7 @@ struct CombinedArguments {
     /// Save the timeline, logs and disks of each seed even if it passes.
     #[arg(long, conflicts_with = "minutes")]
     save: bool,
-    /// Use exactly these operations, procedures and faults, separated by commas; docs/testing/simulation.md lists them.
+    /// Use exactly these operations, procedures and faults, separated by commas; docs/internals/testing/simulation.md lists them.
     #[arg(long, value_name = "NAMES")]
     only: Option<String>,
     /// Exclude these operations and faults.

@@ -2,7 +2,7 @@
 //! in the segment log must be detected by the log's own tests, and most bugs in replication, transactions and groups by
 //! the simulation.
 //!
-//! Each mutant is built in a copy of the sources with a separate target directory. docs/testing/mutants.md lists them.
+//! Each mutant is built in a copy of the sources with a separate target directory. docs/internals/testing/mutants.md lists them.
 
 mod cluster;
 mod storage;
@@ -229,7 +229,7 @@ fn tests_pass(source_copy: &Path, dir: &Path, suite: &Suite, test: &str) -> Resu
 mod tests {
     use super::*;
 
-    const PAGE: &str = "docs/testing/mutants.md";
+    const PAGE: &str = "docs/internals/testing/mutants.md";
     const BEGIN: &str =
         "<!-- mutations: begin, written by `UPDATE_EXPECT=1 cargo test -p xtask` -->\n";
     const END: &str = "<!-- mutations: end -->";

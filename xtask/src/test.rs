@@ -205,7 +205,7 @@ mod tests {
         let changed = [
             "crates/sim-os/src/lib.rs",
             "crates/log/README.md",
-            "docs/cli.md",
+            "docs/reference/cli.md",
             "xtask/launcher/Cargo.toml",
         ];
 

@@ -1,7 +1,8 @@
 //! `cargo xtask tidy`: the project rules that a text search can check.
 //!
-//! Module `rules` checks single source files, and `tree` the whole repository.
+//! Module `rules` checks single source files, `repository_rules` the whole repository, and `links` the manual.
 
+mod links;
 mod repository_rules;
 mod rules;
 
@@ -29,6 +30,7 @@ pub(crate) fn run() -> Result<()> {
     }
     rules::check_unused_exceptions(&sources, &mut violations);
     repository_rules::check(&workspace, &sources, &mut violations)?;
+    links::check(&workspace.root, &sources, &mut violations)?;
     for Violation { location, problem, advice } in &violations {
         println!("{location}: {problem}; {advice}");
     }

@@ -1,4 +1,4 @@
-//! Checks that `docs/cli.md` matches the command-line definition; `UPDATE_EXPECT=1` regenerates it.
+//! Checks that `docs/reference/cli.md` matches the command-line definition; `UPDATE_EXPECT=1` regenerates it.
 //!
 //! The page has the same content and order as `--help`, and omits hidden commands and options.
 
@@ -23,7 +23,7 @@ Regenerate it with `UPDATE_EXPECT=1 cargo test -p ottla-cli --test reference`.
 
 #[test]
 fn cli_reference_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/cli.md");
     let page = render_reference_page();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &page).unwrap();
@@ -31,7 +31,7 @@ fn cli_reference_is_up_to_date() {
     let committed = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         committed == page,
-        "docs/cli.md is out of date; run with UPDATE_EXPECT=1 to regenerate it"
+        "docs/reference/cli.md is out of date; run with UPDATE_EXPECT=1 to regenerate it"
     );
 }
 

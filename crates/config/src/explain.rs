@@ -70,7 +70,7 @@ fn explain_unlisted_key(name: &str, settings: Option<&Settings>) -> Option<Strin
         }
         None if name.starts_with("rsm.config.") || name.starts_with("rlmm.config.") => {
             // The value may be a secret.
-            let status = "a key of tiered storage; docs/tiered-storage.md lists them, and `ottla config check` validates them";
+            let status = "a key of tiered storage; docs/operate/tiered-storage.md lists them, and `ottla config check` validates them";
             return Some(format!("{name}\n  status      {status}\n"));
         }
         None => return None,
@@ -337,12 +337,15 @@ compression.type (topic config, string)
     #[expect(clippy::disallowed_methods, reason = "the page is checked into the repository")]
     fn configuration_page_is_up_to_date() {
         // Set UPDATE_EXPECT=1 to regenerate the page.
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
         let current = page();
         if std::env::var_os("UPDATE_EXPECT").is_some() {
             std::fs::write(path, &current).unwrap();
         }
         let committed = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(committed == current, "docs/configuration.md is stale; run with UPDATE_EXPECT=1");
+        assert!(
+            committed == current,
+            "docs/reference/configuration.md is stale; run with UPDATE_EXPECT=1"
+        );
     }
 }

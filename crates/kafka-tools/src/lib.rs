@@ -266,11 +266,11 @@ mod tests {
         let tool = |name: &str| Tool::from_program_name(OsStr::new(name)).unwrap();
         assert_eq!(tool("/usr/bin/kafka-topics.sh"), Some(Tool::Topics));
         assert_eq!(tool("kafka-topics"), Some(Tool::Topics));
-        let page = include_str!("../../../docs/kafka-tools.md");
+        let page = include_str!("../../../docs/reference/kafka-tools.md");
         for (name, _) in TOOLS {
             assert!(
                 page.contains(&format!("| `{name}` |")),
-                "{name} is missing from docs/kafka-tools.md"
+                "{name} is missing from docs/reference/kafka-tools.md"
             );
         }
         for other in ["ottla", "kafka-topic", "kafka-topics.bat", "/kafka-topics/ottla", ""] {

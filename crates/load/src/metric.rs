@@ -107,7 +107,8 @@ mod tests {
     fn every_metric_is_documented() {
         for metric in super::Metric::ALL {
             assert!(
-                include_str!("../../../docs/load.md").contains(&format!("`{}`", metric.name())),
+                include_str!("../../../docs/develop/load.md")
+                    .contains(&format!("`{}`", metric.name())),
                 "{metric:?}"
             );
         }

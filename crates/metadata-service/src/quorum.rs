@@ -594,6 +594,6 @@ fn or_exit<T>(operation: &str, result: Result<T, MetadataDiskError>) -> T {
     })
 }
 
-/// Exit code after a metadata directory failure; see `docs/exit-codes.md`.
+/// Exit code after a metadata directory failure; see `docs/reference/exit-codes.md`.
 const DISK_FAILURE_EXIT_CODE: i32 = 1;
 const MAX_COMMANDS_PER_BATCH: usize = 1_000;

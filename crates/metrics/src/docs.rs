@@ -64,7 +64,7 @@ give to Kafka's metrics. A series appears once it has its first value. Besides c
 - A **summary** has a cumulative count and sum, and the quantiles 0.5 to 0.999 over the last five to ten minutes.
 - A **state** is exported as a label on a series whose value is 1.
 
-With `ottla.metrics.detail=topic`, series are [aggregated per topic](monitoring.md#many-partitions) and have no `partition` label.
+With `ottla.metrics.detail=topic`, series are [aggregated per topic](../operate/monitoring.md#many-partitions) and have no `partition` label.
 
 For JMX tools, `/jolokia/` on the same listener behaves like a Jolokia agent attached to Kafka, with the same object names and
 attributes ([mbeans.md](mbeans.md) lists the differences). For example: `/jolokia/read/kafka.server:type=ReplicaManager,name=LeaderCount`.
@@ -106,13 +106,16 @@ mod tests {
     #[test]
     fn metrics_page_is_up_to_date() {
         // Set UPDATE_EXPECT=1 to regenerate the page.
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
         let current = page();
         if std::env::var_os("UPDATE_EXPECT").is_some() {
             std::fs::write(path, &current).unwrap();
         }
         let committed = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(committed == current, "docs/metrics.md is stale; run with UPDATE_EXPECT=1");
+        assert!(
+            committed == current,
+            "docs/reference/metrics.md is stale; run with UPDATE_EXPECT=1"
+        );
     }
 
     /// The metrics queried by Strimzi's Kafka, KRaft and Kafka Exporter dashboards.

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     /// An append that may have reached the log must not fail with `UNKNOWN_SERVER_ERROR`: producers then start a new
-    /// sequence, so a retry is not detected as a duplicate (KAFKA-14034; J13 in docs/testing.md).
+    /// sequence, so a retry is not detected as a duplicate (KAFKA-14034; J13 in docs/internals/testing.md).
     #[test]
     fn disk_errors_map_to_kafka_storage_error() {
         let (at, source) = (Offset::ZERO, || io::Error::other("x"));

@@ -28,7 +28,7 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
         let (state, hint) = match report.leader {
             Some(_) => (
                 "has a leader",
-                "A quorum with a leader needs no recovery; see \"Recover one node\" in docs/quorum.md.",
+                "A quorum with a leader needs no recovery; see \"Recover one node\" in docs/operate/quorum.md.",
             ),
             None => (
                 "may have newer metadata",
@@ -93,7 +93,7 @@ pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Resul
 
     let needs_rejoin = node.needs_rejoin(&running).map_err(|error| match error {
         RecoveryError::Metadata(_) | RecoveryError::Quorum(_) => to_failure(error).with_hint(
-            "If this node's metadata is corrupt, follow \"Recover one node\" in docs/quorum.md instead.",
+            "If this node's metadata is corrupt, follow \"Recover one node\" in docs/operate/quorum.md instead.",
         ),
         _ => to_failure(error),
     });
@@ -156,9 +156,9 @@ fn to_failure(error: RecoveryError) -> Failure {
         ),
         RecoveryError::NotSuperseded => Failure::new(Exit::Conflict, text).with_hint(
             "Start the recovered controller first. If there was no recovery, see \"Recover one node\" in \
-             docs/quorum.md.",
+             docs/operate/quorum.md.",
         ),
-        _ => Failure::new(Exit::Failed, text).with_hint("See \"Recover from a lost majority\" in docs/quorum.md."),
+        _ => Failure::new(Exit::Failed, text).with_hint("See \"Recover from a lost majority\" in docs/operate/quorum.md."),
     }
 }
 

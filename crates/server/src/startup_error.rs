@@ -71,18 +71,18 @@ fn startup_failure(error: &StartError, ports: PortSource) -> Failure {
         }
         StartError::Tiering(_) => Failure::new(Exit::Usage, text),
         StartError::Protection(_) | StartError::Security(_) => Failure::new(Exit::Usage, text)
-            .with_hint("See docs/security.md for complete example configs, and docs/certificates.md for the supported \
+            .with_hint("See docs/operate/security.md for complete example configs, and docs/operate/certificates.md for the supported \
                  stores and CRLs."),
         StartError::Storage(error) => storage_failure(error),
         StartError::Quorum(error) if error.blame() == ErrorOrigin::Operator => {
             Failure::new(Exit::Failed, text).with_hint(
                 "The files were not modified. If another program or release wrote them, start that one; otherwise see \
-                 \"Troubleshooting\" in docs/quorum.md.",
+                 \"Troubleshooting\" in docs/operate/quorum.md.",
             )
         }
         StartError::Metadata(_) | StartError::Quorum(_) => Failure::new(Exit::Failed, text)
             .with_hint(
-                "This node cannot join the metadata quorum until its directory is repaired; see docs/quorum.md.",
+                "This node cannot join the metadata quorum until its directory is repaired; see docs/operate/quorum.md.",
             ),
         _ => Failure::new(Exit::Failed, text),
     }

@@ -81,7 +81,7 @@ pub(crate) async fn find_copy(
         Err(error @ StoreError::NotFound(_)) => {
             context.warn(
                 "keeping local segments whose copy is not in this broker's store; check that all brokers have the \
-                 same mount, bucket and key prefix, and see \"Failures\" in docs/tiered-storage.md", partition, &error);
+                 same mount, bucket and key prefix, and see \"Failures\" in docs/operate/tiered-storage.md", partition, &error);
             Outcome::NotFound
         }
         Err(error) => {

@@ -68,7 +68,7 @@ impl Hold {
         {
             self.warn_at = Some(now.after(WARNING_INTERVAL));
             tracing::warn!(%partition, topic_id = %partition.topic_id, "keeping the remote segments of a topic that is unknown or not tiered, \
-                because this broker has seen no request to delete them; see \"Deletion\" in docs/tiered-storage.md");
+                because this broker has seen no request to delete them; see \"Deletion\" in docs/operate/tiered-storage.md");
         }
     }
 }

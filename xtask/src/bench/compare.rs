@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn every_suite_has_a_section_in_the_manual() {
-        let manual = include_str!("../../../docs/benchmarks.md");
+        let manual = include_str!("../../../docs/internals/benchmarks.md");
         for suite in scenarios::names().map(|it| it.0).chain(SUITES.map(|it| it.0)) {
             assert!(manual.contains(&format!("<!-- results: {suite} -->")), "{suite}");
         }

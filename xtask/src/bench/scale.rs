@@ -26,7 +26,7 @@ use harness::Costs;
 /// Options of `cargo xtask bench scale`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Measure only this dimension, and leave docs/benchmarks.md unchanged. May be repeated.
+    /// Measure only this dimension, and leave docs/internals/benchmarks.md unchanged. May be repeated.
     #[arg(long, value_name = "NAME", group = "mode", value_parser = PossibleValuesParser::new(DIMENSIONS.map(|it| it.0)))]
     only: Vec<String>,
     /// With --only, the smaller of the two sizes.
@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
     /// Count instructions for every dimension, not only where the CPU time leaves a doubt; needs valgrind.
     #[arg(long, conflicts_with_all = ["partitions", "failover"])]
     instructions: bool,
-    /// Only print the results: write no raw data, and leave docs/benchmarks.md unchanged.
+    /// Only print the results: write no raw data, and leave docs/internals/benchmarks.md unchanged.
     #[arg(long)]
     no_save: bool,
 }

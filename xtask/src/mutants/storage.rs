@@ -30,7 +30,7 @@ pub(super) enum Harness {
     Nodes,
 }
 
-/// The titles are the headings of docs/testing/mutants.md.
+/// The titles are the headings of docs/internals/testing/mutants.md.
 const AREAS: [(&str, &[StorageMutant]); 6] = [
     ("Between features", feature_pairs::MUTANTS),
     ("Log directories", &table::MUTANTS),
@@ -133,11 +133,11 @@ mod tests {
         for switch in switches() {
             apply_switch(&read(&format!("crates/{}", switch.file)), switch, 0).unwrap();
         }
-        let page = read("docs/testing/mutants.md");
+        let page = read("docs/internals/testing/mutants.md");
         for StorageMutant { name, .. } in mutants("") {
             assert!(
                 page.contains(&format!("| {name} |")),
-                "docs/testing/mutants.md does not list `{name}`"
+                "docs/internals/testing/mutants.md does not list `{name}`"
             );
         }
     }

@@ -2,7 +2,7 @@
 
 /// An injected bug: a string in the sources and its replacement.
 pub(crate) struct Mutant {
-    /// Describes the bug. docs/testing/mutants.md lists it under this name.
+    /// Describes the bug. docs/internals/testing/mutants.md lists it under this name.
     pub(crate) name: &'static str,
     /// The path relative to the suite's source directory.
     pub(crate) file: &'static str,

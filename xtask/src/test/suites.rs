@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn every_suite_is_documented_and_names_existing_paths_and_peers() {
-        let page = include_str!("../../../docs/testing.md");
+        let page = include_str!("../../../docs/internals/testing.md");
         let files = crate::source::list_files(&crate::workspace::root(), "").unwrap();
 
         for suite in SUITES {

@@ -12,7 +12,7 @@ use crate::{
     TIMEOUT, capture_stdout, documented_commands, packages_dir, should_skip, tool_command,
 };
 
-/// Renders the manifests that the command in docs/install.md would install, with these extra flags.
+/// Renders the manifests that the command in docs/start/install.md would install, with these extra flags.
 fn render(flags: &str) -> Result<String> {
     render_with_hooks(&format!("--no-hooks {flags}"))
 }
@@ -22,7 +22,7 @@ fn render_with_hooks(flags: &str) -> Result<String> {
     let arguments = commands
         .lines()
         .find_map(|line| line.strip_prefix("helm install "))
-        .context("docs/install.md has no `helm install` command")?;
+        .context("docs/start/install.md has no `helm install` command")?;
     capture_stdout(
         tool_command("sh")
             .arg("-c")

@@ -96,7 +96,7 @@ fn the_debian_package_keeps_records_through_upgrade_and_removal() -> Result<()> 
         let commands = format!("{SUDO}\n{}", documented_commands("Debian and Ubuntu")?);
         let (install, read) = (
             install_command()?,
-            commands.lines().last().context("docs/install.md has no Debian commands")?,
+            commands.lines().last().context("docs/start/install.md has no Debian commands")?,
         );
         let stdout = machine.run_script(&commands)?;
         ensure!(stdout.ends_with("\nhello\n"), "{stdout}");
@@ -235,7 +235,7 @@ fn three_hosts_form_a_cluster_and_boot_without_a_quorum() -> Result<()> {
 #[test]
 fn the_service_starts_from_generated_security_configs() -> Result<()> {
     with_machine(|machine| {
-        let page = include_str!("../../../docs/security.md");
+        let page = include_str!("../../../docs/operate/security.md");
         let documented = shell_block(page, "Generating a secure configuration", 1)?;
         machine.run_script(&install_command()?)?;
         let report = machine.run_script("ottla security init /etc/ottla/secure --days 90d")?;

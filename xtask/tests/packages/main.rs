@@ -1,5 +1,5 @@
 //! Packages the `ottla` binary under test with `cargo xtask dist`, then installs and runs the packages as described in
-//! docs/install.md.
+//! docs/start/install.md.
 //!
 //! Everything runs in namespaces with an isolated network, which requires root; otherwise the tests are skipped.
 #![allow(clippy::indexing_slicing, reason = "a missing field should fail the test")]
@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ottla_testkit::{ottla_binary, peers_dir, report_skip, run_with_timeout};
 
-const INSTALL_PAGE: &str = include_str!("../../../docs/install.md");
+const INSTALL_PAGE: &str = include_str!("../../../docs/start/install.md");
 const TIMEOUT: Duration = Duration::from_secs(120);
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
@@ -103,7 +103,7 @@ fn shared_dir(
     result.as_deref().map_err(|error| anyhow::anyhow!("{error}"))
 }
 
-/// Returns the commands in the first code block under a heading of docs/install.md.
+/// Returns the commands in the first code block under a heading of docs/start/install.md.
 fn documented_commands(heading: &str) -> Result<String> {
     shell_block(INSTALL_PAGE, heading, 0)
 }

@@ -237,8 +237,8 @@ The request versions that each kind of listener advertises. This page is generat
 
 A broker forwards some admin requests to the active controller, and advertises only the versions that both support.
 As in Kafka, Produce versions 0 to 2 are advertised for librdkafka but rejected. Ottla's controllers use
-[their own Raft messages](formats/quorum.md) among themselves. They serve Vote, BeginQuorumEpoch and EndQuorumEpoch only
-for Kafka's controllers, during a [migration](migrating-from-kafka.md).
+[their own Raft messages](../formats/quorum.md) among themselves. They serve Vote, BeginQuorumEpoch and EndQuorumEpoch only
+for Kafka's controllers, during a [migration](../operate/migrating-from-kafka.md).
 
 | key | API | broker listener | controller listener |
 |---|---|---|---|
@@ -259,11 +259,11 @@ for Kafka's controllers, during a [migration](migrating-from-kafka.md).
         for ((key, name), [broker, controller]) in rows {
             page += &format!("| {key} | {name} | {broker} | {controller} |\n");
         }
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/apis.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/apis.md");
         if std::env::var_os("UPDATE_EXPECT").is_some() {
             std::fs::write(path, &page).unwrap();
         }
         let committed = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(committed == page, "docs/apis.md is stale; run with UPDATE_EXPECT=1");
+        assert!(committed == page, "docs/reference/apis.md is stale; run with UPDATE_EXPECT=1");
     }
 }

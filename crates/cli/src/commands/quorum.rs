@@ -195,7 +195,7 @@ pub(crate) async fn run(
 
 /// What to do about the result of [`find_quorum_conflict`].
 pub(crate) const QUORUM_CONFLICT_ADVICE: &str = "These are separate clusters, for example because several controllers \
-    were formatted with --standalone. See \"Several quorums with one cluster id\" in docs/quorum.md.";
+    were formatted with --standalone. See \"Several quorums with one cluster id\" in docs/operate/quorum.md.";
 
 /// Asks the quorum leader, through a broker, whether it has found another quorum with this cluster's id; returns its
 /// description of the conflict.

@@ -38,10 +38,10 @@ pub fn joining_node_hint(config: &ottla_config::BrokerConfig) -> Option<String> 
     } else if quorum.voters.len() > 1 {
         " If this controller has run before, format it only while the other voters are all running and have a leader: \
          in a static quorum, voters with empty disks can outvote the others and erase the cluster's metadata. \
-         Otherwise see \"Recover from a lost majority\" in docs/quorum.md."
+         Otherwise see \"Recover from a lost majority\" in docs/operate/quorum.md."
     } else if quorum.voters.is_empty() && quorum.bootstrap_servers.len() > 1 {
         " Add --no-initial-controllers to join an existing quorum; for a new one, see \"Bootstrap a quorum\" in \
-         docs/quorum.md."
+         docs/operate/quorum.md."
     } else {
         return None;
     };

@@ -32,6 +32,6 @@ for pattern in TELEGRAF:
     found[pattern] = sorted({name for attributes in value.values() for name in attributes})
 leaders = client.search(mbean="kafka.server:name=LeaderCount,*")["value"]
 missing = client.get_attribute(mbean="kafka.server:type=Nothing", attribute="Value")["status"]
-# kafka.utils has one MBean, which docs/mbeans.md describes.
+# kafka.utils has one MBean, which docs/reference/mbeans.md describes.
 domains = sorted(name for name in client.list()["value"] if name.startswith("kafka.") and name != "kafka.utils")
 print(json.dumps({"counted": counted, "telegraf": found, "leaders": leaders, "missing": missing, "domains": domains}))

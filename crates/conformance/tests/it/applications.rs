@@ -2,7 +2,7 @@
 //! Object stores other than MinIO serve as remote storage.
 //!
 //! These tests need large downloads and take minutes, so only `cargo xtask conformance --only applications` runs them.
-//! Each module is named after its peer, and verifies its row in docs/compatibility.md.
+//! Each module is named after its peer, and verifies its row in docs/reference/compatibility.md.
 
 /// Skips the test if its peer has not been fetched, for example under a plain `cargo test`.
 macro_rules! ensure_peer {
@@ -79,7 +79,7 @@ fn jar_version(peer: &str, artifact: &str) -> Result<String> {
     found.with_context(|| format!("peer {peer} has no jar of {artifact}"))
 }
 
-/// Compares the results of a test that has passed with its row in docs/compatibility.md.
+/// Compares the results of a test that has passed with its row in docs/reference/compatibility.md.
 fn check_documented(name: &str, version: String, faults: &str, result: &str) -> Result<()> {
     let table = Table { first_column: "framework", columns: &["version", "faults", "result"] };
     table.check(name, &[version, faults.to_owned(), result.to_owned()])

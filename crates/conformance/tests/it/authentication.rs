@@ -1,7 +1,7 @@
 //! Client libraries against listeners with TLS and authentication. A client with the right password or certificate is
 //! authenticated. With a wrong password or an untrusted server, it gets an error in bounded time.
 //!
-//! The results are the rows of a table in docs/compatibility.md. `UPDATE_EXPECT=1` rewrites them.
+//! The results are the rows of a table in docs/reference/compatibility.md. `UPDATE_EXPECT=1` rewrites them.
 
 use std::time::{Duration, Instant};
 

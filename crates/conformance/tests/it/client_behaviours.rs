@@ -1,5 +1,5 @@
 //! Broker behaviours that clients rely on and that simple brokers get wrong, with one test each. `documented_tests`
-//! checks that every behaviour in docs/testing/evidence.md has a test.
+//! checks that every behaviour in docs/internals/testing/evidence.md has a test.
 
 mod admin;
 mod connections;

@@ -1,6 +1,6 @@
 //! Every client library against the real binary: one test per client and one column per capability.
 //!
-//! The results are the rows in docs/compatibility.md, and a test fails if its row is out of date. `UPDATE_EXPECT=1`
+//! The results are the rows in docs/reference/compatibility.md, and a test fails if its row is out of date. `UPDATE_EXPECT=1`
 //! rewrites the rows.
 
 mod applications_page;
@@ -141,7 +141,7 @@ fn kafka_clients_4_4() -> Result<()> {
     check_library_capabilities(&language, "kafka-clients 4.4")
 }
 
-/// Tests every capability with one library and compares the results with its row in docs/compatibility.md.
+/// Tests every capability with one library and compares the results with its row in docs/reference/compatibility.md.
 fn check_library_capabilities(language: &DriverLanguage, library: &str) -> Result<()> {
     if !is_downloaded(language, library) {
         return Ok(());

@@ -261,11 +261,11 @@ fn stop(process: &mut Process) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the application table in `docs/compatibility.md` lists the tested version.
+/// Checks that the application table in `docs/reference/compatibility.md` lists the tested version.
 fn check_documented(row: &str) -> Result<()> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/compatibility.md");
     let page = std::fs::read_to_string(page)?;
     let found = page.lines().find(|line| line.starts_with(row));
-    found.with_context(|| format!("docs/compatibility.md has no row {row}"))?;
+    found.with_context(|| format!("docs/reference/compatibility.md has no row {row}"))?;
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! Compares our MBeans with those of a real Kafka (through the Jolokia agent) after the same workload, using the same
-//! requests. docs/mbeans.md lists every difference with its reason.
+//! requests. docs/reference/mbeans.md lists every difference with its reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -117,7 +117,7 @@ fn attributes_by_family(beans: &BTreeMap<String, Value>) -> BTreeMap<String, BTr
     all
 }
 
-/// A row of docs/mbeans.md: patterns for MBeans and attributes that exist on only one side.
+/// A row of docs/reference/mbeans.md: patterns for MBeans and attributes that exist on only one side.
 struct DocumentedDifference {
     family: String,
     attributes: Vec<String>,
@@ -156,7 +156,7 @@ impl DocumentedDifference {
     }
 }
 
-/// Returns the mismatches with docs/mbeans.md: undocumented MBeans and attributes that `left` has and `right` lacks,
+/// Returns the mismatches with docs/reference/mbeans.md: undocumented MBeans and attributes that `left` has and `right` lacks,
 /// followed by the `rows` that match no actual difference.
 fn undocumented_differences(
     left: &BTreeMap<String, BTreeSet<String>>,
@@ -240,8 +240,10 @@ fn mbean_names_and_counts_match_kafka() -> Result<()> {
             "the script read {from_kafka} from Kafka\nand {from_ottla} from Ottla"
         );
     }
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mbeans.md"))?;
+    let page = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/mbeans.md"
+    ))?;
     let (from_kafka, from_ottla) =
         (attributes_by_family(&kafka.beans()?), attributes_by_family(&ottla.beans()?));
     let absent = undocumented_differences(

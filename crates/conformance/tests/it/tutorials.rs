@@ -16,7 +16,7 @@ use ottla_testkit::{
     responds_to_api_versions, wait_until,
 };
 
-const PAGE: &str = include_str!("../../../../docs/five-minutes.md");
+const PAGE: &str = include_str!("../../../../docs/start/five-minutes.md");
 const TOUR_HEADING: &str = "## With Kafka's tools";
 /// The page's earlier commands, which create the topics and groups that Kafka's tools show.
 const SETUP_COMMANDS: [&str; 3] = [
@@ -57,12 +57,18 @@ fn five_minutes_page_matches_actual_output() -> Result<()> {
         report_skip("the five-minute guide", "curl", &error.to_string());
         return Ok(());
     }
-    check_page("../../docs/five-minutes.md", Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?)
+    check_page(
+        "../../docs/start/five-minutes.md",
+        Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?,
+    )
 }
 
 #[test]
 fn queues_page_matches_actual_output() -> Result<()> {
-    check_page("../../docs/queues.md", Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?)
+    check_page(
+        "../../docs/develop/queues.md",
+        Terminal::without_node(&[9092, 9093, 9404], ONE_NODE)?,
+    )
 }
 
 #[test]
@@ -82,7 +88,7 @@ fn tiered_storage_page_matches_actual_output() -> Result<()> {
     ]
     .concat();
     check_page(
-        "../../docs/tiered-storage.md",
+        "../../docs/operate/tiered-storage.md",
         Terminal::without_node(&[9092, 9093, 9404, 9000], &exports)?,
     )
 }
@@ -90,7 +96,7 @@ fn tiered_storage_page_matches_actual_output() -> Result<()> {
 #[test]
 fn cluster_page_matches_actual_output() -> Result<()> {
     let ports = [9092, 9093, 9192, 9193, 9292, 9293, 9392, 9404, 9504, 9604, 9704];
-    check_page("../../docs/running-a-cluster.md", Terminal::without_node(&ports, &[])?)
+    check_page("../../docs/operate/running-a-cluster.md", Terminal::without_node(&ports, &[])?)
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The filter language of the record browser; `docs/console.md` describes it.
+//! The filter language of the record browser; `docs/develop/console.md` describes it.
 //!
 //! Anything that does not start with a field and an operator is plain text to search for, so that pasted text works.
 

@@ -1,4 +1,4 @@
-// Prints the console's timings on a large cluster. Not part of the regular tests; see docs/console.md.
+// Prints the console's timings on a large cluster. Not part of the regular tests; see docs/develop/console.md.
 
 import { after } from "node:test";
 import { browserTest, closeAll, see } from "./support/browser";

@@ -36,7 +36,7 @@ pub(super) fn load(path: &Path) -> ParseResult<Value> {
         |extension: &str| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(extension));
     if has_extension("js") || has_extension("ts") {
         return Err(
-            "k6 scripts are not supported; write the script's options as YAML or TOML (see docs/load.md)".to_owned()
+            "k6 scripts are not supported; write the script's options as YAML or TOML (see docs/develop/load.md)".to_owned()
         );
     }
 

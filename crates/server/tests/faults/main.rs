@@ -1,7 +1,7 @@
 //! Checks the client-visible guarantees while nodes are killed, paused and partitioned from each other.
 //!
 //! Every test ends by reading all records and checking them with the `history` crate or, in [`combined`], with that
-//! module's checker. J01 and so on are rows of the anomaly checklist in docs/testing/anomalies.md.
+//! module's checker. J01 and so on are rows of the anomaly checklist in docs/internals/testing/anomalies.md.
 
 #![allow(clippy::print_stderr, reason = "prints diagnostics for failed runs")]
 #![allow(

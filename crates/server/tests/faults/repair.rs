@@ -1,4 +1,4 @@
-//! Corrupt metadata on one node, repaired by following the steps in docs/quorum.md.
+//! Corrupt metadata on one node, repaired by following the steps in docs/operate/quorum.md.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -76,7 +76,7 @@ fn node_with_corrupt_metadata_keeps_its_partitions() -> Result<()> {
         );
         workload.wait_progress(60)?;
 
-        // The steps in docs/quorum.md for a static quorum.
+        // The steps in docs/operate/quorum.md for a static quorum.
         let backup_dir = data_dir(&cluster, node).with_file_name("aside");
         std::fs::create_dir_all(&backup_dir)?;
         for name in ["__cluster_metadata-0", "ottla-quorum.state", "ottla-quorum.wal"] {
@@ -121,7 +121,7 @@ fn voter_with_lost_metadata_can_be_added_again() -> Result<()> {
     switch_to_bootstrap_servers(&properties)?;
     let properties = properties.display().to_string();
 
-    // The steps in docs/quorum.md for a dynamic quorum.
+    // The steps in docs/operate/quorum.md for a dynamic quorum.
     let backup_dir = data.with_file_name("aside");
     std::fs::create_dir_all(&backup_dir)?;
     for name in METADATA_FILES {

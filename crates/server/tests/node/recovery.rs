@@ -1,4 +1,4 @@
-//! Controllers that lose their disks, repaired by following the steps in `docs/quorum.md`.
+//! Controllers that lose their disks, repaired by following the steps in `docs/operate/quorum.md`.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::support::{properties_path, run_ok};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The files that must be removed before a voter starts from scratch, according to `docs/quorum.md`.
+/// The files that must be removed before a voter starts from scratch, according to `docs/operate/quorum.md`.
 const METADATA_FILES: [&str; 5] = [
     "__cluster_metadata-0",
     "ottla-quorum.state",

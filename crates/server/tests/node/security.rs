@@ -240,9 +240,10 @@ fn scram_users_added_by_format_exist_at_first_startup() -> Result<()> {
     )
 }
 
-/// Properties block number `index` (from 1) of `docs/security.md`, with its paths changed to the test key stores.
+/// Properties block number `index` (from 1) of `docs/operate/security.md`, with its paths changed to the test key stores.
 fn documented_properties(index: usize) -> Vec<(String, String)> {
-    let page = include_str!("../../../../docs/security.md").replace("/etc/ottla/", &store_path(""));
+    let page = include_str!("../../../../docs/operate/security.md")
+        .replace("/etc/ottla/", &store_path(""));
     let block = page.split("```properties\n").nth(index).unwrap().split("```").next().unwrap();
     let pair = |line: &str| line.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
     block.lines().filter_map(pair).collect()

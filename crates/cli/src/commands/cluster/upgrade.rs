@@ -273,7 +273,7 @@ fn plan_level_changes(
 
     for feature in Feature::ALL {
         let effect = match feature {
-            // A `kraft.version` upgrade needs config changes on every node, so it is done separately (docs/quorum.md).
+            // A `kraft.version` upgrade needs config changes on every node, so it is done separately (docs/operate/quorum.md).
             Feature::Kraft => continue,
             Feature::Transaction => "protection against hanging transactions (KIP-890)",
             Feature::Group => "group.protocol=consumer (KIP-848)",

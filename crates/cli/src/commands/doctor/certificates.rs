@@ -154,7 +154,7 @@ impl TlsListener<'_> {
                      ssl.truststore.location."
                 }
                 false => {
-                    "Other nodes reject this certificate for the same reason; see docs/certificates.md."
+                    "Other nodes reject this certificate for the same reason; see docs/operate/certificates.md."
                 }
             };
             report.add_with_advice(

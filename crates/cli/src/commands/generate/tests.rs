@@ -37,7 +37,7 @@ fn each_alert_has_runbook_page() {
 
 #[test]
 fn alert_list_in_docs_is_up_to_date() {
-    let path = docs_dir().join("monitoring.md");
+    let path = docs_dir().join("operate/monitoring.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (head, _) = page.split_once("| alert | severity |").unwrap();
     let mut expected =
@@ -52,14 +52,14 @@ fn alert_list_in_docs_is_up_to_date() {
             duration => format!("`{expression}` for {duration}"),
         };
         expected +=
-            &format!("| [{name}](runbook/{name}.md) | {severity} | {text} | {condition} |\n");
+            &format!("| [{name}](../runbook/{name}.md) | {severity} | {text} | {condition} |\n");
     }
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &expected).unwrap();
     } else {
         assert!(
             page == expected,
-            "docs/monitoring.md is out of date; run with UPDATE_EXPECT=1 to regenerate it"
+            "docs/operate/monitoring.md is out of date; run with UPDATE_EXPECT=1 to regenerate it"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that every test named in docs/testing/evidence.md exists.
+//! Checks that every test named in docs/internals/testing/evidence.md exists.
 
 use std::path::Path;
 
@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 
 /// Each table's page, header row and minimum number of rows.
 const TABLES: [(&str, &str, usize); 2] = [
-    (include_str!("../../../../../docs/testing/evidence.md"), "| behaviour | test |", 32),
-    (include_str!("../../../../../docs/testing/evidence.md"), "| guarantee | test |", 15),
+    (include_str!("../../../../../docs/internals/testing/evidence.md"), "| behaviour | test |", 32),
+    (include_str!("../../../../../docs/internals/testing/evidence.md"), "| guarantee | test |", 15),
 ];
 const NOT_OFFERED: &str = "not offered yet";
 

@@ -1,4 +1,4 @@
-//! Tables in docs/compatibility.md that tests generate, with one row per library.
+//! Tables in docs/reference/compatibility.md that tests generate, with one row per library.
 
 use std::path::Path;
 
@@ -16,13 +16,14 @@ pub(crate) struct Table<'a> {
 impl Table<'_> {
     /// Compares a library's row with the results; `UPDATE_EXPECT=1` writes the row.
     pub(crate) fn check(&self, library: &str, cells: &[String]) -> Result<()> {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
+        let path =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/compatibility.md");
 
         // Other tests may be rewriting their rows.
         let lock = std::fs::File::open(&path)?;
         lock.lock()?;
 
-        let page = std::fs::read_to_string(&path).context("docs/compatibility.md")?;
+        let page = std::fs::read_to_string(&path).context("docs/reference/compatibility.md")?;
         let row = format!("| {library} | {} |", cells.join(" | "));
         let updated = self.with_row(&page, library, &row)?;
         if std::env::var_os("UPDATE_EXPECT").is_some() {
@@ -30,7 +31,7 @@ impl Table<'_> {
         }
         ensure!(
             page == updated,
-            "docs/compatibility.md is out of date (run with UPDATE_EXPECT=1 to rewrite it)\nactual row: {row}"
+            "docs/reference/compatibility.md is out of date (run with UPDATE_EXPECT=1 to rewrite it)\nactual row: {row}"
         );
         Ok(())
     }

@@ -1,5 +1,5 @@
 //! Copies records between topics while a client, a coordinator or a leader is killed, paused, restarted or isolated.
-//! Every record must arrive exactly once. Covers J07, J08 and J09 of the anomaly checklist in docs/testing/anomalies.md: a
+//! Every record must arrive exactly once. Covers J07, J08 and J09 of the anomaly checklist in docs/internals/testing/anomalies.md: a
 //! coordinator or leader fails during transactions, or two nodes both believe they are the coordinator.
 //!
 //! `OTTLA_MATRIX=all` runs every combination with 20,000 records each, and `OTTLA_MATRIX=Cut,Leader` the combinations

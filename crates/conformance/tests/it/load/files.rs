@@ -60,7 +60,7 @@ fn invalid_plans_are_explained_before_the_run() -> Result<()> {
 
 #[test]
 fn encoding_and_line_endings_do_not_change_a_plan() -> Result<()> {
-    let plan = include_str!("../../../../../docs/load/restart.yaml");
+    let plan = include_str!("../../../../../docs/develop/load/restart.yaml");
     let load = LoadFixture::new(UNUSED_ADDRESS, plan)?;
     let clean = load.run_expecting(0, "run plan.yaml --dry-run")?.stderr;
     let windows = format!("\u{feff}{}", plan.replace('\n', "\r\n"));

@@ -1,4 +1,4 @@
-//! Types the commands of `docs/migrating-from-kafka.md` against three Kafka brokers and three dedicated controllers with a
+//! Types the commands of `docs/operate/migrating-from-kafka.md` against three Kafka brokers and three dedicated controllers with a
 //! static quorum. The page's hooks run with stand-ins for `ssh`, `sudo`, `systemctl` and `docker`.
 
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +11,7 @@ use ottla_testkit::{NodeKind, Process, ottla_binary, run_with_timeout, wait_unti
 use super::nodes::{NodeProgram, TIMEOUT, UpgradeCluster, options};
 use super::operator::Operator;
 
-const PAGE: &str = include_str!("../../../../../docs/migrating-from-kafka.md");
+const PAGE: &str = include_str!("../../../../../docs/operate/migrating-from-kafka.md");
 const STAND_INS: [(&str, &str); 4] = [
     ("ssh", r#"[ -n "$1" ] && sh -c "$2""#),
     ("sudo", r#""$@""#),

@@ -47,7 +47,7 @@ pub(super) async fn watch_for_other_quorums(args: &MembershipArgs) {
             && (is_new || round % PROBES_PER_LOG_LINE == 0)
         {
             tracing::error!(
-                "{conflict}; see \"Several quorums with one cluster id\" in docs/quorum.md"
+                "{conflict}; see \"Several quorums with one cluster id\" in docs/operate/quorum.md"
             );
         }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
 
-/// An operation or a fault; docs/testing/simulation.md describes each.
+/// An operation or a fault; docs/internals/testing/simulation.md describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Feature {
     DirectoryMoves,
@@ -354,7 +354,7 @@ pub(super) fn parse(list: &str) -> Result<Features> {
         Feature::all().find(|feature| feature.name() == name).with_context(|| {
             let nearest = ottla_config::nearest(name, Feature::all().map(|feature| feature.name()));
             let hint = nearest.map_or_else(
-                || "see docs/testing/simulation.md".to_owned(),
+                || "see docs/internals/testing/simulation.md".to_owned(),
                 |it| format!("did you mean {it}?"),
             );
             format!("unknown operation or fault {name:?}; {hint}")
@@ -372,12 +372,12 @@ fn every_name_is_parsed_and_documented() {
     let all: Features = Feature::all().collect();
     assert_eq!(parse(&join(&all)).unwrap(), all);
     assert!(parse("kill,pouse").unwrap_err().to_string().ends_with("did you mean pause?"));
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testing/simulation.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/testing/simulation.md");
     let manual = std::fs::read_to_string(manual).unwrap();
     for name in Feature::all().map(Feature::name) {
         assert!(
             manual.contains(&format!("`{name}`")),
-            "docs/testing/simulation.md does not mention {name}"
+            "docs/internals/testing/simulation.md does not mention {name}"
         );
     }
 }

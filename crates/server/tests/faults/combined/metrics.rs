@@ -100,7 +100,7 @@ pub(super) fn ensure_healthy(plan: &Plan, pages: &[String]) -> Result<()> {
 
 #[test]
 fn every_checked_gauge_exists() {
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
     let manual = std::fs::read_to_string(manual).unwrap();
 
     for end in ZERO_GAUGES {

@@ -2,7 +2,7 @@
 //!
 //! A seed determines a [`plan`]; a [`run`] executes it while the [`workload`] reports to the [`checker`]. No scenario
 //! targets a particular bug. A seed reproduces the plan, and in a [`simulation`] also the timing.
-//! docs/testing/simulation.md describes the operations, faults and checks.
+//! docs/internals/testing/simulation.md describes the operations, faults and checks.
 
 mod alarms;
 mod batches;

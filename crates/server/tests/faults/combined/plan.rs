@@ -1,6 +1,6 @@
 //! Generates a run's random plan from its seed: operations, faults, cluster size, disks, topics and fault schedule.
 //!
-//! A plan combines only faults for which docs/guarantees.md promises that no committed record is lost.
+//! A plan combines only faults for which docs/concepts/guarantees.md promises that no committed record is lost.
 
 mod configs;
 mod selection;

@@ -1,4 +1,4 @@
-//! Fills a disk with a topic, then frees the space through Kafka's APIs only, as docs/full-disks.md describes.
+//! Fills a disk with a topic, then frees the space through Kafka's APIs only, as docs/operate/full-disks.md describes.
 //!
 //! The topic only takes up space; the checker does not track its records.
 

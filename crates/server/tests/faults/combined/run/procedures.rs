@@ -1,4 +1,4 @@
-//! The procedures of docs/quorum.md, docs/backup.md and docs/tiered-storage.md, on a cluster that has survived faults.
+//! The procedures of docs/operate/quorum.md, docs/operate/backup.md and docs/operate/tiered-storage.md, on a cluster that has survived faults.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -164,7 +164,7 @@ impl Run {
         self.recover().map(drop)
     }
 
-    /// "Recover one node" in docs/quorum.md.
+    /// "Recover one node" in docs/operate/quorum.md.
     fn start_without_metadata(&mut self, node: NodeId) -> Result<()> {
         let is_controller = self.context.plan.controller_ids().contains(&node);
         let needs_new_directory_id = is_controller && self.nodes.has_dynamic_quorum;
@@ -197,7 +197,7 @@ impl Run {
         Ok(())
     }
 
-    /// "Recover from a lost majority" in docs/quorum.md.
+    /// "Recover from a lost majority" in docs/operate/quorum.md.
     fn recover_quorum(&mut self, first_voter: NodeId, uses_backup: bool) -> Result<()> {
         let nodes = self.nodes.ids();
         self.nodes.kill(&nodes)?;
@@ -283,7 +283,7 @@ impl Run {
         Ok(())
     }
 
-    /// "Rebuild the metadata" in docs/tiered-storage.md. The copies that the leaders repeat leave orphans.
+    /// "Rebuild the metadata" in docs/operate/tiered-storage.md. The copies that the leaders repeat leave orphans.
     pub(super) fn rebuild_tier_metadata(&mut self) -> Result<()> {
         let context = self.context.clone();
         let brokers = context.members();
