@@ -102,11 +102,14 @@ fn move_leader_while_paused(cluster: &Cluster, topic: &str) -> Result<()> {
 
     let to = format!("{new_leader},{old_leader}");
     cluster.run_ottla(&["partition", "move", topic, "--to", &to], "")?;
+    wait_until("the new order of replicas", TIMEOUT, || {
+        cluster.partitions_via(address, topic).is_ok_and(|it| it[0].replicas[0] == new_leader)
+    })?;
 
     cluster.pause(old_leader)?;
     run_ottla_at(address, &["partition", "elect", topic], "")?;
     wait_until("the new leader to serve", TIMEOUT, || {
-        fetch(address, 16, id, -1).is_ok_and(|hint| hint.error.is_none())
+        fetch(address, 16, id, -1).is_ok_and(|hint| hint.error == Some(ErrorCode::None))
     })?;
     cluster.resume(old_leader)
 }
@@ -195,7 +198,10 @@ fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
     cluster.wait_in_sync("moves")?;
     let mut driver = Driver::start(cluster.bootstrap())?;
     let minute = "60000";
-    let config = json!({"acks": "all", "retry.backoff.ms": minute, "retry.backoff.max.ms": minute});
+    // With several requests in flight, a new batch can overtake a retry. The new leader rejects its sequence number,
+    // and the producer backs off.
+    let config = json!({"acks": "all", "retry.backoff.ms": minute, "retry.backoff.max.ms": minute,
+        "max.in.flight.requests.per.connection": "1"});
     driver.call(&json!({"do": "load.start", "load": "l", "topic": "moves", "partitions": 1, "per_second": 200, "config": config}))?;
     let wait_for_more = |driver: &mut Driver| {
         let goal = acknowledged_count(driver) + 400;
