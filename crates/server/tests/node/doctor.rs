@@ -218,3 +218,15 @@ fn detects_another_cluster_on_the_configured_port() {
     ];
     check_doctor("another cluster", &["--config", &file, "--override", &dirs], 10, &expected);
 }
+
+#[test]
+fn tls_client_is_told_that_the_listener_has_no_tls() {
+    let mut node = running_node(NodeOptions::default()).unwrap();
+    let client = ["-b", node.bootstrap(), "-X", "security.protocol=SSL", "--timeout", "2"];
+
+    check_doctor("TLS", &client, 10, &["does not use TLS, but this client does"]);
+
+    let health = run_ottla(&[&["cluster", "health"], &client[..]].concat()).unwrap();
+    assert!(health.stderr.contains("\nCheck that the listener uses TLS"), "{}", health.stderr);
+    node.stop().unwrap();
+}

@@ -68,12 +68,12 @@ impl Render for Health {
 pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
     let (observed, admin) = Box::pin(observe(admin)).await.map_err(|error| {
         let failure = Failure::from(&error);
-        if !error.is_connection_failure() {
+        if failure.exit == Exit::Denied || !error.is_connection_failure() {
             return failure;
         }
 
-        let hint = format!("{STARTING_HINT} {}", failure.hint.as_deref().unwrap_or_default());
-        failure.with_hint(hint.trim_end())
+        let hint = format!("{} {STARTING_HINT}", failure.hint.as_deref().unwrap_or_default());
+        failure.with_hint(hint.trim_start())
     })?;
     let Diagnosis { mut findings, mut unchecked } = diagnose(&observed);
 

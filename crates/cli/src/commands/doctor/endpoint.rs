@@ -1,6 +1,7 @@
 //! Identifies the process and protocol at an address that does not respond as a Kafka broker.
 //!
-//! The probes are a TLS ClientHello and an HTTP request for `/`. They are sent only after a Kafka request has failed.
+//! The probes are a TLS ClientHello, an HTTP request for `/` and, after a failed TLS handshake, an ApiVersions request.
+//! They are sent only after a Kafka request has failed.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -26,9 +27,12 @@ pub(super) async fn check(address: &HostPort, is_tls_failure: bool, report: &mut
     let local = is_local(&stream);
     drop(stream);
 
-    let service = identify(address).await;
+    let mut service = identify(address).await;
     if is_tls_failure && service == Service::Tls {
         return;
+    }
+    if is_tls_failure && service == Service::Closes && is_plaintext_broker(address).await {
+        service = Service::PlaintextBroker;
     }
 
     let (description, advice) = service.describe();
@@ -117,6 +121,7 @@ pub(super) async fn connect(address: &HostPort) -> Option<TcpStream> {
 #[derive(Debug, PartialEq, Eq)]
 enum Service {
     Tls,
+    PlaintextBroker,
     Http,
     /// Any other service that responds, with the start of its response.
     Other(String),
@@ -133,6 +138,10 @@ impl Service {
                 "uses TLS".to_owned(),
                 "Pass a file with security.protocol=SSL or SASL_SSL and the trust store via --command-config or \
                  OTTLA_CLIENT_CONFIG. If you already did, the broker rejects this client's certificate.",
+            ),
+            Self::PlaintextBroker => (
+                "does not use TLS, but this client does".to_owned(),
+                "Set security.protocol to PLAINTEXT or SASL_PLAINTEXT, or use the port of a TLS listener.",
             ),
             Self::Http => (
                 "is an HTTP server, not a Kafka broker".to_owned(),
@@ -169,6 +178,15 @@ async fn identify(address: &HostPort) -> Service {
             }
         }
     }
+}
+
+/// Whether an unencrypted ApiVersions request gets a response with its correlation id.
+async fn is_plaintext_broker(address: &HostPort) -> bool {
+    // The size, API key 18, version 0, correlation id 7 and a null client id.
+    const API_VERSIONS: &[u8] = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff";
+
+    let response = probe(address, API_VERSIONS).await;
+    matches!(response.as_deref(), Some([_, _, _, _, 0, 0, 0, 7, ..]))
 }
 
 /// Sends `request` and returns the first bytes of the response, or `None` on timeout.
