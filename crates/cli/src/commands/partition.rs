@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{ArgGroup, Args, Subcommand};
 use ottla_cli_support::pluralize;
 use ottla_client::{
-    Admin, ClusterMetadata, Election, PartitionMetadata, Reassignment, TopicMetadata,
+    Admin, ClientError, ClusterMetadata, Election, PartitionMetadata, Reassignment, TopicMetadata,
     TopicPartition,
 };
 use ottla_metadata::controller::BrokerMode;
@@ -127,8 +127,9 @@ struct PartitionRow {
     leader: Option<u32>,
     replicas: Vec<u32>,
     isr: Vec<u32>,
-    adding: Vec<u32>,
-    removing: Vec<u32>,
+    /// Like `removing`, `None` if the reassignments could not be listed.
+    adding: Option<Vec<u32>>,
+    removing: Option<Vec<u32>>,
     state: &'static str,
 }
 
@@ -137,14 +138,18 @@ impl TableRow for PartitionRow {
         &["topic", "partition", "leader", "replicas", "in sync", "adding", "removing", "state"];
 
     fn cells(&self) -> Vec<String> {
+        let format_if_known = |ids: &Option<Vec<u32>>| {
+            ids.as_ref().map_or_else(|| "?".to_owned(), |ids| format_list(ids))
+        };
+
         vec![
             self.topic.clone(),
             self.partition.to_string(),
             format_or_dash(self.leader),
             format_list(&self.replicas),
             format_list(&self.isr),
-            format_list(&self.adding),
-            format_list(&self.removing),
+            format_if_known(&self.adding),
+            format_if_known(&self.removing),
             self.state.to_owned(),
         ]
     }
@@ -156,20 +161,25 @@ async fn list_partitions(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let metadata = admin.client().metadata(None, false).await?;
-    let moving = fetch_reassignments(admin).await?;
+    let topics = select_topics(&metadata, &args.topics)?;
+    let reassignments = match fetch_reassignments(admin).await {
+        Err(error) if args.moving => return Err(error.into()),
+        listed => listed,
+    };
 
     let mut rows = Vec::new();
-    for topic in select_topics(&metadata, &args.topics)? {
+    for topic in topics {
         for partition in &topic.partitions {
             let topic_partition = TopicPartition::new(topic.name.as_str(), partition.index);
-            let moving = moving.get(&topic_partition);
+            let moving = reassignments.as_ref().ok().and_then(|all| all.get(&topic_partition));
             let healthy = is_healthy(partition, moving);
             if (args.unhealthy && healthy) || (args.moving && moving.is_none()) {
                 continue;
             }
 
             let reassignment_ids = |ids: fn(&Reassignment) -> &Vec<NodeId>| {
-                moving.map(|moving| raw_ids(ids(moving))).unwrap_or_default()
+                let ids = moving.map(|moving| raw_ids(ids(moving))).unwrap_or_default();
+                reassignments.is_ok().then_some(ids)
             };
             rows.push(PartitionRow {
                 topic: topic.name.clone(),
@@ -187,6 +197,18 @@ async fn list_partitions(
                 },
             });
         }
+    }
+
+    // The rows are useful during an outage, but the command fails, so that no script takes them for the current state.
+    if let Err(error) = reassignments {
+        if !rows.is_empty() {
+            terminal.print_rows(rows, "")?;
+            terminal.warn(
+                "this is one broker's last known state, without reassignments; `ottla cluster health` shows whether \
+                 the leaders respond",
+            );
+        }
+        return Err(error.into());
     }
 
     let if_empty = match (args.unhealthy, args.moving) {
@@ -214,9 +236,9 @@ pub(crate) fn is_healthy(partition: &PartitionMetadata, moving: Option<&Reassign
 /// Ongoing reassignments by partition; empty if the broker does not support listing them.
 pub(crate) async fn fetch_reassignments(
     admin: &Admin,
-) -> Result<BTreeMap<TopicPartition, Reassignment>, ottla_client::ClientError> {
+) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
     let moving = match admin.list_reassignments(None).await {
-        Err(ottla_client::ClientError::Unsupported { .. }) => Vec::new(),
+        Err(ClientError::Unsupported { .. }) => Vec::new(),
         other => other?,
     };
     Ok(moving.into_iter().map(|moving| (moving.partition.clone(), moving)).collect())

@@ -17,6 +17,7 @@ use super::report_failures;
 use super::tier::protect_metadata_topic;
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
+use crate::diagnosis::CAPPED_MIN_ISR_ADVICE;
 use crate::exit::{Exit, Failure};
 use crate::output::{Render, TableRow, Text, format_list, format_or_dash};
 use crate::suggest::{is_missing, with_topic_suggestion};
@@ -417,12 +418,36 @@ async fn create(admin: &Admin, args: &CreateArgs, terminal: Terminal) -> Result<
         });
     }
 
+    for topic in &created {
+        if let Some(replicas) = topic.replication_factor {
+            warn_if_min_isr_is_capped(&topic.name, replicas.into(), &args.configs, terminal);
+        }
+    }
+
     let new = created.iter().filter(|it| it.id.is_some()).map(|it| it.name.as_str());
     wait_until_listed(admin, new.collect(), terminal).await;
     if !created.is_empty() {
         terminal.print(&created)?;
     }
     Ok(report_failures(terminal, topics.len(), failures))
+}
+
+fn warn_if_min_isr_is_capped(
+    topic: &str,
+    replicas: usize,
+    configs: &[(String, String)],
+    terminal: Terminal,
+) {
+    let given = configs.iter().rfind(|(key, _)| key == "min.insync.replicas");
+
+    if let Some(min) = given.and_then(|(_, value)| value.trim().parse::<usize>().ok())
+        && min > replicas
+    {
+        terminal.warn(format!(
+            "topic {topic} has min.insync.replicas={min}, but {}. {CAPPED_MIN_ISR_ADVICE}",
+            pluralize(replicas, "replica")
+        ));
+    }
 }
 
 /// Waits until a broker reports the new topics, so that the next command finds them. That takes seconds if the broker
@@ -461,7 +486,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
             "nothing to alter: specify --partitions, --config or --delete-config",
         ));
     }
-    require_topic(admin, &args.topic).await?;
+    let topic = require_topic(admin, &args.topic).await?;
     let removes_records = |it: &ConfigAlteration| {
         (it.name.starts_with("retention.") || it.name == "cleanup.policy")
             && !matches!(it.value.as_deref(), Some("-1" | "delete"))
@@ -492,6 +517,10 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
             args.topic,
             pluralize(changes.len(), "config")
         ));
+    }
+
+    if let Some(replicas) = topic.partitions.iter().map(|it| it.replicas.len()).min() {
+        warn_if_min_isr_is_capped(&args.topic, replicas, &args.configs, terminal);
     }
     Ok(Exit::Ok)
 }

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, ConfigResource, QuorumDescription, ResourceType};
+use ottla_client::{Admin, ConfigResource, QuorumDescription, ResourceType, TopicMetadata};
 use ottla_planner::{Broker, Cluster, Goal, Liveness, Plan};
 use ottla_types::NodeId;
 
+use super::observations::Observed;
+use super::observe::fetch_min_isr;
 use super::{Finding, Gap, Observations, Severity, Unchecked, check, mixed};
 use crate::commands::reassignment::snapshot;
 
@@ -16,6 +18,10 @@ use crate::commands::reassignment::snapshot;
 const CHANGE_DIVISOR: u64 = 5;
 const COUNT_CHANGE_MIN: u64 = 2;
 const BYTES_CHANGE_MIN: u64 = 16 << 20;
+
+pub(crate) const CAPPED_MIN_ISR_ADVICE: &str = "The replication factor is the effective minimum, so acks=all writes fewer \
+    copies than configured. Add replicas with `ottla partition move TOPIC --replication-factor N`, or lower \
+    min.insync.replicas.";
 
 /// Returns the advisories, and the reason if some could not be checked.
 pub(crate) async fn fetch_advisories(
@@ -34,6 +40,13 @@ pub(crate) async fn fetch_advisories(
     let mut found = Vec::from_iter(check_voters(quorum));
     found.extend(mixed);
     found.extend(check_strays(admin, &runs_ottla).await);
+
+    // Each denied topic would be a line in the audit log, and such a user is likely to be denied on many.
+    if observed.brokers.iter().any(|it| it.configs.is_ok()) {
+        let topics = Vec::from_iter(observed.metadata.topics.iter().filter(|it| !it.internal));
+        let names = Vec::from_iter(topics.iter().map(|it| it.name.as_str()));
+        found.extend(check_min_isr(&topics, &fetch_min_isr(admin, &names).await));
+    }
 
     let mut cluster = match snapshot::fetch_assignments(admin).await {
         Ok(cluster) => cluster,
@@ -61,6 +74,32 @@ fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
         Finding::new((check::QUORUM, "single_voter"), Severity::Warning, detail, advice)
             .affecting([voter.id]),
     )
+}
+
+/// Brokers cap `min.insync.replicas` at the replication factor, so such a topic accepts writes with fewer copies than
+/// its config asks for.
+fn check_min_isr(
+    topics: &[&TopicMetadata],
+    min_isr: &BTreeMap<String, Observed<usize>>,
+) -> Option<Finding> {
+    let is_capped = |topic: &TopicMetadata| {
+        let Some(Ok(min)) = min_isr.get(&topic.name) else { return false };
+        topic.partitions.iter().any(|it| it.replicas.len() < *min)
+    };
+    let capped = topics.iter().filter(|topic| is_capped(topic));
+    let capped = BTreeSet::from_iter(capped.map(|topic| &topic.name));
+    if capped.is_empty() {
+        return None;
+    }
+
+    let count = pluralize(capped.len(), "topic");
+    let finding = Finding::new(
+        (check::PARTITIONS, "min_isr_above_replication_factor"),
+        Severity::Warning,
+        format!("{count} with min.insync.replicas above the replication factor"),
+        CAPPED_MIN_ISR_ADVICE,
+    );
+    Some(finding.affecting(capped))
 }
 
 /// Asks the brokers that run Ottla. One that does not respond in time is left out.

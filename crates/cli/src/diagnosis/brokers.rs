@@ -6,13 +6,13 @@ use ottla_client::PartitionMetadata;
 use ottla_metadata::controller::BrokerMode;
 use ottla_types::NodeId;
 
-use super::finding::{format_nodes, format_subject};
+use super::finding::{abbreviate_list, format_nodes, format_subject};
 use super::observations::BrokerObservation;
 use super::{Causes, Contact, Finding, Observations, QuorumState, Severity, check};
 use crate::commands::reassignment::snapshot;
 
 const FENCED: (&str, &str) = (check::BROKERS, "fenced_brokers");
-const UNREACHABLE: (&str, &str) = (check::ADVERTISED_LISTENER, "unreachable_brokers");
+const UNREACHABLE: (&str, &str) = (check::BROKERS, "unreachable_brokers");
 const WRONG_ADDRESS: (&str, &str) = (check::ADVERTISED_LISTENER, "wrong_advertised_listener");
 
 const ADDRESS_ADVICE: &str =
@@ -108,6 +108,11 @@ fn check_fenced(observed: &Observations, causes: &mut Causes) {
     }
 }
 
+/// Applies advice that is worded for one broker to all of `ids`.
+fn for_each(ids: &BTreeSet<NodeId>, advice: &str) -> String {
+    if ids.len() == 1 { advice.to_owned() } else { format!("For each of them: {advice}") }
+}
+
 fn advice_for_stopped(observed: &Observations, ids: &BTreeSet<NodeId>) -> String {
     let mut by_advice = BTreeMap::<&str, BTreeSet<NodeId>>::new();
     for id in ids {
@@ -115,7 +120,7 @@ fn advice_for_stopped(observed: &Observations, ids: &BTreeSet<NodeId>) -> String
     }
 
     let sentences = by_advice.iter().map(|(advice, ids)| match by_advice.len() {
-        1 => (*advice).to_owned(),
+        1 => for_each(ids, advice),
         _ => format!("For {}: {advice}", format_nodes("broker", ids)),
     });
     Vec::from_iter(sentences).join(" ")
@@ -177,7 +182,10 @@ fn check_unregistered(observed: &Observations, causes: &mut Causes) {
         (check::BROKERS, "missing_brokers"),
         Severity::Warning,
         format!("{} down or unregistered", format_subject("broker", &ids)),
-        "Start the broker. If it is permanently lost, reassign its replicas with `ottla partition move`.",
+        for_each(
+            &ids,
+            "Start the broker. If it is permanently lost, reassign its replicas with `ottla partition move`.",
+        ),
     );
     causes.add_cause(finding.naming(&ids), ids);
 }
@@ -227,7 +235,7 @@ fn check_address(BrokerObservation { node, contact, .. }: &BrokerObservation) ->
 /// Finds the brokers that the metadata lists as live, but that do not respond.
 fn check_unreachable(observed: &Observations, causes: &mut Causes) {
     let mut ids = BTreeSet::new();
-    let mut example = None;
+    let mut attempts = Vec::new();
 
     for broker in observed.brokers.iter().filter(|it| !it.node.fenced) {
         let reason = match &broker.contact {
@@ -242,9 +250,12 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
         };
 
         ids.insert(broker.node.id);
-        example.get_or_insert_with(|| format!("{}: {reason}", broker.node.address));
+        attempts.push(format!("{}: {reason}", broker.node.address));
     }
-    let Some(example) = example else { return };
+    if ids.is_empty() {
+        return;
+    }
+    let attempts = abbreviate_list(&attempts);
 
     // Without a serving broker, the bootstrap broker is among them, and it has just responded at another address.
     let is_address_wrong = ids.is_subset(&observed.still_fetching)
@@ -252,7 +263,7 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
     let subject = format_subject("broker", &ids);
 
     let finding = if is_address_wrong {
-        let detail = format!("{subject} not reachable at the advertised address ({example})");
+        let detail = format!("{subject} not reachable at the advertised address ({attempts})");
         let mut brokers = observed.brokers.iter().filter(|it| ids.contains(&it.node.id));
         let may_listen = brokers.any(|it| matches!(it.contact, Contact::Silent | Contact::Closes));
 
@@ -277,8 +288,8 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
                  advertised.listeners can be reached from this machine."
             }
         };
-        let detail = format!("{subject} down or unreachable ({example})");
-        Finding::new(UNREACHABLE, Severity::Failed, detail, advice)
+        let detail = format!("{subject} down or unreachable ({attempts})");
+        Finding::new(UNREACHABLE, Severity::Failed, detail, for_each(&ids, advice))
     };
 
     // A wrong address explains no fault within the cluster.

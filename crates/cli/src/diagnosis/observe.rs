@@ -26,7 +26,7 @@ const SECOND_OPINION_DELAY: Duration = Duration::from_secs(1);
 /// A running node fetches the metadata at least twice in this time.
 const METADATA_FETCH_INTERVAL: Duration = Duration::from_millis(1_200);
 /// Several times as long as an election takes.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 const SECOND_OPINIONS_MAX: usize = 4;
 const TOPICS_PER_REQUEST: usize = 1_000;
 /// Each topic takes a request. For any others, the advice is based on the ISR alone.
@@ -69,11 +69,12 @@ async fn observe_brokers(admin: &Admin) -> Result<Observations, ClientError> {
         .iter()
         .any(|it| it.name == "share.version" && it.finalized.is_some_and(|it| it > 0));
     let no_controller = Gap::not_ready("there is no active controller");
+    let under_replicated = topics_with(&metadata, |it| it.isr.len() < it.replicas.len());
 
     let mut observed = Observations {
         // The defaults only refine the advice.
         defaults: snapshot::fetch_defaults(admin).await.unwrap_or_default(),
-        min_isr: fetch_min_isr(admin, &metadata).await,
+        min_isr: fetch_min_isr(admin, &under_replicated).await,
         eligible: fetch_eligible_replicas(admin, &metadata).await,
         hidden_topics: BTreeSet::new(),
         still_fetching: BTreeSet::new(),
@@ -107,13 +108,12 @@ fn topics_with(metadata: &ClusterMetadata, predicate: fn(&PartitionMetadata) -> 
     topics.map(|topic| topic.name.as_str()).collect()
 }
 
-async fn fetch_min_isr(
+pub(super) async fn fetch_min_isr(
     admin: &Admin,
-    metadata: &ClusterMetadata,
+    names: &[&str],
 ) -> BTreeMap<String, Observed<usize>> {
     const PERMISSION: &str = "DescribeConfigs on the topic";
 
-    let names = topics_with(metadata, |it| it.isr.len() < it.replicas.len());
     let resource = |name: &&str| DescribeConfigsResource {
         resource_type: ResourceType::Topic.code(),
         resource_name: Str::from(*name),
@@ -199,7 +199,8 @@ async fn describe_quorum(admin: &Admin) -> QuorumState {
         [ErrorCode::RequestTimedOut, ErrorCode::NotLeaderOrFollower, ErrorCode::NotController];
 
     let sent_at = SystemTime::now();
-    let described = tokio::time::timeout(QUORUM_TIMEOUT, Box::pin(admin.describe_quorum())).await;
+    let described =
+        tokio::time::timeout(CONTROLLER_TIMEOUT, Box::pin(admin.describe_quorum())).await;
     let timed_out = || Err(ClientError::TimedOut { what: String::new(), last: None });
 
     match described.unwrap_or_else(|_| timed_out()) {

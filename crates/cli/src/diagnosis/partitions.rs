@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_cli_support::pluralize;
-use ottla_client::{PartitionMetadata, Reassignment, TopicPartition};
+use ottla_client::{PartitionMetadata, Reassignment, TopicMetadata, TopicPartition};
 use ottla_types::NodeId;
 
 use super::finding::format_nodes;
@@ -13,6 +13,8 @@ use crate::commands::partition::is_healthy;
 type Partition<'a> = (TopicPartition, &'a PartitionMetadata);
 
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
+    check_unreachable_leaders(observed, causes);
+
     for (cause, partitions) in unhealthy_by_cause(observed, causes) {
         let findings = [
             check_offline(observed, &partitions),
@@ -42,16 +44,50 @@ pub(super) fn gap(observed: &Observations) -> Option<Gap> {
     Some(Gap { reason: gap.reason, detail })
 }
 
-/// The unhealthy partitions, by the index of their cause. Users' topics come before internal ones.
+/// Users' topics come before internal ones.
+fn sorted_topics(observed: &Observations) -> Vec<&TopicMetadata> {
+    let mut topics = Vec::from_iter(&observed.metadata.topics);
+    topics.sort_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
+    topics
+}
+
+/// Finds the partitions that the metadata lists as led by a broker that seems to be down. That lasts until the
+/// controller fences the broker, and indefinitely if there is no controller.
+fn check_unreachable_leaders(observed: &Observations, causes: &mut Causes) {
+    let unreachable = observed.brokers.iter().filter(|it| !it.node.fenced && !it.is_serving());
+    let down = Vec::from_iter(
+        unreachable.map(|broker| broker.node.id).filter(|id| causes.find(&[*id]).is_some()),
+    );
+
+    let mut led = Vec::new();
+    for topic in sorted_topics(observed) {
+        for partition in &topic.partitions {
+            if partition.leader.is_some_and(|leader| down.contains(&leader)) {
+                led.push(TopicPartition::new(topic.name.as_str(), partition.index));
+            }
+        }
+    }
+    if led.is_empty() {
+        return;
+    }
+
+    let finding = Finding::new(
+        (check::PARTITIONS, "unreachable_leaders"),
+        Severity::Failed,
+        format!("{} whose leader does not respond", pluralize(led.len(), "partition")),
+        "They cannot be read or written until that broker is back, or the active controller has elected another leader.",
+    );
+    causes.add(causes.find(&down), finding.affecting(led));
+}
+
+/// The unhealthy partitions, by the index of their cause.
 fn unhealthy_by_cause<'a>(
     observed: &'a Observations,
     causes: &Causes,
 ) -> BTreeMap<Option<usize>, Vec<Partition<'a>>> {
-    let mut topics = Vec::from_iter(&observed.metadata.topics);
-    topics.sort_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
     let mut by_cause = BTreeMap::<_, Vec<_>>::new();
 
-    for topic in topics {
+    for topic in sorted_topics(observed) {
         for partition in topic.partitions.iter().filter(|it| !is_healthy(it, None)) {
             let name = TopicPartition::new(topic.name.as_str(), partition.index);
             let moving = observed.reassignments.as_ref().ok().and_then(|all| all.get(&name));

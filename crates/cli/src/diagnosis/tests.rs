@@ -235,7 +235,8 @@ fn unrelated_faults_are_separate_and_failures_come_first() {
 
 #[test]
 fn lost_quorum_is_attributed_to_stopped_brokers_only_on_combined_nodes() {
-    const DOWN: &str = "Failed: brokers 2, 3 are down or unreachable (b2:9092: connection refused)";
+    const DOWN: &str = "Failed: brokers 2, 3 are down or unreachable (b2:9092: connection refused, b3:9092: connection \
+        refused)";
 
     for (roles, expected) in [
         ("broker,controller", "- no active controller: no leader"),
@@ -252,11 +253,38 @@ fn lost_quorum_is_attributed_to_stopped_brokers_only_on_combined_nodes() {
 }
 
 #[test]
+fn partitions_of_an_unfenced_leader_are_named_unless_only_its_address_is_wrong() {
+    let lost_quorum = |it: &mut Observations| {
+        it.add_topic("led-by-1", &[1, 2, 3], &[1, 2, 3]);
+        it.add_topic("led-by-2", &[2, 3, 1], &[2, 3, 1]);
+        it.lose_contact(2, Contact::Refused);
+        it.quorum = QuorumState::Leaderless("no leader".to_owned());
+    };
+    let expected = [
+        "Failed: broker 2 is down or unreachable (b2:9092: connection refused)",
+        "- no active controller: no leader",
+        "- 1 partition whose leader does not respond: led-by-2-0",
+    ];
+    check(3, lost_quorum, &expected);
+    assert!(advice(lost_quorum, "no_controller").contains("Writes with acks=all stall"));
+
+    let wrong_address = |it: &mut Observations| {
+        it.add_topic("led-by-2", &[2, 3, 1], &[2, 3, 1]);
+        it.lose_contact(2, Contact::Refused);
+        it.still_fetching.insert(NodeId(2));
+    };
+    let expected =
+        "Failed: broker 2 is not reachable at the advertised address (b2:9092: connection refused)";
+    check(3, wrong_address, &[expected]);
+}
+
+#[test]
 fn wrong_advertised_addresses_are_named() {
     let everywhere =
         |it: &mut Observations| (1..=3).for_each(|id| it.lose_contact(id, Contact::Silent));
     let expected = [
-        "Failed: brokers 1, 2, 3 are not reachable at the advertised address (b1:9092: timed out)",
+        "Failed: brokers 1, 2, 3 are not reachable at the advertised address (b1:9092: timed out, b2:9092: timed out, \
+         b3:9092: timed out)",
         "NotReady: internal topics",
         "NotReady: log directories",
     ];

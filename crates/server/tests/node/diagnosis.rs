@@ -198,6 +198,55 @@ fn restricted_user_gets_no_false_alarm_and_wrong_credentials_are_named() -> Resu
         let causes = causes(&report(node.bootstrap(), &command)?)?;
         ensure!(matches!(&causes[..], [only] if only.contains(expected)), "{causes:?}");
     }
+
+    let denied =
+        run_line(node.bootstrap(), &format!("{} cluster health", user("ada", "wrong")), "")?;
+    ensure!(denied.code == Some(5) && !denied.stderr.contains("joined"), "{}", denied.stderr);
+    Ok(())
+}
+
+#[test]
+fn lost_quorum_still_shows_the_partitions_and_names_those_without_a_working_leader() -> Result<()> {
+    simulated!();
+    binary();
+    let cluster = Cluster::start(3, &[])?;
+    cluster.run_ottla(&["topic", "create", "t", "--partitions", "3"], "")?;
+
+    // Paused, because the controller would fence a killed broker before the second fault.
+    cluster.inject_fault("/pause/2")?;
+    cluster.inject_fault("/pause/3")?;
+    let brokers = cluster.bootstrap_of(1);
+
+    let health = report(brokers, "cluster health")?;
+    let findings = health["findings"].as_array().context("no findings")?;
+    let leaders = findings.iter().find(|it| it["problem"] == "unreachable_leaders");
+    ensure!(leaders.is_some_and(|it| it["cause"] == "unreachable_brokers"), "{health}");
+
+    let listed = run_line(brokers, "partition list t --json --timeout 3", "")?;
+    let rows: Vec<Value> = serde_json::from_str(&listed.stdout).context(listed.stderr)?;
+    ensure!(listed.code == Some(4) && rows.len() == 3 && rows[0]["adding"].is_null(), "{rows:?}");
+    Ok(())
+}
+
+#[test]
+fn min_isr_above_the_replication_factor_is_an_advisory() -> Result<()> {
+    let node = running_node(NodeOptions::default())?;
+
+    for (command, is_capped) in [
+        ("topic create t --config min.insync.replicas=2", true),
+        ("topic alter t --config min.insync.replicas=1", false),
+        ("topic alter t --config min.insync.replicas=3", true),
+    ] {
+        let output = run_line(node.bootstrap(), command, "")?;
+        ensure!(output.stderr.contains("but 1 replica") == is_capped, "{}", output.stderr);
+
+        wait_until(command, TIMEOUT, || {
+            report(node.bootstrap(), "cluster health").is_ok_and(|health| {
+                let advisories = health["advisories"].to_string();
+                health["healthy"] == true && advisories.contains("min_isr_above") == is_capped
+            })
+        })?;
+    }
     Ok(())
 }
 

@@ -227,6 +227,7 @@ fn tls_client_is_told_that_the_listener_has_no_tls() {
     check_doctor("TLS", &client, 10, &["does not use TLS, but this client does"]);
 
     let health = run_ottla(&[&["cluster", "health"], &client[..]].concat()).unwrap();
-    assert!(health.stderr.contains("\nCheck that the listener uses TLS"), "{}", health.stderr);
+    assert!(health.stderr.contains("does not use TLS, but this client does"), "{}", health.stderr);
+    assert!(!health.stderr.contains("joined the cluster"), "{}", health.stderr);
     node.stop().unwrap();
 }

@@ -1,9 +1,10 @@
 //! `ottla cluster health`: prints the [diagnosis](crate::diagnosis) of a cluster, and advice on how it is set up.
 
 use ottla_cli_support::pluralize;
-use ottla_client::Admin;
+use ottla_client::{Admin, ClientError};
 use serde::Serialize;
 
+use crate::diagnosis::service::explain_protocol_mismatch;
 use crate::diagnosis::{
     Diagnosis, Finding, NO_SHARE_GROUPS, Severity, Unchecked, diagnose, fetch_advisories, observe,
 };
@@ -66,15 +67,10 @@ impl Render for Health {
 }
 
 pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
-    let (observed, admin) = Box::pin(observe(admin)).await.map_err(|error| {
-        let failure = Failure::from(&error);
-        if failure.exit == Exit::Denied || !error.is_connection_failure() {
-            return failure;
-        }
-
-        let hint = format!("{} {STARTING_HINT}", failure.hint.as_deref().unwrap_or_default());
-        failure.with_hint(hint.trim_start())
-    })?;
+    let (observed, admin) = match Box::pin(observe(admin)).await {
+        Ok(observed) => observed,
+        Err(error) => return Err(explain_error(&error).await),
+    };
     let Diagnosis { mut findings, mut unchecked } = diagnose(&observed);
 
     // Configs from Kafka 3 have no keys for share groups. On one or two brokers, a rolling restart that waits for
@@ -101,4 +97,18 @@ pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failu
     })?;
 
     Ok(if healthy { Exit::Ok } else { Exit::Unhealthy })
+}
+
+/// Explains why no broker has returned the cluster's metadata.
+async fn explain_error(error: &ClientError) -> Failure {
+    let failure = Failure::from(error);
+    if failure.exit == Exit::Denied || !error.is_connection_failure() {
+        return failure;
+    }
+    if let Some(mismatch) = explain_protocol_mismatch(error).await {
+        return mismatch;
+    }
+
+    let hint = format!("{} {STARTING_HINT}", failure.hint.as_deref().unwrap_or_default());
+    failure.with_hint(hint.trim_start())
 }

@@ -1,12 +1,12 @@
 //! Checks the bootstrap addresses, and finds out why a client cannot use them.
 
 use ottla_client::{Admin, ClientError, Connection};
-use ottla_net::ConnectError;
 use ottla_protocol::SaslHandshakeRequest;
 use ottla_types::ErrorCode;
 
 use super::node::LocalNode;
 use super::{Report, Verdict, endpoint, machine, readiness};
+use crate::diagnosis::service::is_tls_failure;
 use crate::exit::{Exit, Failure};
 
 /// Connects to a bootstrap address, and returns its port. Otherwise adds findings, with the cause first.
@@ -65,13 +65,6 @@ async fn explain_connection_error(
         && !is_running
     {
         node.check_ports(report);
-    }
-}
-
-fn is_tls_failure(error: &ClientError) -> bool {
-    match error {
-        ClientError::NoBroker { tried } => tried.iter().any(|(_, error)| is_tls_failure(error)),
-        other => matches!(other, ClientError::Connect(ConnectError::Insecure { .. })),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reports the diagnosis of a cluster, and the checks that it has passed.
 
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, ClusterMetadata};
+use ottla_client::Admin;
 
 use super::node::LocalNode;
 use super::{Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions};
@@ -31,7 +31,7 @@ pub(super) async fn check(
              quorum has a leader.",
         );
     }
-    check_cluster_id(port, &observed.metadata, local, report);
+    check_cluster_id(port, &observed, local, report);
 
     // Before the diagnosis, which sees only the timeout that follows from it.
     for broker in observed.brokers.iter().filter(|it| it.contact == Contact::Silent) {
@@ -70,16 +70,15 @@ pub(super) async fn check(
 
 fn check_cluster_id(
     port: u16,
-    metadata: &ClusterMetadata,
+    observed: &Observations,
     local: Option<&LocalNode>,
     report: &mut Report,
 ) {
-    let id = metadata.cluster_id.as_deref().unwrap_or("unknown");
-    let brokers = metadata.brokers.len();
-    let topics = metadata.topics.len();
-    let detail =
-        format!("cluster {id}, {}, {}", pluralize(brokers, "broker"), pluralize(topics, "topic"));
-    report.add("metadata", Verdict::Ok, detail);
+    let id = observed.metadata.cluster_id.as_deref().unwrap_or("unknown");
+    let brokers = pluralize(observed.brokers.len(), "broker");
+    let topics = pluralize(observed.metadata.topics.len(), "topic");
+    report.add("metadata", Verdict::Ok, format!("cluster {id}, {brokers}, {topics}"));
+
     let local_id = local.and_then(|local| local.cluster_id.as_deref());
     if let Some(local_id) = local_id.filter(|local_id| *local_id != id) {
         report.add_with_advice(

@@ -6,7 +6,13 @@ import { href } from "./router";
 import type { HealthFinding } from "./types";
 
 const AFFECTED_MAX = 8;
-const PARTITION_PROBLEMS = ["offline_partitions", "under_min_isr", "under_replicated", "stuck_reassignments"];
+const PARTITION_PROBLEMS = [
+  "offline_partitions",
+  "unreachable_leaders",
+  "under_min_isr",
+  "under_replicated",
+  "stuck_reassignments",
+];
 
 /** One finding for each cause, with the symptoms that follow it. */
 export function groupByCause(all: HealthFinding[]): Finding[] {
