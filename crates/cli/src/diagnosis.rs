@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use ottla_types::NodeId;
 
-pub(crate) use advisories::{CAPPED_MIN_ISR_ADVICE, fetch_advisories};
+pub(crate) use advisories::{CAPPED_MIN_ISR_ADVICE, fetch_advisories, find_capped_min_isr};
 pub(crate) use finding::{Finding, Gap, GapKind, Severity, Unchecked, abbreviate_list, check};
 pub(crate) use internal_topics::NO_SHARE_GROUPS;
 pub(crate) use mixed::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};

@@ -12,7 +12,7 @@ use ottla_auth::{
 use ottla_codec::Str;
 use ottla_net::InvalidUrl;
 use ottla_protocol::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use ottla_types::Secret;
+use ottla_types::{ErrorCode, Secret};
 
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
@@ -210,6 +210,13 @@ pub(crate) async fn authenticate(
     let mechanism = Str::from_static(login.mechanism());
     let response = connection.send(&SaslHandshakeRequest { mechanism }).await?;
     let describe_mechanisms = || {
+        // Only a listener without SASL rejects the first handshake of a connection in this way.
+        if response.error_code == ErrorCode::IllegalSaslState.code()
+            && response.mechanisms.is_empty()
+        {
+            return format!("{}: the listener does not use SASL, but this client does", what());
+        }
+
         let names: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
         format!("{}: the broker supports {}, not {}", what(), names.join(", "), login.mechanism())
     };

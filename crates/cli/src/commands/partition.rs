@@ -160,12 +160,16 @@ async fn list_partitions(
     args: &ListArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let metadata = admin.client().metadata(None, false).await?;
-    let topics = select_topics(&metadata, &args.topics)?;
+    // Fails at once, and with the cause, if no broker can be used.
+    admin.client().metadata(Some(&[]), false).await?;
+
+    // This request makes the client leave a broker that is cut off from the controller, and so has stale metadata.
     let reassignments = match fetch_reassignments(admin).await {
         Err(error) if args.moving => return Err(error.into()),
         listed => listed,
     };
+    let metadata = admin.client().metadata(None, false).await?;
+    let topics = select_topics(&metadata, &args.topics)?;
 
     let mut rows = Vec::new();
     for topic in topics {

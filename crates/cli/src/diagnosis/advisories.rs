@@ -40,13 +40,7 @@ pub(crate) async fn fetch_advisories(
     let mut found = Vec::from_iter(check_voters(quorum));
     found.extend(mixed);
     found.extend(check_strays(admin, &runs_ottla).await);
-
-    // Each denied topic would be a line in the audit log, and such a user is likely to be denied on many.
-    if observed.brokers.iter().any(|it| it.configs.is_ok()) {
-        let topics = Vec::from_iter(observed.metadata.topics.iter().filter(|it| !it.internal));
-        let names = Vec::from_iter(topics.iter().map(|it| it.name.as_str()));
-        found.extend(check_min_isr(&topics, &fetch_min_isr(admin, &names).await));
-    }
+    found.extend(find_capped_min_isr(admin, observed).await);
 
     let mut cluster = match snapshot::fetch_assignments(admin).await {
         Ok(cluster) => cluster,
@@ -74,6 +68,18 @@ fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
         Finding::new((check::QUORUM, "single_voter"), Severity::Warning, detail, advice)
             .affecting([voter.id]),
     )
+}
+
+/// Finds the topics whose `min.insync.replicas` exceeds their replication factor.
+pub(crate) async fn find_capped_min_isr(admin: &Admin, observed: &Observations) -> Option<Finding> {
+    // Each denied topic would be a line in the audit log, and such a user is likely to be denied on many.
+    if observed.brokers.iter().all(|it| it.configs.is_err()) {
+        return None;
+    }
+
+    let topics = Vec::from_iter(observed.metadata.topics.iter().filter(|it| !it.internal));
+    let names = Vec::from_iter(topics.iter().map(|it| it.name.as_str()));
+    check_min_isr(&topics, &fetch_min_isr(admin, &names).await)
 }
 
 /// Brokers cap `min.insync.replicas` at the replication factor, so such a topic accepts writes with fewer copies than

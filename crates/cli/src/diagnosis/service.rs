@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
-use ottla_client::{ClientError, HostPort};
+use ottla_client::{Admin, ClientError, Connection, HostPort};
 use ottla_net::{CallError, ConnectError};
+use ottla_protocol::SaslHandshakeRequest;
+use ottla_types::ErrorCode;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -29,6 +31,30 @@ pub(crate) async fn explain_protocol_mismatch(error: &ClientError) -> Option<Fai
     let mut failure = Failure::from(error).with_hint(advice);
     failure.message = format!("{address} {description}: {}", failure.message);
     Some(failure)
+}
+
+/// Names the cause if a broker has responded to ApiVersions, but returns no metadata without authentication.
+pub(crate) async fn explain_missing_sasl(admin: &Admin, error: &ClientError) -> Option<Failure> {
+    let mechanisms = required_mechanisms(admin).await?.join(" or ");
+    let message = format!("the listener requires SASL authentication with {mechanisms}");
+    let hint = "Pass a client config with security.protocol, sasl.mechanism and the credentials (--command-config).";
+
+    Some(Failure::new(Failure::from(error).exit, message).with_hint(hint))
+}
+
+/// The listener's SASL mechanisms, if it has any and this client does not authenticate.
+async fn required_mechanisms(admin: &Admin) -> Option<Vec<String>> {
+    let options = &admin.client().options().connection;
+    if options.login.is_some() {
+        return None;
+    }
+
+    let address = admin.client().connect_to_any_broker().await.ok()?.address().clone();
+    let connection = Connection::open(address, options).await.ok()?;
+    let response = connection.send(&SaslHandshakeRequest::default()).await.ok()?;
+
+    let is_sasl = response.error_code == ErrorCode::UnsupportedSaslMechanism.code();
+    is_sasl.then(|| response.mechanisms.iter().map(|it| it.as_str().to_owned()).collect())
 }
 
 fn may_be_other_protocol(error: &ClientError) -> bool {

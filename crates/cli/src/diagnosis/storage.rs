@@ -114,6 +114,6 @@ fn check_reported_problems(broker: &BrokerObservation) -> Option<Finding> {
         Severity::Failed,
         format!("broker {} reports: {}", broker.node.id, broker.storage_problems.join("; ")),
         "The broker's log has the cause. It recovers by itself once a hung disk responds, or space or file descriptors \
-         are available.",
+         are available. A failed or missing directory needs a repair and a restart.",
     ))
 }

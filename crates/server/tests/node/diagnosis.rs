@@ -121,6 +121,7 @@ fn isolated_bootstrap_broker_does_not_make_the_quorum_look_lost() -> Result<()> 
     simulated!();
     binary();
     let cluster = Cluster::start(3, &[])?;
+    cluster.run_ottla(&["topic", "create", "t", "--replication-factor", "3"], "")?;
     cluster.inject_fault("/cut/1")?;
 
     let http = cluster.node_info(1)["http"].as_str().context("no HTTP listener")?;
@@ -128,7 +129,12 @@ fn isolated_bootstrap_broker_does_not_make_the_quorum_look_lost() -> Result<()> 
         cluster.bootstrap_of(1),
         http,
         ["broker 1 is running, but fenced", "brokers 2, 3 are down or unreachable"],
-    )
+    )?;
+
+    // Broker 1 still lists itself as in sync.
+    let listed = run_line(cluster.bootstrap_of(1), "partition list t --unhealthy --json", "")?;
+    ensure!(listed.stdout.contains("under-replicated"), "{}{}", listed.stdout, listed.stderr);
+    Ok(())
 }
 
 #[test]
@@ -199,6 +205,9 @@ fn restricted_user_gets_no_false_alarm_and_wrong_credentials_are_named() -> Resu
         ensure!(matches!(&causes[..], [only] if only.contains(expected)), "{causes:?}");
     }
 
+    let anonymous = run_line(node.bootstrap(), "cluster health", "")?;
+    ensure!(anonymous.stderr.contains("requires SASL authentication"), "{}", anonymous.stderr);
+
     let denied =
         run_line(node.bootstrap(), &format!("{} cluster health", user("ada", "wrong")), "")?;
     ensure!(denied.code == Some(5) && !denied.stderr.contains("joined"), "{}", denied.stderr);
@@ -246,6 +255,12 @@ fn min_isr_above_the_replication_factor_is_an_advisory() -> Result<()> {
                 health["healthy"] == true && advisories.contains("min_isr_above") == is_capped
             })
         })?;
+
+        let doctor = report(node.bootstrap(), "doctor")?;
+        ensure!(
+            doctor.to_string().contains("above the replication factor") == is_capped,
+            "{doctor}"
+        );
     }
     Ok(())
 }

@@ -231,3 +231,13 @@ fn tls_client_is_told_that_the_listener_has_no_tls() {
     assert!(!health.stderr.contains("joined the cluster"), "{}", health.stderr);
     node.stop().unwrap();
 }
+
+#[test]
+fn sasl_client_is_told_that_the_listener_has_no_sasl() {
+    let mut node = running_node(NodeOptions::default()).unwrap();
+    let configs = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=a -X sasl.password=b";
+    let client = Vec::from_iter(["-b", node.bootstrap()].into_iter().chain(configs.split(' ')));
+
+    check_doctor("SASL", &client, 10, &["the listener does not use SASL, but this client does"]);
+    node.stop().unwrap();
+}

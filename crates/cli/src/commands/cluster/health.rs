@@ -4,7 +4,7 @@ use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClientError};
 use serde::Serialize;
 
-use crate::diagnosis::service::explain_protocol_mismatch;
+use crate::diagnosis::service::{explain_missing_sasl, explain_protocol_mismatch};
 use crate::diagnosis::{
     Diagnosis, Finding, NO_SHARE_GROUPS, Severity, Unchecked, diagnose, fetch_advisories, observe,
 };
@@ -69,7 +69,7 @@ impl Render for Health {
 pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
     let (observed, admin) = match Box::pin(observe(admin)).await {
         Ok(observed) => observed,
-        Err(error) => return Err(explain_error(&error).await),
+        Err(error) => return Err(explain_error(admin, &error).await),
     };
     let Diagnosis { mut findings, mut unchecked } = diagnose(&observed);
 
@@ -100,13 +100,18 @@ pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failu
 }
 
 /// Explains why no broker has returned the cluster's metadata.
-async fn explain_error(error: &ClientError) -> Failure {
+async fn explain_error(admin: &Admin, error: &ClientError) -> Failure {
     let failure = Failure::from(error);
     if failure.exit == Exit::Denied || !error.is_connection_failure() {
         return failure;
     }
     if let Some(mismatch) = explain_protocol_mismatch(error).await {
         return mismatch;
+    }
+    if matches!(error, ClientError::Call(_))
+        && let Some(missing) = explain_missing_sasl(admin, error).await
+    {
+        return missing;
     }
 
     let hint = format!("{} {STARTING_HINT}", failure.hint.as_deref().unwrap_or_default());

@@ -1,12 +1,10 @@
 //! Checks the bootstrap addresses, and finds out why a client cannot use them.
 
-use ottla_client::{Admin, ClientError, Connection};
-use ottla_protocol::SaslHandshakeRequest;
-use ottla_types::ErrorCode;
+use ottla_client::{Admin, ClientError};
 
 use super::node::LocalNode;
 use super::{Report, Verdict, endpoint, machine, readiness};
-use crate::diagnosis::service::is_tls_failure;
+use crate::diagnosis::service::{explain_missing_sasl, is_tls_failure};
 use crate::exit::{Exit, Failure};
 
 /// Connects to a bootstrap address, and returns its port. Otherwise adds findings, with the cause first.
@@ -74,29 +72,8 @@ pub(super) async fn explain_metadata_error(
     error: &ClientError,
     report: &mut Report,
 ) {
-    let Some(mechanisms) = required_mechanisms(admin).await else {
-        return report.add_error("metadata", error);
-    };
-
-    report.add_with_advice(
-        "authentication",
-        Verdict::Failed,
-        format!("the listener requires SASL authentication with {}", mechanisms.join(" or ")),
-        "Pass a client config with security.protocol, sasl.mechanism and the credentials (--command-config).",
-    );
-}
-
-/// The listener's SASL mechanisms, if it has any and this client does not authenticate.
-async fn required_mechanisms(admin: &Admin) -> Option<Vec<String>> {
-    let options = &admin.client().options().connection;
-    if options.login.is_some() {
-        return None;
+    match explain_missing_sasl(admin, error).await {
+        Some(failure) => report.add_failure("authentication", failure),
+        None => report.add_error("metadata", error),
     }
-
-    let address = admin.client().connect_to_any_broker().await.ok()?.address().clone();
-    let connection = Connection::open(address, options).await.ok()?;
-    let response = connection.send(&SaslHandshakeRequest::default()).await.ok()?;
-
-    let is_sasl = response.error_code == ErrorCode::UnsupportedSaslMechanism.code();
-    is_sasl.then(|| response.mechanisms.iter().map(|it| it.as_str().to_owned()).collect())
 }

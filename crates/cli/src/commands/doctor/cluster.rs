@@ -7,7 +7,7 @@ use super::node::LocalNode;
 use super::{Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions};
 use crate::diagnosis::{
     Contact, Diagnosis, DiskSpace, GapKind, Observations, QuorumState, Severity, check, diagnose,
-    observe,
+    find_capped_min_isr, observe,
 };
 
 /// Adds findings about the cluster of the broker that has responded on `port`.
@@ -42,6 +42,13 @@ pub(super) async fn check(
     report.may_reject_writes = diagnosis.may_reject_writes();
     for finding in &diagnosis.findings {
         report.add_diagnosed(finding);
+    }
+
+    // Without a controller, the request might only delay the report.
+    if matches!(observed.quorum, QuorumState::Led(..))
+        && let Some(finding) = find_capped_min_isr(admin, &observed).await
+    {
+        report.add_diagnosed(&finding);
     }
 
     let serving = Vec::from_iter(observed.brokers.iter().filter(|it| it.is_serving()));
@@ -122,7 +129,13 @@ fn report_passed_checks(observed: &Observations, diagnosis: &Diagnosis, report: 
     }
 
     if let QuorumState::Led(quorum, times) = &observed.quorum {
+        // The leader takes some seconds to list a stopped voter as lagging.
+        let mut unusable = observed.brokers.iter().filter(|it| !it.is_serving());
+        let may_lack_voter =
+            unusable.any(|broker| quorum.voters.iter().any(|voter| voter.id == broker.node.id));
+
         if let Some(leader) = quorum.leader
+            && !may_lack_voter
             && has_passed(check::QUORUM)
         {
             let voters = pluralize(quorum.voters.len(), "voter");
