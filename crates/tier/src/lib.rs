@@ -3,6 +3,7 @@
 //! * A [`Catalog`] holds what the [`Event`]s in `__remote_log_metadata` say about remote segments. A segment counts for
 //!   a replica only as far as its leader epochs agree with the replica's [`Lineage`].
 //! * A [`Planner`] decides what to copy, what to delete and where the log starts.
+//! * The [`scheduler`] decides when these jobs start, and when they are cancelled or retried.
 //! * [`copy_segment`] and [`delete_segments`] carry out these decisions, in the order that makes them safe, through the
 //!   traits [`ObjectStore`] and [`MetadataLog`]. They work with any executor.
 //! * A [`RemoteReader`] serves reads from its cache and returns the [`Download`]s that it needs. It never waits.
@@ -16,6 +17,7 @@
     reason = "generated code has the same shape regardless of a message's fields"
 )]
 pub mod generated;
+pub mod scheduler;
 
 mod backup;
 mod cache;

@@ -8,6 +8,7 @@ use ottla_config::{Layers, TieringConfig};
 use ottla_metrics::Definition;
 use ottla_node_context::{Forwarder, NodeContext};
 use ottla_partitions::{Partitions, ReplicaManager};
+use ottla_tier::scheduler::SchedulerConfig;
 use ottla_tier::{CacheLimits, Layout, RemoteReader, TopicIdPartition};
 use ottla_types::{MonoTime, format_with_causes};
 use parking_lot::{Mutex, RwLock};
@@ -60,7 +61,8 @@ impl Context {
         RemoteStore { config, bucket, layout }: RemoteStore,
         replicas: &ReplicaManager,
         controller: Forwarder,
-        [runtime, transfers]: [Handle; 2],
+        runtime: Handle,
+        transfers: Handle,
     ) -> Arc<Self> {
         let node = replicas.node.clone();
         let mut limits = CacheLimits::default();
@@ -90,6 +92,20 @@ impl Context {
 
     pub(crate) fn config(&self) -> Arc<TieringConfig> {
         self.config.lock().0.clone()
+    }
+
+    pub(crate) fn scheduler_config(&self) -> SchedulerConfig {
+        let config = self.config();
+        let (retry_backoff, retry_backoff_max) = config.retry_backoff;
+
+        let mut scheduler = SchedulerConfig::default();
+        scheduler.copies_max = config.copies_max;
+        scheduler.deletions_max = config.deletions_max;
+        scheduler.task_interval = config.task_interval;
+        scheduler.upload_timeout = config.upload_timeout;
+        scheduler.retry_backoff = retry_backoff;
+        scheduler.retry_backoff_max = retry_backoff_max;
+        scheduler
     }
 
     /// Applies the dynamic configs, if they have changed.

@@ -1,18 +1,18 @@
-//! Runs copies, deletions and imports in the background, and retries them with a backoff.
+//! Runs copies, deletions and imports in the background, and reports their outcomes to the driver.
 
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
 
 use ottla_log::{ExportJob, FsStorage};
 use ottla_metrics::table;
 use ottla_partitions::Partition;
 use ottla_sys::blocking::on_blocking_thread;
 use ottla_sys::essential;
+use ottla_tier::scheduler::{JobKind, Outcome};
 use ottla_tier::{
     JobError, Plan, RemoteSegment, TopicIdPartition, copy_segment_before, delete_segments,
     start_deletion,
 };
-use ottla_types::{MonoTime, Uuid};
+use ottla_types::Uuid;
 use tokio::sync::oneshot;
 
 use crate::context::Context;
@@ -20,102 +20,27 @@ use crate::copy_check::find_copy;
 use crate::driver::Message;
 use crate::imports::Importer;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum JobKind {
-    Copy,
-    Deletion,
-    Import,
-    CopyCheck,
+/// Dropping it cancels the job.
+#[must_use]
+pub(crate) struct JobHandle {
+    _cancel: oneshot::Sender<()>,
 }
 
-impl JobKind {
-    pub(crate) const ALL: [Self; 4] = [Self::Copy, Self::Deletion, Self::Import, Self::CopyCheck];
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Succeeded,
-    /// The local segment of a copy cannot be read, or is corrupt.
-    Unreadable,
-    StoreFailed,
-    /// The store lacks a segment that the catalog has.
-    NotFound,
-    /// Failed for another reason, or was cancelled.
-    Failed,
-}
-
-impl Outcome {
-    fn of<T>(result: &Result<T, JobError>) -> Self {
-        match result {
-            Ok(_) => Self::Succeeded,
-            Err(JobError::Local(_)) => Self::Unreadable,
-            Err(JobError::Store(_)) => Self::StoreFailed,
-            Err(_) => Self::Failed,
+/// Returns a future that runs `job` until it is cancelled, and then reports its outcome to the driver.
+fn cancellable<F: Future<Output = Outcome>>(
+    mut report: JobReport,
+    job: F,
+) -> (JobHandle, impl Future<Output = ()> + use<F>) {
+    let (cancel, cancelled) = oneshot::channel();
+    let run = async move {
+        tokio::select! {
+            biased;
+            _ = cancelled => {}
+            outcome = job => report.outcome = outcome,
         }
-    }
-}
-
-/// One kind of job of one partition. At most one runs at a time.
-#[derive(Debug, Default)]
-pub(crate) struct JobSlot {
-    /// Set while a job runs, until it is cancelled. Dropping it cancels the job.
-    cancel: Option<oneshot::Sender<()>>,
-    is_running: bool,
-    failures: u32,
-    retry_at: MonoTime,
-}
-
-impl JobSlot {
-    pub(crate) fn is_running(&self) -> bool {
-        self.is_running
-    }
-
-    pub(crate) fn may_start(&self, now: MonoTime) -> bool {
-        !self.is_running && self.retry_at <= now
-    }
-
-    /// The end of the backoff, if the last job has failed.
-    pub(crate) fn retry_time(&self) -> Option<MonoTime> {
-        (self.failures > 0).then_some(self.retry_at)
-    }
-
-    pub(crate) fn cancel(&mut self) {
-        self.cancel = None;
-    }
-
-    /// Records the end of a job.
-    pub(crate) fn finish(&mut self, has_succeeded: bool, context: &Context) {
-        let was_cancelled = std::mem::take(&mut self.is_running) && self.cancel.take().is_none();
-        if has_succeeded || was_cancelled {
-            self.failures = 0;
-            return;
-        }
-        let (first, longest) = context.config().retry_backoff;
-        let backoff: Duration = first.saturating_mul(1 << self.failures.min(20)).min(longest);
-        let [random] = ottla_sys::random_bytes();
-        self.retry_at =
-            context.node.clock.now().after(backoff.mul_f64(1.0 - f64::from(random) / 512.0));
-        self.failures += 1;
-    }
-
-    /// Returns a future that runs `job` until it is cancelled, and then reports its outcome to the driver.
-    fn start<F: Future<Output = Outcome>>(
-        &mut self,
-        mut report: JobReport,
-        job: F,
-    ) -> impl Future<Output = ()> + use<F> {
-        let (cancel, cancelled) = oneshot::channel();
-        self.cancel = Some(cancel);
-        self.is_running = true;
-        async move {
-            tokio::select! {
-                biased;
-                _ = cancelled => {}
-                outcome = job => report.outcome = outcome,
-            }
-            drop(report);
-        }
-    }
+        drop(report);
+    };
+    (JobHandle { _cancel: cancel }, run)
 }
 
 /// Tells the driver that a job has ended, even if it panicked.
@@ -149,23 +74,34 @@ impl JobRunner {
         }
     }
 
+    fn spawn(
+        &self,
+        report: JobReport,
+        job: impl Future<Output = Outcome> + Send + 'static,
+    ) -> JobHandle {
+        let (handle, run) = cancellable(report, job);
+        self.context.runtime.spawn(run);
+        handle
+    }
+
     pub(crate) fn start_copy(
         &self,
-        slot: &mut JobSlot,
         partition: TopicIdPartition,
         replica: Arc<Partition>,
         plan: Plan,
-    ) {
+    ) -> JobHandle {
         let context = self.context.clone();
         let report = self.report(&partition, JobKind::Copy);
-        let copy = slot.start(report, async move {
+        let (handle, copy) = cancellable(report, async move {
             let next = plan.after_copy.clone();
             let Some(job) = prepare_copy(&context, &partition, replica, plan).await else {
                 return Outcome::Failed;
             };
 
             context.mark(&table::REMOTE_COPY_REQUESTS, &partition, 1);
-            let id = std::iter::repeat_with(ottla_sys::random_bytes).find_map(Uuid::from_random).unwrap_or_default();
+            let id = std::iter::repeat_with(ottla_sys::random_bytes)
+                .find_map(Uuid::from_random)
+                .unwrap_or_default();
             let copied = check_and_copy(&context, &partition, id, job, next).await;
             context.store_check.record_copy(copied.is_ok());
 
@@ -176,42 +112,43 @@ impl JobRunner {
                 }
                 Err(error) => {
                     context.mark(&table::REMOTE_COPY_ERRORS, &partition, 1);
-                    context.warn("failed to copy a segment to remote storage; will retry", &partition, error);
+                    context.warn(
+                        "failed to copy a segment to remote storage; will retry",
+                        &partition,
+                        error,
+                    );
                 }
             }
             Outcome::of(&copied)
         });
+
         // A copy reads the disk and compresses without yielding, so it gets a thread of its own.
         let context = self.context.clone();
         self.context.transfers.spawn_blocking(move || {
             let _running = context.copy_threads.read();
             context.transfers.block_on(copy);
         });
+        handle
     }
 
     pub(crate) fn start_copy_check(
         &self,
-        slot: &mut JobSlot,
         partition: TopicIdPartition,
         copy: RemoteSegment,
-    ) {
+    ) -> JobHandle {
         let context = self.context.clone();
         let report = self.report(&partition, JobKind::CopyCheck);
-
-        self.context
-            .runtime
-            .spawn(slot.start(report, async move { find_copy(&context, &partition, &copy).await }));
+        self.spawn(report, async move { find_copy(&context, &partition, &copy).await })
     }
 
     pub(crate) fn start_import(
         &self,
-        slot: &mut JobSlot,
         partition: TopicIdPartition,
         importer: Importer,
-    ) {
+    ) -> JobHandle {
         let context = self.context.clone();
         let report = self.report(&partition, JobKind::Import);
-        self.context.runtime.spawn(slot.start(report, async move {
+        self.spawn(report, async move {
             let Err(error) = importer.run(&context, &partition).await else {
                 return Outcome::Succeeded;
             };
@@ -222,20 +159,19 @@ impl JobRunner {
                 &*error,
             );
             Outcome::Failed
-        }));
+        })
     }
 
     /// With `is_topic_deleted`, nothing is deleted until the controller confirms that.
     pub(crate) fn start_deletion(
         &self,
-        slot: &mut JobSlot,
         partition: TopicIdPartition,
         segments: Vec<RemoteSegment>,
         is_topic_deleted: bool,
-    ) {
+    ) -> JobHandle {
         let context = self.context.clone();
         let report = self.report(&partition, JobKind::Deletion);
-        self.context.runtime.spawn(slot.start(report, async move {
+        self.spawn(report, async move {
             if is_topic_deleted
                 && !crate::deleted_topics::confirm_deletion(&context, &partition).await
             {
@@ -252,7 +188,7 @@ impl JobRunner {
                 }
             }
             Outcome::of(&deleted)
-        }));
+        })
     }
 }
 

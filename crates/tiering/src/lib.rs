@@ -11,12 +11,12 @@ mod hold;
 mod imports;
 mod jobs;
 mod metadata;
-mod outage;
 mod reads;
 mod rollback;
 mod service;
 mod store;
 mod store_check;
+mod tracked;
 
 pub use deleted_topics::FindRemovedTopics;
 pub use ottla_tier::METADATA_TOPIC;

@@ -87,8 +87,13 @@ impl TieredStorage {
         let transfers = builder.on_thread_start(lower_priority).build()?;
 
         let controller = forwarder.with_own_connection("tiering");
-        let handles = [&runtime, &transfers].map(|it| it.handle().clone());
-        let context = Context::new(store, replicas, controller, handles);
+        let context = Context::new(
+            store,
+            replicas,
+            controller,
+            runtime.handle().clone(),
+            transfers.handle().clone(),
+        );
 
         runtime.spawn(essential::task(
             "remote log metadata",

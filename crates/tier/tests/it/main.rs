@@ -8,3 +8,4 @@ mod import;
 mod local_log;
 mod planning;
 mod reading;
+mod scheduling;

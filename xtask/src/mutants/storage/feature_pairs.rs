@@ -195,14 +195,14 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
         name: "one rejected topic stalls all tiering",
         switches: &[
             SwitchableMutation {
-                file: "tiering/src/outage.rs",
+                file: "tier/src/scheduler/outage.rs",
                 find: "self.failed_at(topic).is_none()",
                 replace: "(!$on && $found)",
             },
             SwitchableMutation {
-                file: "tiering/src/driver.rs",
+                file: "tier/src/scheduler/queues.rs",
                 find: "let failures = match kind {",
-                replace: "$found _ if $on => [None, None],",
+                replace: "$found _ if $on => Failures::default(),",
             },
         ],
         detector: Detector::Scenario("topic_that_the_store_rejects_does_not_stall_another"),
@@ -365,7 +365,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
                 replace: "if $on { return Ok(()); } $found",
             },
             SwitchableMutation {
-                file: "tiering/src/driver.rs",
+                file: "tier/src/scheduler/partition.rs",
                 find: "self.copy_check.found_to(is_low_on_space)",
                 replace: "$found.filter(|_| !$on)",
             },

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use ottla_types::{MonoTime, TopicId};
 
-use crate::jobs::Outcome;
+use super::job::Outcome;
 
 /// The number of consecutive failures that are taken for an outage.
 const FAILURES_MIN: u32 = 3;
 
 #[derive(Debug, Default)]
-pub(crate) struct Outage {
+pub(super) struct Outage {
     failures: u32,
     probe_at: MonoTime,
     /// The time of the last copy of each topic for which that has failed.
@@ -21,7 +21,7 @@ pub(crate) struct Outage {
 
 impl Outage {
     /// Records the end of a copy.
-    pub(crate) fn record(
+    pub(super) fn record(
         &mut self,
         topic: TopicId,
         outcome: Outcome,
@@ -43,17 +43,17 @@ impl Outage {
     }
 
     /// When the topic's last copy has failed. Failing topics take turns in this order, after all others.
-    pub(crate) fn failed_at(&self, topic: TopicId) -> Option<MonoTime> {
+    pub(super) fn failed_at(&self, topic: TopicId) -> Option<MonoTime> {
         self.failing_topics.get(&topic).copied()
     }
 
-    pub(crate) fn retain_topics(&mut self, exists: impl Fn(TopicId) -> bool) {
+    pub(super) fn retain_topics(&mut self, exists: impl Fn(TopicId) -> bool) {
         self.failing_topics.retain(|topic, _| exists(*topic));
     }
 
     /// A copy of `topic` may start if fewer than this many are running. The store may reject only some topics, so a topic
     /// is limited only once its own copy has failed.
-    pub(crate) fn copies_max(&self, topic: TopicId, configured: u32, now: MonoTime) -> u32 {
+    pub(super) fn copies_max(&self, topic: TopicId, configured: u32, now: MonoTime) -> u32 {
         if self.failures < FAILURES_MIN || self.failed_at(topic).is_none() {
             configured
         } else {
