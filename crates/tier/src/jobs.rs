@@ -65,8 +65,9 @@ pub async fn copy_segment_before<S: Storage>(
     segment.has_no_aborts = local.indexes.transactions.is_empty();
 
     let keys = layout.keys(partition, &segment);
+    let (broker, now) = metadata.author();
     let encoder =
-        SegmentEncoder::new(layout, partition, &segment, local.is_compressed, metadata.author())
+        SegmentEncoder::new(layout, partition, &segment, local.is_compressed, broker, now)
             .map_err(JobError::Encryption)?;
 
     let started = [Event::CopyStarted(segment.clone())];

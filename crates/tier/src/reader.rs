@@ -129,9 +129,15 @@ impl RemoteRecords {
 #[derive(Clone, Copy, Debug)]
 struct Cursor {
     offset: Offset,
-    position: Option<(Uuid, u64)>,
+    position: Option<SegmentPosition>,
     /// The bytes that were read sequentially up to here. Read-ahead grows with them.
     served: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SegmentPosition {
+    segment: Uuid,
+    byte: u64,
 }
 
 #[derive(Debug, Default)]

@@ -30,7 +30,8 @@ impl SegmentEncoder {
         partition: &TopicIdPartition,
         segment: &RemoteSegment,
         is_compressed: bool,
-        author: (NodeId, WallTime),
+        broker: NodeId,
+        now: WallTime,
     ) -> Result<Self, String> {
         let key = layout.key_ring.as_ref().map(|keys| keys.generate_key()).transpose()?;
         let compresses = match layout.compression {
@@ -39,7 +40,6 @@ impl SegmentEncoder {
             Compression::Always => true,
         };
 
-        let (broker, now) = author;
         Ok(Self {
             encryption: key.map(|key| (Cipher::with_new_key(&key), key.wrapped)),
             description: describe_segment(partition, segment, broker, now),

@@ -6,7 +6,8 @@ use ottla_types::{MonoTime, Offset};
 
 use super::segment_reader::SegmentReader;
 use super::{
-    CURSORS_MAX, Cursor, ReadError, ReadRequest, RemoteLog, RemoteReader, RemoteRecords, State,
+    CURSORS_MAX, Cursor, ReadError, ReadRequest, RemoteLog, RemoteReader, RemoteRecords,
+    SegmentPosition, State,
 };
 use crate::download::{CacheKey, Cached, Target};
 use crate::segments::Extent;
@@ -25,58 +26,82 @@ impl RemoteReader {
         request: &ReadRequest,
         now: MonoTime,
     ) -> Poll<Result<RemoteRecords, ReadError>> {
-        let cursor = self
-            .state
-            .lock()
-            .reads_of(&log, now)
-            .cursors
-            .iter()
-            .rfind(|it| it.offset == request.offset)
-            .copied();
-        let mut cursor =
-            cursor.unwrap_or(Cursor { offset: request.offset, position: None, served: 0 });
+        let mut cursor = self.find_cursor(log, request.offset, now);
 
         // Read the local log as soon as it has the records.
         let until = request.until.min(log.view.local_start);
         while cursor.offset < until {
             let extent = log.locate(cursor.offset)?;
-            let mut reader = ready!(SegmentReader::open(self, log, extent.segment, now))?;
             let end = extent.offsets.end.min(until);
-            let read = read_segment(&mut reader, &extent, &cursor, end, request);
-            if !matches!(read, Poll::Ready(Err(_))) {
-                self.read_ahead(log, &extent, reader.position, cursor.served, now);
+
+            let read = self.read_extent(log, &extent, &cursor, end, request, now);
+            if let Some(records) = ready!(read)? {
+                return Poll::Ready(Ok(records));
             }
 
-            let Some(mut found) = ready!(read)? else {
-                // The segment was once compacted, and has no records in the rest of its offsets.
-                cursor = Cursor { offset: end, position: None, ..cursor };
-                continue;
-            };
-
-            if let Some(local) = request.aborted_locally.as_deref()
-                && !found.parts.is_empty()
-            {
-                found.aborted = ready!(self.aborted_between(
-                    log,
-                    extent.clone(),
-                    found.next_offset,
-                    local,
-                    now
-                ))?;
-            }
-
-            reader.release_passed_blocks();
-            let position = Some((extent.segment.id, reader.position));
-            let served = cursor.served + found.size_bytes() as u64;
-            let mut state = self.state.lock();
-            let cursors = &mut state.reads_of(&log, now).cursors;
-            cursors.retain(|it| it.offset != found.next_offset);
-            cursors.drain(..cursors.len().saturating_sub(CURSORS_MAX - 1));
-            cursors.push_back(Cursor { offset: found.next_offset, position, served });
-            return Poll::Ready(Ok(found));
+            // The segment was once compacted, and has no records in the rest of its offsets.
+            cursor = Cursor { offset: end, position: None, ..cursor };
         }
 
         Poll::Ready(Ok(RemoteRecords { next_offset: cursor.offset, ..RemoteRecords::default() }))
+    }
+
+    /// Reads from one segment, and prepares the next read. Returns `None` if no batch starts before `end`.
+    fn read_extent(
+        &self,
+        log: RemoteLog<'_>,
+        extent: &Extent<'_>,
+        cursor: &Cursor,
+        end: Offset,
+        request: &ReadRequest,
+        now: MonoTime,
+    ) -> Poll<Result<Option<RemoteRecords>, ReadError>> {
+        let mut reader = ready!(SegmentReader::open(self, log, extent.segment, now))?;
+        let read = read_batches(&mut reader, extent, cursor, end, request);
+
+        // A pending read also reads ahead, so that the downloads overlap.
+        let has_failed = matches!(read, Poll::Ready(Err(_)));
+        if !has_failed {
+            self.read_ahead(log, extent, reader.position, cursor.served, now);
+        }
+        let Some(mut records) = ready!(read)? else { return Poll::Ready(Ok(None)) };
+
+        if let Some(local) = request.aborted_locally.as_deref()
+            && !records.parts.is_empty()
+        {
+            let aborted =
+                self.aborted_between(log, extent.clone(), records.next_offset, local, now);
+            records.aborted = ready!(aborted)?;
+        }
+
+        reader.release_passed_blocks();
+        let next = Cursor {
+            offset: records.next_offset,
+            position: Some(SegmentPosition { segment: extent.segment.id, byte: reader.position }),
+            served: cursor.served + records.size_bytes() as u64,
+        };
+        self.save_cursor(log, next, now);
+
+        Poll::Ready(Ok(Some(records)))
+    }
+
+    /// The cursor of the read that has ended at `offset`, or a new one.
+    fn find_cursor(&self, log: RemoteLog<'_>, offset: Offset, now: MonoTime) -> Cursor {
+        let mut state = self.state.lock();
+        let cursors = &state.reads_of(&log, now).cursors;
+
+        let saved = cursors.iter().rfind(|cursor| cursor.offset == offset);
+        saved.copied().unwrap_or(Cursor { offset, position: None, served: 0 })
+    }
+
+    /// Replaces any cursor at the same offset, and evicts the oldest if there are too many.
+    fn save_cursor(&self, log: RemoteLog<'_>, cursor: Cursor, now: MonoTime) {
+        let mut state = self.state.lock();
+        let cursors = &mut state.reads_of(&log, now).cursors;
+
+        cursors.retain(|saved| saved.offset != cursor.offset);
+        cursors.drain(..cursors.len().saturating_sub(CURSORS_MAX - 1));
+        cursors.push_back(cursor);
     }
 
     /// Starts the downloads that a reader at `position` of `extent` will need next, across segments. The distance grows
@@ -133,41 +158,68 @@ impl RemoteReader {
 }
 
 /// Reads the batches that start before `end`. Returns `None` if there are none.
-fn read_segment(
+fn read_batches(
     reader: &mut SegmentReader<'_>,
     extent: &Extent<'_>,
     cursor: &Cursor,
     end: Offset,
     request: &ReadRequest,
 ) -> Poll<Result<Option<RemoteRecords>, ReadError>> {
-    match cursor.position.filter(|(id, _)| *id == extent.segment.id) {
-        Some((_, position)) => reader.position = position,
-        None => ready!(reader.seek(cursor.offset))?,
+    match cursor.position {
+        Some(position) if position.segment == extent.segment.id => reader.position = position.byte,
+        _ => ready!(reader.seek(cursor.offset))?,
     }
-
     let start = reader.position;
-    let mut next_offset = cursor.offset;
-    let mut load_next = |reader: &mut SegmentReader<'_>| -> Poll<Result<Option<bool>, ReadError>> {
-        let Some(header) = ready!(reader.peek())?.filter(|header| header.base_offset < end) else {
-            return Poll::Ready(Ok(None));
-        };
-        let fits = reader.position - start + header.total_len() as u64 <= request.max_bytes as u64
-            || reader.position == start && request.at_least_one;
-        if fits {
-            ready!(reader.load(&header))?;
-            next_offset = header.next_offset();
+
+    let mut next_offset = match ready!(load_batch(reader, start, end, request))? {
+        NextBatch::Loaded { next_offset } => next_offset,
+        NextBatch::TooLarge => {
+            let empty = RemoteRecords { next_offset: cursor.offset, ..RemoteRecords::default() };
+            return Poll::Ready(Ok(Some(empty)));
         }
-        Poll::Ready(Ok(Some(fits)))
+        NextBatch::End => return Poll::Ready(Ok(None)),
     };
 
-    match ready!(load_next(reader))? {
-        None => return Poll::Ready(Ok(None)),
-        // After the first batch, return what there is. The next read waits for the rest, or reports its error.
-        Some(true) => while let Poll::Ready(Ok(Some(true))) = load_next(reader) {},
-        Some(false) => {}
+    // After the first batch, return what there is. The next read waits for the rest, or reports its error.
+    while let Poll::Ready(Ok(NextBatch::Loaded { next_offset: after_batch })) =
+        load_batch(reader, start, end, request)
+    {
+        next_offset = after_batch;
     }
 
-    let parts =
-        if start < reader.position { ready!(reader.batches_since(start))? } else { Vec::new() };
+    let parts = ready!(reader.batches_since(start))?;
     Poll::Ready(Ok(Some(RemoteRecords { parts, next_offset, aborted: Vec::new() })))
+}
+
+enum NextBatch {
+    Loaded {
+        next_offset: Offset,
+    },
+    /// It would exceed the request's `max_bytes`.
+    TooLarge,
+    /// No further batch starts before the end offset.
+    End,
+}
+
+/// Loads the next batch of a read that has started at position `start`, if it is before `end` and fits.
+fn load_batch(
+    reader: &mut SegmentReader<'_>,
+    start: u64,
+    end: Offset,
+    request: &ReadRequest,
+) -> Poll<Result<NextBatch, ReadError>> {
+    let header = match ready!(reader.peek())? {
+        Some(header) if header.base_offset < end => header,
+        _ => return Poll::Ready(Ok(NextBatch::End)),
+    };
+
+    let loaded_bytes = reader.position - start;
+    let fits = loaded_bytes + header.total_len() as u64 <= request.max_bytes as u64;
+    let is_required = loaded_bytes == 0 && request.at_least_one;
+    if !fits && !is_required {
+        return Poll::Ready(Ok(NextBatch::TooLarge));
+    }
+
+    ready!(reader.load(&header))?;
+    Poll::Ready(Ok(NextBatch::Loaded { next_offset: header.next_offset() }))
 }
