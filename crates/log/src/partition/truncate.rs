@@ -238,31 +238,59 @@ impl<S: Storage> PartitionLog<S> {
         self.cursors.clear();
         self.dir_unsynced = true;
 
-        let mut kept = kept;
-        let none = QuarantinePaths::new();
-        if self.is_tiered() && start != self.end {
-            self.remove_segments_durably(std::mem::replace(&mut kept, &none))?;
-        }
-
-        // Remove the leader epoch checkpoint, or old epochs could apply to records after a gap.
-        if_exists(self.location.storage.remove_file(&self.epochs_path()))?;
-
         if start == self.end {
+            self.remove_epoch_checkpoint()?;
             self.remove_snapshots(|_| true)?;
-            while let [oldest, _, ..] = self.segments.as_slice() {
-                // Delete one segment at a time, so that a power failure leaves no gap.
-                sync_dir_entries(&*self.location.storage, &self.location.dir)?;
-                self.remove_flushed_segment(oldest)?;
-                self.segments.remove(0);
-            }
+            self.remove_segments_before_active()?;
+        } else if self.is_tiered() {
+            self.remove_segments_durably(kept)?;
+            self.remove_epoch_checkpoint()?;
+            // The `.log` files are gone, so nothing is left to quarantine.
+            self.replace_all_segments(start, now, &QuarantinePaths::new())?;
         } else {
-            let removed_segments = std::mem::take(&mut self.segments);
-            let removed = self.remove_snapshots_and_segments(&removed_segments, kept, |_| true);
-            self.segments = removed_segments;
-            removed?;
-            self.segments = vec![Segment::create(&self.location, start, now)?];
+            self.remove_epoch_checkpoint()?;
+            self.replace_all_segments(start, now, kept)?;
         }
 
+        self.reset_to_empty(start);
+        Ok(())
+    }
+
+    /// If the checkpoint remained, its old epochs could apply to records after a gap.
+    fn remove_epoch_checkpoint(&self) -> io::Result<()> {
+        if_exists(self.location.storage.remove_file(&self.epochs_path()))?;
+        Ok(())
+    }
+
+    /// Removes one segment at a time, oldest first, so that a power failure leaves no gap.
+    fn remove_segments_before_active(&mut self) -> io::Result<()> {
+        while let [oldest, _, ..] = self.segments.as_slice() {
+            sync_dir_entries(&*self.location.storage, &self.location.dir)?;
+            self.remove_flushed_segment(oldest)?;
+            self.segments.remove(0);
+        }
+        Ok(())
+    }
+
+    /// Removes all snapshots and segments, and creates an empty segment at `start`.
+    fn replace_all_segments(
+        &mut self,
+        start: Offset,
+        now: WallTime,
+        kept: &QuarantinePaths,
+    ) -> io::Result<()> {
+        let old_segments = std::mem::take(&mut self.segments);
+        let removed = self.remove_snapshots_and_segments(&old_segments, kept, |_| true);
+        // A log must have at least one segment, even after an error.
+        self.segments = old_segments;
+        removed?;
+
+        self.segments = vec![Segment::create(&self.location, start, now)?];
+        Ok(())
+    }
+
+    /// Changes only the state in memory.
+    fn reset_to_empty(&mut self, start: Offset) {
         self.journal_state.reset(start);
         self.log_start = start;
         self.end = start;
@@ -275,7 +303,6 @@ impl<S: Storage> PartitionLog<S> {
 
         self.epochs.clear();
         self.producers = ProducerStateManager::default();
-        Ok(())
     }
 
     /// Removes the files of all segments, newest first. Whatever a crash leaves of a tiered log must still have the
