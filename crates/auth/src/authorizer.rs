@@ -229,16 +229,6 @@ impl Authorizer {
         }
     }
 
-    /// Deprecated alias of [`Self::apply_changes`].
-    #[deprecated(since = "0.1.2", note = "renamed to `apply_changes`")]
-    pub fn change(
-        &mut self,
-        removed: impl IntoIterator<Item = Uuid>,
-        added: impl IntoIterator<Item = (Uuid, Acl)>,
-    ) {
-        self.apply_changes(removed, added)
-    }
-
     /// Decides whether `client` may perform `action`.
     pub fn authorize(&self, client: Client<'_>, action: Action<'_>) -> Decision<'_> {
         if self.super_users.contains(client.principal) {
@@ -317,12 +307,6 @@ impl Authorizer {
             )
         });
         DenialReasons { denials, missing }
-    }
-
-    /// Deprecated alias of [`Self::denial_reasons`].
-    #[deprecated(since = "0.1.2", note = "renamed to `denial_reasons`")]
-    pub fn obstacles(&self, client: Client<'_>, action: Action<'_>) -> DenialReasons<'_> {
-        self.denial_reasons(client, action)
     }
 
     /// The tables that apply to a principal: its own and that of `User:*`.

@@ -18,8 +18,6 @@ use std::collections::BTreeSet;
 use ottla_types::WallTime;
 
 pub use assertion::{AssertionClaims, AssertionRole, InvalidTemplate, UnsignedAssertion};
-#[expect(deprecated, reason = "a released name")]
-pub use grant::grant_refusal;
 pub use grant::{ClientCredentials, granted_token, parse_token_error};
 pub use keys::{ExternalVerifier, InvalidKeys, JsonWebKeys};
 pub use message::OAuthMessage;

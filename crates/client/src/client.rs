@@ -260,16 +260,6 @@ impl Client {
         self.connect_to_broker(id).await
     }
 
-    /// Deprecated alias of [`Self::connect_to_leader`].
-    #[deprecated(since = "0.1.2", note = "renamed to `connect_to_leader`")]
-    pub async fn leader(
-        &self,
-        topic: &str,
-        partition: PartitionIndex,
-    ) -> Result<Connection, ClientError> {
-        self.connect_to_leader(topic, partition).await
-    }
-
     /// Returns the leader of a partition.
     ///
     /// # Errors
@@ -333,12 +323,6 @@ impl Client {
             .find_and_connect_to_coordinator(CoordinatorType::Group, group, ConnectionMode::Shared)
             .await?
             .1)
-    }
-
-    /// Deprecated alias of [`Self::connect_to_coordinator`].
-    #[deprecated(since = "0.1.2", note = "renamed to `connect_to_coordinator`")]
-    pub async fn coordinator(&self, group: &str) -> Result<Connection, ClientError> {
-        self.connect_to_coordinator(group).await
     }
 
     /// Finds the group or transaction coordinator for `key`; returns its node id and a connection to it.

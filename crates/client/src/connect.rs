@@ -48,12 +48,6 @@ impl Client {
         }
     }
 
-    /// Deprecated alias of [`Self::connect_to_any_broker`].
-    #[deprecated(since = "0.1.2", note = "renamed to `connect_to_any_broker`")]
-    pub async fn bootstrap(&self) -> Result<Connection, ClientError> {
-        self.connect_to_any_broker().await
-    }
-
     fn connect_to_first_responder(&self) -> BoxFuture<'_, Result<Connection, ClientError>> {
         Box::pin(async move {
             let candidates = self.candidate_addresses();
@@ -131,12 +125,6 @@ impl Client {
     /// no advertised address has been. Returns [`ClientError::Connect`] if only this broker seems to be down.
     pub async fn connect_to_broker(&self, id: NodeId) -> Result<Connection, ClientError> {
         self.connect_to_node(id, ConnectionMode::Shared).await
-    }
-
-    /// Deprecated alias of [`Self::connect_to_broker`].
-    #[deprecated(since = "0.1.2", note = "renamed to `connect_to_broker`")]
-    pub async fn node(&self, id: NodeId) -> Result<Connection, ClientError> {
-        self.connect_to_broker(id).await
     }
 
     pub(crate) async fn connect_to_node(
@@ -229,12 +217,6 @@ impl Client {
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
         self.connect_to_any_broker().await?.send(request).await
-    }
-
-    /// Deprecated alias of [`Self::send_to_any_broker`].
-    #[deprecated(since = "0.1.2", note = "renamed to `send_to_any_broker`")]
-    pub async fn any<Q: Request>(&self, request: &Q) -> Result<Q::Response, ClientError> {
-        self.send_to_any_broker(request).await
     }
 }
 

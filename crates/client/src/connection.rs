@@ -188,12 +188,6 @@ impl Connection {
         &self.offered
     }
 
-    /// Deprecated alias of [`Self::api_versions`].
-    #[deprecated(since = "0.1.2", note = "renamed to `api_versions`")]
-    pub fn offered(&self) -> &ApiVersionsResponse {
-        self.api_versions()
-    }
-
     /// Whether the connection is closed, or must be replaced because its SASL session is about to expire.
     pub fn is_closed(&self) -> bool {
         self.outbound.is_closed() || self.replace_at.is_some_and(|until| until < Instant::now())
@@ -202,12 +196,6 @@ impl Connection {
     /// Lowest and highest supported version of an API.
     pub fn supported_version_range(&self, api: ApiKey) -> Option<(i16, i16)> {
         self.ranges.get(&api.key()).copied()
-    }
-
-    /// Deprecated alias of [`Self::supported_version_range`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supported_version_range`")]
-    pub fn range(&self, api: ApiKey) -> Option<(i16, i16)> {
-        self.supported_version_range(api)
     }
 
     /// Sends a request in the highest version that both sides support.
@@ -229,7 +217,7 @@ impl Connection {
         version_max: i16,
         timeout: Duration,
     ) -> Result<Q::Response, ClientError> {
-        let version = self.select_version(Q::API, Q::VERSIONS, version_max)?;
+        let version = self.version_of::<Q>(version_max)?;
         self.wait_out_throttle().await;
         self.exchange(request, version, timeout).await
     }
@@ -243,19 +231,9 @@ impl Connection {
         request: &Q,
         version_max: i16,
     ) -> Result<(), ClientError> {
-        let version = self.select_version(Q::API, Q::VERSIONS, version_max)?;
+        let version = self.version_of::<Q>(version_max)?;
         let encode = |id| encode_request(Q::API, version, id, &self.client_id, request);
         Ok(self.outbound.send_only(encode).await?)
-    }
-
-    /// Deprecated alias of [`Self::send_without_response`].
-    #[deprecated(since = "0.1.2", note = "renamed to `send_without_response`")]
-    pub async fn send_only<Q: Request>(
-        &self,
-        request: &Q,
-        version_max: i16,
-    ) -> Result<(), ClientError> {
-        self.send_without_response(request, version_max).await
     }
 
     /// Returns the version in which a request would be sent.
@@ -263,25 +241,24 @@ impl Connection {
     /// # Errors
     /// Fails if no version is supported by both sides.
     pub fn version_of<Q: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
-        self.select_version(Q::API, Q::VERSIONS, version_max)
+        let (client_min, client_max) = Q::VERSIONS;
+        self.select_version(Q::API, client_min, client_max.min(version_max))
     }
 
     fn select_version(
         &self,
         api: ApiKey,
-        client_range: (i16, i16),
-        version_max: i16,
+        client_min: i16,
+        client_max: i16,
     ) -> Result<i16, ClientError> {
-        let client_range = (client_range.0, client_range.1.min(version_max));
         let broker_range = self.supported_version_range(api);
-        let common =
-            broker_range.map(|(low, high)| (low.max(client_range.0), high.min(client_range.1)));
+        let common = broker_range.map(|(low, high)| (low.max(client_min), high.min(client_max)));
         match common {
             Some((low, high)) if low <= high => Ok(high),
             _ => Err(ClientError::Unsupported {
                 peer: self.address.clone(),
                 api: api.name(),
-                ours: client_range,
+                ours: (client_min, client_max),
                 theirs: broker_range,
             }),
         }

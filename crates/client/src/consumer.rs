@@ -288,12 +288,6 @@ impl Consumer {
         self.followed.insert(Arc::from(metadata.name.as_str()), metadata.partitions.len());
     }
 
-    /// Deprecated alias of [`Self::auto_assign_new_partitions`].
-    #[deprecated(since = "0.1.2", note = "renamed to `auto_assign_new_partitions`")]
-    pub fn follow(&mut self, metadata: &TopicMetadata) {
-        self.auto_assign_new_partitions(metadata)
-    }
-
     /// Removes a partition from the assignment.
     pub fn unassign(&mut self, topic: &str, partition: PartitionIndex) {
         self.cancel_tasks();
@@ -351,12 +345,6 @@ impl Consumer {
         self.hindered.as_ref().and_then(|hindered| hindered.wait.entry())
     }
 
-    /// Deprecated alias of [`Self::fetch_stall`].
-    #[deprecated(since = "0.1.2", note = "renamed to `fetch_stall`")]
-    pub fn hindered(&self) -> Option<PendingOperation> {
-        self.fetch_stall()
-    }
-
     /// Looks up the current end offsets of the assigned partitions, for [`Self::has_read_up_to`]. They include
     /// acknowledged records that consumers cannot see yet because they are not fsynced (`ottla.durability=fsync`).
     ///
@@ -378,12 +366,6 @@ impl Consumer {
         Ok(EndOffsets(ends))
     }
 
-    /// Deprecated alias of [`Self::fetch_end_offsets`].
-    #[deprecated(since = "0.1.2", note = "renamed to `fetch_end_offsets`")]
-    pub async fn ends(&self) -> Result<EndOffsets, ClientError> {
-        self.fetch_end_offsets().await
-    }
-
     /// Whether every partition has been read up to its offset in `ends` and up to its last reported high
     /// watermark.
     pub fn has_read_up_to(&self, ends: &EndOffsets) -> bool {
@@ -391,12 +373,6 @@ impl Consumer {
             ends.0.get(key).is_none_or(|end| *end <= position.next)
         };
         self.is_at_end() && self.positions.iter().all(past)
-    }
-
-    /// Deprecated alias of [`Self::has_read_up_to`].
-    #[deprecated(since = "0.1.2", note = "renamed to `has_read_up_to`")]
-    pub fn is_past(&self, ends: &EndOffsets) -> bool {
-        self.has_read_up_to(ends)
     }
 
     /// Returns the records of the next response, in offset order per partition, or no records after `timeout`.

@@ -237,12 +237,6 @@ impl ClientError {
         }
     }
 
-    /// Deprecated alias of [`Self::is_connection_failure`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_connection_failure`")]
-    pub fn is_connection(&self) -> bool {
-        self.is_connection_failure()
-    }
-
     /// Whether this is a connection failure or timeout that may clear once a broker is available again. Unlike
     /// [`Self::is_connection_failure`], this excludes TLS and protocol errors, and timeouts caused by a broker's
     /// rejections.

@@ -247,32 +247,14 @@ impl GroupConsumer {
         self.consumer.fetch_end_offsets().await
     }
 
-    /// Deprecated alias of [`Self::fetch_end_offsets`].
-    #[deprecated(since = "0.1.2", note = "renamed to `fetch_end_offsets`")]
-    pub async fn ends(&self) -> Result<EndOffsets, ClientError> {
-        self.fetch_end_offsets().await
-    }
-
     /// Like [`Consumer::has_read_up_to`]; false while this client is not a member.
     pub fn has_read_up_to(&self, ends: &EndOffsets) -> bool {
         self.is_consuming() && self.consumer.has_read_up_to(ends)
     }
 
-    /// Deprecated alias of [`Self::has_read_up_to`].
-    #[deprecated(since = "0.1.2", note = "renamed to `has_read_up_to`")]
-    pub fn is_past(&self, ends: &EndOffsets) -> bool {
-        self.has_read_up_to(ends)
-    }
-
     /// Like [`Consumer::fetch_stall`], for this member's partitions.
     pub fn fetch_stall(&self) -> Option<PendingOperation> {
         self.consumer.fetch_stall()
-    }
-
-    /// Deprecated alias of [`Self::fetch_stall`].
-    #[deprecated(since = "0.1.2", note = "renamed to `fetch_stall`")]
-    pub fn hindered(&self) -> Option<PendingOperation> {
-        self.fetch_stall()
     }
 
     /// Reads records like [`Consumer::poll`], and maintains the group membership. The records from the previous call

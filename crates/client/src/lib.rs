@@ -16,6 +16,7 @@ mod connect;
 mod connection;
 mod consumer;
 mod coordinator;
+mod deprecated;
 mod error;
 mod group;
 mod login;
@@ -46,6 +47,7 @@ pub use consumer::{
     ConsumedRecord, Consumer, ConsumerOptions, ConsumerStats, EndOffsets, FetchedBatch,
     FetchedBatches, PositionReset, ResetCause,
 };
+pub use deprecated::*;
 pub use error::{BrokerError, ClientError, hint};
 pub use group::{GroupConsumer, GroupOptions, GroupPosition, GroupProtocol, RebalanceEvent};
 pub use login::{KerberosLogin, Login, LoginError};
@@ -62,14 +64,3 @@ pub use settings::{SettingError, Settings};
 pub use share::{Acknowledgement, ShareConsumer, ShareOptions, SharedRecord};
 pub use tokens::AccessTokens;
 pub use waits::{PendingOperation, Waits};
-
-// Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
-#[deprecated(since = "0.1.2", note = "renamed to `BrokerError`")]
-#[doc(hidden)]
-pub use BrokerError as Refusal;
-#[deprecated(since = "0.1.2", note = "renamed to `EndOffsets`")]
-#[doc(hidden)]
-pub use EndOffsets as Ends;
-#[deprecated(since = "0.1.2", note = "renamed to `PendingOperation`")]
-#[doc(hidden)]
-pub use PendingOperation as Waiting;

@@ -151,12 +151,6 @@ impl Settings {
             || key.starts_with("sasl.")
             || Self::keys().any(|supported| supported == key)
     }
-
-    /// Deprecated alias of [`Self::supports_key`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supports_key`")]
-    pub fn knows(key: &str) -> bool {
-        Self::supports_key(key)
-    }
 }
 
 fn parse_value<T: FromStr>(text: &str) -> Result<T, &'static str> {

@@ -11,6 +11,7 @@
 
 #![doc = include_str!("../README.md")]
 
+mod deprecated;
 mod error;
 mod message;
 mod reader;
@@ -21,6 +22,7 @@ pub mod wire;
 
 use smallvec::SmallVec;
 
+pub use deprecated::*;
 pub use error::{DecodeError, DecodeErrorKind, EncodeError};
 pub use message::{Message, decode_exact, encode_to_bytes, encode_to_parts, encode_with_prefix};
 pub use reader::{MAX_ARRAY_LEN, MAX_TAGS, Reader};
@@ -33,17 +35,3 @@ pub type InlineVec<T> = SmallVec<[T; 1]>;
 
 /// The parts of an encoded message. Up to three are stored inline: enough for bytes, a file range and more bytes.
 pub type Parts = SmallVec<[Part; 3]>;
-
-/// Deprecated alias of [`encode_with_prefix`].
-#[deprecated(since = "0.1.2", note = "renamed to `encode_with_prefix`")]
-pub fn encode_led<M: Message>(
-    prefix: i16,
-    message: &M,
-    version: i16,
-) -> Result<bytes::Bytes, EncodeError> {
-    encode_with_prefix(prefix, message, version)
-}
-
-#[deprecated(since = "0.1.2", note = "renamed to `InlineVec`")]
-#[doc(hidden)]
-pub use InlineVec as Few;

@@ -246,12 +246,6 @@ impl Key {
             || other_keys.contains(&self.name)
     }
 
-    /// Deprecated alias of [`Self::is_tls_or_sasl_only`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_tls_or_sasl_only`")]
-    pub fn is_of_secure_listeners(&self) -> bool {
-        self.is_tls_or_sasl_only()
-    }
-
     /// The default as a string, if there is one.
     pub fn default_text(&self) -> Option<&'static str> {
         match self.default {

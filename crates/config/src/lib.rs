@@ -20,6 +20,7 @@ mod client;
 mod coalescing;
 mod console;
 mod defaults;
+mod deprecated;
 mod describe;
 mod dynamic;
 mod dynamic_listeners;
@@ -63,6 +64,7 @@ pub use broker::{
 pub use client::resolve_client_settings;
 pub use coalescing::CoalescingConfig;
 pub use console::{ConsoleConfig, ConsoleMode, SchemaRegistryConfig};
+pub use deprecated::*;
 pub use describe::{ConfigEntry, ConfigSynonym, Source, describe_client_metrics};
 pub use dynamic::{Layers, Target, is_list};
 pub use dynamic_listeners::is_listener_config;
@@ -93,28 +95,3 @@ pub use topic::{
     validate_topic_configs,
 };
 pub use value::{HIDDEN, Secret, Value, split_list};
-
-// Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
-#[deprecated(since = "0.1.2", note = "renamed to `BoundedDuration`")]
-#[doc(hidden)]
-pub use BoundedDuration as Bounded;
-#[deprecated(since = "0.1.2", note = "renamed to `KeyDefault`")]
-#[doc(hidden)]
-pub use KeyDefault as Fallback;
-#[deprecated(since = "0.1.2", note = "renamed to `RawConfigs`")]
-#[doc(hidden)]
-pub use RawConfigs as Texts;
-#[deprecated(since = "0.1.2", note = "renamed to `ShareAutoOffsetReset`")]
-#[doc(hidden)]
-pub use ShareAutoOffsetReset as ShareStart;
-#[deprecated(since = "0.1.2", note = "renamed to `UnitConversion`")]
-#[doc(hidden)]
-pub use UnitConversion as Convert;
-
-/// Deprecated alias of [`ConfigSynonym`].
-#[deprecated(since = "0.1.2", note = "renamed to `ConfigSynonym`")]
-pub type Provided = ConfigSynonym;
-
-/// Deprecated alias of [`ConfigEntry`].
-#[deprecated(since = "0.1.2", note = "renamed to `ConfigEntry`")]
-pub type Described = ConfigEntry;

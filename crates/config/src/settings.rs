@@ -55,12 +55,6 @@ impl Setting {
     pub fn display_value(&self) -> &str {
         if self.sensitive { HIDDEN } else { &self.text }
     }
-
-    /// Deprecated alias of [`Self::display_value`].
-    #[deprecated(since = "0.1.2", note = "renamed to `display_value`")]
-    pub fn shown(&self) -> &str {
-        self.display_value()
-    }
 }
 
 impl fmt::Debug for Setting {

@@ -113,12 +113,6 @@ pub fn marker_is_commit(batch: &Batch) -> Result<Option<bool>, BatchError> {
     })
 }
 
-/// Deprecated alias of [`marker_is_commit`].
-#[deprecated(since = "0.1.2", note = "renamed to `marker_is_commit`")]
-pub fn marker_in(batch: &Batch) -> Result<Option<bool>, BatchError> {
-    marker_is_commit(batch)
-}
-
 /// Replays batches that were read from the log starting at offset `next`; returns the next offset to read.
 ///
 /// # Errors

@@ -112,24 +112,11 @@ impl<M: Machine, C> Driver<M, C> {
         is_next
     }
 
-    /// Deprecated alias of [`Self::advance_leader_epoch`].
-    #[deprecated(since = "0.1.2", note = "renamed to `advance_leader_epoch`")]
-    #[must_use]
-    pub fn leads_in(&mut self, epoch: LeaderEpoch) -> bool {
-        self.advance_leader_epoch(epoch)
-    }
-
     /// Supplies a `machine` that has replayed the log up to `end`. It becomes active once that offset is committed.
     pub fn on_replayed(&mut self, machine: M, end: Offset) {
         if self.phase() == Phase::Loading {
             self.replayed = Some((machine, end));
         }
-    }
-
-    /// Deprecated alias of [`Self::on_replayed`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_replayed`")]
-    pub fn replayed(&mut self, machine: M, end: Offset) {
-        self.on_replayed(machine, end)
     }
 
     /// Handles a request.
@@ -150,12 +137,6 @@ impl<M: Machine, C> Driver<M, C> {
         if self.phase() != Phase::Closed {
             event(&mut self.machine);
         }
-    }
-
-    /// Deprecated alias of [`Self::deliver_event`].
-    #[deprecated(since = "0.1.2", note = "renamed to `deliver_event`")]
-    pub fn tell(&mut self, event: impl FnOnce(&mut M)) {
-        self.deliver_event(event)
     }
 
     /// Permanently closes the state machine, because another broker leads the partition or this broker is shutting

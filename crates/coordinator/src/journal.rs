@@ -155,12 +155,6 @@ impl<C, W> Journal<C, W> {
         None
     }
 
-    /// Deprecated alias of [`Self::wait_for_uncommitted`].
-    #[deprecated(since = "0.1.2", note = "renamed to `wait_for_uncommitted`")]
-    pub fn after_all(&mut self, waiting: W) -> Option<W> {
-        self.wait_for_uncommitted(waiting)
-    }
-
     /// The next append to write; it is outstanding until [`Self::mark_appended`] or [`Self::remove_failed`].
     ///
     /// # Panics
@@ -188,12 +182,6 @@ impl<C, W> Journal<C, W> {
         self.appended.push_back(WrittenAppend { end, since, deadline, count });
     }
 
-    /// Deprecated alias of [`Self::mark_appended`].
-    #[deprecated(since = "0.1.2", note = "renamed to `mark_appended`")]
-    pub fn appended(&mut self, id: AppendId, end: Offset, since: MonoTime, timeout: Duration) {
-        self.mark_appended(id, end, since, timeout)
-    }
-
     /// Removes only the failed outstanding append; the queued appends are kept.
     ///
     /// # Panics
@@ -202,12 +190,6 @@ impl<C, W> Journal<C, W> {
         let failed = self.take_outstanding(id);
         let later: ItemCount = self.queued.iter().map(|queued| queued.count).sum();
         self.remove(1, failed, later)
-    }
-
-    /// Deprecated alias of [`Self::remove_failed`].
-    #[deprecated(since = "0.1.2", note = "renamed to `remove_failed`")]
-    pub fn failed(&mut self, id: AppendId) -> Failed<C, W> {
-        self.remove_failed(id)
     }
 
     /// Removes the failed outstanding append and all queued appends, which depend on its changes.
@@ -220,12 +202,6 @@ impl<C, W> Journal<C, W> {
         let queued = self.queued.drain(..).map(|queued| queued.count);
         let failed = queued.chain([outstanding]).sum();
         self.remove(appends, failed, ItemCount::default())
-    }
-
-    /// Deprecated alias of [`Self::remove_failed_and_later`].
-    #[deprecated(since = "0.1.2", note = "renamed to `remove_failed_and_later`")]
-    pub fn failed_with_later(&mut self, id: AppendId) -> Failed<C, W> {
-        self.remove_failed_and_later(id)
     }
 
     fn take_outstanding(&mut self, id: AppendId) -> ItemCount {
@@ -268,33 +244,15 @@ impl<C, W> Journal<C, W> {
         self.waiting.drain(first..first + count).collect()
     }
 
-    /// Deprecated alias of [`Self::take_timed_out`].
-    #[deprecated(since = "0.1.2", note = "renamed to `take_timed_out`")]
-    pub fn give_up(&mut self, now: MonoTime) -> Vec<W> {
-        self.take_timed_out(now)
-    }
-
     /// When the oldest waiting request times out.
     pub fn next_deadline(&self) -> Option<MonoTime> {
         let awaited = self.appended.iter().find(|appended| appended.count.waiting > 0)?;
         Some(awaited.deadline)
     }
 
-    /// Deprecated alias of [`Self::next_deadline`].
-    #[deprecated(since = "0.1.2", note = "renamed to `next_deadline`")]
-    pub fn give_up_at(&self) -> Option<MonoTime> {
-        self.next_deadline()
-    }
-
     /// Whether the oldest append has been uncommitted for at least `timeout`.
     pub fn is_commit_overdue(&self, now: MonoTime, timeout: Duration) -> bool {
         self.appended.front().is_some_and(|oldest| oldest.since.after(timeout) <= now)
-    }
-
-    /// Deprecated alias of [`Self::is_commit_overdue`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_commit_overdue`")]
-    pub fn waits_for(&self, now: MonoTime, timeout: Duration) -> bool {
-        self.is_commit_overdue(now, timeout)
     }
 
     /// Clears the journal because nothing more will be committed on this broker; returns the waiting requests.
@@ -305,12 +263,6 @@ impl<C, W> Journal<C, W> {
     /// Number of [`Self::push`] calls so far; used to detect whether an operation wrote records.
     pub fn push_count(&self) -> u64 {
         self.pushed
-    }
-
-    /// Deprecated alias of [`Self::push_count`].
-    #[deprecated(since = "0.1.2", note = "renamed to `push_count`")]
-    pub fn pushed(&self) -> u64 {
-        self.push_count()
     }
 
     /// Number of uncommitted appends.

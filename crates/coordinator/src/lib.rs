@@ -10,16 +10,15 @@
 #![doc = include_str!("../README.md")]
 
 mod batch;
+mod deprecated;
 mod driver;
 mod journal;
 mod machine;
 mod skipped;
 
 pub use batch::{EndTransaction, Record, TransactionProducer, Writer, marker_is_commit, replay};
+pub use deprecated::*;
 pub use driver::{Driver, Log, Output, append_failure};
 pub use journal::{Committed, Failed, Journal};
 pub use machine::{Machine, Phase, Step};
 pub use skipped::{SkipReason, SkippedRecords};
-
-#[expect(deprecated, reason = "a released name")]
-pub use batch::marker_in;

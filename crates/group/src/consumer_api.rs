@@ -68,12 +68,6 @@ impl TopicView {
     pub fn is_authorized(&self, topic: &str) -> bool {
         self.0.as_ref().is_none_or(|sees| sees(topic))
     }
-
-    /// Deprecated alias of [`Self::is_authorized`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_authorized`")]
-    pub fn sees(&self, topic: &str) -> bool {
-        self.is_authorized(topic)
-    }
 }
 
 impl fmt::Debug for TopicView {

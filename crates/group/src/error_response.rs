@@ -11,12 +11,6 @@ impl Request {
     pub fn into_rejection_response(self, error: GroupError) -> Response {
         reject(self, error)
     }
-
-    /// Deprecated alias of [`Self::into_rejection_response`].
-    #[deprecated(since = "0.1.2", note = "renamed to `into_rejection_response`")]
-    pub fn refuse(self, error: GroupError) -> Response {
-        self.into_rejection_response(error)
-    }
 }
 
 /// Builds the response that rejects the entire request.

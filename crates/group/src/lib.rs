@@ -30,6 +30,7 @@ mod config;
 mod consumer;
 mod consumer_api;
 mod consumer_protocol;
+mod deprecated;
 mod editor;
 mod effects;
 mod error_response;
@@ -58,6 +59,7 @@ mod types;
 pub use api::*;
 pub use config::{ConsumerTimes, GroupConfig, MigrationPolicy, StreamsSettings};
 pub use consumer::regex::{check as check_regex, compile as compile_regex};
+pub use deprecated::*;
 pub use history::{GroupChange, GroupEvent};
 pub use records::check_record;
 pub use shard::{DeletedTopic, GroupShard, LoggedRecord};
@@ -69,16 +71,3 @@ pub use types::{
 
 /// The schema of the messages in [`generated`], for tools that display them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/group-coordinator.schema");
-
-/// Deprecated alias of [`HeartbeatKind`]; a re-export, so that its variants can still be imported.
-#[deprecated(since = "0.1.2", note = "renamed to `HeartbeatKind`")]
-#[doc(hidden)]
-pub use HeartbeatKind as Beat;
-
-#[deprecated(since = "0.1.2", note = "renamed to `RequestRejection`")]
-#[doc(hidden)]
-pub use RequestRejection as Refused;
-
-#[deprecated(since = "0.1.2", note = "renamed to `ShareStatePartitions`")]
-#[doc(hidden)]
-pub use ShareStatePartitions as StateWork;

@@ -48,16 +48,6 @@ impl TaskRole {
         partitions.iter().map(task)
     }
 
-    /// Deprecated alias of [`Self::expand_to_tasks`].
-    #[deprecated(since = "0.1.2", note = "renamed to `expand_to_tasks`")]
-    pub fn of<'a>(
-        self,
-        subtopology: &'a Str,
-        partitions: &'a [i32],
-    ) -> impl Iterator<Item = (Self, Task)> + 'a {
-        self.expand_to_tasks(subtopology, partitions)
-    }
-
     /// The partitions of the tasks that have this role, by subtopology.
     pub fn partitions_by_subtopology<'a>(
         self,
@@ -68,15 +58,6 @@ impl TaskRole {
             all.entry(task.subtopology.clone()).or_default().push(task.partition);
         }
         all
-    }
-
-    /// Deprecated alias of [`Self::partitions_by_subtopology`].
-    #[deprecated(since = "0.1.2", note = "renamed to `partitions_by_subtopology`")]
-    pub fn among<'a>(
-        self,
-        tasks: impl IntoIterator<Item = &'a (Self, Task)>,
-    ) -> BTreeMap<Str, Vec<i32>> {
-        self.partitions_by_subtopology(tasks)
     }
 }
 

@@ -9,12 +9,14 @@
 #![doc = include_str!("../README.md")]
 
 mod commits;
+mod deprecated;
 mod json_lines;
 mod operation;
 mod order;
 mod report;
 mod values;
 
+pub use deprecated::*;
 pub use json_lines::LineError;
 pub use operation::{ClientId, Operation, OperationKind, Outcome, Read, Sent, Value};
 pub use report::{Anomaly, Finding, Report};
@@ -27,8 +29,3 @@ pub fn check(operations: &[Operation]) -> Report {
     commits::check(operations, &mut report);
     report
 }
-
-/// Deprecated name of [`OperationKind`]. A re-export, because variants cannot be imported through a type alias.
-#[deprecated(since = "0.1.2", note = "renamed to `OperationKind`")]
-#[doc(hidden)]
-pub use OperationKind as Deed;

@@ -117,12 +117,6 @@ impl Report {
         self.counts.keys().all(|anomaly| allowed.contains(anomaly))
     }
 
-    /// Deprecated alias of [`Self::has_only_anomalies`].
-    #[deprecated(since = "0.1.2", note = "renamed to `has_only_anomalies`")]
-    pub fn is_clean_but_for(&self, allowed: &[Anomaly]) -> bool {
-        self.has_only_anomalies(allowed)
-    }
-
     pub(crate) fn add_finding(&mut self, finding: Finding) {
         let count = self.counts.entry(finding.anomaly).or_default();
         *count += 1;

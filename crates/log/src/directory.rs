@@ -184,12 +184,6 @@ impl<S: Storage> LogDirectory<S> {
         self.replayed.as_ref().map(|replayed| replayed.summary)
     }
 
-    /// Deprecated alias of [`Self::replay_summary`].
-    #[deprecated(since = "0.1.2", note = "renamed to `replay_summary`")]
-    pub fn folded(&self) -> Option<ReplaySummary> {
-        self.replay_summary()
-    }
-
     /// The `.quarantine` files written by journal replay. They hold the batches that could not be restored from the
     /// journal, because they did not follow on from the intact batches in their segment.
     pub fn quarantined(&self) -> &[PathBuf] {
@@ -283,12 +277,6 @@ impl<S: Storage> LogDirectory<S> {
         Ok(Some(CleanShutdown::parse(&text)))
     }
 
-    /// Deprecated alias of [`Self::take_clean_shutdown_marker`].
-    #[deprecated(since = "0.1.2", note = "renamed to `take_clean_shutdown_marker`")]
-    pub fn take_clean_mark(&self) -> Result<Option<CleanShutdown>, DirectoryError> {
-        self.take_clean_shutdown_marker()
-    }
-
     /// Writes the clean-shutdown marker. All logs in the directory must have been closed without an error, and the
     /// checkpoints written (KAFKA-13773).
     ///
@@ -296,12 +284,6 @@ impl<S: Storage> LogDirectory<S> {
     /// The disk failed.
     pub fn write_clean_shutdown_marker(&self, mark: CleanShutdown) -> Result<(), DirectoryError> {
         self.replace_file(CLEAN_SHUTDOWN_FILE, &mark.render())
-    }
-
-    /// Deprecated alias of [`Self::write_clean_shutdown_marker`].
-    #[deprecated(since = "0.1.2", note = "renamed to `write_clean_shutdown_marker`")]
-    pub fn write_clean_mark(&self, mark: CleanShutdown) -> Result<(), DirectoryError> {
-        self.write_clean_shutdown_marker(mark)
     }
 
     /// Reads a checkpoint; the result is empty if the file does not exist.
@@ -392,17 +374,6 @@ impl<S: Storage> LogDirectory<S> {
         let to = self.path.join(truncated_dir_name(partition, unique, STRAY_DIR_SUFFIX));
         self.rename_partition(from, &to)?;
         self.sync_entries().map(|()| to)
-    }
-
-    /// Deprecated alias of [`Self::rename_to_stray`].
-    #[deprecated(since = "0.1.2", note = "renamed to `rename_to_stray`")]
-    pub fn set_stray(
-        &self,
-        partition: &TopicPartition,
-        from: &Path,
-        unique: Uuid,
-    ) -> Result<PathBuf, DirectoryError> {
-        self.rename_to_stray(partition, from, unique)
     }
 
     /// Renames a partition's directory to mark it for deletion, as

@@ -23,6 +23,7 @@ mod batch_scanner;
 mod checkpoint;
 mod compact;
 mod config;
+mod deprecated;
 mod directory;
 mod epochs;
 mod error;
@@ -47,6 +48,7 @@ pub use compact::{
     OffsetMap, ThrottleFn,
 };
 pub use config::{LogConfig, Validation};
+pub use deprecated::*;
 pub use directory::{
     Checkpoint, DirectoryError, LogDirectory, LogSize, LogSizes, PartitionDir, PartitionDirKind,
 };
@@ -73,27 +75,5 @@ pub use verify::{
     Finding, Problem, Remedy, VerificationReport, unclean_recovery_points, verify, verify_unflushed,
 };
 
-// Old names, kept for compatibility. Unlike type aliases, re-exports keep constructors and variant imports working.
-#[deprecated(since = "0.1.2", note = "renamed to `PendingSegmentDeletion`")]
-#[doc(hidden)]
-pub use PendingSegmentDeletion as Expiry;
-#[deprecated(since = "0.1.2", note = "renamed to `SyncPlan`")]
-#[doc(hidden)]
-pub use SyncPlan as Pending;
-#[deprecated(since = "0.1.2", note = "renamed to `ThrottleFn`")]
-#[doc(hidden)]
-pub use ThrottleFn as Pace;
-#[deprecated(since = "0.1.2", note = "renamed to `VerificationReport`")]
-#[doc(hidden)]
-pub use VerificationReport as Verified;
-
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/storage.schema");
-
-/// Deprecated alias of [`JournalAppend`].
-#[deprecated(since = "0.1.2", note = "renamed to `JournalAppend`")]
-pub type Share<F> = JournalAppend<F>;
-
-/// Deprecated alias of [`ReplaySummary`].
-#[deprecated(since = "0.1.2", note = "renamed to `ReplaySummary`")]
-pub type Folded = ReplaySummary;

@@ -54,13 +54,6 @@ impl PreparedAppend {
         self
     }
 
-    /// Deprecated alias of [`Self::with_admission`].
-    #[deprecated(since = "0.1.2", note = "renamed to `with_admission`")]
-    #[must_use]
-    pub fn admitted(self, admission: Admission) -> Self {
-        self.with_admission(admission)
-    }
-
     /// Number of bytes that will be written.
     pub fn size(&self) -> usize {
         self.batch.bytes().len()

@@ -48,14 +48,15 @@ fn append_allocates_at_most_twice_and_read_does_not_allocate() {
         for segment in ["closed", "growing"] {
             let base = log.active_segment_base().0;
             let (first, last) = if segment == "closed" { (0, base) } else { (base, end) };
-            assert_reads_do_not_allocate(&mut log, (label, segment), step, first..last);
+            assert_reads_do_not_allocate(&mut log, label, segment, step, first..last);
         }
     }
 }
 
 fn assert_reads_do_not_allocate(
     log: &mut PartitionLog<FsStorage>,
-    label: (&str, &str),
+    label: &str,
+    segment: &str,
     step: u64,
     offsets: std::ops::Range<u64>,
 ) {
@@ -68,8 +69,11 @@ fn assert_reads_do_not_allocate(
             next = slice.next_offset.0;
         });
         // The first reads open the files and map the indexes.
-        assert!(round < WARMUP_READS || count == 0, "{label:?} {round}: {count} allocations");
-        from = if label.0 == "onwards" { next } else { from + step };
+        assert!(
+            round < WARMUP_READS || count == 0,
+            "({label:?}, {segment:?}) {round}: {count} allocations"
+        );
+        from = if label == "onwards" { next } else { from + step };
         if !offsets.contains(&from) {
             from = offsets.start + from % RECORDS;
         }

@@ -124,12 +124,6 @@ impl MetadataVersion {
         self >= Self(11)
     }
 
-    /// Deprecated alias of [`Self::supports_scram`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supports_scram`")]
-    pub fn scram(self) -> bool {
-        self.supports_scram()
-    }
-
     /// Whether the leader epoch stays unchanged when the ISR shrinks.
     pub fn keeps_epoch_on_isr_shrink(self) -> bool {
         self >= Self(12)
@@ -140,21 +134,9 @@ impl MetadataVersion {
         self >= Self(13)
     }
 
-    /// Deprecated alias of [`Self::supports_transactions`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supports_transactions`")]
-    pub fn transactions(self) -> bool {
-        self.supports_transactions()
-    }
-
     /// Whether delegation tokens can be stored.
     pub fn supports_delegation_tokens(self) -> bool {
         self >= Self(14)
-    }
-
-    /// Deprecated alias of [`Self::supports_delegation_tokens`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supports_delegation_tokens`")]
-    pub fn delegation_tokens(self) -> bool {
-        self.supports_delegation_tokens()
     }
 
     /// Whether controllers register (KIP-919).
@@ -162,21 +144,9 @@ impl MetadataVersion {
         self >= Self(15)
     }
 
-    /// Deprecated alias of [`Self::supports_controller_registration`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supports_controller_registration`")]
-    pub fn controller_registration(self) -> bool {
-        self.supports_controller_registration()
-    }
-
     /// Whether replicas are assigned to log directories (KIP-858).
     pub fn supports_directory_assignment(self) -> bool {
         self >= Self(17)
-    }
-
-    /// Deprecated alias of [`Self::supports_directory_assignment`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supports_directory_assignment`")]
-    pub fn directories(self) -> bool {
-        self.supports_directory_assignment()
     }
 
     /// Whether partition records have eligible leader replicas (KIP-966).
@@ -184,21 +154,9 @@ impl MetadataVersion {
         self >= Self(23)
     }
 
-    /// Deprecated alias of [`Self::supports_elr`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supports_elr`")]
-    pub fn eligible_leader_replicas(self) -> bool {
-        self.supports_elr()
-    }
-
     /// Whether log directories can be cordoned (KIP-1066).
     pub fn supports_cordoned_directories(self) -> bool {
         self >= Self(30)
-    }
-
-    /// Deprecated alias of [`Self::supports_cordoned_directories`].
-    #[deprecated(since = "0.1.2", note = "renamed to `supports_cordoned_directories`")]
-    pub fn cordoned_directories(self) -> bool {
-        self.supports_cordoned_directories()
     }
 
     /// Whether the host of an ACL can be a subnet in CIDR notation.
@@ -221,12 +179,6 @@ impl MetadataVersion {
         }
     }
 
-    /// Deprecated alias of [`Self::register_broker_record_version`].
-    #[deprecated(since = "0.1.2", note = "renamed to `register_broker_record_version`")]
-    pub fn register_broker_record(self) -> i16 {
-        self.register_broker_record_version()
-    }
-
     /// The PartitionRecord and PartitionChangeRecord version to write.
     pub fn partition_record_version(self) -> i16 {
         match self.0 {
@@ -234,12 +186,6 @@ impl MetadataVersion {
             17.. => 1,
             _ => 0,
         }
-    }
-
-    /// Deprecated alias of [`Self::partition_record_version`].
-    #[deprecated(since = "0.1.2", note = "renamed to `partition_record_version`")]
-    pub fn partition_record(self) -> i16 {
-        self.partition_record_version()
     }
 }
 

@@ -16,6 +16,7 @@
 
 mod bootstrap;
 pub mod controller;
+mod deprecated;
 pub mod features;
 pub mod generated;
 mod image;
@@ -23,6 +24,7 @@ mod quorum_recovery;
 mod record;
 
 pub use bootstrap::{Bootstrap, BootstrapError, ScramArgumentError};
+pub use deprecated::*;
 pub use generated::MetadataRecord;
 pub use image::{
     Acl, AclFilter, ApplyError, BrokerRegistration, Changed, ClusterImage, ConfigKind,
@@ -36,10 +38,3 @@ pub use record::Record;
 
 /// The schema of the messages in [`generated`], for tools that print them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/metadata.schema");
-#[allow(deprecated, reason = "kept for backward compatibility")]
-pub use image::KeptKey;
-
-// Old names from earlier releases. They are re-exports because type aliases break constructors and variant imports.
-#[deprecated(since = "0.1.2", note = "renamed to `ImageStats`")]
-#[doc(hidden)]
-pub use ImageStats as Figures;

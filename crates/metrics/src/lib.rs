@@ -18,6 +18,7 @@
 
 mod attribute;
 mod definition;
+mod deprecated;
 mod docs;
 mod instrument;
 mod jolokia;
@@ -34,6 +35,7 @@ mod text;
 mod topic;
 
 pub use definition::{Definition, MetricType};
+pub use deprecated::*;
 pub use docs::page;
 pub use instrument::{
     Counter, Distribution, Gauge, Histogram, IntervalReader, Meter, QUANTILES, Rates, WindowedStats,
@@ -50,24 +52,3 @@ pub use rules::{MetricsRules, RulesError};
 pub use snapshot::{Columns, LabelTable, Labels, Reading, Row, Series};
 pub use text::Format;
 pub use topic::{TopicEvent, TopicMetrics};
-
-// Former names, kept for compatibility. These are re-exports, as type aliases would break imports of enum variants.
-#[deprecated(since = "0.1.2", note = "renamed to `MetricType`")]
-#[doc(hidden)]
-pub use MetricType as Shape;
-#[deprecated(since = "0.1.2", note = "renamed to `SnapshotChunks`")]
-#[doc(hidden)]
-pub use SnapshotChunks as Pieces;
-#[deprecated(since = "0.1.2", note = "renamed to `WindowedStats`")]
-#[doc(hidden)]
-pub use WindowedStats as Recent;
-
-/// Deprecated alias of [`collector_error`].
-#[deprecated(since = "0.1.2", note = "renamed to `collector_error`")]
-pub fn collector_said(is_success: bool, body: &[u8]) -> Option<String> {
-    collector_error(is_success, body)
-}
-
-/// Deprecated alias of [`RequestTypeMetrics`].
-#[deprecated(since = "0.1.2", note = "renamed to `RequestTypeMetrics`")]
-pub type OneRequest = RequestTypeMetrics;

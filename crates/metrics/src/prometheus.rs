@@ -35,12 +35,6 @@ impl Format {
             writer: Some(SeriesWriter::new(TextWriter::new(self))),
         }
     }
-
-    /// Deprecated alias of [`Self::render_chunks`].
-    #[deprecated(since = "0.1.2", note = "renamed to `render_chunks`")]
-    pub fn pieces(self, registry: &Registry, now: Duration) -> SnapshotChunks {
-        self.render_chunks(registry, now)
-    }
 }
 
 /// An iterator that lazily renders a snapshot in chunks.

@@ -197,17 +197,6 @@ impl Registry {
         self.insert_or_replace(definition, labels, Instrument::Computed(Arc::new(compute)));
     }
 
-    /// Deprecated alias of [`Self::register_computed`].
-    #[deprecated(since = "0.1.2", note = "renamed to `register_computed`")]
-    pub fn computed(
-        &self,
-        definition: &'static Definition,
-        labels: &[(&'static str, &str)],
-        compute: impl Fn() -> f64 + Send + Sync + 'static,
-    ) {
-        self.register_computed(definition, labels, compute)
-    }
-
     /// Registers a state that is computed when metrics are read, replacing any series with the same labels. `compute`
     /// must not modify the registry.
     pub fn register_state(
@@ -218,17 +207,6 @@ impl Registry {
     ) {
         assert_eq!(definition.shape, MetricType::State, "{} is not a state", definition.name);
         self.insert_or_replace(definition, labels, Instrument::State(Arc::new(compute)));
-    }
-
-    /// Deprecated alias of [`Self::register_state`].
-    #[deprecated(since = "0.1.2", note = "renamed to `register_state`")]
-    pub fn state(
-        &self,
-        definition: &'static Definition,
-        labels: &[(&'static str, &str)],
-        compute: impl Fn() -> String + Send + Sync + 'static,
-    ) {
-        self.register_state(definition, labels, compute)
     }
 
     /// Registers gauges for a changing set of objects, such as partitions. Whenever metrics are read, `read` is called
@@ -247,16 +225,6 @@ impl Registry {
         }));
     }
 
-    /// Deprecated alias of [`Self::register_gauge_table`].
-    #[deprecated(since = "0.1.2", note = "renamed to `register_gauge_table`")]
-    pub fn listed(
-        &self,
-        definitions: &[&'static Definition],
-        read: impl Fn() -> Columns + Send + Sync + 'static,
-    ) {
-        self.register_gauge_table(definitions, read)
-    }
-
     /// Removes all series with this label, such as those of a deleted topic.
     pub fn remove_by_label(&self, tag: &str, value: &str) {
         let mut families = self.shared.families.write();
@@ -264,12 +232,6 @@ impl Registry {
             family.remove_by_label(tag, value);
         }
         families.retain(|_, family| !family.series.is_empty());
-    }
-
-    /// Deprecated alias of [`Self::remove_by_label`].
-    #[deprecated(since = "0.1.2", note = "renamed to `remove_by_label`")]
-    pub fn remove(&self, tag: &str, value: &str) {
-        self.remove_by_label(tag, value)
     }
 
     /// Reads all series, with families sorted by Prometheus name. `now` is measured from any fixed origin.

@@ -82,12 +82,6 @@ impl RequestMetrics {
             .or_insert_with(|| Arc::new(RequestTypeMetrics::new(&self.registry, name)))
             .clone()
     }
-
-    /// Deprecated alias of [`Self::for_request_type`].
-    #[deprecated(since = "0.1.2", note = "renamed to `for_request_type`")]
-    pub fn of(&self, name: &'static str) -> Arc<RequestTypeMetrics> {
-        self.for_request_type(name)
-    }
 }
 
 impl RequestTypeMetrics {
@@ -135,12 +129,6 @@ impl RequestTypeMetrics {
         &self.local
     }
 
-    /// Deprecated alias of [`Self::record_request`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_request`")]
-    pub fn answered(&self, version: i16, bytes: u64, phases: &Phases) {
-        self.record_request(version, bytes, phases)
-    }
-
     /// Records `count` occurrences of an error in a response. `error` is Kafka's error name, or `NONE` for success.
     pub fn record_errors(&self, error: &'static str, count: u64) {
         let create_meter = |counter: fn() -> Counter| {
@@ -156,12 +144,6 @@ impl RequestTypeMetrics {
         let meter = create_meter(Counter::small);
         meter.mark(count);
         self.errors.write().insert(error, meter);
-    }
-
-    /// Deprecated alias of [`Self::record_errors`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_errors`")]
-    pub fn errors(&self, error: &'static str, count: u64) {
-        self.record_errors(error, count)
     }
 }
 

@@ -199,12 +199,6 @@ impl Endpoint {
         host != "localhost" && !address.is_ok_and(|address| address.is_loopback())
     }
 
-    /// Deprecated alias of [`Self::is_remote_plaintext`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_remote_plaintext`")]
-    pub fn is_exposed(&self) -> bool {
-        self.is_remote_plaintext()
-    }
-
     /// Fetches the document.
     ///
     /// # Errors
@@ -250,16 +244,6 @@ impl Endpoint {
             request = request.header(AUTHORIZATION, authorization);
         }
         self.send_and_read_response(request, form.into()).await
-    }
-
-    /// Deprecated alias of [`Self::post_form`].
-    #[deprecated(since = "0.1.2", note = "renamed to `post_form`")]
-    pub async fn submit(
-        &self,
-        authorization: Option<&str>,
-        form: String,
-    ) -> Result<HttpResponse, FetchError> {
-        self.post_form(authorization, form).await
     }
 
     /// Posts a body of any type with these headers, and returns the response regardless of its status.

@@ -26,6 +26,7 @@ mod coalescer;
 mod connection;
 #[cfg(feature = "tls")]
 mod crl_cache;
+mod deprecated;
 mod drain;
 mod frame;
 #[cfg(feature = "tls")]
@@ -54,6 +55,7 @@ pub use blocking::run_blocking;
 pub use budget::{MemoryBudget, MemoryPermit};
 #[cfg(feature = "tls")]
 pub use crl_cache::CRL_FETCHER;
+pub use deprecated::*;
 pub use frame::FrameError;
 #[cfg(feature = "tls")]
 pub use handshake::TlsPeer;
@@ -70,18 +72,3 @@ pub use shards::WorkerShards;
 pub use stats::{NetStats, StatsSnapshot};
 #[cfg(feature = "tls")]
 pub use stream::TlsStream;
-
-// Old names from earlier releases. Re-exports, unlike type aliases, keep constructors and variant imports working.
-#[deprecated(since = "0.1.2", note = "renamed to `ResponseFuture`")]
-#[doc(hidden)]
-pub use ResponseFuture as AnswerFuture;
-#[deprecated(since = "0.1.2", note = "renamed to `ServiceResponse`")]
-#[doc(hidden)]
-pub use ServiceResponse as Answer;
-#[deprecated(since = "0.1.2", note = "renamed to `format_like_java`")]
-#[doc(hidden)]
-pub use format_like_java as java_text;
-
-/// Deprecated alias of [`HttpResponse`].
-#[deprecated(since = "0.1.2", note = "renamed to `HttpResponse`")]
-pub type HttpAnswer = HttpResponse;

@@ -244,16 +244,6 @@ impl Outbound {
         Ok(Self::from_stream(stream, options))
     }
 
-    /// Deprecated alias of [`Self::from_connected_stream`].
-    #[deprecated(since = "0.1.2", note = "renamed to `from_connected_stream`")]
-    pub async fn over(
-        stream: TcpStream,
-        host: &str,
-        options: &OutboundOptions,
-    ) -> Result<Self, ConnectError> {
-        Self::from_connected_stream(stream, host, options).await
-    }
-
     /// Takes over a connected stream without TLS, ignoring the `tls` option; see [`Self::from_connected_stream`]. Must
     /// be called inside a tokio runtime.
     pub fn from_stream(stream: TcpStream, options: &OutboundOptions) -> Self {

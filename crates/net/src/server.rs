@@ -158,17 +158,6 @@ impl Server {
         Self { addresses, stats, budget, draining, listeners: handle, open }
     }
 
-    /// Deprecated alias of [`Self::start_with_limits`].
-    #[deprecated(since = "0.1.2", note = "renamed to `start_with_limits`")]
-    pub fn start_within<S: Service>(
-        listeners: Vec<BoundListener>,
-        service: Arc<S>,
-        options: ServerOptions,
-        limits: &LimitsHandle,
-    ) -> Self {
-        Self::start_with_limits(listeners, service, options, limits)
-    }
-
     /// The names and bound addresses of the listeners that the server was started with.
     pub fn addresses(&self) -> &[(Arc<str>, SocketAddr)] {
         &self.addresses

@@ -126,12 +126,6 @@ impl Quorum {
         peer.is_some_and(|peer| now.mono.since(peer.last_response) < self.config.fetch_timeout)
     }
 
-    /// Deprecated alias of [`Self::record_observer_fetch`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_observer_fetch`")]
-    pub fn observer_fetched(&mut self, now: Now, key: ReplicaKey, end: Offset) {
-        self.record_observer_fetch(now, key, end)
-    }
-
     /// The leader's description of the quorum; `None` on other nodes.
     pub fn describe(&self, now: Now) -> Option<QuorumView> {
         let leading = self.leading.as_ref()?;

@@ -86,7 +86,8 @@ impl LogEntry {
     /// # Errors
     /// The batch is corrupt, does not start at `base`, or has an epoch other than the entry's term.
     pub(crate) fn from_batch(
-        (index, term): (u64, u64),
+        index: u64,
+        term: u64,
         base: Offset,
         kind: EntryKind,
         batch: Bytes,
@@ -109,7 +110,7 @@ impl LogEntry {
     /// Converts a raft entry, whose offsets start at `base`.
     pub(crate) fn from_raft(entry: &Entry, base: Offset) -> Result<Self, EntryError> {
         let (kind, batch) = decode_entry(entry).ok_or(EntryError::Kind { index: entry.index })?;
-        Self::from_batch((entry.index, entry.term), base, kind, batch)
+        Self::from_batch(entry.index, entry.term, base, kind, batch)
     }
 
     pub(crate) fn to_raft(&self) -> Entry {

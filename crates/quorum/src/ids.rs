@@ -147,12 +147,6 @@ impl IdTable {
         self.find(key).or_else(|| key.directory.map(|dir| RaftId::for_joining_voter(key.node, dir)))
     }
 
-    /// Deprecated alias of [`Self::raft_id_for`].
-    #[deprecated(since = "0.1.2", note = "renamed to `raft_id_for`")]
-    pub fn number_for(&self, key: ReplicaKey) -> Option<RaftId> {
-        self.raft_id_for(key)
-    }
-
     pub(crate) fn initial_id(node: NodeId) -> RaftId {
         RaftId::for_initial_voter(node)
     }
@@ -164,12 +158,6 @@ impl IdTable {
         let before = self.keys.len();
         self.keys.retain(|_, key| key.directory.is_some());
         self.keys.len() < before
-    }
-
-    /// Deprecated alias of [`Self::remove_entries_without_directory`].
-    #[deprecated(since = "0.1.2", note = "renamed to `remove_entries_without_directory`")]
-    pub fn forget_unknown(&mut self) -> bool {
-        self.remove_entries_without_directory()
     }
 
     /// Maps this raft id to the replica, or adds a missing directory id; returns whether the table changed.
@@ -193,12 +181,6 @@ impl IdTable {
             }
         }
         true
-    }
-
-    /// Deprecated alias of [`Self::record_mapping`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_mapping`")]
-    pub fn learn(&mut self, id: RaftId, key: ReplicaKey) -> bool {
-        self.record_mapping(id, key)
     }
 }
 

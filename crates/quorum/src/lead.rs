@@ -295,12 +295,6 @@ impl Quorum {
         self.voters.keys().any(|key| key == sender.key).then_some(sender)
     }
 
-    /// Deprecated alias of [`Self::handle_hello`].
-    #[deprecated(since = "0.1.2", note = "renamed to `handle_hello`")]
-    pub fn greeted(&mut self, now: crate::Now, hello: Bytes) -> Result<Option<Voter>, PeerError> {
-        self.handle_hello(now, hello)
-    }
-
     // The raft id and key of a node that follows this leader as a learner.
     fn find_learner(&self, node: NodeId) -> Option<(RaftId, ReplicaKey)> {
         let learners = self.raw.raft.prs().conf().to_conf_state();

@@ -36,6 +36,7 @@
 #![doc = include_str!("../README.md")]
 
 mod control;
+mod deprecated;
 mod describe;
 mod entry;
 mod handover;
@@ -61,6 +62,7 @@ mod voters;
 mod wal;
 
 pub use control::{Control, ControlError, ControlState, read_control};
+pub use deprecated::*;
 pub use describe::{QuorumView, ReplicaView, Role, Stats};
 pub use entry::{EntryError, EntryKind, LogEntry};
 pub use handover::{LogId, PeerState, Peers, RaftExport, StandbyStep};
@@ -75,8 +77,6 @@ pub use observer::{
     FetchOutcome, FetchTarget, MetadataFetchPosition, MetadataFetchResponse, Observer,
     ObserverAction, ObserverError, OffsetAndEpoch,
 };
-#[expect(deprecated, reason = "the former names are kept for backward compatibility")]
-pub use observer::{News, Whom};
 pub use open::{DiskContents, LogEnds, OpenError, choose_snapshots};
 pub use peer::{
     MAX_PEER_MESSAGE, PeerEndpoint, PeerEntry, PeerError, PeerHello, PeerId, PeerMessage,
@@ -90,32 +90,3 @@ pub use standby::Standby;
 pub use state_file::{LogPoint, StateFile, StateFileError};
 pub use voters::{Endpoint, KRaftVersion, Voter, VoterSet};
 pub use wal::{WAL_HEADER_LEN, WalContents, WalError, read_wal, read_wal_append};
-
-#[deprecated(since = "0.1.2", note = "renamed to `CommittedBatch`")]
-#[doc(hidden)]
-pub use CommittedBatch as Committed;
-/// Deprecated alias of [`ObserverAction`]; a re-export, so that its variants can still be imported.
-#[deprecated(since = "0.1.2", note = "renamed to `DiskContents`")]
-#[doc(hidden)]
-pub use DiskContents as Disk;
-#[deprecated(since = "0.1.2", note = "renamed to `ObserverAction`")]
-#[doc(hidden)]
-pub use ObserverAction as Next;
-#[deprecated(since = "0.1.2", note = "renamed to `PersistRequest`")]
-#[doc(hidden)]
-pub use PersistRequest as Persist;
-
-// Old names from earlier releases. They are re-exports because type aliases break constructors and variant imports.
-#[deprecated(since = "0.1.2", note = "renamed to `MetadataFetchPosition`")]
-#[doc(hidden)]
-pub use MetadataFetchPosition as FetchPlace;
-#[deprecated(since = "0.1.2", note = "renamed to `MetadataFetchResponse`")]
-#[doc(hidden)]
-pub use MetadataFetchResponse as FetchAnswer;
-#[deprecated(since = "0.1.2", note = "renamed to `PeerHello`")]
-#[doc(hidden)]
-pub use PeerHello as PeerGreeting;
-
-/// Deprecated alias of [`OffsetAndEpoch`].
-#[deprecated(since = "0.1.2", note = "renamed to `OffsetAndEpoch`")]
-pub type LogPlace = OffsetAndEpoch;

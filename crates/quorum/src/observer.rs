@@ -32,10 +32,6 @@ pub enum FetchTarget {
     Anybody(usize),
 }
 
-/// The former name of [`FetchTarget`].
-#[deprecated(note = "renamed to `FetchTarget`")]
-pub type Whom = FetchTarget;
-
 /// The position and state to send in a Fetch request for the metadata log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetadataFetchPosition {
@@ -72,10 +68,6 @@ pub enum FetchOutcome {
     /// This node's log diverges from the leader's. Holds the diverging epoch and its end offset in the leader's log.
     Diverging(OffsetAndEpoch),
 }
-
-/// The former name of [`FetchOutcome`].
-#[deprecated(note = "renamed to `FetchOutcome`")]
-pub type News = FetchOutcome;
 
 /// The action to take after a response, before the next request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,12 +156,6 @@ impl Observer {
         self.leader.map_or(FetchTarget::Anybody(self.attempts), FetchTarget::Leader)
     }
 
-    /// The former name of [`Observer::target`].
-    #[deprecated(note = "renamed to `target`")]
-    pub fn whom(&self) -> FetchTarget {
-        self.target()
-    }
-
     /// Position for the next Fetch.
     pub fn fetch_position(&self) -> MetadataFetchPosition {
         let last = self.pending.back().map(Batch::header);
@@ -180,23 +166,11 @@ impl Observer {
         MetadataFetchPosition { epoch: self.epoch, at, high_watermark: self.high_watermark }
     }
 
-    /// Deprecated alias of [`Self::fetch_position`].
-    #[deprecated(since = "0.1.2", note = "renamed to `fetch_position`")]
-    pub fn fetch(&self) -> MetadataFetchPosition {
-        self.fetch_position()
-    }
-
     /// Handles a failed request or an unreadable response: the next request goes to another controller, to discover the
     /// leader.
     pub fn on_fetch_failed(&mut self) {
         self.leader = None;
         self.attempts = self.attempts.wrapping_add(1);
-    }
-
-    /// Deprecated alias of [`Self::on_fetch_failed`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_fetch_failed`")]
-    pub fn failed(&mut self) {
-        self.on_fetch_failed()
     }
 
     /// Handles a response.
@@ -245,15 +219,6 @@ impl Observer {
                 Ok(ObserverAction::Append(self.drain_committed()))
             }
         }
-    }
-
-    /// Deprecated alias of [`Self::handle_response`].
-    #[deprecated(since = "0.1.2", note = "renamed to `handle_response`")]
-    pub fn answered(
-        &mut self,
-        response: MetadataFetchResponse,
-    ) -> Result<ObserverAction, ObserverError> {
-        self.handle_response(response)
     }
 
     fn handle_divergence(
@@ -415,14 +380,6 @@ mod tests {
             transcript += &format!("{next}; {target:?} in {epoch} at {} ({})\n", at.end, at.epoch);
         }
         assert_eq!(transcript, expected);
-    }
-
-    #[test]
-    #[expect(deprecated, reason = "the former names must compile")]
-    fn former_names_are_the_same_types() {
-        let observer = Observer::new(position(0, 0), LeaderEpoch(0));
-        assert!(matches!(observer.whom(), Whom::Anybody(0)));
-        assert!(matches!(FetchOutcome::NotLeader, News::NotLeader));
     }
 
     #[test]

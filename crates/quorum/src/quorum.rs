@@ -338,12 +338,6 @@ impl Quorum {
         self.timing.fast_retries = LEADER_LOST_RETRIES;
     }
 
-    /// Deprecated alias of [`Self::on_peer_exited`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_peer_exited`")]
-    pub fn peer_ended(&mut self, now: Now, node: NodeId) {
-        self.on_peer_exited(now, node)
-    }
-
     /// The next output; call this until it returns `None`.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
@@ -513,12 +507,6 @@ impl Quorum {
     /// Whether this node, at startup, took over a directory that another implementation had written.
     pub fn has_adopted_directory(&self) -> bool {
         self.adopted
-    }
-
-    /// Deprecated alias of [`Self::has_adopted_directory`].
-    #[deprecated(since = "0.1.2", note = "renamed to `has_adopted_directory`")]
-    pub fn adopted(&self) -> bool {
-        self.has_adopted_directory()
     }
 
     /// This node as a voter, with its directory and endpoints.

@@ -223,7 +223,7 @@ impl Quorum {
 
             let kind = entry.entry_kind()?;
             let Some(base) = end else { continue };
-            let parsed = LogEntry::from_batch((index, term), base, kind, entry.batch.clone());
+            let parsed = LogEntry::from_batch(index, term, base, kind, entry.batch.clone());
             let parsed = parsed.map_err(|e| PeerError::Contradiction(e.to_string()))?;
             check_control(&parsed)?;
             end = Some(parsed.end);

@@ -236,21 +236,9 @@ impl SnapshotReader {
         Ok(Some(batch).filter(|batch| !batch.header().attributes.is_control()))
     }
 
-    /// Deprecated alias of [`Self::read_batch`].
-    #[deprecated(since = "0.1.2", note = "renamed to `read_batch`")]
-    pub fn batch(&mut self, batch: Batch) -> Result<Option<Batch>, SnapshotError> {
-        self.read_batch(batch)
-    }
-
     /// Wraps an error from parsing the next batch, adding that batch's index.
     pub fn batch_error(&self, source: ControlError) -> SnapshotError {
         SnapshotError::Batch { number: self.batch_index, source }
-    }
-
-    /// Deprecated alias of [`Self::batch_error`].
-    #[deprecated(since = "0.1.2", note = "renamed to `batch_error`")]
-    pub fn damaged(&self, source: ControlError) -> SnapshotError {
-        self.batch_error(source)
     }
 
     /// Append time of the newest record that the snapshot covers, once the header has been read.

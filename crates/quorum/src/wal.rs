@@ -239,8 +239,8 @@ fn is_later_write(bytes: &Bytes, at: usize, write: u64) -> bool {
 }
 
 fn push_entry(entries: &mut Vec<LogEntry>, record: &WalRecord, at: usize) -> Result<(), WalError> {
-    let position = (record.index, record.term);
-    let entry = LogEntry::from_batch(position, record.base, record.kind, record.batch.clone());
+    let WalRecord { index, term, base, kind, .. } = *record;
+    let entry = LogEntry::from_batch(index, term, base, kind, record.batch.clone());
     let entry = entry.map_err(|source| WalError::Entry { at, source })?;
 
     // A record for an existing index replaces that entry and all later ones, which were never committed.
@@ -268,10 +268,16 @@ mod tests {
     use super::*;
 
     fn entry(index: u64, term: u32, base: u64, records: u64) -> LogEntry {
-        let position = (index, u64::from(term));
+        let raft_term = u64::from(term);
         if records == 0 {
-            return LogEntry::from_batch(position, Offset(base), EntryKind::Empty, Bytes::new())
-                .unwrap();
+            return LogEntry::from_batch(
+                index,
+                raft_term,
+                Offset(base),
+                EntryKind::Empty,
+                Bytes::new(),
+            )
+            .unwrap();
         }
         let builder = BatchBuilder::new(Compression::None).base_offset(Offset(base));
         let mut builder = builder.leader_epoch(LeaderEpoch(term));
@@ -279,7 +285,7 @@ mod tests {
             builder.push_pair(Timestamp(0), None, Some(b"x"));
         }
         let batch = builder.build().unwrap();
-        LogEntry::from_batch(position, Offset(base), EntryKind::Batch, batch).unwrap()
+        LogEntry::from_batch(index, raft_term, Offset(base), EntryKind::Batch, batch).unwrap()
     }
 
     // The file header and three writes: entries 8 and 9, then entry 10, then a replacement for entry 10.

@@ -86,13 +86,6 @@ impl BatchBuilder {
         self
     }
 
-    /// Deprecated alias of [`Self::marker_producer`].
-    #[deprecated(since = "0.1.2", note = "renamed to `marker_producer`")]
-    #[must_use]
-    pub fn marker_of(self, id: ProducerId, epoch: ProducerEpoch) -> Self {
-        self.marker_producer(id, epoch)
-    }
-
     /// Makes the batch part of a transaction.
     #[must_use]
     pub fn transactional(mut self) -> Self {

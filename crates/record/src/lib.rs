@@ -17,6 +17,7 @@ mod builder;
 mod check;
 mod compress;
 mod control;
+mod deprecated;
 mod error;
 mod header;
 mod marker;
@@ -34,6 +35,7 @@ pub use check::{
 };
 pub use compress::{CompressionSettings, DecompressLimits, compress, decompress};
 pub use control::ControlType;
+pub use deprecated::*;
 pub use error::{BatchError, BatchErrorCategory, BuildError};
 pub use header::{Attributes, BatchHeader, Compression, TimestampType, batch_len};
 pub use marker::TransactionMarker;
@@ -46,16 +48,3 @@ pub use times::RecordTimes;
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/control.schema");
-
-#[deprecated(since = "0.1.2", note = "renamed to `BatchErrorCategory`")]
-#[doc(hidden)]
-pub use BatchErrorCategory as Fault;
-#[deprecated(since = "0.1.2", note = "renamed to `CheckedRecords`")]
-#[doc(hidden)]
-pub use CheckedRecords as Checked;
-#[deprecated(since = "0.1.2", note = "renamed to `write_empty_batch`")]
-#[doc(hidden)]
-pub use write_empty_batch as emptied;
-#[deprecated(since = "0.1.2", note = "renamed to `write_retained_records`")]
-#[doc(hidden)]
-pub use write_retained_records as retain;

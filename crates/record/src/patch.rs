@@ -35,12 +35,6 @@ impl Patch {
         put(header, BASE_OFFSET_AT, base_offset.to_wire().to_be_bytes());
         put(header, LEADER_EPOCH_AT, leader_epoch.to_wire().to_be_bytes());
     }
-
-    /// Deprecated alias of [`Self::set_offset_and_epoch`].
-    #[deprecated(since = "0.1.2", note = "renamed to `set_offset_and_epoch`")]
-    pub fn place(header: &mut [u8; HEADER_LEN], base_offset: Offset, leader_epoch: LeaderEpoch) {
-        Self::set_offset_and_epoch(header, base_offset, leader_epoch)
-    }
 }
 
 impl Batch {

@@ -108,13 +108,6 @@ impl BatchHeader {
         let newest = times.map_or(self.base_timestamp, |times| times.newest);
         Self { max_timestamp: newest, ..self }
     }
-
-    /// Deprecated alias of [`Self::with_corrected_max_timestamp`].
-    #[deprecated(since = "0.1.2", note = "renamed to `with_corrected_max_timestamp`")]
-    #[must_use]
-    pub fn with_true_time(self, bytes: &[u8], limits: &DecompressLimits) -> Self {
-        self.with_corrected_max_timestamp(bytes, limits)
-    }
 }
 
 #[cfg(test)]

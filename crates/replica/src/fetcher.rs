@@ -86,12 +86,6 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         self.to_forget.insert(partition);
     }
 
-    /// Deprecated alias of [`Self::stop_following`].
-    #[deprecated(since = "0.1.2", note = "renamed to `stop_following`")]
-    pub fn leave(&mut self, partition: K) {
-        self.stop_following(partition)
-    }
-
     /// Whether there are no partitions to fetch.
     pub fn is_empty(&self) -> bool {
         self.followed.is_empty()
@@ -109,12 +103,6 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
     }
 
-    /// Deprecated alias of [`Self::mark_position_changed`].
-    #[deprecated(since = "0.1.2", note = "renamed to `mark_position_changed`")]
-    pub fn moved(&mut self, partition: K) {
-        self.mark_position_changed(partition)
-    }
-
     /// Pauses a partition after an error. The backoff doubles with each consecutive failure, up to `max_backoff`.
     pub fn record_failure(&mut self, partition: K, now: MonoTime, max_backoff: Duration) {
         if self.followed.contains(&partition) {
@@ -126,12 +114,6 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
     }
 
-    /// Deprecated alias of [`Self::record_failure`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_failure`")]
-    pub fn failed(&mut self, partition: K, now: MonoTime, max_backoff: Duration) {
-        self.record_failure(partition, now, max_backoff)
-    }
-
     /// Pauses a partition for a reason other than an error, or extends its pause.
     pub fn pause_until(&mut self, partition: K, until: MonoTime) {
         if self.followed.contains(&partition) {
@@ -141,23 +123,11 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         }
     }
 
-    /// Deprecated alias of [`Self::pause_until`].
-    #[deprecated(since = "0.1.2", note = "renamed to `pause_until`")]
-    pub fn hold(&mut self, partition: K, until: MonoTime) {
-        self.pause_until(partition, until)
-    }
-
     /// Records a successful fetch, which resets the failure count.
     pub fn record_success(&mut self, partition: K) {
         if !self.failures.is_empty() {
             self.failures.remove(&partition);
         }
-    }
-
-    /// Deprecated alias of [`Self::record_success`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_success`")]
-    pub fn succeeded(&mut self, partition: K) {
-        self.record_success(partition)
     }
 
     /// When the earliest paused partition resumes.
@@ -168,12 +138,6 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
     /// The position that was last sent for a partition.
     pub fn last_sent_position(&self, partition: K) -> Option<Position> {
         self.sent.get(&partition).copied()
-    }
-
-    /// Deprecated alias of [`Self::last_sent_position`].
-    #[deprecated(since = "0.1.2", note = "renamed to `last_sent_position`")]
-    pub fn sent(&self, partition: K) -> Option<Position> {
-        self.last_sent_position(partition)
     }
 
     /// Plans the next request, or returns `None` if there is nothing to fetch. `position` returns a partition's
@@ -247,12 +211,6 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
             i32::MAX => 1,
             epoch => epoch + 1,
         };
-    }
-
-    /// Deprecated alias of [`Self::advance_session`].
-    #[deprecated(since = "0.1.2", note = "renamed to `advance_session`")]
-    pub fn answered(&mut self, session_id: i32) {
-        self.advance_session(session_id)
     }
 
     /// Resets the session after a failed request or a session error. The next request lists all partitions, and carries

@@ -48,42 +48,38 @@ pub fn ends_at_leader_log_start(
     has_older_epoch && log.start < log.end && log.end == leader_log_start
 }
 
-/// Deprecated alias of [`ends_at_leader_log_start`].
-#[deprecated(since = "0.1.2", note = "renamed to `ends_at_leader_log_start`")]
-pub fn is_forgotten(log: &LogBounds, epoch: LeaderEpoch, leader_log_start: Offset) -> bool {
-    ends_at_leader_log_start(log, epoch, leader_log_start)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// `log` holds (epoch, start offset) pairs, `leader` is an (epoch, end offset) pair, and `expected` is the new log
-    /// end offset.
+    /// `log` holds (epoch, start offset) pairs, and `expected` is the new log end offset.
     #[track_caller]
-    fn check(log: &[(u32, u64)], end: u64, leader: (u32, u64), expected: u64) {
+    fn check(log: &[(u32, u64)], end: u64, diverging: EpochEnd, expected: u64) {
         let local_epoch_end = |requested: LeaderEpoch| {
             let at = log.iter().rposition(|(epoch, _)| *epoch <= requested.0)?;
             let next = log.get(at + 1).map_or(end, |(_, first)| *first);
             Some(EpochEnd { epoch: LeaderEpoch(log[at].0), end: Offset(next) })
         };
-        let diverging = EpochEnd { epoch: LeaderEpoch(leader.0), end: Offset(leader.1) };
         assert_eq!(truncation_offset(diverging, Offset(end), local_epoch_end), Offset(expected));
+    }
+
+    fn epoch_end(epoch: u32, end: u64) -> EpochEnd {
+        EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) }
     }
 
     #[test]
     fn follower_truncates_to_the_divergence_point() {
         // The leader's epoch 1 is shorter: the follower's remaining records were never committed.
-        check(&[(1, 0)], 10, (1, 7), 7);
+        check(&[(1, 0)], 10, epoch_end(1, 7), 7);
         // The leader's epoch 1 is longer, so only records of later epochs are removed.
-        check(&[(1, 0), (2, 5)], 10, (1, 8), 5);
+        check(&[(1, 0), (2, 5)], 10, epoch_end(1, 8), 5);
         // Two leader changes in quick succession: the leader has an epoch that the follower never saw.
-        check(&[(1, 0), (3, 5)], 10, (2, 6), 5);
+        check(&[(1, 0), (3, 5)], 10, epoch_end(2, 6), 5);
         // The logs have no epoch in common.
-        check(&[(4, 3)], 10, (2, 1), 1);
+        check(&[(4, 3)], 10, epoch_end(2, 1), 1);
         // An epoch without records.
-        check(&[(1, 0), (2, 10)], 10, (1, 10), 10);
-        check(&[(1, 0)], 10, (1, 50), 10);
+        check(&[(1, 0), (2, 10)], 10, epoch_end(1, 10), 10);
+        check(&[(1, 0)], 10, epoch_end(1, 50), 10);
     }
 
     #[test]

@@ -284,12 +284,6 @@ impl Leader {
         self.isr.len()
     }
 
-    /// Deprecated alias of [`Self::isr_size`].
-    #[deprecated(since = "0.1.2", note = "renamed to `isr_size`")]
-    pub fn in_sync(&self) -> usize {
-        self.isr_size()
-    }
-
     /// Number of replicas, including the leader.
     pub fn replicas(&self) -> usize {
         self.followers.len() + 1
@@ -380,17 +374,6 @@ impl Leader {
         Ok(start_moved)
     }
 
-    /// Deprecated alias of [`Self::on_follower_fetch`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_follower_fetch`")]
-    pub fn fetched(
-        &mut self,
-        fetched: &FollowerFetch,
-        log_end: Offset,
-        now: MonoTime,
-    ) -> Result<bool, UnknownReplica> {
-        self.on_follower_fetch(fetched, log_end, now)
-    }
-
     /// If the follower has reached `log_end`, records that it was caught up at `when`, the time of its last fetch.
     /// Incremental fetches omit idle partitions, so call this on each append, with the previous log end offset.
     pub fn record_caught_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
@@ -400,22 +383,10 @@ impl Leader {
         }
     }
 
-    /// Deprecated alias of [`Self::record_caught_up`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_caught_up`")]
-    pub fn kept_up(&mut self, node: NodeId, log_end: Offset, when: MonoTime) {
-        self.record_caught_up(node, log_end, when)
-    }
-
     /// Whether the follower is in the ISR, no ISR change is pending, and the leader is not recovering. Once caught up,
     /// such a follower need not fetch this partition until the partition changes.
     pub fn is_stable_isr_member(&self, node: NodeId) -> bool {
         self.isr.contains(&node) && self.pending.is_none() && !self.recovering
-    }
-
-    /// Deprecated alias of [`Self::is_stable_isr_member`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_stable_isr_member`")]
-    pub fn is_settled(&self, node: NodeId) -> bool {
-        self.is_stable_isr_member(node)
     }
 
     /// Records that a broker was fenced, is shutting down or was unregistered. It cannot join the ISR until it fetches
@@ -424,12 +395,6 @@ impl Leader {
         for follower in self.followers.iter_mut().filter(|follower| follower.node == node) {
             follower.eligible = false;
         }
-    }
-
-    /// Deprecated alias of [`Self::on_broker_inactive`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_broker_inactive`")]
-    pub fn left(&mut self, node: NodeId) {
-        self.on_broker_inactive(node)
     }
 
     /// The high watermark, if known: the lowest log end offset among the leader (`leader_end`, its durable offset) and
@@ -471,12 +436,6 @@ impl Leader {
             let end = follower.end.filter(|end| offset <= *end && follower.log_start <= offset)?;
             self.isr.contains(&follower.node).then_some((follower.node, end))
         })
-    }
-
-    /// Deprecated alias of [`Self::readable_followers`].
-    #[deprecated(since = "0.1.2", note = "renamed to `readable_followers`")]
-    pub fn readable(&self, offset: Offset) -> impl Iterator<Item = (NodeId, Offset)> {
-        self.readable_followers(offset)
     }
 
     /// Proposes adding the followers that have reached the high watermark to the ISR, or reporting the leader's
@@ -562,12 +521,6 @@ impl Leader {
         stuck
     }
 
-    /// Deprecated alias of [`Self::detect_stuck_follower`].
-    #[deprecated(since = "0.1.2", note = "renamed to `detect_stuck_follower`")]
-    pub fn stuck_at(&mut self, log_end: Offset, rules: &IsrRules, now: MonoTime) -> Option<Offset> {
-        self.detect_stuck_follower(log_end, rules, now)
-    }
-
     /// The pending ISR change, to be sent or resent.
     pub fn pending_isr_request(&self) -> Option<IsrRequest> {
         Some(IsrRequest {
@@ -576,12 +529,6 @@ impl Leader {
             isr: self.pending.clone()?,
             before: self.isr.len(),
         })
-    }
-
-    /// Deprecated alias of [`Self::pending_isr_request`].
-    #[deprecated(since = "0.1.2", note = "renamed to `pending_isr_request`")]
-    pub fn request(&self) -> Option<IsrRequest> {
-        self.pending_isr_request()
     }
 
     /// Handles the controller's response to `request`. Without a response it is unknown whether the change was applied,
@@ -609,12 +556,6 @@ impl Leader {
             IsrResponse::Refused => self.pending = None,
             IsrResponse::Changed(_) | IsrResponse::Stale => {}
         }
-    }
-
-    /// Deprecated alias of [`Self::on_isr_response`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_isr_response`")]
-    pub fn answered(&mut self, request: &IsrRequest, response: IsrResponse) {
-        self.on_isr_response(request, response)
     }
 }
 

@@ -17,6 +17,7 @@
 
 #![doc = include_str!("../README.md")]
 
+mod deprecated;
 mod epoch_search;
 mod fetcher;
 mod follower;
@@ -25,6 +26,7 @@ mod read_ahead;
 mod replica;
 mod role;
 
+pub use deprecated::*;
 pub use epoch_search::EpochSearch;
 pub use fetcher::{FetchPlan, Fetcher, Position};
 pub use follower::{EpochEnd, ends_at_leader_log_start, truncation_offset};
@@ -38,44 +40,3 @@ pub use replica::{
     TruncateError, TruncationOutcome,
 };
 pub use role::{Durability, LogBounds, Replication, Role, RoleChange, check_epoch, diverges};
-
-// Old names from earlier releases. Unlike type aliases, re-exports keep constructors and variant imports working.
-#[deprecated(since = "0.1.2", note = "renamed to `FollowerFetch`")]
-#[doc(hidden)]
-pub use FollowerFetch as Fetched;
-#[deprecated(since = "0.1.2", note = "renamed to `IsrResponse`")]
-#[doc(hidden)]
-pub use IsrResponse as IsrAnswer;
-#[deprecated(since = "0.1.2", note = "renamed to `IsrRules`")]
-#[doc(hidden)]
-pub use IsrRules as Rules;
-#[deprecated(since = "0.1.2", note = "renamed to `LeaderFetchResponse`")]
-#[doc(hidden)]
-pub use LeaderFetchResponse as FromLeader;
-#[deprecated(since = "0.1.2", note = "renamed to `NotEnoughReplicas`")]
-#[doc(hidden)]
-pub use NotEnoughReplicas as TooFewInSync;
-#[deprecated(since = "0.1.2", note = "renamed to `PositionCheck`")]
-#[doc(hidden)]
-pub use PositionCheck as Standing;
-#[deprecated(since = "0.1.2", note = "renamed to `RoleChange`")]
-#[doc(hidden)]
-pub use RoleChange as Turn;
-#[deprecated(since = "0.1.2", note = "renamed to `TruncateError`")]
-#[doc(hidden)]
-pub use TruncateError as CutError;
-#[deprecated(since = "0.1.2", note = "renamed to `TruncationOutcome`")]
-#[doc(hidden)]
-pub use TruncationOutcome as Truncated;
-#[deprecated(since = "0.1.2", note = "renamed to `UpdatedIsrState`")]
-#[doc(hidden)]
-pub use UpdatedIsrState as Changed;
-#[expect(deprecated, reason = "a released name")]
-pub use follower::is_forgotten;
-#[deprecated(since = "0.1.2", note = "renamed to `truncation_offset`")]
-#[doc(hidden)]
-pub use truncation_offset as truncation;
-
-/// Deprecated alias of [`LogBounds`].
-#[deprecated(since = "0.1.2", note = "renamed to `LogBounds`")]
-pub type LogPlace = LogBounds;

@@ -182,12 +182,6 @@ impl<S: Storage> Replica<S> {
         self.settings.durability == Durability::Fsync || self.has_too_many_unsynced()
     }
 
-    /// Deprecated alias of [`Self::must_sync_immediately`].
-    #[deprecated(since = "0.1.2", note = "renamed to `must_sync_immediately`")]
-    pub fn syncs_at_once(&self) -> bool {
-        self.must_sync_immediately()
-    }
-
     fn has_too_many_unsynced(&self) -> bool {
         let unsynced = self.log.end_offset().since(self.log.flushed_to());
         self.settings.flush_messages.is_some_and(|limit| limit <= unsynced)
@@ -217,12 +211,6 @@ impl<S: Storage> Replica<S> {
         }
         let log = self.log.log_start_offset()..=self.log.end_offset();
         if log.contains(&offset) { PositionCheck::Within } else { PositionCheck::Outside }
-    }
-
-    /// Deprecated alias of [`Self::check_fetch_position`].
-    #[deprecated(since = "0.1.2", note = "renamed to `check_fetch_position`")]
-    pub fn standing(&self, offset: Offset, last: Option<LeaderEpoch>) -> PositionCheck {
-        self.check_fetch_position(offset, last)
     }
 
     /// The log's largest epoch at or below `requested`, and its end offset, if there is one.
@@ -293,12 +281,6 @@ impl<S: Storage> Replica<S> {
         (transition, self.advance_and_expand_isr())
     }
 
-    /// Deprecated alias of [`Self::apply_metadata`].
-    #[deprecated(since = "0.1.2", note = "renamed to `apply_metadata`")]
-    pub fn follow(&mut self, new: &Replication, now: MonoTime) -> (RoleChange, Changes) {
-        self.apply_metadata(new, now)
-    }
-
     /// Recomputes the high watermark and raises it if possible. The other methods do this themselves; call it only
     /// after syncing or moving the log's files directly.
     pub fn advance_high_watermark(&mut self) -> Changes {
@@ -307,12 +289,6 @@ impl<S: Storage> Replica<S> {
         let committed = self.role.local_high_watermark(durable, &self.settings.rules);
         let committed = committed.and_then(|to| self.raise_high_watermark(to));
         Changes { committed, durable: Some(durable), ..Changes::default() }
-    }
-
-    /// Deprecated alias of [`Self::advance_high_watermark`].
-    #[deprecated(since = "0.1.2", note = "renamed to `advance_high_watermark`")]
-    pub fn advance(&mut self) -> Changes {
-        self.advance_high_watermark()
     }
 
     /// Returns the new high watermark if it has advanced.
@@ -353,12 +329,6 @@ impl<S: Storage> Replica<S> {
     pub fn complete_journal_append(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
         let durable = self.log.complete_journal_append(share).is_ok_and(|to| share.end() <= to);
         durable.then(|| self.advance_high_watermark())
-    }
-
-    /// Deprecated alias of [`Self::complete_journal_append`].
-    #[deprecated(since = "0.1.2", note = "renamed to `complete_journal_append`")]
-    pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Option<Changes> {
-        self.complete_journal_append(share)
     }
 
     /// Syncs and closes the log for a clean shutdown.
@@ -416,12 +386,6 @@ impl<S: Storage> Replica<S> {
             self.log.start_epoch(leader.epoch());
         }
         rebuilt
-    }
-
-    /// Deprecated alias of [`Self::rebuild_leader_epochs`].
-    #[deprecated(since = "0.1.2", note = "renamed to `rebuild_leader_epochs`")]
-    pub fn recount_epochs(&mut self) -> Result<(), LogError> {
-        self.rebuild_leader_epochs()
     }
 
     fn log_bounds(&self) -> LogBounds {

@@ -42,12 +42,6 @@ impl Durability {
             Self::Os => end,
         }
     }
-
-    /// Deprecated alias of [`Self::durable_end`].
-    #[deprecated(since = "0.1.2", note = "renamed to `durable_end`")]
-    pub fn covered(self, flushed: Offset, end: Offset) -> Offset {
-        self.durable_end(flushed, end)
-    }
 }
 
 /// The offset range and last epoch of a replica's log.
@@ -123,12 +117,6 @@ impl Role {
         if new.leads() { RoleChange::Leads } else { RoleChange::Follows { led } }
     }
 
-    /// Deprecated alias of [`Self::apply_metadata`].
-    #[deprecated(since = "0.1.2", note = "renamed to `apply_metadata`")]
-    pub fn follow(&mut self, new: &Replication, end: Offset, now: MonoTime) -> RoleChange {
-        self.apply_metadata(new, end, now)
-    }
-
     /// The leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         match self {
@@ -143,12 +131,6 @@ impl Role {
             Self::Leader(_) => None,
             Self::Follower { epoch, leader, .. } => Some((*leader, *epoch)),
         }
-    }
-
-    /// Deprecated alias of [`Self::remote_leader`].
-    #[deprecated(since = "0.1.2", note = "renamed to `remote_leader`")]
-    pub fn leader_elsewhere(&self) -> Option<(Option<NodeId>, LeaderEpoch)> {
-        self.remote_leader()
     }
 
     /// Number of committed records that this replica is missing.
@@ -169,24 +151,12 @@ impl Role {
         }
     }
 
-    /// Deprecated alias of [`Self::may_throttle`].
-    #[deprecated(since = "0.1.2", note = "renamed to `may_throttle`")]
-    pub fn may_hold_up(&self, follower: NodeId) -> bool {
-        self.may_throttle(follower)
-    }
-
     /// Whether no other broker has a replica.
     pub fn is_sole_replica(&self) -> bool {
         match self {
             Self::Leader(leader) => leader.replicas() == 1,
             Self::Follower { alone, .. } => *alone,
         }
-    }
-
-    /// Deprecated alias of [`Self::is_sole_replica`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_sole_replica`")]
-    pub fn is_alone(&self) -> bool {
-        self.is_sole_replica()
     }
 
     /// The high watermark, if this broker can determine it locally. `durable_end` is the end offset of its durable
@@ -196,12 +166,6 @@ impl Role {
             Self::Leader(leader) => leader.high_watermark(durable_end, rules),
             Self::Follower { alone, .. } => alone.then_some(durable_end),
         }
-    }
-
-    /// Deprecated alias of [`Self::local_high_watermark`].
-    #[deprecated(since = "0.1.2", note = "renamed to `local_high_watermark`")]
-    pub fn committed(&self, durable_end: Offset, rules: &IsrRules) -> Option<Offset> {
-        self.local_high_watermark(durable_end, rules)
     }
 
     /// The position for a fetch from `from`. Returns `None` if this broker is not following it.
@@ -224,12 +188,6 @@ impl Role {
     pub fn is_fetch_current(&self, sent: &Position, end: Offset) -> bool {
         let follows = matches!(self, Self::Follower { epoch, alone: false, .. } if *epoch == sent.leader_epoch);
         follows && sent.offset == end
-    }
-
-    /// Deprecated alias of [`Self::is_fetch_current`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_fetch_current`")]
-    pub fn awaits(&self, sent: &Position, end: Offset) -> bool {
-        self.is_fetch_current(sent, end)
     }
 }
 

@@ -6,6 +6,7 @@
 #![doc = include_str!("../README.md")]
 
 mod builtin;
+mod deprecated;
 mod json;
 mod table;
 

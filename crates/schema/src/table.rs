@@ -58,12 +58,6 @@ impl Versions {
         Self { low: self.low.max(outer.low), high: self.high.min(outer.high) }
     }
 
-    /// Deprecated alias of [`Self::intersection`].
-    #[deprecated(since = "0.1.2", note = "renamed to `intersection`")]
-    pub fn within(self, outer: Self) -> Self {
-        self.intersection(outer)
-    }
-
     /// Whether no version is in this range.
     pub fn is_empty(self) -> bool {
         self.low > self.high

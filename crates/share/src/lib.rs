@@ -6,6 +6,7 @@
 #![doc = include_str!("../README.md")]
 
 mod api;
+mod deprecated;
 #[allow(
     unused_variables,
     reason = "generated code has the same shape regardless of a message's fields"
@@ -18,6 +19,7 @@ mod spans;
 mod state;
 
 pub use api::{Group, Member, ShareError, ShareKey, StateEpoch, StateRequest};
+pub use deprecated::*;
 pub use partition::{
     Ack, AcquireMode, AcquiredRange, DeadLetters, SharePartition, SharePartitionConfig,
 };
@@ -28,26 +30,3 @@ pub use state::{DeliveryState, PersistedState, StateBatch, Update};
 
 /// The schema of the messages in [`generated`], for tools that display them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/share-coordinator.schema");
-
-#[deprecated(since = "0.1.2", note = "renamed to `AcquireMode`")]
-#[doc(hidden)]
-pub use AcquireMode as Mode;
-#[deprecated(since = "0.1.2", note = "renamed to `AcquiredRange`")]
-#[doc(hidden)]
-pub use AcquiredRange as Acquired;
-/// Deprecated alias of [`StateRequest`]; a re-export, so that its variants can still be imported.
-#[deprecated(since = "0.1.2", note = "renamed to `PersistedState`")]
-#[doc(hidden)]
-pub use PersistedState as Stored;
-#[deprecated(since = "0.1.2", note = "renamed to `StateRequest`")]
-#[doc(hidden)]
-pub use StateRequest as Ask;
-
-// The former name of `PruneOffset`. It is a re-export, because a type alias cannot be used as a constructor.
-#[deprecated(since = "0.1.2", note = "renamed to `PruneOffset`")]
-#[doc(hidden)]
-pub use PruneOffset as Redundant;
-
-/// Deprecated alias of [`SharePartitionConfig`].
-#[deprecated(since = "0.1.2", note = "renamed to `SharePartitionConfig`")]
-pub type Rules = SharePartitionConfig;

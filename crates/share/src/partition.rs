@@ -196,12 +196,6 @@ impl SharePartition {
         wanted
     }
 
-    /// Deprecated alias of [`Self::range_to_read`].
-    #[deprecated(since = "0.1.2", note = "renamed to `range_to_read`")]
-    pub fn wanted(&self, rules: &SharePartitionConfig, records: u32) -> Option<Range<Offset>> {
-        self.range_to_read(rules, records)
-    }
-
     fn deliverable_spans(&self) -> impl Iterator<Item = (Offset, &Span)> {
         let all = self.spans.by_start.iter().map(|(first, span)| (*first, span));
         all.filter(|(_, it)| it.is_acquirable() && it.revision <= self.saved)
@@ -288,24 +282,12 @@ impl SharePartition {
         self.spans.advance_start(self.spans.start);
     }
 
-    /// Deprecated alias of [`Self::archive_undeliverable`].
-    #[deprecated(since = "0.1.2", note = "renamed to `archive_undeliverable`")]
-    pub fn pass_over(&mut self, offsets: Range<Offset>) {
-        self.archive_undeliverable(offsets)
-    }
-
     /// Advances the start offset to the log start offset, dropping the records that retention has deleted.
     pub fn advance_to_log_start(&mut self, start: Offset) {
         if self.spans.start < start {
             self.bump_revision();
             self.spans.advance_start(start);
         }
-    }
-
-    /// Deprecated alias of [`Self::advance_to_log_start`].
-    #[deprecated(since = "0.1.2", note = "renamed to `advance_to_log_start`")]
-    pub fn log_starts_at(&mut self, start: Offset) {
-        self.advance_to_log_start(start)
     }
 
     /// Applies a member's acknowledgements atomically. The response may be sent once the returned revision is
@@ -425,12 +407,6 @@ impl SharePartition {
         })
     }
 
-    /// Deprecated alias of [`Self::unacknowledged_ranges`].
-    #[deprecated(since = "0.1.2", note = "renamed to `unacknowledged_ranges`")]
-    pub fn pending(&self) -> impl Iterator<Item = (AcquiredRange, Option<&Member>)> {
-        self.unacknowledged_ranges()
-    }
-
     /// The number of offsets from the start offset to `end` that are neither acknowledged nor archived.
     pub fn lag(&self, end: Offset) -> u64 {
         let complete = self.spans.by_start.iter().filter(|(_, it)| it.is_complete());
@@ -467,17 +443,6 @@ impl SharePartition {
         }
         self.spans.advance_start(self.spans.start);
         Ok(changed)
-    }
-
-    /// Deprecated alias of [`Self::admin_acknowledge`].
-    #[deprecated(since = "0.1.2", note = "renamed to `admin_acknowledge`")]
-    pub fn overrule(
-        &mut self,
-        rules: &SharePartitionConfig,
-        offsets: Range<Offset>,
-        rejects: bool,
-    ) -> Result<Revision, ShareError> {
-        self.admin_acknowledge(rules, offsets, rejects)
     }
 
     /// The records that are ready for the dead-letter queue: their archiving state is persisted, so they are never
@@ -535,12 +500,6 @@ impl SharePartition {
         Some((self.revision, Update { start: Some(self.spans.start), complete, batches }))
     }
 
-    /// Deprecated alias of [`Self::unsaved_update`].
-    #[deprecated(since = "0.1.2", note = "renamed to `unsaved_update`")]
-    pub fn unsaved(&self) -> Option<(Revision, Update)> {
-        self.unsaved_update()
-    }
-
     /// Records that the coordinator has persisted this revision.
     ///
     /// # Panics
@@ -548,12 +507,6 @@ impl SharePartition {
     pub fn mark_saved(&mut self, revision: Revision) {
         assert!(revision <= self.revision, "cannot save a revision that does not exist yet");
         self.saved = self.saved.max(revision);
-    }
-
-    /// Deprecated alias of [`Self::mark_saved`].
-    #[deprecated(since = "0.1.2", note = "renamed to `mark_saved`")]
-    pub fn saved(&mut self, revision: Revision) {
-        self.mark_saved(revision)
     }
 }
 

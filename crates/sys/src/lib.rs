@@ -15,6 +15,7 @@ pub mod threads;
 
 mod child;
 mod confine;
+mod deprecated;
 mod file;
 mod file_system;
 mod gss;
@@ -36,6 +37,7 @@ mod space;
 
 pub use child::{ProcessSignal, kill_on_parent_exit, send_signal};
 pub use confine::{confine_process, own_executable};
+pub use deprecated::*;
 pub use file::{
     is_resident, is_writable, make_resident, open_for_direct_io, open_without_atime, sendfile,
     write_all_at,
@@ -61,30 +63,3 @@ pub use service::{RunningProgram, running_programs, tell_service_manager};
 pub use socket::set_receive_low_watermark;
 pub use socket_watch::SocketWatch;
 pub use space::{DiskSpace, allocate, disk_space, writable_space};
-
-#[deprecated(since = "0.1.2", note = "renamed to `ProcessSignal`")]
-#[doc(hidden)]
-pub use ProcessSignal as Notice;
-/// Deprecated alias of [`ProcessSignal`]; a re-export, so that its variants can still be imported.
-#[deprecated(since = "0.1.2", note = "renamed to `find_connection_owner`")]
-#[doc(hidden)]
-pub use find_connection_owner as connected_process;
-#[deprecated(since = "0.1.2", note = "renamed to `kill_on_parent_exit`")]
-#[doc(hidden)]
-pub use kill_on_parent_exit as end_with_parent;
-#[deprecated(since = "0.1.2", note = "renamed to `open_for_direct_io`")]
-#[doc(hidden)]
-pub use open_for_direct_io as open_for_blocks;
-#[deprecated(since = "0.1.2", note = "renamed to `open_without_atime`")]
-#[doc(hidden)]
-pub use open_without_atime as open_for_reads;
-
-/// Deprecated alias of [`send_signal`].
-#[deprecated(since = "0.1.2", note = "renamed to `send_signal`")]
-pub fn notify(pid: u32, notice: ProcessSignal) -> std::io::Result<()> {
-    send_signal(pid, notice)
-}
-
-#[deprecated(since = "0.1.2", note = "renamed to `ConnectionOwner`")]
-#[doc(hidden)]
-pub use ConnectionOwner as NearEnd;

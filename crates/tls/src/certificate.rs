@@ -49,12 +49,6 @@ pub fn parse_certificate_info(certificate: &[u8]) -> Option<CertificateInfo> {
     })
 }
 
-/// Deprecated alias of [`parse_certificate_info`].
-#[deprecated(since = "0.1.2", note = "renamed to `parse_certificate_info`")]
-pub fn certificate_facts(certificate: &[u8]) -> Option<CertificateInfo> {
-    parse_certificate_info(certificate)
-}
-
 /// The subject's distinguished name, from which Kafka derives the principal; `None` if the certificate is malformed.
 pub fn distinguished_name(certificate: &[u8]) -> Option<String> {
     x500_name::format_rfc2253(X509::from_der(certificate).ok()?.subject_name())

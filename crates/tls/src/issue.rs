@@ -107,12 +107,6 @@ impl Authority {
         &self.issued
     }
 
-    /// Deprecated alias of [`Self::certificate_and_key`].
-    #[deprecated(since = "0.1.2", note = "renamed to `certificate_and_key`")]
-    pub fn files(&self) -> &IssuedCertificate {
-        self.certificate_and_key()
-    }
-
     /// Issues a certificate, valid for both server and client authentication, with the common name `name` and `hosts`
     /// (host names or IP addresses) as subject alternative names. It expires no later than the CA.
     ///

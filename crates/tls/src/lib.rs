@@ -14,6 +14,7 @@ mod certificate;
 mod config;
 mod crl;
 mod default_trust;
+mod deprecated;
 mod error;
 mod extensions;
 mod inter_broker;
@@ -39,6 +40,7 @@ pub use certificate::{CertificateInfo, RENEWAL_DAYS, distinguished_name, parse_c
 pub use config::{cipher_suite_name, protocol_name};
 pub use crl::Crl;
 pub use default_trust::set_default_trust_store;
+pub use deprecated::*;
 pub use error::{TlsError, handshake_error_text};
 pub use issue::{Authority, IssuedCertificate, Validity};
 pub use jwt_signature::{JwtAlgorithm, verify_ed448, verify_es512};
@@ -48,14 +50,3 @@ pub use revocation::CrlFetcher;
 pub use rustls;
 pub use settings::{ClientAuth, StoreType, TlsSettings};
 pub use store::trust_store;
-
-// Deprecated names from earlier releases. They are re-exports because type aliases would break constructors and variant
-// imports.
-#[deprecated(since = "0.1.2", note = "renamed to `CertificateInfo`")]
-#[doc(hidden)]
-pub use CertificateInfo as CertificateFacts;
-#[deprecated(since = "0.1.2", note = "renamed to `IssuedCertificate`")]
-#[doc(hidden)]
-pub use IssuedCertificate as Issued;
-#[expect(deprecated, reason = "a released name")]
-pub use certificate::certificate_facts;

@@ -30,9 +30,15 @@ pub type ClientTls = Reloadable<ClientConfig>;
 /// they started with.
 pub struct Reloadable<C> {
     configs: ArcSwap<Configs<C>>,
-    loaded: Mutex<(TlsSettings, Stores)>,
+    loaded: Mutex<Loaded>,
     build: BuildConfigsFn<C>,
     is_inter_broker: AtomicBool,
+}
+
+/// What the configurations in use were built from.
+struct Loaded {
+    settings: TlsSettings,
+    stores: Stores,
 }
 
 struct Configs<C> {
@@ -83,7 +89,7 @@ impl Reloadable<ClientConfig> {
     /// # Errors
     /// See [`Self::client`].
     pub fn without_key_store(&self) -> Result<Self, TlsError> {
-        let settings = self.loaded.lock().0.clone();
+        let settings = self.loaded.lock().settings.clone();
         Self::client(TlsSettings {
             key_store: None,
             key_store_password: None,
@@ -100,7 +106,7 @@ impl<C> Reloadable<C> {
         let configs = ArcSwap::from_pointee(build(&settings, &stores)?);
         Ok(Self {
             configs,
-            loaded: Mutex::new((settings, stores)),
+            loaded: Mutex::new(Loaded { settings, stores }),
             build,
             is_inter_broker: false.into(),
         })
@@ -121,7 +127,7 @@ impl<C> Reloadable<C> {
     /// that expires first.
     pub fn certificate(&self) -> Option<CertificateInfo> {
         let loaded = self.loaded.lock();
-        let keys = &loaded.1.identity.as_ref()?.keys;
+        let keys = &loaded.stores.identity.as_ref()?.keys;
         let all = keys.iter().filter_map(|key| parse_certificate_info(key.cert.first()?));
         all.min_by_key(|facts| facts.expires)
     }
@@ -130,7 +136,7 @@ impl<C> Reloadable<C> {
     /// pass.
     pub fn is_for_host(&self, host: &str) -> bool {
         let loaded = self.loaded.lock();
-        let Some(identity) = &loaded.1.identity else { return false };
+        let Some(identity) = &loaded.stores.identity else { return false };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let Ok(host) = ServerName::try_from(host) else { return false };
         let mut leaves = identity.keys.iter().filter_map(|key| key.cert.first());
@@ -143,12 +149,17 @@ impl<C> Reloadable<C> {
     /// # Errors
     /// Fails if one has expired.
     pub fn check_expiry(&self, now: WallTime) -> Result<(), TlsError> {
-        self.loaded.lock().1.identity.as_ref().map_or(Ok(()), |identity| identity.check_expiry(now))
+        self.loaded
+            .lock()
+            .stores
+            .identity
+            .as_ref()
+            .map_or(Ok(()), |identity| identity.check_expiry(now))
     }
 
     /// The CRLs of [`TlsSettings::crl_file`] that are in use.
     pub fn crls(&self) -> Arc<[Crl]> {
-        self.loaded.lock().1.crls.clone().unwrap_or_default()
+        self.loaded.lock().stores.crls.clone().unwrap_or_default()
     }
 
     /// Rereads the stores and the CRL file with the current settings. Returns whether anything has changed.
@@ -156,17 +167,17 @@ impl<C> Reloadable<C> {
     /// # Errors
     /// See [`Self::replace`]. A new CRL file is applied even if a store is rejected.
     pub fn reload(&self, now: WallTime) -> Result<bool, TlsError> {
-        let settings = self.loaded.lock().0.clone();
+        let settings = self.loaded.lock().settings.clone();
         self.replace(settings, now).or_else(|error| self.reload_crls(now).and(Err(error)))
     }
 
     fn reload_crls(&self, now: WallTime) -> Result<(), TlsError> {
         let mut loaded = self.loaded.lock();
-        let stores = Stores { crls: store::load_crls(&loaded.0)?, ..loaded.1.clone() };
-        check_new_crls(&loaded.0, &loaded.1, &stores, now)?;
-        if stores.crls != loaded.1.crls {
-            self.configs.store(Arc::new((self.build)(&loaded.0, &stores)?));
-            loaded.1 = stores;
+        let stores = Stores { crls: store::load_crls(&loaded.settings)?, ..loaded.stores.clone() };
+        check_new_crls(&loaded.settings, &loaded.stores, &stores, now)?;
+        if stores.crls != loaded.stores.crls {
+            self.configs.store(Arc::new((self.build)(&loaded.settings, &stores)?));
+            loaded.stores = stores;
         }
         Ok(())
     }
@@ -183,13 +194,13 @@ impl<C> Reloadable<C> {
             return Ok(false);
         };
         self.configs.store(Arc::new(configs));
-        *loaded = (settings, stores);
+        *loaded = Loaded { settings, stores };
         Ok(true)
     }
 
     /// Whether these are the settings in use.
     pub fn has_settings(&self, settings: &TlsSettings) -> bool {
-        self.loaded.lock().0 == *settings
+        self.loaded.lock().settings == *settings
     }
 
     /// Applies new settings as at startup, without comparing them with the stores in use as [`Self::replace`] does. Use
@@ -201,7 +212,7 @@ impl<C> Reloadable<C> {
         let stores = Stores::load(&settings)?;
         let mut loaded = self.loaded.lock();
         self.configs.store(Arc::new((self.build)(&settings, &stores)?));
-        *loaded = (settings, stores);
+        *loaded = Loaded { settings, stores };
         Ok(())
     }
 
@@ -228,34 +239,34 @@ impl<C> Reloadable<C> {
         now: WallTime,
     ) -> Result<(), TlsError> {
         let stores = Stores::load(settings)?;
-        inter_broker::check_old_and_new_connect(settings, &self.loaded.lock().1, &stores, now)
+        inter_broker::check_old_and_new_connect(settings, &self.loaded.lock().stores, &stores, now)
     }
 
     /// Builds the new configurations; returns `None` if nothing has changed.
     fn build_if_changed(
         &self,
-        loaded: &(TlsSettings, Stores),
+        loaded: &Loaded,
         settings: &TlsSettings,
         stores: &Stores,
         now: WallTime,
     ) -> Result<Option<Configs<C>>, TlsError> {
-        let has_same_stores = loaded.1.trusted == stores.trusted
-            && loaded.1.default_trusted == stores.default_trusted
-            && loaded.1.identity.as_ref().map(|i| &i.entries)
+        let has_same_stores = loaded.stores.trusted == stores.trusted
+            && loaded.stores.default_trusted == stores.default_trusted
+            && loaded.stores.identity.as_ref().map(|i| &i.entries)
                 == stores.identity.as_ref().map(|i| &i.entries);
-        if has_same_stores && loaded.0 == *settings && loaded.1.crls == stores.crls {
+        if has_same_stores && loaded.settings == *settings && loaded.stores.crls == stores.crls {
             return Ok(None);
         }
 
-        check_compatible(settings, &loaded.1, stores)?;
-        check_new_crls(settings, &loaded.1, stores, now)?;
+        check_compatible(settings, &loaded.stores, stores)?;
+        check_new_crls(settings, &loaded.stores, stores, now)?;
         if let Some(identity) = &stores.identity {
             identity.check_expiry(now)?;
         }
 
         // Check that brokers would accept each other with the new stores, unless the stores in use already fail that
         // check. In that case, rejecting the change would only block certificate renewals and CA removal.
-        let in_use = Stores { crls: stores.crls.clone(), ..loaded.1.clone() };
+        let in_use = Stores { crls: stores.crls.clone(), ..loaded.stores.clone() };
         if !has_same_stores
             && self.is_inter_broker.load(Ordering::Acquire)
             && inter_broker::check_brokers_connect(settings, &in_use, now).is_ok()

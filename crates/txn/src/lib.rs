@@ -27,6 +27,7 @@
 
 mod api;
 mod config;
+mod deprecated;
 #[allow(unused_variables, reason = "generated code has the same shape for every message")]
 pub mod generated;
 mod journal;
@@ -39,6 +40,7 @@ mod types;
 
 pub use api::*;
 pub use config::TxnConfig;
+pub use deprecated::*;
 pub use producer::Producer;
 pub use records::check_record;
 pub use shard::TxnShard;
@@ -48,21 +50,3 @@ pub use types::{AppendId, Now, Outcome, Status, Token, TransactionVersion, Trans
 
 /// The schema of the messages in [`generated`], for tools that show them as JSON.
 pub const SCHEMA: &str = include_str!("../schemas/transaction-coordinator.schema");
-
-/// Deprecated alias of [`ProducerIdAndEpoch`].
-#[deprecated(since = "0.1.2", note = "renamed to `ProducerIdAndEpoch`")]
-pub type Credentials = ProducerIdAndEpoch;
-
-#[deprecated(since = "0.1.2", note = "renamed to `AddPartitionsToTxn`")]
-#[doc(hidden)]
-pub use AddPartitionsToTxn as Partitions;
-#[deprecated(since = "0.1.2", note = "renamed to `ListedTransaction`")]
-#[doc(hidden)]
-pub use ListedTransaction as Listed;
-#[deprecated(since = "0.1.2", note = "renamed to `TransactionMetadata`")]
-#[doc(hidden)]
-pub use TransactionMetadata as Stage;
-
-#[deprecated(since = "0.1.2", note = "renamed to `DescribedTransaction`")]
-#[doc(hidden)]
-pub use DescribedTransaction as Described;

@@ -184,12 +184,6 @@ impl TxnShard {
         }
     }
 
-    /// Deprecated alias of [`Self::on_loaded`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_loaded`")]
-    pub fn loaded(&mut self, now: Now, end: Offset) {
-        self.on_loaded(now, end)
-    }
-
     /// Handles a request. [`Self::poll_output`] returns the response, possibly after later calls.
     pub fn handle(&mut self, now: Now, request: Request, token: Token) {
         let deadline = now.mono.after(self.config.end_patience);
@@ -268,12 +262,6 @@ impl TxnShard {
         }
     }
 
-    /// Deprecated alias of [`Self::provide_producer_id`].
-    #[deprecated(since = "0.1.2", note = "renamed to `provide_producer_id`")]
-    pub fn producer_id(&mut self, now: Now, id: ProducerId) {
-        self.provide_producer_id(now, id)
-    }
-
     /// Reports that no producer id is currently available; requests waiting for one fail with a retriable error.
     pub fn on_producer_id_unavailable(&mut self) {
         self.spare = SpareProducerId::default();
@@ -281,12 +269,6 @@ impl TxnShard {
             let response = request.refuse(TxnError::CoordinatorLoadInProgress);
             self.replies.push_back((token, response));
         }
-    }
-
-    /// Deprecated alias of [`Self::on_producer_id_unavailable`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_producer_id_unavailable`")]
-    pub fn no_producer_id(&mut self) {
-        self.on_producer_id_unavailable()
     }
 
     /// The next action for the caller, in this order: responses, appends, markers, a request for a producer id.

@@ -154,12 +154,6 @@ impl Transaction<Idle> {
         let producer = Producer { next_id, ..self.producer.with_bumped_epoch(true) };
         Transaction { version: TransactionVersion::V2, ..self.transition(producer, now, state) }
     }
-
-    /// Deprecated alias of [`Self::abort_without_transaction`].
-    #[deprecated(since = "0.1.2", note = "renamed to `abort_without_transaction`")]
-    pub fn end_nothing(&self, next_id: Option<ProducerId>, now: WallTime) -> Transaction<Ending> {
-        self.abort_without_transaction(next_id, now)
-    }
 }
 
 impl Transaction<Open> {
@@ -178,12 +172,6 @@ impl Transaction<Open> {
     /// Whether the transaction has timed out.
     pub fn has_timed_out(&self, now: WallTime) -> bool {
         self.timeout < NEVER && self.state.started.plus(self.timeout) < now
-    }
-
-    /// Deprecated alias of [`Self::has_timed_out`].
-    #[deprecated(since = "0.1.2", note = "renamed to `has_timed_out`")]
-    pub fn is_late(&self, now: WallTime) -> bool {
-        self.has_timed_out(now)
     }
 
     /// Commits or aborts at the client's request. In version 2 the marker already carries the next epoch, so that late

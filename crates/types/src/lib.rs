@@ -11,6 +11,7 @@
 mod address;
 mod causes;
 mod coordinator;
+mod deprecated;
 mod error_code;
 mod error_origin;
 mod future;
@@ -25,6 +26,7 @@ mod uuid;
 pub use address::{HostPort, InvalidAddress};
 pub use causes::format_with_causes;
 pub use coordinator::{AppendFailure, AppendId, Now, Token};
+pub use deprecated::*;
 pub use error_code::ErrorCode;
 pub use error_origin::ErrorOrigin;
 pub use future::{BoxFuture, LocalBoxFuture};
@@ -37,7 +39,3 @@ pub use secret::Secret;
 pub use time::{MonoTime, Timestamp, WallTime};
 pub use topic::{InvalidTopicName, MAX_TOPIC_NAME_LEN, TopicName, TopicPartition};
 pub use uuid::{DirectoryId, IncarnationId, ParseUuidError, TopicId, Uuid};
-
-#[deprecated(since = "0.1.2", note = "renamed to `ErrorOrigin`")]
-#[doc(hidden)]
-pub use ErrorOrigin as Blame;

@@ -76,12 +76,6 @@ macro_rules! names {
             pub fn from_filter_code(code: i8) -> Result<Option<Self>, UnknownName> {
                 if code == ANY { Ok(None) } else { Self::from_code(code).map(Some) }
             }
-
-            /// Deprecated alias of [`Self::from_filter_code`].
-            #[deprecated(since = "0.1.2", note = "renamed to `from_filter_code`")]
-            pub fn wanted(code: i8) -> Result<Option<Self>, UnknownName> {
-                Self::from_filter_code(code)
-            }
         }
 
         impl fmt::Display for $type {

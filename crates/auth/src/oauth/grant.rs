@@ -89,12 +89,6 @@ pub fn parse_token_error(response: &[u8]) -> Option<String> {
     })
 }
 
-/// Deprecated alias of [`parse_token_error`].
-#[deprecated(since = "0.1.2", note = "renamed to `parse_token_error`")]
-pub fn grant_refusal(response: &[u8]) -> Option<String> {
-    parse_token_error(response)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

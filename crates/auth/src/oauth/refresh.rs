@@ -68,12 +68,6 @@ impl KeyRefresh {
         self.due
     }
 
-    /// Deprecated alias of [`Self::expedite`].
-    #[deprecated(since = "0.1.2", note = "renamed to `expedite`")]
-    pub fn hurry(&mut self, now: MonoTime) -> MonoTime {
-        self.expedite(now)
-    }
-
     /// Records a successful fetch. `keys_changed` is true if the fetched keys differ from the previous ones.
     pub fn record_success(&mut self, keys_changed: bool, now: MonoTime) {
         self.cooldown = match (keys_changed, self.is_expedited) {
@@ -87,12 +81,6 @@ impl KeyRefresh {
         self.due = now.after(self.times.interval);
     }
 
-    /// Deprecated alias of [`Self::record_success`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_success`")]
-    pub fn fetched(&mut self, keys_changed: bool, now: MonoTime) {
-        self.record_success(keys_changed, now)
-    }
-
     /// Records a failed fetch. Returns the number of consecutive failures.
     pub fn record_failure(&mut self, now: MonoTime) -> u32 {
         let multiplier = 2_u32.saturating_pow(self.failures);
@@ -101,12 +89,6 @@ impl KeyRefresh {
         self.is_expedited = false;
         self.due = now.after(backoff);
         self.failures
-    }
-
-    /// Deprecated alias of [`Self::record_failure`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_failure`")]
-    pub fn failed(&mut self, now: MonoTime) -> u32 {
-        self.record_failure(now)
     }
 }
 

@@ -78,12 +78,6 @@ impl TokenRenewal {
         let proposed = start.plus(duration_between(start, life.expires).mul_f64(fraction));
         duration_between(now, proposed).min(remaining - self.buffer).max(self.min_period)
     }
-
-    /// Deprecated alias of [`Self::refresh_delay`].
-    #[deprecated(since = "0.1.2", note = "renamed to `refresh_delay`")]
-    pub fn wait(&self, life: TokenLifetime, now: WallTime, random: f64) -> Duration {
-        self.refresh_delay(life, now, random)
-    }
 }
 
 /// The time from `from` to `to`, or zero if `to` is earlier.
@@ -115,12 +109,6 @@ impl LoginRetry {
         let pause = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
         let remaining = self.total.saturating_sub(since_first);
         Some(pause.min(remaining)).filter(|pause| !pause.is_zero())
-    }
-
-    /// Deprecated alias of [`Self::next_backoff`].
-    #[deprecated(since = "0.1.2", note = "renamed to `next_backoff`")]
-    pub fn pause(&self, failures: u32, since_first: Duration) -> Option<Duration> {
-        self.next_backoff(failures, since_first)
     }
 }
 

@@ -251,17 +251,6 @@ impl Admin {
         })?)
     }
 
-    /// Deprecated alias of [`Self::release_or_archive_record`].
-    #[deprecated(since = "0.1.2", note = "renamed to `release_or_archive_record`")]
-    pub async fn overrule_record(
-        &self,
-        id: &str,
-        (topic, index, offset): (&str, PartitionIndex, Offset),
-        archive: bool,
-    ) -> Result<(), ClientError> {
-        self.release_or_archive_record(id, (topic, index, offset), archive).await
-    }
-
     /// Sets the start offsets of an empty share group, and discards its delivery state for those partitions.
     ///
     /// # Errors

@@ -293,7 +293,8 @@ async fn offset_lookup_finds_a_leader_elected_during_retries() {
             metadata_body_with_leader(
                 before,
                 version,
-                ("127.0.0.1", *script_port.lock().unwrap()),
+                "127.0.0.1",
+                *script_port.lock().unwrap(),
                 Some(("t", 1)),
             )
         }

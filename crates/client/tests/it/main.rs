@@ -127,13 +127,14 @@ fn api_versions_body(version: i16, apis: &[(ApiKey, i16, i16)]) -> Option<Bytes>
 }
 
 fn metadata_body(version: i16, host: &str, port: u16, topic: Option<(&str, i32)>) -> Option<Bytes> {
-    metadata_body_with_leader(1, version, (host, port), topic)
+    metadata_body_with_leader(1, version, host, port, topic)
 }
 
 fn metadata_body_with_leader(
     leader_id: i32,
     version: i16,
-    (host, port): (&str, u16),
+    host: &str,
+    port: u16,
     topic: Option<(&str, i32)>,
 ) -> Option<Bytes> {
     let broker = metadata_response::MetadataResponseBroker {

@@ -75,22 +75,10 @@ impl BoundedDuration {
         group_override.min(self.max).max(self.min)
     }
 
-    /// Deprecated alias of [`Self::clamp_override`].
-    #[deprecated(since = "0.1.2", note = "renamed to `clamp_override`")]
-    pub fn within(&self, group_override: Duration) -> Duration {
-        self.clamp_override(group_override)
-    }
-
     /// The effective duration: the group's override (in milliseconds) clamped to the bounds, or else the default.
     pub fn effective_value(&self, group_override: Option<&str>) -> Duration {
         let millis = group_override.and_then(|text| text.trim().parse().ok());
         millis.map_or(self.value, |millis| self.clamp_override(Duration::from_millis(millis)))
-    }
-
-    /// Deprecated alias of [`Self::effective_value`].
-    #[deprecated(since = "0.1.2", note = "renamed to `effective_value`")]
-    pub fn or_own(&self, group_override: Option<&str>) -> Duration {
-        self.effective_value(group_override)
     }
 }
 

@@ -25,12 +25,6 @@ impl GroupShard {
         self.complete_committed_appends(now);
     }
 
-    /// Deprecated alias of [`Self::on_appended`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_appended`")]
-    pub fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
-        self.on_appended(now, id, end)
-    }
-
     /// Reports the high watermark of the partition.
     pub fn on_high_watermark(&mut self, now: Now, high_watermark: Offset) {
         // Ignore a lower value: a new leader may not know the latest high watermark yet.
@@ -38,12 +32,6 @@ impl GroupShard {
             self.high_watermark = high_watermark;
             self.complete_committed_appends(now);
         }
-    }
-
-    /// Deprecated alias of [`Self::on_high_watermark`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_high_watermark`")]
-    pub fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
-        self.on_high_watermark(now, high_watermark)
     }
 
     /// Reports that the last append failed. Its changes and all later changes are undone, and the affected requests

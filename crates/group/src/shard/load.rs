@@ -129,10 +129,4 @@ impl GroupShard {
         let deleted = std::mem::take(&mut self.deleted_topics);
         self.topics_deleted(&deleted);
     }
-
-    /// Deprecated alias of [`Self::on_loaded`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_loaded`")]
-    pub fn loaded(&mut self, now: Now, end: Offset) {
-        self.on_loaded(now, end)
-    }
 }

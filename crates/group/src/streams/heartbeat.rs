@@ -131,8 +131,8 @@ fn check_member(
     let is_valid_epoch = group.current_assignments.get(member).is_some_and(|current| {
         // The previous epoch is accepted too, because the response with the current epoch may have been lost.
         let is_subset = |owned: &Tasks| {
-            owned.iter().all(|task| {
-                current.assigned.contains_key(task)
+            owned.iter().all(|key @ (_, task)| {
+                current.assigned.contains_key(key)
                     || current.assigned.contains_key(&as_active(task))
             })
         };

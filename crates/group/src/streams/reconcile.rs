@@ -52,7 +52,7 @@ impl CurrentAssignment {
     }
 }
 
-pub(super) fn as_active((_, task): &(TaskRole, Task)) -> (TaskRole, Task) {
+pub(super) fn as_active(task: &Task) -> (TaskRole, Task) {
     (TaskRole::Active, task.clone())
 }
 
@@ -86,11 +86,13 @@ impl StreamsGroup {
         }
 
         let target = self.targets.get(id).unwrap_or(&no_tasks);
-        let (mut assigned, revoking): (AssignedTasks, AssignedTasks) = old
-            .assigned
-            .clone()
-            .into_iter()
-            .partition(|(task, _)| target.contains(task) || target.contains(&as_active(task)));
+        let is_in_target = |key: &(TaskRole, Task)| {
+            let (_, task) = key;
+            target.contains(key) || target.contains(&as_active(task))
+        };
+
+        let (mut assigned, revoking): (AssignedTasks, AssignedTasks) =
+            old.assigned.clone().into_iter().partition(|(key, _)| is_in_target(key));
         if may_own(&revoking) {
             // If this revocation directly follows another, bump the epoch, so that the earlier revocation's timer
             // cannot fence the member.
@@ -109,16 +111,16 @@ impl StreamsGroup {
             });
         }
 
-        for task in target {
-            if !assigned.contains_key(task) && self.can_acquire_task(id, task) {
-                for role in [TaskRole::Standby, TaskRole::Warmup] {
-                    assigned.remove(&(role, task.1.clone()));
+        for key @ (role, task) in target {
+            if !assigned.contains_key(key) && self.can_acquire_task(id, *role, task) {
+                for old_role in [TaskRole::Standby, TaskRole::Warmup] {
+                    assigned.remove(&(old_role, task.clone()));
                 }
-                assigned.insert(task.clone(), target_epoch);
+                assigned.insert(key.clone(), target_epoch);
             }
         }
         debug_assert!(
-            assigned.keys().all(|task| target.contains(task) || target.contains(&as_active(task))),
+            assigned.keys().all(is_in_target),
             "a member at the target epoch must own only tasks of its target assignment"
         );
 
@@ -142,11 +144,11 @@ impl StreamsGroup {
         self.members.get(id).map(|it| &it.process_id)
     }
 
-    fn can_acquire_task(&self, id: &MemberId, (role, task): &(TaskRole, Task)) -> bool {
+    fn can_acquire_task(&self, id: &MemberId, role: TaskRole, task: &Task) -> bool {
         let process = |id| self.process_of(id);
         let mut others = self.task_owners.get(task).into_iter().flatten().filter(|it| it.1 != *id);
         !others.any(|(other_role, other)| {
-            (*role, *other_role) == (TaskRole::Active, TaskRole::Active)
+            (role, *other_role) == (TaskRole::Active, TaskRole::Active)
                 || process(other) == process(id)
         })
     }

@@ -117,18 +117,27 @@ fn has_valid_regex_indexes(subtopology: &Subtopology) -> bool {
     indexes.all(|at| usize::try_from(*at).is_ok_and(|at| at < count && seen.insert(at)))
 }
 
-/// The source topics and repartition topics of a copartition group; `None` if one of its indexes is out of range.
+/// The topics of a copartition group.
+struct CopartitionedTopics<'a> {
+    sources: Vec<&'a Str>,
+    repartitions: Vec<&'a TopicInfo>,
+}
+
+/// Returns `None` if one of the group's indexes is out of range.
 fn copartitioned_topics<'a>(
     subtopology: &'a Subtopology,
     group: &CopartitionGroup,
-) -> Option<(Vec<&'a Str>, Vec<&'a TopicInfo>)> {
+) -> Option<CopartitionedTopics<'a>> {
     fn select_by_indexes<'a, T>(all: &'a [T], indexes: &[i16]) -> Option<Vec<&'a T>> {
         indexes.iter().map(|index| all.get(usize::try_from(*index).ok()?)).collect()
     }
-    select_by_indexes(&subtopology.source_topics, &group.source_topics).zip(select_by_indexes(
+
+    let sources = select_by_indexes(&subtopology.source_topics, &group.source_topics)?;
+    let repartitions = select_by_indexes(
         &subtopology.repartition_source_topics,
         &group.repartition_source_topics,
-    ))
+    )?;
+    Some(CopartitionedTopics { sources, repartitions })
 }
 
 impl ResolvedTopology {
@@ -283,10 +292,11 @@ fn repartition_topic_partition_counts(
 
 /// Gives a copartition group's repartition topics a common partition count. Fails if the fixed counts differ.
 fn enforce_copartitioning(
-    (sources, repartitions): &(Vec<&Str>, Vec<&TopicInfo>),
+    group: &CopartitionedTopics<'_>,
     topics: &dyn Topics,
     counts: &mut PartitionCounts,
 ) -> Result<(), String> {
+    let CopartitionedTopics { sources, repartitions } = group;
     let found = sources.iter().filter_map(|name| Some((*name, partition_count(topics, name)?)));
     let fixed =
         repartitions.iter().filter(|it| it.partitions != 0).map(|it| (&it.name, it.partitions));

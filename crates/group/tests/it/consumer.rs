@@ -151,7 +151,8 @@ fn format_partitions(id: TopicId, all: &[PartitionIndex]) -> String {
 }
 
 pub(crate) fn format_group(
-    (id, described): &(GroupId, Result<DescribedConsumerGroup, RequestRejection>),
+    id: &GroupId,
+    described: &Result<DescribedConsumerGroup, RequestRejection>,
 ) -> String {
     let group = match described {
         Err(rejected) => {

@@ -68,7 +68,8 @@ pub(crate) fn format_response(response: &Response) -> String {
         }
         Response::ConsumerGroupHeartbeat(result) => crate::consumer::format_heartbeat(result),
         Response::ConsumerGroupDescribe(groups) => {
-            groups.iter().map(crate::consumer::format_group).collect::<Vec<_>>().join("\n")
+            let lines = groups.iter().map(|(id, group)| crate::consumer::format_group(id, group));
+            lines.collect::<Vec<_>>().join("\n")
         }
         other => format!("{other:?}"),
     }

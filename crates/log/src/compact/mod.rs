@@ -295,16 +295,6 @@ impl<S: Storage> CompactionJob<S> {
         Ok(())
     }
 
-    /// Deprecated alias of [`Self::build_offset_map`].
-    #[deprecated(since = "0.1.2", note = "renamed to `build_offset_map`")]
-    pub fn index(
-        &mut self,
-        map: &mut OffsetMap,
-        pace: ThrottleFn<'_>,
-    ) -> Result<(), CompactionError> {
-        self.build_offset_map(map, pace)
-    }
-
     /// Adds one segment's keys to the map; returns false if the map is full.
     fn index_segment(
         &mut self,

@@ -410,12 +410,6 @@ impl<S: Storage> Journal<S> {
         self.retain_files.store(true, Ordering::Release);
     }
 
-    /// Deprecated alias of [`Self::disable_file_reuse`].
-    #[deprecated(since = "0.1.2", note = "renamed to `disable_file_reuse`")]
-    pub fn keep(&self) {
-        self.disable_file_reuse()
-    }
-
     /// Allows the oldest full file to be reused. All partitions with entries in it must have been synced or deleted
     /// since.
     ///
@@ -454,32 +448,13 @@ impl<S: Storage> Journal<S> {
         self.suspended.store(false, Ordering::Release);
     }
 
-    /// Syncs the segments in `dir` that have journal entries, and removes their journal markers.
-    ///
-    /// # Errors
-    /// The disk failed.
-    #[deprecated(
-        since = "0.1.2",
-        note = "no longer needed: a log invalidates its own journal entries"
-    )]
-    pub fn leave(&self, dir: &Path) -> io::Result<()> {
+    /// Implements the deprecated [`Journal::leave`]: no existing incarnation gets new entries, and the segments in
+    /// `dir` no longer depend on the journal.
+    pub(crate) fn end_all_incarnations(&self, dir: &Path) -> io::Result<()> {
         let _no_commit = self.state.lock();
         let next = self.next_incarnation.load(Ordering::Acquire);
         self.oldest_incarnation.store(next, Ordering::Release);
         incarnation::sync_and_remove_markers(&*self.storage, dir)
-    }
-
-    /// The same as [`Journal::leave`].
-    ///
-    /// # Errors
-    /// The disk failed.
-    #[deprecated(
-        since = "0.1.2",
-        note = "no longer needed: a log invalidates its own journal entries"
-    )]
-    #[expect(deprecated, reason = "both are deprecated")]
-    pub fn forget(&self, dir: &Path) -> io::Result<()> {
-        self.leave(dir)
     }
 
     /// Removes the journal. All partitions of the directory must have been closed, so their files are complete.

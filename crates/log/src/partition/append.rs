@@ -84,17 +84,6 @@ impl<S: Storage> PartitionLog<S> {
         results
     }
 
-    /// Deprecated alias of [`Self::append_batches`].
-    #[deprecated(since = "0.1.2", note = "renamed to `append_batches`")]
-    pub fn append_run(
-        &mut self,
-        run: &[PreparedAppend],
-        epoch: LeaderEpoch,
-        now: WallTime,
-    ) -> InlineVec<Result<AppendInfo, AppendError>> {
-        self.append_batches(run, epoch, now)
-    }
-
     /// Appends the first batch, which has been validated, and any following batches that can share its write.
     fn append_leading_batches(
         &mut self,
@@ -330,17 +319,6 @@ impl<S: Storage> PartitionLog<S> {
         guard: TransactionGuard,
     ) -> Option<ottla_record::TransactionMarker> {
         self.producers.abort_marker_before(write, guard)
-    }
-
-    /// Deprecated alias of [`Self::start_transaction_verification`].
-    #[deprecated(since = "0.1.2", note = "renamed to `start_transaction_verification`")]
-    pub fn ask_transaction(
-        &mut self,
-        write: TransactionalWrite,
-        bumps_epochs: bool,
-        now: WallTime,
-    ) -> Result<Option<TransactionGuard>, AppendError> {
-        self.start_transaction_verification(write, bumps_epochs, now)
     }
 
     fn duplicate_info(&self, original: &BatchMetadata) -> AppendInfo {

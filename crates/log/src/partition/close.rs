@@ -96,12 +96,6 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Deprecated alias of [`Self::release_files`].
-    #[deprecated(since = "0.1.2", note = "renamed to `release_files`")]
-    pub fn release(&mut self) -> Result<(), LogError> {
-        self.release_files()
-    }
-
     /// Whether any file is kept open.
     pub fn is_open(&self) -> bool {
         self.segments.iter().any(|segment| segment.is_open())

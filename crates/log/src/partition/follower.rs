@@ -91,16 +91,6 @@ impl<S: Storage> PartitionLog<S> {
         self.validate_and_append_replicated(records, None, now)
     }
 
-    /// Deprecated alias of [`Self::append_with_offsets`].
-    #[deprecated(since = "0.1.2", note = "renamed to `append_with_offsets`")]
-    pub fn append_given(
-        &mut self,
-        records: Bytes,
-        now: WallTime,
-    ) -> Result<Option<AppendInfo>, AppendError> {
-        self.append_with_offsets(records, now)
-    }
-
     fn validate_and_append_replicated(
         &mut self,
         records: Bytes,

@@ -28,21 +28,27 @@ pub enum SyncPlan<S: Storage> {
 pub(super) struct JournalState {
     /// One entry for each of the log's journal marker files, oldest first. Only the last gets new journal entries.
     incarnations: Vec<Arc<Incarnation>>,
-    /// A segment's base offset, and the number of its bytes that are durable.
-    durable: (Offset, u64),
+    /// The base offset of the segment that `durable_bytes` refers to.
+    durable_segment: Offset,
+    durable_bytes: u64,
     /// Whether some records are durable only through the journal.
     pub(super) depends_on_journal: bool,
 }
 
 impl JournalState {
-    pub(super) fn new(durable: (Offset, u64)) -> Self {
-        Self { incarnations: Vec::new(), durable, depends_on_journal: false }
+    pub(super) fn new(durable_segment: Offset, durable_bytes: u64) -> Self {
+        Self { incarnations: Vec::new(), durable_segment, durable_bytes, depends_on_journal: false }
+    }
+
+    /// The position up to which a segment is known to be durable.
+    fn durable_position(&self, base: Offset) -> u64 {
+        if self.durable_segment == base { self.durable_bytes } else { 0 }
     }
 
     /// Records that a segment is durable up to a position.
     pub(super) fn advance_durable(&mut self, base: Offset, position: u64) {
-        let previous = if self.durable.0 == base { self.durable.1 } else { 0 };
-        self.durable = (base, previous.max(position));
+        self.durable_bytes = self.durable_position(base).max(position);
+        self.durable_segment = base;
     }
 
     /// Records that a segment's own file is durable up to a position.
@@ -54,7 +60,8 @@ impl JournalState {
 
     /// Resets the durable position after the active segment was truncated or replaced.
     pub(super) fn reset(&mut self, base: Offset) {
-        self.durable = (base, 0);
+        self.durable_segment = base;
+        self.durable_bytes = 0;
     }
 }
 
@@ -87,12 +94,6 @@ impl<S: Storage> PartitionLog<S> {
         }
     }
 
-    /// Deprecated alias of [`Self::prepare_journal_append`].
-    #[deprecated(since = "0.1.2", note = "renamed to `prepare_journal_append`")]
-    pub fn prepare_share(&mut self, journal: &Arc<Journal<S>>, max_bytes: usize) -> SyncPlan<S> {
-        self.prepare_journal_append(journal, max_bytes)
-    }
-
     /// Like [`PartitionLog::prepare_journal_append`], but returns [`SyncPlan::Files`] instead of syncing the directory,
     /// for a caller that holds a lock.
     pub fn prepare_journal_append_without_sync(
@@ -108,8 +109,7 @@ impl<S: Storage> PartitionLog<S> {
 
         let base = self.active_segment_base();
         let size = self.active_segment().size();
-        let position =
-            if self.journal_state.durable.0 == base { self.journal_state.durable.1 } else { 0 };
+        let position = self.journal_state.durable_position(base);
         let len = size.checked_sub(position).and_then(|len| usize::try_from(len).ok());
         // Use the journal only if it is in this log's log directory; otherwise replay would not restore the records.
         let Some(len) = len
@@ -178,8 +178,7 @@ impl<S: Storage> PartitionLog<S> {
             return None;
         }
 
-        let (durable_base, position) = self.journal_state.durable;
-        let durable = if durable_base == base { position } else { 0 };
+        let durable = self.journal_state.durable_position(base);
         self.segments.last()?.size().checked_sub(durable)
     }
 
@@ -198,12 +197,6 @@ impl<S: Storage> PartitionLog<S> {
             || self.has_unsynced_dir_entries()
             || incarnations.is_empty()
             || incarnations.iter().any(|incarnation| incarnation.depends_on(file))
-    }
-
-    /// Deprecated alias of [`Self::is_synced_in_segments`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_synced_in_segments`")]
-    pub fn is_settled(&self) -> bool {
-        self.is_synced_in_segments()
     }
 
     /// Applies the result of [`Journal::commit`] for an append, and returns the offset up to which the log is durable.
@@ -230,12 +223,6 @@ impl<S: Storage> PartitionLog<S> {
         }
         self.check_invariants();
         Ok(self.flushed)
-    }
-
-    /// Deprecated alias of [`Self::complete_journal_append`].
-    #[deprecated(since = "0.1.2", note = "renamed to `complete_journal_append`")]
-    pub fn complete_share(&mut self, share: &JournalAppend<S::File>) -> Result<Offset, LogError> {
-        self.complete_journal_append(share)
     }
 
     /// Removes the journal markers of the segments before `base`, which must already be synced.

@@ -141,7 +141,10 @@ impl<S: Storage> PartitionLog<S> {
     pub(crate) fn from_parts(mut parts: LogParts<S>) -> Self {
         parts.location.dir.shrink_to_fit();
         let active = parts.segments.last().filter(|segment| !segment.is_unsynced());
-        let durable = active.map_or((Offset::ZERO, 0), |segment| (segment.base(), segment.size()));
+        let journal_state = match active {
+            Some(segment) => JournalState::new(segment.base(), segment.size()),
+            None => JournalState::new(Offset::ZERO, 0),
+        };
         let checkpointed_epoch =
             if parts.epochs.is_checkpoint_stale() { None } else { parts.epochs.latest() };
 
@@ -171,7 +174,7 @@ impl<S: Storage> PartitionLog<S> {
             end_unverified: parts.end_unverified,
             truncations: 0,
             last_full_truncation: 0,
-            journal_state: JournalState::new(durable),
+            journal_state,
             cursors: ReadCursors::default(),
             timestamp_bounds: None,
             compaction: Weak::new(),
@@ -408,12 +411,6 @@ impl<S: Storage> PartitionLog<S> {
             lease.revoke();
         }
         self.revoke_flushes()
-    }
-
-    /// Deprecated alias of [`Self::revoke_jobs`].
-    #[deprecated(since = "0.1.2", note = "renamed to `revoke_jobs`")]
-    pub fn vacate(&mut self) -> io::Result<()> {
-        self.revoke_jobs()
     }
 
     fn size(&self) -> u64 {

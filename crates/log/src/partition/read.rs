@@ -207,16 +207,6 @@ impl<S: Storage> PartitionLog<S> {
         }))
     }
 
-    /// Deprecated alias of [`Self::range_to_prefetch`].
-    #[deprecated(since = "0.1.2", note = "renamed to `range_to_prefetch`")]
-    pub fn far_range(
-        &mut self,
-        from: Offset,
-        max_bytes: usize,
-    ) -> Result<Option<FileRange>, ReadError> {
-        self.range_to_prefetch(from, max_bytes)
-    }
-
     /// The position that the offset index returns for `offset`; for benchmarks.
     ///
     /// # Errors

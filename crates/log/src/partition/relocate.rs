@@ -291,17 +291,6 @@ impl<S: Storage> Relocation<S> {
         Ok(CopyJob { range, limit, truncations, start, reaches_end })
     }
 
-    /// Deprecated alias of [`Self::prepare_copy`].
-    #[deprecated(since = "0.1.2", note = "renamed to `prepare_copy`")]
-    pub fn plan(
-        &mut self,
-        source: &mut PartitionLog<S>,
-        max_bytes: usize,
-        now: WallTime,
-    ) -> Result<CopyJob<S>, RelocateError> {
-        self.prepare_copy(source, max_bytes, now)
-    }
-
     /// Appends the records of a job. If the current log was truncated in the meantime, they may be invalid; the next
     /// [`Relocation::prepare_copy`] detects that and selects the right records, or fails.
     ///
@@ -373,17 +362,6 @@ impl<S: Storage> Relocation<S> {
             Ok(path) => Ok(path),
             Err(error) => Err((self, error)),
         }
-    }
-
-    /// Deprecated alias of [`Self::replace_current_log`].
-    #[deprecated(since = "0.1.2", note = "renamed to `replace_current_log`")]
-    pub fn take_over(
-        self,
-        source: &mut PartitionLog<S>,
-        unique: Uuid,
-        now: WallTime,
-    ) -> Result<PathBuf, (Self, RelocateError)> {
-        self.replace_current_log(source, unique, now)
     }
 
     fn catch_up_and_switch(

@@ -132,12 +132,6 @@ impl<S: Storage> PartitionLog<S> {
         Ok(())
     }
 
-    /// Deprecated alias of [`Self::rebuild_leader_epochs`].
-    #[deprecated(since = "0.1.2", note = "renamed to `rebuild_leader_epochs`")]
-    pub fn recount_epochs(&mut self) -> Result<(), LogError> {
-        self.rebuild_leader_epochs()
-    }
-
     /// Rebuilds the indexes of the closed segments in which a scrub found wrong entries, and returns the number of such
     /// segments. Reads them in full while the log is locked.
     ///
@@ -258,12 +252,6 @@ impl<S: Storage> PartitionLog<S> {
         index_bytes[2] = content.len() as u64;
         self.segments[at] = Segment::from_existing_files(base, size, index_bytes, modified);
         Ok(())
-    }
-
-    /// Deprecated alias of [`Self::rebuild_indexes`].
-    #[deprecated(since = "0.1.2", note = "renamed to `rebuild_indexes`")]
-    pub fn mend_indexes(&mut self, verified: &VerificationReport) -> Result<usize, LogError> {
-        self.rebuild_indexes(verified)
     }
 
     fn segment_bases(&self) -> Vec<Offset> {

@@ -24,12 +24,6 @@ impl IndexFile {
         Self(Content::Read(content))
     }
 
-    /// Deprecated alias of [`Self::from_bytes`].
-    #[deprecated(since = "0.1.2", note = "renamed to `from_bytes`")]
-    pub fn read(content: Vec<u8>) -> Self {
-        Self::from_bytes(content)
-    }
-
     /// Copies the bytes at a position; returns false if there are not enough.
     #[allow(clippy::inline_always, reason = "a search calls it a dozen times for a few bytes each")]
     #[inline(always)]

@@ -333,17 +333,6 @@ impl Controller {
         token
     }
 
-    /// Deprecated alias of [`Self::handle_with_quota`].
-    #[deprecated(since = "0.1.2", note = "renamed to `handle_with_quota`")]
-    pub fn handle_within(
-        &mut self,
-        now: MonoTime,
-        request: Request,
-        allowance: &mut Allowance,
-    ) -> Token {
-        self.handle_with_quota(now, request, allowance)
-    }
-
     /// Stores a broker's log reports for leaderless partitions. Call it right before handling the heartbeat that
     /// carried them; handling that heartbeat elects leaders from the reports.
     pub fn report_logs(
@@ -380,12 +369,6 @@ impl Controller {
             );
             active.image = committed.clone();
         }
-    }
-
-    /// Deprecated alias of [`Self::mark_committed`].
-    #[deprecated(since = "0.1.2", note = "renamed to `mark_committed`")]
-    pub fn committed(&mut self, end: Offset) {
-        self.mark_committed(end)
     }
 
     /// Pauses or resumes the no-op records that an idle controller writes.

@@ -30,12 +30,6 @@ impl SnapshotTrigger {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Deprecated alias of [`Self::record_applied_bytes`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_applied_bytes`")]
-    pub fn applied(&mut self, bytes: ByteCount) {
-        self.record_applied_bytes(bytes)
-    }
-
     /// Whether a snapshot is due; never if nothing was applied since the last one.
     pub fn is_due(&self, now: MonoTime) -> bool {
         let expired = self.age_max.is_some_and(|age| self.last.after(age) <= now);
@@ -46,11 +40,5 @@ impl SnapshotTrigger {
     pub fn record_snapshot(&mut self, now: MonoTime) {
         self.bytes = 0;
         self.last = now;
-    }
-
-    /// Deprecated alias of [`Self::record_snapshot`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_snapshot`")]
-    pub fn written(&mut self, now: MonoTime) {
-        self.record_snapshot(now)
     }
 }

@@ -63,7 +63,7 @@ pub struct ImageDelta {
     /// The keys of the changed ACLs, SCRAM credentials and delegation tokens.
     #[deprecated(since = "0.1.1", note = "use `acls`, `scram` and `tokens`")]
     #[allow(deprecated, reason = "kept for backward compatibility")]
-    pub kept: Vec<super::KeptKey>,
+    pub kept: Vec<crate::KeptKey>,
 }
 
 impl ImageDelta {

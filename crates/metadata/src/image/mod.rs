@@ -30,8 +30,6 @@ pub use delta::{Changed, ImageDelta, PartitionDelta};
 pub use error::ApplyError;
 pub use hash::ImageHash;
 pub use resource::{ConfigKind, ConfigResource, QuotaEntity};
-#[allow(deprecated, reason = "kept for backward compatibility")]
-pub use security::compat::KeptKey;
 pub use security::{
     Acl, AclFilter, DelegationToken, ScramCredential, ScramKey, ScramMechanism, TokenHmac, TokenKey,
 };

@@ -59,12 +59,6 @@ impl ClusterImage {
         }
     }
 
-    /// Deprecated alias of [`Self::stats`].
-    #[deprecated(since = "0.1.2", note = "renamed to `stats`")]
-    pub fn figures(&self) -> ImageStats {
-        self.stats()
-    }
-
     /// Counts of leaders elected from outside the ISR.
     pub fn elections(&self) -> Elections {
         self.elections

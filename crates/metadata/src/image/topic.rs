@@ -202,12 +202,6 @@ impl PartitionState {
         self.leader == Some(node) || self.isr.contains(&node) || self.elr.contains(&node)
     }
 
-    /// Deprecated alias of [`Self::is_leader_or_in_isr_or_elr`].
-    #[deprecated(since = "0.1.2", note = "renamed to `is_leader_or_in_isr_or_elr`")]
-    pub fn counts_on(&self, node: NodeId) -> bool {
-        self.is_leader_or_in_isr_or_elr(node)
-    }
-
     /// Whether the ISR or ELR has a replica whose directory is not lost, so that a leader can be elected without
     /// inspecting the logs.
     pub fn has_eligible_replica(&self) -> bool {

@@ -13,17 +13,23 @@ const STATIC_START: &[u8] = include_bytes!("../golden/static-epoch-start.batch")
 const DYNAMIC_START: &[u8] = include_bytes!("../golden/dynamic-epoch-start.batch");
 const STATIC_STATE: &[u8] = include_bytes!("../golden/static.quorum-state");
 const DYNAMIC_STATE: &[u8] = include_bytes!("../golden/dynamic.quorum-state");
-const BOOTSTRAP: (&str, &[u8]) = (
-    "00000000000000000000-0000000000.checkpoint",
-    include_bytes!("../golden/00000000000000000000-0000000000.checkpoint"),
-);
-const CHECKPOINT: (&str, &[u8]) = (
-    "00000000000000000014-0000000001.checkpoint",
-    include_bytes!("../golden/00000000000000000014-0000000001.checkpoint"),
-);
+const BOOTSTRAP: GoldenFile = GoldenFile {
+    name: "00000000000000000000-0000000000.checkpoint",
+    bytes: include_bytes!("../golden/00000000000000000000-0000000000.checkpoint"),
+};
+const CHECKPOINT: GoldenFile = GoldenFile {
+    name: "00000000000000000014-0000000001.checkpoint",
+    bytes: include_bytes!("../golden/00000000000000000014-0000000001.checkpoint"),
+};
 
-fn kafka_checkpoint((name, bytes): (&str, &'static [u8])) -> (SnapshotId, Bytes) {
-    (SnapshotId::from_file_name(name).unwrap(), Bytes::from_static(bytes))
+#[derive(Clone, Copy)]
+struct GoldenFile {
+    name: &'static str,
+    bytes: &'static [u8],
+}
+
+fn kafka_checkpoint(file: GoldenFile) -> (SnapshotId, Bytes) {
+    (SnapshotId::from_file_name(file.name).unwrap(), Bytes::from_static(file.bytes))
 }
 
 fn batches(bytes: &Bytes) -> Vec<Batch> {
@@ -73,7 +79,12 @@ fn kafka_checkpoints_round_trip_byte_for_byte() {
         for (at, batch) in kafka_batches.iter().enumerate() {
             // Kafka stamps each batch with its own creation time, so rebuild the snapshot with this batch's time.
             let rebuilt = rebuild_snapshot(id, batch_timestamp(batch), &snapshot, control);
-            assert_eq!(batches(&rebuilt)[at].bytes(), batch.bytes(), "{} batch {at}", checkpoint.0);
+            assert_eq!(
+                batches(&rebuilt)[at].bytes(),
+                batch.bytes(),
+                "{} batch {at}",
+                checkpoint.name
+            );
         }
     }
 }

@@ -37,12 +37,6 @@ impl DecompressLimits {
     pub fn max_output_len(&self, input: usize) -> usize {
         self.output_max.min(self.ratio_free.max(input.saturating_mul(self.ratio_max)))
     }
-
-    /// Deprecated alias of [`Self::max_output_len`].
-    #[deprecated(since = "0.1.2", note = "renamed to `max_output_len`")]
-    pub fn output_for(&self, input: usize) -> usize {
-        self.max_output_len(input)
-    }
 }
 
 impl Default for DecompressLimits {

@@ -137,12 +137,6 @@ impl<S: Storage> Replica<S> {
         self.truncation_pending = true;
     }
 
-    /// Deprecated alias of [`Self::begin_truncation`].
-    #[deprecated(since = "0.1.2", note = "renamed to `begin_truncation`")]
-    pub fn distrust_recovery_point(&mut self) {
-        self.begin_truncation()
-    }
-
     /// Undoes [`Self::begin_truncation`].
     pub fn cancel_truncation(&mut self) {
         self.truncation_pending = false;
@@ -194,17 +188,6 @@ impl<S: Storage> Replica<S> {
         self.truncate_if_current(sent, true, |log| log.restart_after_remote(log_start, state, now))
     }
 
-    /// Deprecated alias of [`Self::truncate_fully_and_start_at`].
-    #[deprecated(since = "0.1.2", note = "renamed to `truncate_fully_and_start_at`")]
-    pub fn start_over(
-        &mut self,
-        sent: &Position,
-        start: Offset,
-        now: WallTime,
-    ) -> Result<TruncationOutcome, TruncateError> {
-        self.truncate_fully_and_start_at(sent, start, now)
-    }
-
     fn truncate_if_current(
         &mut self,
         sent: &Position,
@@ -233,16 +216,6 @@ impl<S: Storage> Replica<S> {
         self.apply_truncation(|log| {
             log.quarantine_from(Offset(from.0.saturating_sub(1)), now).map(drop)
         })
-    }
-
-    /// Deprecated alias of [`Self::truncate_corrupt_tail`].
-    #[deprecated(since = "0.1.2", note = "renamed to `truncate_corrupt_tail`")]
-    pub fn give_up_from(
-        &mut self,
-        from: Offset,
-        now: WallTime,
-    ) -> Result<TruncationOutcome, LogError> {
-        self.truncate_corrupt_tail(from, now)
     }
 
     /// Applies a truncation. Apart from log recovery, this is the only place where the high watermark moves backward.

@@ -81,12 +81,6 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Deprecated alias of [`Self::record_caught_up`].
-    #[deprecated(since = "0.1.2", note = "renamed to `record_caught_up`")]
-    pub fn kept_up(&mut self, follower: NodeId, end: Offset, when: MonoTime) {
-        self.record_caught_up(follower, end, when)
-    }
-
     /// Handles a follower's fetch at an offset within the log.
     ///
     /// # Errors
@@ -116,16 +110,6 @@ impl<S: Storage> Replica<S> {
         Ok(Changes { followers_start, ..self.advance_and_expand_isr() })
     }
 
-    /// Deprecated alias of [`Self::on_follower_fetch`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_follower_fetch`")]
-    pub fn fetched(
-        &mut self,
-        fetched: &FollowerFetch,
-        now: MonoTime,
-    ) -> Result<Changes, UnknownReplica> {
-        self.on_follower_fetch(fetched, now)
-    }
-
     /// Proposes removing followers that lag too far behind from the ISR. Called periodically.
     pub fn check_followers(&mut self, now: MonoTime) -> Changes {
         let end = self.log.end_offset();
@@ -139,12 +123,6 @@ impl<S: Storage> Replica<S> {
         let Role::Leader(leader) = &mut self.role else { return Changes::default() };
         leader.on_broker_inactive(node);
         self.advance_high_watermark()
-    }
-
-    /// Deprecated alias of [`Self::on_broker_inactive`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_broker_inactive`")]
-    pub fn broker_left(&mut self, node: NodeId) -> Changes {
-        self.on_broker_inactive(node)
     }
 
     /// The ISR change to request from the controller, if any.
@@ -161,23 +139,11 @@ impl<S: Storage> Replica<S> {
         if rejected { self.advance_high_watermark() } else { self.advance_and_expand_isr() }
     }
 
-    /// Deprecated alias of [`Self::on_isr_response`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_isr_response`")]
-    pub fn isr_answered(&mut self, request: &IsrRequest, response: IsrResponse) -> Changes {
-        self.on_isr_response(request, response)
-    }
-
     /// The position of a follower that is fetching but not advancing; see
     /// [`Leader::detect_stuck_follower`](crate::Leader::detect_stuck_follower).
     pub fn detect_stuck_follower(&mut self, now: MonoTime) -> Option<Offset> {
         let end = self.log.end_offset();
         let Role::Leader(leader) = &mut self.role else { return None };
         leader.detect_stuck_follower(end, &self.settings.rules, now)
-    }
-
-    /// Deprecated alias of [`Self::detect_stuck_follower`].
-    #[deprecated(since = "0.1.2", note = "renamed to `detect_stuck_follower`")]
-    pub fn stuck_at(&mut self, now: MonoTime) -> Option<Offset> {
-        self.detect_stuck_follower(now)
     }
 }

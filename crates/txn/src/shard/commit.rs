@@ -51,12 +51,6 @@ impl TxnShard {
         self.apply_committed(now);
     }
 
-    /// Deprecated alias of [`Self::on_appended`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_appended`")]
-    pub fn appended(&mut self, now: Now, id: AppendId, end: Offset) {
-        self.on_appended(now, id, end)
-    }
-
     /// Reports the high watermark of the partition.
     pub fn on_high_watermark(&mut self, now: Now, high_watermark: Offset) {
         // A new leader may report a stale high watermark.
@@ -64,12 +58,6 @@ impl TxnShard {
             self.high_watermark = high_watermark;
             self.apply_committed(now);
         }
-    }
-
-    /// Deprecated alias of [`Self::on_high_watermark`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_high_watermark`")]
-    pub fn high_watermark(&mut self, now: Now, high_watermark: Offset) {
-        self.on_high_watermark(now, high_watermark)
     }
 
     /// Reports that the last append failed; its changes are dropped.
@@ -106,12 +94,6 @@ impl TxnShard {
 
             self.resume_waiting(now, &id);
         }
-    }
-
-    /// Deprecated alias of [`Self::on_append_failed`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_append_failed`")]
-    pub fn append_failed(&mut self, now: Now, id: AppendId, failure: AppendFailure) {
-        self.on_append_failed(now, id, failure)
     }
 
     fn apply_committed(&mut self, now: Now) {
@@ -182,18 +164,6 @@ impl TxnShard {
         if ending.state.partitions.is_empty() && !self.completion_retries.contains(id) {
             self.write_completion(now, id);
         }
-    }
-
-    /// Deprecated alias of [`Self::on_markers_written`].
-    #[deprecated(since = "0.1.2", note = "renamed to `on_markers_written`")]
-    pub fn marked<'a>(
-        &mut self,
-        now: Now,
-        id: &TransactionalId,
-        producer: ProducerIdAndEpoch,
-        partitions: impl IntoIterator<Item = &'a TopicPartition>,
-    ) {
-        self.on_markers_written(now, id, producer, partitions)
     }
 
     /// Writes CompleteCommit or CompleteAbort once all partitions have their marker. If a request to begin the next

@@ -161,7 +161,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
         name: "an active task is assigned before it is revoked",
         switches: &[SwitchableMutation {
             file: "group/src/streams/reconcile.rs",
-            find: "(*role, *other_role) == (TaskRole::Active, TaskRole::Active)",
+            find: "(role, *other_role) == (TaskRole::Active, TaskRole::Active)",
             replace: "(!$on && $found)",
         }],
         detector: Detector::Scenario(

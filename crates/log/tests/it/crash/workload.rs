@@ -158,8 +158,7 @@ impl WorkloadRunner {
         let mut log = Some(try_create(&self.storage, &self.log_config).ok()?);
         for step in steps {
             if let Step::Reopen = step {
-                let closed = log.take().zip(directory.take())?;
-                let opened = self.reopen(closed)?;
+                let opened = self.reopen(log.take()?, directory.take()?)?;
                 (log, directory) = (Some(opened.0), Some(opened.1));
             } else {
                 self.step(*step, log.as_mut()?, directory.as_ref()?)?;
@@ -452,7 +451,8 @@ impl WorkloadRunner {
 
     fn reopen(
         &mut self,
-        (mut log, directory): (Log, LogDirectory<SimStorage>),
+        mut log: Log,
+        directory: LogDirectory<SimStorage>,
     ) -> Option<(Log, LogDirectory<SimStorage>)> {
         log.close().ok()?;
         self.model.durable = log.flushed_to().0;

@@ -39,7 +39,7 @@ fn run_power_cuts(disk: &PowerCutDisk, file_system: PowerCutFileSystem, cuts: u6
         // Locked once the acknowledged offsets have been read, so that nothing is truncated afterwards.
         let truncation_lock = Mutex::new(());
         let write =
-            |started| append_until_it_fails(&dir, writer_seed, (&ends, &truncation_lock), started);
+            |started| append_until_it_fails(&dir, writer_seed, &ends, &truncation_lock, started);
         let read_acked = || {
             let guard = truncation_lock.lock().expect("the writer did not panic");
             (ends.iter().map(|end| end.load(Ordering::Acquire)).collect::<Vec<_>>(), guard)
@@ -106,7 +106,8 @@ fn open(dir: &Path) -> (LogDirectory<FsStorage>, Vec<Log>) {
 fn append_until_it_fails(
     dir: &Path,
     writer_seed: u64,
-    (acknowledged, truncation_lock): (&[AtomicU64], &Mutex<()>),
+    acknowledged: &[AtomicU64],
+    truncation_lock: &Mutex<()>,
     started: mpsc::Sender<()>,
 ) {
     let mut random = Random::new(writer_seed);

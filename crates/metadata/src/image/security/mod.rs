@@ -5,7 +5,6 @@
 
 mod acl;
 pub(crate) mod codes;
-pub(crate) mod compat;
 mod scram;
 mod token;
 
@@ -20,6 +19,7 @@ pub use token::{DelegationToken, TokenHmac, TokenKey};
 
 use super::ClusterImage;
 use super::error::ApplyError;
+use crate::deprecated::RecordCache;
 use crate::features::MetadataVersion;
 use crate::generated::MetadataRecord;
 use crate::record::Record;
@@ -34,14 +34,14 @@ pub(super) struct SecurityImage {
     by_content: OrdSet<(Arc<Acl>, Uuid)>,
     pub(super) scram: OrdMap<ScramKey, Arc<ScramCredential>>,
     pub(super) tokens: OrdMap<String, Arc<DelegationToken>>,
-    record_cache: compat::RecordCache,
+    record_cache: RecordCache,
 }
 
 impl SecurityImage {
     /// Applies a record; records unrelated to security are ignored.
     pub(super) fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         use MetadataRecord as M;
-        self.record_cache = compat::RecordCache::default();
+        self.record_cache = RecordCache::default();
 
         match record {
             M::AccessControlEntry(record) => {
@@ -159,6 +159,10 @@ impl ClusterImage {
     /// Delegation tokens by id, including expired tokens that have not been removed yet.
     pub fn delegation_tokens(&self) -> &OrdMap<String, Arc<DelegationToken>> {
         &self.security.tokens
+    }
+
+    pub(crate) fn record_cache(&self) -> &RecordCache {
+        &self.security.record_cache
     }
 }
 
