@@ -4,7 +4,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::dashboard::{Dashboard, HealthyRange, LabelVariable, Panel, PanelKind, Query, Row};
+use super::dashboard::{Dashboard, HealthyRange, LabelVariable, Panel, PanelKind, Row};
 
 const SCHEMA_VERSION: u32 = 38;
 /// Number of columns in Grafana's grid.
@@ -111,13 +111,15 @@ fn lay_out_panels(rows: &[Row]) -> Vec<Json> {
 
 fn panel(panel: &Panel, id: usize, grid_pos: &Json) -> Json {
     let is_stat = panel.kind == PanelKind::Stat;
-    let target = |(query, letter): (&Query, char)| {
-        json!({
+
+    let mut targets = Vec::new();
+    for (query, letter) in panel.queries.iter().zip('A'..) {
+        targets.push(json!({
             "refId": letter, "datasource": datasource(), "editorMode": "code",
             "expr": query.expression.render_with_labels(NODE_FILTER), "legendFormat": query.legend,
             "instant": is_stat, "range": !is_stat,
-        })
-    };
+        }));
+    }
 
     let thresholds = json!({"mode": "absolute", "steps": threshold_steps(panel.healthy_range)});
     let (kind, defaults, options) = if is_stat {
@@ -151,7 +153,7 @@ fn panel(panel: &Panel, id: usize, grid_pos: &Json) -> Json {
         "id": id, "type": kind, "title": panel.title, "description": panel.description,
         "datasource": datasource(), "gridPos": grid_pos,
         "fieldConfig": {"defaults": defaults, "overrides": []}, "options": options,
-        "targets": panel.queries.iter().zip('A'..).map(target).collect::<Vec<_>>(),
+        "targets": targets,
     })
 }
 

@@ -5,73 +5,81 @@ use ottla_config::{Input, NoLookup, Notice, load, table, validate_topic_config};
 use super::inventory::{Configs, Inventory, TopicReport};
 use super::obstacles::{Kind, Obstacles, Severity};
 
-const REJECTED: Kind = (
-    "config_rejected",
-    Severity::Blocker,
-    "Ottla would refuse to start. Change the config, or stop using the plug-in: Ottla cannot load Java classes.",
-);
-const PLUGIN_IGNORED: Kind = (
-    "plugin_ignored",
-    Severity::Warning,
-    "Ottla starts without it. Make sure that nothing depends on it; scrape /metrics instead of using a reporter.",
-);
-const NO_EFFECT: Kind = (
-    "config_without_effect",
-    Severity::Warning,
-    "`ottla config explain KEY` gives the reason. They can stay in the file.",
-);
-const HIDDEN: Kind = (
-    "config_hidden",
-    Severity::Warning,
-    "Run `ottla config check server.properties` on each node, with Kafka's environment. It also checks JAAS files.",
-);
-const OTTLA_CONFIG: Kind = (
-    "ottla_config_set",
-    Severity::Warning,
-    "If they are left from an earlier migration, delete them with `kafka-configs.sh`.",
-);
+const REJECTED: Kind = Kind {
+    problem: "config_rejected",
+    severity: Severity::Blocker,
+    advice: "Ottla would refuse to start. Change the config, or stop using the plug-in: Ottla cannot load Java classes.",
+};
+const PLUGIN_IGNORED: Kind = Kind {
+    problem: "plugin_ignored",
+    severity: Severity::Warning,
+    advice: "Ottla starts without it. Make sure that nothing depends on it; scrape /metrics instead of using a reporter.",
+};
+const NO_EFFECT: Kind = Kind {
+    problem: "config_without_effect",
+    severity: Severity::Warning,
+    advice: "`ottla config explain KEY` gives the reason. They can stay in the file.",
+};
+const HIDDEN: Kind = Kind {
+    problem: "config_hidden",
+    severity: Severity::Warning,
+    advice: "Run `ottla config check server.properties` on each node, with Kafka's environment. It also checks JAAS files.",
+};
+const OTTLA_CONFIG: Kind = Kind {
+    problem: "ottla_config_set",
+    severity: Severity::Warning,
+    advice: "If they are left from an earlier migration, delete them with `kafka-configs.sh`.",
+};
 const SUPER_USERS_ADVICE: &str = "Ottla's controllers accept each other's messages before they have loaded the ACLs, \
     so their principal must be in super.users. Otherwise they cannot elect a leader.";
-const NO_SUPER_USERS: Kind = ("no_super_users", Severity::Blocker, SUPER_USERS_ADVICE);
-const CHECK_SUPER_USERS: Kind = ("super_users_unchecked", Severity::Warning, SUPER_USERS_ADVICE);
-const TIER_PRINCIPAL: Kind = (
-    "tier_principal_unchecked",
-    Severity::Warning,
-    "Ottla uses the inter-broker listener and principal for it, not the rlmm.config client configs. Make that principal a \
+const NO_SUPER_USERS: Kind =
+    Kind { problem: "no_super_users", severity: Severity::Blocker, advice: SUPER_USERS_ADVICE };
+const CHECK_SUPER_USERS: Kind = Kind {
+    problem: "super_users_unchecked",
+    severity: Severity::Warning,
+    advice: SUPER_USERS_ADVICE,
+};
+const TIER_PRINCIPAL: Kind = Kind {
+    problem: "tier_principal_unchecked",
+    severity: Severity::Warning,
+    advice: "Ottla uses the inter-broker listener and principal for it, not the rlmm.config client configs. Make that principal a \
      super user, or allow it Describe, Read and Write on the topic.",
-);
-const TOPIC_IGNORED: Kind = (
-    "topic_config_ignored",
-    Severity::Warning,
-    "Ottla ignores it. Delete or change it with `kafka-configs.sh`.",
-);
-const BUILT_IN_STORE: Kind = (
-    "built_in_remote_store",
-    Severity::Blocker,
-    "Kafka needs Aiven's plugin to read the bucket. Replace ottla.tier.url with the plugin's configs on every broker.",
-);
-const REVOCATION: Kind = (
-    "certificate_revocation",
-    Severity::Blocker,
-    "Kafka would accept revoked certificates. Enable revocation checks in its JVM, then remove the config.",
-);
-const RESTORED_UNKNOWN: Kind = (
-    "restored_topics_unknown",
-    Severity::Warning,
-    "Allow this principal to read __remote_log_metadata, or make sure that no topic is from `ottla tier restore`.",
-);
-const RESTORED_TOPIC: Kind = (
-    "restored_topic",
-    Severity::Blocker,
-    "Copy the records that you need to a new topic, and delete the restored one.",
-);
-const NOT_IN_KAFKA: Kind =
-    ("config_not_in_kafka", Severity::Warning, "They stop having an effect.");
-const TOPIC_NOT_IN_KAFKA: Kind = (
-    "topic_config_not_in_kafka",
-    Severity::Warning,
-    "It stops having an effect, and some Kafka releases reject changes to such a topic's configs. Delete it first.",
-);
+};
+const TOPIC_IGNORED: Kind = Kind {
+    problem: "topic_config_ignored",
+    severity: Severity::Warning,
+    advice: "Ottla ignores it. Delete or change it with `kafka-configs.sh`.",
+};
+const BUILT_IN_STORE: Kind = Kind {
+    problem: "built_in_remote_store",
+    severity: Severity::Blocker,
+    advice: "Kafka needs Aiven's plugin to read the bucket. Replace ottla.tier.url with the plugin's configs on every broker.",
+};
+const REVOCATION: Kind = Kind {
+    problem: "certificate_revocation",
+    severity: Severity::Blocker,
+    advice: "Kafka would accept revoked certificates. Enable revocation checks in its JVM, then remove the config.",
+};
+const RESTORED_UNKNOWN: Kind = Kind {
+    problem: "restored_topics_unknown",
+    severity: Severity::Warning,
+    advice: "Allow this principal to read __remote_log_metadata, or make sure that no topic is from `ottla tier restore`.",
+};
+const RESTORED_TOPIC: Kind = Kind {
+    problem: "restored_topic",
+    severity: Severity::Blocker,
+    advice: "Copy the records that you need to a new topic, and delete the restored one.",
+};
+const NOT_IN_KAFKA: Kind = Kind {
+    problem: "config_not_in_kafka",
+    severity: Severity::Warning,
+    advice: "They stop having an effect.",
+};
+const TOPIC_NOT_IN_KAFKA: Kind = Kind {
+    problem: "topic_config_not_in_kafka",
+    severity: Severity::Warning,
+    advice: "It stops having an effect, and some Kafka releases reject changes to such a topic's configs. Delete it first.",
+};
 
 /// Plug-in keys that Ottla accepts with any value, and the simple names of the classes that it has built in.
 const IGNORED_PLUGINS: [(&str, &str); 5] = [

@@ -130,13 +130,7 @@ impl Inventory {
     /// The levels that all Kafka nodes support; `None` if no node runs Kafka.
     pub(super) fn kafka_features(&self) -> Option<FeatureRanges> {
         let all = self.reports(Software::Kafka).map(|(_, report)| report.supported.clone());
-        all.reduce(|common, other| {
-            let intersect = |(name, (min, max)): (String, (i16, i16))| {
-                let (other_min, other_max) = *other.get(&name)?;
-                Some((name, (min.max(other_min), max.min(other_max))))
-            };
-            common.into_iter().filter_map(intersect).collect()
-        })
+        all.reduce(|common, other| intersect(common, &other))
     }
 
     /// The nodes that do not run `target`, in the order of their replacement. The quorum leader is the last voter, so
@@ -148,6 +142,17 @@ impl Inventory {
         nodes.sort_by_key(|node| (is_later(node), node.is_quorum_leader, node.id));
         nodes
     }
+}
+
+/// The levels that are in both sets of ranges.
+fn intersect(ranges: FeatureRanges, other: &FeatureRanges) -> FeatureRanges {
+    let mut common = FeatureRanges::new();
+    for (name, (min, max)) in ranges {
+        if let Some(&(other_min, other_max)) = other.get(&name) {
+            common.insert(name, (min.max(other_min), max.min(other_max)));
+        }
+    }
+    common
 }
 
 /// Connects to brokers with the command's client configs, and to dedicated controllers with their own.

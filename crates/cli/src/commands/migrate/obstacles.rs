@@ -55,20 +55,21 @@ impl Obstacle {
     }
 }
 
-/// The problem's name, its severity and the advice.
-pub(super) type Kind = (&'static str, Severity, &'static str);
+/// What all obstacles with the same problem have in common.
+#[derive(Clone, Copy)]
+pub(super) struct Kind {
+    pub(super) problem: &'static str,
+    pub(super) severity: Severity,
+    pub(super) advice: &'static str,
+}
 
 /// Obstacles, in which those with the same text are merged.
 #[derive(Default)]
 pub(super) struct Obstacles(Vec<Obstacle>);
 
 impl Obstacles {
-    pub(super) fn add(
-        &mut self,
-        (problem, severity, advice): Kind,
-        detail: String,
-        affected: Option<String>,
-    ) {
+    pub(super) fn add(&mut self, kind: Kind, detail: String, affected: Option<String>) {
+        let Kind { problem, severity, advice } = kind;
         match self.0.iter_mut().find(|it| it.problem == problem && it.detail == detail) {
             Some(known) => known.affected.extend(affected),
             None => {
@@ -93,64 +94,70 @@ impl Obstacles {
     }
 }
 
-const UNREACHABLE: Kind = (
-    "node_unreachable",
-    Severity::Blocker,
-    "Start the node, and allow this client to describe the cluster's configs. A dedicated controller may need \
+const UNREACHABLE: Kind = Kind {
+    problem: "node_unreachable",
+    severity: Severity::Blocker,
+    advice: "Start the node, and allow this client to describe the cluster's configs. A dedicated controller may need \
      --controller-config. To replace a node that does not start, pass --node; a voter goes back to Kafka only while the \
      other voters run. If a broker was retired, remove its registration with `ottla broker unregister`.",
-);
-const EVEN_VOTERS: Kind = (
-    "even_voters",
-    Severity::Blocker,
-    "Halfway, neither Kafka nor Ottla would have a majority. Add or remove a controller first.",
-);
-const SINGLE_VOTER: Kind = (
-    "single_voter",
-    Severity::Downtime,
-    "Add two controllers, or pass --allow-downtime to `run` or `back`.",
-);
-const NO_SPARE_REPLICA: Kind = (
-    "no_spare_replica",
-    Severity::Downtime,
-    "Raise the replication factor above min.insync.replicas, with `ottla partition move TOPIC --replication-factor 3`, or \
+};
+const EVEN_VOTERS: Kind = Kind {
+    problem: "even_voters",
+    severity: Severity::Blocker,
+    advice: "Halfway, neither Kafka nor Ottla would have a majority. Add or remove a controller first.",
+};
+const SINGLE_VOTER: Kind = Kind {
+    problem: "single_voter",
+    severity: Severity::Downtime,
+    advice: "Add two controllers, or pass --allow-downtime to `run` or `back`.",
+};
+const NO_SPARE_REPLICA: Kind = Kind {
+    problem: "no_spare_replica",
+    severity: Severity::Downtime,
+    advice: "Raise the replication factor above min.insync.replicas, with `ottla partition move TOPIC --replication-factor 3`, or \
      pass --allow-downtime to `run` or `back`.",
-);
-const DISK_FULL: Kind = (
-    "disk_full",
-    Severity::Blocker,
-    "Free space first. On a full disk, Kafka erases a log that it fails to recover, and Ottla cannot reserve space.",
-);
-const DISK_UNKNOWN: Kind = (
-    "disk_unknown",
-    Severity::Warning,
-    "Check with `df` that its metadata.log.dir has 256 MiB free.",
-);
-const REDIRECTED_MOVE: Kind =
-    ("redirected_reassignment", Severity::Blocker, "Wait until it has finished, or cancel it.");
-const OLD_RELEASE: Kind =
-    ("kafka_too_old", Severity::Blocker, "Upgrade to Kafka 3.9 or later first.");
-const OLD_METADATA: Kind = (
-    "metadata_version_too_old",
-    Severity::Blocker,
-    "Raise it with `kafka-features.sh upgrade`. That cannot be undone.",
-);
-const NEW_FEATURE: Kind = (
-    "feature_unsupported",
-    Severity::Blocker,
-    "Use a newer release of Ottla, or lower the level with `kafka-features.sh downgrade`.",
-);
-const FEATURE_NOT_IN_KAFKA: Kind = (
-    "feature_not_in_kafka",
-    Severity::Blocker,
-    "Install a newer Kafka and pass its --kafka-version, or lower the level with `ottla cluster features --downgrade`; \
+};
+const DISK_FULL: Kind = Kind {
+    problem: "disk_full",
+    severity: Severity::Blocker,
+    advice: "Free space first. On a full disk, Kafka erases a log that it fails to recover, and Ottla cannot reserve space.",
+};
+const DISK_UNKNOWN: Kind = Kind {
+    problem: "disk_unknown",
+    severity: Severity::Warning,
+    advice: "Check with `df` that its metadata.log.dir has 256 MiB free.",
+};
+const REDIRECTED_MOVE: Kind = Kind {
+    problem: "redirected_reassignment",
+    severity: Severity::Blocker,
+    advice: "Wait until it has finished, or cancel it.",
+};
+const OLD_RELEASE: Kind = Kind {
+    problem: "kafka_too_old",
+    severity: Severity::Blocker,
+    advice: "Upgrade to Kafka 3.9 or later first.",
+};
+const OLD_METADATA: Kind = Kind {
+    problem: "metadata_version_too_old",
+    severity: Severity::Blocker,
+    advice: "Raise it with `kafka-features.sh upgrade`. That cannot be undone.",
+};
+const NEW_FEATURE: Kind = Kind {
+    problem: "feature_unsupported",
+    severity: Severity::Blocker,
+    advice: "Use a newer release of Ottla, or lower the level with `kafka-features.sh downgrade`.",
+};
+const FEATURE_NOT_IN_KAFKA: Kind = Kind {
+    problem: "feature_not_in_kafka",
+    severity: Severity::Blocker,
+    advice: "Install a newer Kafka and pass its --kafka-version, or lower the level with `ottla cluster features --downgrade`; \
      metadata.version usually cannot be lowered.",
-);
-const UNKNOWN_RELEASE: Kind = (
-    "kafka_version_unknown",
-    Severity::Blocker,
-    "Pass --kafka-version, or the --state file that `ottla migrate run` wrote.",
-);
+};
+const UNKNOWN_RELEASE: Kind = Kind {
+    problem: "kafka_version_unknown",
+    severity: Severity::Blocker,
+    advice: "Pass --kafka-version, or the --state file that `ottla migrate run` wrote.",
+};
 
 /// The obstacles on the way to Ottla, most severe first.
 pub(super) fn to_ottla(inventory: &Inventory) -> Vec<Obstacle> {
@@ -305,9 +312,9 @@ pub(super) fn lower_for_repair(
     let allows_full_disks = full_disk(inventory, node).is_none();
     found.retain(|it| !it.is_outage_of(node.0));
     for it in found.iter_mut() {
-        if it.problem == UNREACHABLE.0 && allows_outages
-            || it.problem == DISK_FULL.0 && allows_full_disks
-            || it.problem == REDIRECTED_MOVE.0
+        if it.problem == UNREACHABLE.problem && allows_outages
+            || it.problem == DISK_FULL.problem && allows_full_disks
+            || it.problem == REDIRECTED_MOVE.problem
         {
             it.severity = Severity::Warning;
         }
@@ -318,7 +325,7 @@ pub(super) fn lower_for_repair(
 impl Obstacle {
     /// Whether it only says that this node is down.
     pub(super) fn is_outage_of(&self, node: u32) -> bool {
-        self.problem == UNREACHABLE.0 && self.affected == [format!("node {node}")]
+        self.problem == UNREACHABLE.problem && self.affected == [format!("node {node}")]
     }
 }
 

@@ -4,6 +4,7 @@
 //! store was examined, and an object only if it still exists after the metadata was read again.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ottla_cli_support::pluralize;
 use ottla_client::{Admin, OffsetSpec, TopicMetadata};
@@ -11,7 +12,7 @@ use ottla_tier::{
     Backup, Catalog, METADATA_TOPIC, ObjectStore as _, ReadError, RemoteSegment, StoreError,
     TopicIdPartition, verify_key, verify_segment,
 };
-use ottla_types::TopicId;
+use ottla_types::{Offset, PartitionIndex, TopicId};
 use serde::Serialize;
 
 use super::catalog::{CatalogReader, gaps, is_finished};
@@ -233,7 +234,7 @@ pub(super) async fn run(
         }
     }
     let starts = Offsets::look_up(admin, &topics, OffsetSpec::Earliest).await;
-    let exit = find_gaps(&topics, [&starts, &local_starts], after, &mut problems, terminal);
+    let exit = find_gaps(&topics, &starts, &local_starts, after, &mut problems, terminal);
     let backup = store.examine_backup(&topics, &listed, &mut problems).await?;
     let objects = listed.len();
     problems.extend(find_orphans(store, after, listed).await?);
@@ -270,36 +271,48 @@ async fn find_orphans(
     Ok(orphans)
 }
 
-/// Adds the offsets that are neither local nor in a segment. `starts` are the log start offsets and the local ones.
+/// Adds the offsets that are neither local nor in a segment. A partition whose offsets are unknown is a partial failure.
 fn find_gaps(
     topics: &[TopicMetadata],
-    starts: [&Offsets; 2],
+    log_starts: &Offsets,
+    local_starts: &Offsets,
     catalog: &Catalog,
     problems: &mut Vec<Problem>,
     terminal: Terminal,
 ) -> Exit {
     let mut exit = Exit::Ok;
-    for (topic, index) in
-        topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it.index)))
-    {
-        match starts.map(|it| it.get(&topic.name, index)) {
-            [Ok(start), Ok(end)] => {
-                let remote = start.unwrap_or_default()..end.unwrap_or_default();
-                problems.extend(
-                    gaps(remote, &catalog.segments((TopicId(topic.id), index))).into_iter().map(
-                        |gap| Problem {
-                            kind: Kind::Gap,
-                            partition: Some(format!("{}-{index}", topic.name)),
-                            detail: format!("{} to {}", gap.start, gap.end.0 - 1),
-                        },
-                    ),
-                );
-            }
-            [Err(error), _] | [_, Err(error)] => {
-                terminal.warn(error);
-                exit = Exit::PartialFailure;
+    for topic in topics {
+        for index in topic.partitions.iter().map(|partition| partition.index) {
+            let remote = match remote_range(&topic.name, index, log_starts, local_starts) {
+                Ok(remote) => remote,
+                Err(error) => {
+                    terminal.warn(error);
+                    exit = Exit::PartialFailure;
+                    continue;
+                }
+            };
+
+            let segments = catalog.segments((TopicId(topic.id), index));
+            for gap in gaps(remote, &segments) {
+                problems.push(Problem {
+                    kind: Kind::Gap,
+                    partition: Some(format!("{}-{index}", topic.name)),
+                    detail: format!("{} to {}", gap.start, gap.end.0 - 1),
+                });
             }
         }
     }
     exit
+}
+
+/// The offsets of a partition that only the remote store has.
+fn remote_range(
+    topic: &str,
+    index: PartitionIndex,
+    log_starts: &Offsets,
+    local_starts: &Offsets,
+) -> Result<Range<Offset>, String> {
+    let log_start = log_starts.get(topic, index)?.unwrap_or_default();
+    let local_start = local_starts.get(topic, index)?.unwrap_or_default();
+    Ok(log_start..local_start)
 }

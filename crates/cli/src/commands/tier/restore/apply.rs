@@ -218,12 +218,13 @@ async fn wait_for_imports(
         });
         let ends = Offsets::look_up(admin, &topics, OffsetSpec::Latest).await;
 
-        let is_pending = |(topic, index): &(&TopicPlan, PartitionIndex)| {
+        let is_pending = |topic: &TopicPlan, index: PartitionIndex| {
             let expected =
-                topic.imports.get(index).map_or(Offset::ZERO, |import| import.end.offset());
-            ends.get(&topic.new.name, *index).ok().flatten() < Some(expected)
+                topic.imports.get(&index).map_or(Offset::ZERO, |import| import.end.offset());
+            ends.get(&topic.new.name, index).ok().flatten() < Some(expected)
         };
-        let pending: Vec<_> = partitions().filter(is_pending).collect();
+        let pending: Vec<_> =
+            partitions().filter(|&(topic, index)| is_pending(topic, index)).collect();
         progress.set_position((total - pending.len()) as u64);
 
         let Some((topic, index)) = pending.first() else {

@@ -139,12 +139,15 @@ impl Plan {
 fn select_groups(backup: &Backup, topics: &[TopicPlan]) -> BTreeMap<String, GroupBackup> {
     // An interrupted restore may have created the untiered topics, but not yet committed their offsets.
     let is_unfinished = topics.iter().any(|it| it.action == Action::Restore);
-    let takes_offsets = |(topic, saved): &(&TopicPlan, &TopicBackup)| match topic.action {
+    let takes_offsets = |topic: &TopicPlan, saved: &TopicBackup| match topic.action {
         Action::Restore | Action::CreateEmpty => true,
         Action::Skip => is_unfinished && saved.directories.is_empty(),
         Action::ReadOnly => false,
     };
-    let selected = topics.iter().zip(backup.topics.values()).filter(takes_offsets);
+    let selected = topics
+        .iter()
+        .zip(backup.topics.values())
+        .filter(|(topic, saved)| takes_offsets(topic, saved));
     let counts: BTreeMap<_, _> =
         selected.map(|(topic, saved)| (&topic.new.name, saved.partitions)).collect();
     let mut groups = backup.groups.clone();

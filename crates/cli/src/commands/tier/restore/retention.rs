@@ -46,16 +46,16 @@ pub(super) async fn inherited_configs(
                 terminal.warn(format!("keeping the source's default retention: {error}"));
                 Vec::new()
             });
-        let read = |(name, unit): &(&str, i64)| {
+        let read = |name: &str, unit: i64| {
             let value: i64 =
-                configs.iter().find(|it| it.name == *name)?.value.as_ref()?.parse().ok()?;
-            Some(limit(value.saturating_mul(*unit)))
+                configs.iter().find(|it| it.name == name)?.value.as_ref()?.parse().ok()?;
+            Some(limit(value.saturating_mul(unit)))
         };
 
         for (key, broker_keys) in DEFAULTS {
-            if let Some(&saved) = backup.default_retention.get(key)
-                && broker_keys.iter().find_map(read).is_none_or(|own| own < limit(saved))
-            {
+            let Some(&saved) = backup.default_retention.get(key) else { continue };
+            let own = broker_keys.iter().find_map(|&(name, unit)| read(name, unit));
+            if own.is_none_or(|own| own < limit(saved)) {
                 inherited.insert(key.to_owned(), saved.to_string());
             }
         }
