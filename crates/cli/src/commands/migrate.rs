@@ -3,6 +3,8 @@
 //! The live cluster is the source of truth: every command asks each node what it runs.
 
 mod configs;
+#[cfg(test)]
+mod fixtures;
 mod hook;
 mod inventory;
 mod obstacles;

@@ -1,15 +1,21 @@
 //! `ottla migrate run` and `ottla migrate back`: replace one node at a time.
 
+mod discovery;
+mod rollout;
+
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ottla_cli_support::{Signals, pluralize};
 use ottla_client::{Admin, Election, QuorumDescription};
 use ottla_protocol::DescribeClusterRequest;
 use ottla_types::NodeId;
 
+use self::discovery::{Discovered, Listing, Observations, Probe, next_probe};
+use self::rollout::{Ending, Observation, Rollout, Step};
 use super::hook::Hook;
-use super::inventory::{Inventory, Software, SurveyedNode, Surveyor};
-use super::obstacles::{self, Obstacle, Severity};
+use super::inventory::{Inventory, Software, Surveyor};
+use super::obstacles::{Obstacle, Severity};
 use super::state::{PendingStep, State};
 use super::{ReplaceArgs, plan, status};
 use crate::commands::cluster::nodes::{ClusterNode, admin_for_brokers};
@@ -24,8 +30,17 @@ use crate::terminal::Terminal;
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 
-/// Twice Kafka's default `broker.session.timeout.ms`.
-const CRASH_DETECTION_SECONDS: u32 = 18;
+/// What decides which nodes a command replaces.
+#[derive(Clone, Copy)]
+struct Options {
+    target: Software,
+    /// `--node`.
+    node: Option<NodeId>,
+    /// `--count`.
+    count: Option<u32>,
+    /// The step that an earlier command has left pending.
+    interrupted: Option<PendingStep>,
+}
 
 struct Migration<'a> {
     args: &'a ReplaceArgs,
@@ -55,79 +70,151 @@ pub(super) async fn run(
 impl Migration<'_> {
     /// Returns the inventory after the last step.
     async fn replace_nodes(&mut self) -> Result<Inventory, Failure> {
-        let (nodes, urgent) = self.list_nodes().await?;
-        if let Some(id) = self.args.node.filter(|id| nodes.iter().all(|it| it.id.0 != *id)) {
-            return Err(Failure::new(
-                Exit::NotFound,
-                format!("node {id} is neither a broker nor a voter"),
-            ));
+        let options = Options {
+            target: self.target,
+            node: self.args.node.map(NodeId),
+            count: self.args.count,
+            interrupted: self.state.pending,
+        };
+
+        let Discovered { nodes, repair } = self.discover(&options).await?;
+        if let Some(id) = options.node
+            && nodes.iter().all(|node| node.id != id)
+        {
+            let message = format!("node {id} is neither a broker nor a voter");
+            return Err(Failure::new(Exit::NotFound, message));
         }
 
         // The migration also takes down the broker that the user has named.
         self.surveyor.admin = admin_for_brokers(&self.surveyor.admin, &nodes);
-        let mut inventory = self.surveyor.query_all(&nodes).await?;
+        let inventory = self.surveyor.query_all(&nodes).await?;
         self.state.warn_if_missing(&self.args.state.state, &inventory, self.terminal);
         self.state.record_release(&self.args.state);
         self.state.record(&inventory);
 
-        let down = urgent.filter(|id| inventory.steps(self.target).iter().any(|it| it.id.0 == *id));
-        let total = self.confirm(&inventory, down)?;
+        let rollout = Rollout::new(options, &inventory, repair);
+        if !rollout.planned.is_empty() {
+            self.check_obstacles(&rollout, &inventory)?;
+            self.confirm(&rollout)?;
+        }
         exit_on_signal(self.terminal)?;
 
-        for number in 1..=total {
-            let urgent = nodes.iter().find(|it| number == 1 && Some(it.id.0) == down);
-            let node = match urgent {
-                Some(node) if self.is_still_urgent(node).await => node.clone(),
-                _ => {
-                    let settled = self.wait_until_settled(&nodes).await;
-                    inventory = settled.map_err(|failure| self.explain_wait(failure))?;
+        match self.take_steps(rollout, &nodes, inventory).await? {
+            Ending::Unchanged => {}
+            Ending::SettleAndElectLeaders => {
+                self.wait_until_settled(&nodes).await?;
+                self.elect_preferred_leaders().await;
+            }
+            Ending::OtherNodeDown(other) => {
+                return self.finish_without_settling(&nodes, other).await;
+            }
+        }
+        self.check_result().await
+    }
 
-                    // An urgent node that has come up meanwhile keeps its step, so that `--count` adds no other node.
-                    let chosen = urgent.map(|it| it.id.0).or(self.args.node);
-                    let mut steps = inventory.steps(self.target).into_iter();
-                    let next = steps.find(|it| chosen.is_none_or(|id| id == it.id.0));
-                    let Some(next) = next else { if urgent.is_some() { continue } else { break } };
-                    let next = next.clone();
-                    self.check_free_space(&mut inventory, next.id).await?;
-                    next
+    /// Runs the probes that [`next_probe`] asks for.
+    async fn discover(&self, options: &Options) -> Result<Discovered, Failure> {
+        let stored = self.state.nodes();
+        let mut observed = Observations::default();
+        loop {
+            match next_probe(options, &stored, &observed) {
+                Probe::ConnectToInterruptedNode(node) => {
+                    observed.interrupted_node_responds = Some(self.responds(&node).await);
                 }
+                Probe::ListNodes => {
+                    let listed = self.surveyor.try_list_nodes(&stored).await?;
+                    observed.listing = Some(listed.map_or(Listing::NoController, Listing::Nodes));
+                }
+                Probe::ConnectToCandidate(node) => {
+                    observed.candidate_responds = Some(self.responds(&node).await);
+                }
+                Probe::AskCluster(node) => {
+                    observed.is_missed_by_cluster = self.is_missed_by_cluster(&node).await?;
+                    if !observed.is_missed_by_cluster {
+                        tokio::time::sleep(Duration::from_secs(1)).await;
+                        observed.seconds_waited += 1;
+                    }
+                }
+                Probe::Refuse => {
+                    let failure = Failure::new(Exit::Connection, "there is no active controller");
+                    return Err(failure.with_hint(LEADERLESS_ADVICE));
+                }
+                Probe::Done(discovered) => return Ok(discovered),
+            }
+        }
+    }
+
+    /// Takes the steps that [`Rollout::next_step`] asks for.
+    async fn take_steps(
+        &mut self,
+        mut rollout: Rollout,
+        nodes: &[ClusterNode],
+        mut inventory: Inventory,
+    ) -> Result<Ending, Failure> {
+        let mut observed = Observation::Nothing;
+        loop {
+            observed = match rollout.next_step(&inventory, observed) {
+                Step::Connect(node) => match self.surveyor.connect(&node).await {
+                    Ok(_) => Observation::NodeResponds,
+                    Err(_) => Observation::NodeDown,
+                },
+                Step::FindController => match self.surveyor.list_nodes().await {
+                    Err(failure) if failure.exit == Exit::Connection => Observation::NoController,
+                    _ => Observation::ControllerActive,
+                },
+                Step::WaitUntilSettled => {
+                    let settled = self.wait_until_settled(nodes).await;
+                    inventory = settled.map_err(|failure| self.explain_wait(failure))?;
+                    Observation::Settled
+                }
+                Step::QueryFreeSpace => {
+                    self.surveyor.query_log_dirs(&mut inventory).await?;
+                    Observation::FreeSpace
+                }
+                Step::Replace(node) => {
+                    self.announce(&rollout, &node);
+                    self.replace(&node).await?;
+                    rollout.completed += 1;
+                    Observation::Nothing
+                }
+                Step::Skip => {
+                    rollout.completed += 1;
+                    Observation::Nothing
+                }
+                Step::Refuse(obstacle) => return Err(self.refusal(&obstacle)),
+                Step::Finish(ending) => return Ok(ending),
             };
-
-            let id = node.id;
-            let roles = node.roles();
-            let target = self.target;
-            self.terminal
-                .info(format!("[{number}/{total}] starting {target} on node {id} ({roles})"));
-            self.replace(&node).await?;
         }
+    }
 
-        let is_also_down =
-            |surveyed: &&SurveyedNode| surveyed.report.is_err() && Some(surveyed.node.id.0) != down;
-        if total > 0
-            && let Some(other) = inventory.nodes.iter().find(is_also_down)
-        {
-            return self.finish_without_settling(&nodes, other.node.id).await;
-        }
+    fn announce(&self, rollout: &Rollout, node: &ClusterNode) {
+        let number = rollout.completed + 1;
+        let total = rollout.planned.len();
+        let target = self.target;
+        let id = node.id;
+        let roles = node.roles();
+        self.terminal.info(format!("[{number}/{total}] starting {target} on node {id} ({roles})"));
+    }
 
-        if total > 0 || self.state.pending.is_some() {
-            self.wait_until_settled(&nodes).await?;
-            if let Err(error) = self.surveyor.admin.elect_leaders(Election::Preferred, None).await {
-                let retry = "run `ottla partition elect` to retry";
-                self.terminal.warn(format!("preferred leader election failed; {retry}: {error}"));
-            }
+    async fn elect_preferred_leaders(&self) {
+        if let Err(error) = self.surveyor.admin.elect_leaders(Election::Preferred, None).await {
+            let retry = "run `ottla partition elect` to retry";
+            self.terminal.warn(format!("preferred leader election failed; {retry}: {error}"));
         }
+    }
 
-        let inventory = self.surveyor.query_all(&self.surveyor.list_nodes().await?).await?;
-        match inventory.steps(self.target).first() {
-            Some(left) if self.args.count.is_none() && self.args.node.is_none() => {
-                Err(Failure::new(
-                    Exit::Unhealthy,
-                    format!("node {} does not run {} yet", left.id, self.target),
-                )
-                .with_hint("It has joined or failed meanwhile. Run the same command again."))
-            }
-            _ => Ok(inventory),
+    /// Returns a new inventory. Fails if a command for the whole cluster has left a node out.
+    async fn check_result(&self) -> Result<Inventory, Failure> {
+        let nodes = self.surveyor.list_nodes().await?;
+        let inventory = self.surveyor.query_all(&nodes).await?;
+
+        let is_whole_cluster = self.args.count.is_none() && self.args.node.is_none();
+        if is_whole_cluster && let Some(left) = inventory.steps(self.target).first() {
+            let message = format!("node {} does not run {} yet", left.id, self.target);
+            return Err(Failure::new(Exit::Unhealthy, message)
+                .with_hint("It has joined or failed meanwhile. Run the same command again."));
         }
+        Ok(inventory)
     }
 
     /// Completes the step of one of several nodes that were down, because the cluster cannot settle without the others.
@@ -148,50 +235,8 @@ impl Migration<'_> {
         self.state.write(&self.args.state.state)
     }
 
-    /// Lists the nodes, and the one to replace without waiting, because the cluster cannot settle as it is. That is the node
-    /// of an interrupted step or of `--node`, if it is down, or if it is a voter and the quorum has no leader.
-    async fn list_nodes(&self) -> Result<(Vec<ClusterNode>, Option<u32>), Failure> {
-        let pending = self.state.pending.map(|step| step.node);
-        let chosen = self.args.node.or(pending);
-        let stored = self.state.nodes();
-        let find = |nodes: &[ClusterNode]| nodes.iter().find(|it| Some(it.id.0) == chosen).cloned();
-
-        if let Some(node) = find(&stored)
-            && chosen == pending
-            && self.surveyor.connect(&node).await.is_err()
-        {
-            return Ok((stored, chosen));
-        }
-
-        let nodes = match self.surveyor.try_list_nodes(&stored).await? {
-            None if find(&stored).is_some_and(|it| it.is_voter) => return Ok((stored, chosen)),
-            None => {
-                let failure = Failure::new(Exit::Connection, "there is no active controller");
-                return Err(failure.with_hint(LEADERLESS_ADVICE));
-            }
-            // Kafka 3.9 does not list a fenced broker, and so a combined node would pass for a controller.
-            Some(listed) => match find(&stored)
-                .filter(|it| it.is_broker && find(&listed).is_none_or(|now| !now.is_broker))
-            {
-                Some(_) => stored,
-                None => listed,
-            },
-        };
-
-        let is_down = match find(&nodes) {
-            Some(node) => {
-                self.surveyor.connect(&node).await.is_err() && self.is_missed_soon(&node).await?
-            }
-            None => false,
-        };
-        let urgent = if is_down { chosen } else { None };
-        Ok((nodes, urgent))
-    }
-
-    /// A node that responds is restarted without the checks only if there is no controller within the full timeout.
-    async fn is_still_urgent(&self, node: &ClusterNode) -> bool {
-        self.surveyor.connect(node).await.is_err()
-            || self.surveyor.list_nodes().await.is_err_and(|it| it.exit == Exit::Connection)
+    async fn responds(&self, node: &ClusterNode) -> bool {
+        self.surveyor.connect(node).await.is_ok()
     }
 
     /// A node that never catches up is a likely reason to go back, but it also blocks the wait before its own step.
@@ -205,94 +250,46 @@ impl Migration<'_> {
         )
     }
 
-    /// A disk may have filled up since the start of the command.
-    async fn check_free_space(
-        &self,
-        inventory: &mut Inventory,
-        next: NodeId,
-    ) -> Result<(), Failure> {
-        self.surveyor.query_log_dirs(inventory).await?;
-        obstacles::full_disk(inventory, next).map_or(Ok(()), |it| Err(self.refusal(&it)))
-    }
-
     fn refusal(&self, obstacle: &Obstacle) -> Failure {
         let message = format!("cannot migrate to {}: {}", self.target, obstacle.summary());
         Failure::new(Exit::Conflict, message).with_hint(obstacle.advice)
     }
 
-    /// The cluster notices a crash only after a session timeout.
-    async fn is_missed_soon(&self, node: &ClusterNode) -> Result<bool, Failure> {
-        for _ in 0..CRASH_DETECTION_SECONDS {
-            if self.is_missed_by_cluster(node).await? {
-                return Ok(true);
-            }
-            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-        }
-        Ok(false)
-    }
-
-    /// Whether the cluster has lost contact with a node too; a firewall may keep only this process from reaching it.
+    /// Whether the cluster has lost contact with a node.
     async fn is_missed_by_cluster(&self, node: &ClusterNode) -> Result<bool, Failure> {
         let admin = &self.surveyor.admin;
         if node.is_broker {
-            return Ok(admin
-                .describe_cluster()
-                .await?
-                .brokers
-                .iter()
-                .all(|it| it.id != node.id || it.fenced));
+            let brokers = admin.describe_cluster().await?.brokers;
+            return Ok(brokers.iter().all(|broker| broker.id != node.id || broker.fenced));
         }
+
         let quorum = admin.describe_quorum().await?;
-        Ok(quorum
-            .voters
-            .iter()
-            .chain(&quorum.observers)
-            .filter(|it| it.id == node.id)
-            .all(|it| lags(&quorum, it)))
+        let replicas = quorum.voters.iter().chain(&quorum.observers);
+        Ok(replicas.filter(|replica| replica.id == node.id).all(|replica| lags(&quorum, replica)))
     }
 
-    /// Checks for obstacles and asks for confirmation. Returns the number of nodes to replace.
-    fn confirm(&self, inventory: &Inventory, down: Option<u32>) -> Result<usize, Failure> {
-        let mut steps = plan::steps(inventory, self.target);
-        steps.retain(|step| self.args.node.is_none_or(|id| id == step.node));
-
-        // An interrupted step counts, so that repeating the command does not add a second canary.
-        let has_finished = |step: PendingStep| {
-            step.target == self.target && steps.iter().all(|it| it.node != step.node)
-        };
-        let finished = usize::from(self.state.pending.is_some_and(has_finished));
-        steps.truncate(self.args.count.map_or(usize::MAX, |count| count as usize - finished));
-        if steps.is_empty() {
-            return Ok(0);
-        }
-
-        let mut obstacles = match self.target {
-            Software::Ottla => obstacles::to_ottla(inventory),
-            Software::Kafka => {
-                obstacles::to_kafka(inventory, self.state.kafka_features(&self.args.state).as_ref())
-            }
-        };
-        if let Some(id) = down.map(NodeId) {
-            obstacles::lower_for_repair(
-                &mut obstacles,
-                inventory,
-                id,
-                self.target,
-                steps.len() == 1,
-            );
-        }
+    /// Fails if an obstacle blocks the rollout, and otherwise warns of each.
+    fn check_obstacles(&self, rollout: &Rollout, inventory: &Inventory) -> Result<(), Failure> {
+        let kafka_features = self.state.kafka_features(&self.args.state);
+        let obstacles = rollout.obstacles(inventory, kafka_features.as_ref());
 
         let allowed = if self.args.allow_downtime { Severity::Downtime } else { Severity::Warning };
-        if let Some(first) = obstacles.first().filter(|it| it.severity < allowed) {
-            let others = obstacles.iter().skip(1).filter(|it| it.severity < allowed);
-            others.for_each(|it| {
-                self.terminal.warn(format!("also blocking: {}. {}", it.summary(), it.advice))
-            });
+        let mut blocking = obstacles.iter().filter(|obstacle| obstacle.severity < allowed);
+        if let Some(first) = blocking.next() {
+            for other in blocking {
+                self.terminal.warn(format!("also blocking: {}. {}", other.summary(), other.advice));
+            }
             return Err(self.refusal(first));
         }
 
-        obstacles.iter().for_each(|it| self.terminal.warn(it.summary()));
-        if let Some(id) = down
+        for obstacle in &obstacles {
+            self.terminal.warn(obstacle.summary());
+        }
+        Ok(())
+    }
+
+    fn confirm(&self, rollout: &Rollout) -> Result<(), Failure> {
+        if let Some(ClusterNode { id, .. }) = &rollout.repair
             && self.target == Software::Kafka
         {
             self.terminal.warn(format!(
@@ -301,14 +298,14 @@ impl Migration<'_> {
             ));
         }
 
-        if !self.args.yes && self.args.node.is_none() && down.is_none() {
+        if !self.args.yes && self.args.node.is_none() && rollout.repair.is_none() {
             let mut text = Text::default();
-            text.table(&plan::steps_table(&steps));
+            text.table(&plan::steps_table(&rollout.planned));
             text.into_string().split('\n').for_each(|line| self.terminal.info(line));
         }
 
-        let question = format!("Restart {} with {}?", pluralize(steps.len(), "node"), self.target);
-        self.terminal.confirm(self.args.yes, &question).map(|()| steps.len())
+        let nodes = pluralize(rollout.planned.len(), "node");
+        self.terminal.confirm(self.args.yes, &format!("Restart {nodes} with {}?", self.target))
     }
 
     async fn replace(&mut self, node: &ClusterNode) -> Result<(), Failure> {
@@ -443,3 +440,6 @@ async fn check_brokers(admin: &Admin, nodes: &[ClusterNode]) -> Result<(), Strin
         None => check_partitions(admin).await,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,45 +1,9 @@
 //! The obstacles and steps for made-up inventories.
 
-use super::super::inventory::{NodeReport, SurveyedNode, TopicReport};
+use super::super::fixtures::{cluster, configs, release};
+use super::super::inventory::{NodeReport, TopicReport};
 use super::super::plan::steps;
 use super::*;
-use crate::commands::cluster::nodes::ClusterNode;
-
-const BASE: &str = "process.roles=broker node.id=1 controller.quorum.voters=9@c:9093 controller.listener.names=C \
-    listeners=B://:9092 inter.broker.listener.name=B listener.security.protocol.map=B:PLAINTEXT,C:PLAINTEXT";
-
-/// `text` has `key=value` pairs, and keys whose value is hidden.
-fn configs(text: &str) -> super::super::inventory::Configs {
-    let entry = |word: &str| match word.split_once('=') {
-        Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
-        None => (word.to_owned(), None),
-    };
-    text.split_whitespace().map(entry).collect()
-}
-
-fn release(name: &str) -> FeatureRanges {
-    features_of_release(MetadataVersion::parse(name).unwrap())
-}
-
-/// One node per letter: b for a broker, c for a controller, x for both; upper case for the quorum leader.
-fn cluster(shape: &str, software: Software, extra: &str) -> Inventory {
-    let node = |(id, letter): (u32, char)| SurveyedNode {
-        node: ClusterNode {
-            id: NodeId(id),
-            is_broker: "bxX".contains(letter),
-            is_voter: letter != 'b',
-            is_quorum_leader: letter.is_uppercase(),
-            address: None,
-        },
-        report: Ok(NodeReport {
-            software,
-            supported: release("4.3"),
-            finalized: [(METADATA_VERSION.to_owned(), 30)].into(),
-            configs: configs(&format!("{BASE} {extra}")),
-        }),
-    };
-    Inventory { nodes: (1..).zip(shape.chars()).map(node).collect(), ..Inventory::default() }
-}
 
 fn problems(obstacles: &[Obstacle]) -> Vec<&'static str> {
     obstacles.iter().map(|it| it.problem).collect()
