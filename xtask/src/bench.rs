@@ -43,14 +43,10 @@ pub(crate) struct Arguments {
 #[derive(clap::Subcommand)]
 enum Benchmark {
     /// Compare Ottla with Apache Kafka, and update the results in docs/.
-    // The aliases are former benchmarks that are now suites of this one.
-    #[command(aliases = [
-        "floor", "footprint", "tails", "partitions", "cluster", "joins", "queues", "transactions"
-    ])]
     Compare(compare::Arguments),
     /// Drive a node limited to 512 MiB at three times its capacity, and with stalled connections.
     Overload(overload::Arguments),
-    /// Compare the segment log with raw file I/O, other embedded stores and Kafka's log cleaner.
+    /// Compare the segment log with raw file I/O and Kafka's log cleaner.
     Log(log::Arguments),
     /// Compare the CPU time of each operation at N and 10 N topics, partitions, groups and so on.
     Scale(scale::Arguments),

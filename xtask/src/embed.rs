@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn profile_keeps_settings_of_third_party_crates() {
-        let manifest = "[profile.dev]\nopt-level = 1\n\n[profile.dev.package]\nottla-log = { opt-level = 3 }\nredb = { opt-level = 0 }\n\n[profile.release]\nx = 1\n";
+        let manifest = "[profile.dev]\nopt-level = 1\n\n[profile.dev.package]\nottla-log = { opt-level = 3 }\nsnap = { opt-level = 0 }\n\n[profile.release]\nx = 1\n";
         let log = Package {
             short_name: "log".into(),
             name: "ottla-log".into(),
@@ -207,7 +207,7 @@ mod tests {
         };
         assert_eq!(
             dev_profile(manifest, &[&log]).unwrap(),
-            "[profile.dev]\nopt-level = 1\n\n[profile.dev.package]\nottla-log = { opt-level = 0 }\nredb = { opt-level = 0 }\n"
+            "[profile.dev]\nopt-level = 1\n\n[profile.dev.package]\nottla-log = { opt-level = 0 }\nsnap = { opt-level = 0 }\n"
         );
     }
 }

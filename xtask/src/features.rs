@@ -23,7 +23,7 @@ pub(crate) enum FeatureSet {
     Shipped,
     /// Also the simulated disk and standalone partitions.
     TestHooks,
-    /// Also those that criterion and the compared storage engines enable in third-party crates.
+    /// Also those that criterion enables in third-party crates.
     Benchmarks,
 }
 

@@ -5,7 +5,6 @@ use std::os::unix::fs::FileExt;
 
 use crate::fixtures::{EPOCH, NOW, batch, config, create_log, fill, prepare_append};
 use crate::harness::{Harness, TempDir, timed};
-use crate::stores::{Fjall, Redb};
 
 /// Number of bytes that each contestant appends.
 const TOTAL_BYTES: usize = 384 << 20;
@@ -37,22 +36,10 @@ pub(crate) fn run(harness: &mut Harness) {
             };
             report("ottla, checked", timed(|| (0..count).for_each(append)).0);
         };
-        let fjall = move |dir: &TempDir| {
-            let store = Fjall::open(dir.path());
-            let append = |number| store.append(number, batch);
-            report("fjall", timed(|| (0..count as u64).for_each(append)).0);
-        };
-        let redb = move |dir: &TempDir| {
-            let store = Redb::open(dir.path());
-            let append = |number| store.append(number, batch, false);
-            report("redb", timed(|| (0..count as u64).for_each(append)).0);
-        };
         harness.run_interleaved(vec![
             Box::new(raw),
             Box::new(append),
             Box::new(validate_and_append),
-            Box::new(fjall),
-            Box::new(redb),
         ]);
     }
 }

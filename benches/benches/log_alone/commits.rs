@@ -12,7 +12,6 @@ use ottla_log::{FlushJob, FsStorage, LogConfig, PreparedAppend};
 
 use crate::fixtures::{EPOCH, Log, NOW, batch, config, create_log, prepare_append};
 use crate::harness::{Harness, TempDir};
-use crate::stores::{Fjall, Redb};
 
 const BATCH_BYTES: usize = 4 << 10;
 /// The name and thread count of each workload.
@@ -47,21 +46,6 @@ fn run_workload(harness: &Harness, workload: &'static str, threads: usize) {
         Box::new(move |dir: &TempDir| {
             let log = OttlaLog::new(dir.path(), batch, true);
             report("ottla, preallocated", count_group_commits(log, threads, limit));
-        }),
-        Box::new(move |dir: &TempDir| {
-            let store = Fjall::open(dir.path());
-            let commit = |number| {
-                store.append(number, batch);
-                store.sync();
-            };
-            report("fjall", count_commits(threads, limit, commit));
-        }),
-        Box::new(move |dir: &TempDir| {
-            let store = Redb::open(dir.path());
-            report(
-                "redb",
-                count_commits(threads, limit, |number| store.append(number, batch, true)),
-            );
         }),
     ]);
 }
@@ -166,7 +150,7 @@ fn count_group_commits<C: DurableLog>(log: C, threads: usize, limit: Duration) -
         GroupCommit { state: Mutex::new(state), appended: Condvar::new(), durable: Condvar::new() };
     std::thread::scope(|scope| {
         scope.spawn(|| flush_loop(&group_commit));
-        let commits = count_commits(threads, limit, |_| {
+        let commits = count_commits(threads, limit, || {
             let mut state = group_commit.state.lock().unwrap();
             let end = state.log.append();
             state.end = end;
@@ -198,15 +182,14 @@ fn flush_loop<C: DurableLog>(group_commit: &GroupCommit<C>) {
 }
 
 /// Calls `commit` in a loop on each thread for `limit`, and returns the total number of calls.
-fn count_commits(threads: usize, limit: Duration, commit: impl Fn(u64) + Sync) -> u64 {
-    let next = AtomicU64::new(0);
+fn count_commits(threads: usize, limit: Duration, commit: impl Fn() + Sync) -> u64 {
     let done = AtomicU64::new(0);
     let deadline = Instant::now() + limit;
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
                 while Instant::now() < deadline {
-                    commit(next.fetch_add(1, Ordering::Relaxed));
+                    commit();
                     done.fetch_add(1, Ordering::Relaxed);
                 }
             });

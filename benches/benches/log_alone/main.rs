@@ -1,4 +1,4 @@
-//! Compares the log crate with raw file I/O and two embedded stores in one interleaved run.
+//! Compares the log crate with raw file I/O in one interleaved run.
 //!
 //! `cargo xtask bench log` runs this, adds Kafka's log cleaner, and writes the report. Each measurement is printed to
 //! stdout as one line of JSON; progress goes to stderr. Rates and times are measured over entire runs; the criterion
@@ -22,7 +22,6 @@ mod harness;
 mod opening;
 mod reading;
 mod recovery;
-mod stores;
 
 use std::path::PathBuf;
 

@@ -13,7 +13,6 @@ use ottla_types::Offset;
 
 use crate::fixtures::{Log, batch, config, create_log, fill, open_log};
 use crate::harness::{Harness, Rng, TempDir, timed};
-use crate::stores::{Fjall, Redb};
 
 const TOTAL_BYTES: usize = 256 << 20;
 const SEGMENT_BYTES: u64 = 64 << 20;
@@ -32,19 +31,6 @@ pub(crate) fn run(harness: &mut Harness) {
             let mut log = reopened_log(dir.path(), batch, total);
             measure_read_plans(harness, &mut log);
             measure_log_reads(harness, &mut log, count);
-        }),
-        Box::new(move |dir: &TempDir| {
-            let store = Fjall::open(dir.path());
-            (0..count as u64).for_each(|number| store.append(number, batch));
-            store.sync();
-            measure_point_reads(harness, "fjall", count, |number| store.get(number));
-            measure_scan(harness, "fjall", || store.scan());
-        }),
-        Box::new(move |dir: &TempDir| {
-            let store = Redb::open(dir.path());
-            store.fill(count as u64, batch);
-            store.with_reader(|get| measure_point_reads(harness, "redb", count, get));
-            measure_scan(harness, "redb", || store.scan());
         }),
     ]);
 }

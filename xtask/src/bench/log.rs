@@ -1,4 +1,4 @@
-//! `cargo xtask bench log`: compares the log crate with raw file I/O, two embedded stores and Kafka's log cleaner.
+//! `cargo xtask bench log`: compares the log crate with raw file I/O and Kafka's log cleaner.
 //!
 //! The benchmarks are in `benches/benches/log_alone`. This module runs them, has Kafka compact the same records (see
 //! [`cleaner`]), prints the results, and writes the raw data and plots to benches/runs.
