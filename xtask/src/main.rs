@@ -16,7 +16,6 @@ mod bench;
 mod build;
 mod ci;
 mod codegen;
-mod codestat;
 mod conformance;
 mod console;
 mod crash;
@@ -126,8 +125,6 @@ enum Command {
     Upgrade(upgrade::Arguments),
     /// Test the migration of two Kafka clusters to Ottla and back, under load and with kills.
     Migrate(migrate::Arguments),
-    /// Print source code statistics: lengths, comment ratio, asserts, tests.
-    Codestat(codestat::Arguments),
 }
 
 fn main() -> std::process::ExitCode {
@@ -175,6 +172,5 @@ fn execute(command: Command) -> Result<()> {
         Command::Dist(arguments) => dist::run(&arguments),
         Command::Migrate(arguments) => migrate::run(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
-        Command::Codestat(arguments) => codestat::run(&arguments),
     }
 }

@@ -1,7 +1,6 @@
-//! Scans Rust sources as text to find comments, test code and function boundaries.
+//! Scans Rust sources as text to find comments and test code.
 //!
-//! This is a heuristic lexer, not a parser: it blanks comments and literals so that braces can be counted. `codestat`
-//! and `tidy` share it, so that they agree on what a line of production code is.
+//! This is a heuristic lexer, not a parser: it blanks comments and literals so that braces can be counted.
 
 use std::path::{Path, PathBuf};
 
@@ -16,16 +15,8 @@ pub(crate) struct Source {
     pub(crate) code: String,
     /// For each line, whether it contains only a comment.
     pub(crate) comment: Vec<bool>,
-    /// For each line, whether it is a doc comment.
-    pub(crate) doc: Vec<bool>,
     /// For each line, whether it belongs to a `#[cfg(test)]` item.
     pub(crate) test: Vec<bool>,
-}
-
-pub(crate) struct Function {
-    pub(crate) name: String,
-    /// The number of lines from the signature to the closing brace.
-    pub(crate) lines: usize,
 }
 
 impl Source {
@@ -37,7 +28,6 @@ impl Source {
             text,
             code: blanked.code,
             comment: line_flags(lines, &blanked.comment),
-            doc: line_flags(lines, &blanked.doc),
             test: vec![false; lines],
         };
         source.mark_tests();
@@ -47,10 +37,6 @@ impl Source {
     /// Whether the whole file is test, bench, generated or other code that is not part of the product.
     pub(crate) fn is_test_file(&self) -> bool {
         is_test_path(&self.path)
-    }
-
-    pub(crate) fn production_lines(&self) -> usize {
-        if self.is_test_file() { 0 } else { self.test.iter().filter(|t| !**t).count() }
     }
 
     /// Counts the production lines that are neither blank nor only a comment.
@@ -73,26 +59,6 @@ impl Source {
                 if self.test.get(at).copied().unwrap_or(false) { "" } else { line }
             });
         lines.collect::<Vec<_>>().join("\n")
-    }
-
-    /// Returns the functions in production code that have a body.
-    pub(crate) fn functions(&self) -> Vec<Function> {
-        let code = self.production_code();
-        let mut found = Vec::new();
-        for (start, keyword) in code.match_indices("fn ") {
-            let at = start + keyword.len();
-            let is_inside_token =
-                start > 0 && !code[..start].ends_with([' ', '\n', '(', ';', '{', '}']);
-            let name: String = code[at..].chars().take_while(|c| is_identifier_char(*c)).collect();
-            if is_inside_token || name.is_empty() {
-                continue;
-            }
-
-            let Some(open) = body_start(&code, at) else { continue };
-            let close = matching_brace(&code, open);
-            found.push(Function { name, lines: count_newlines(&code[start..close]) + 1 });
-        }
-        found
     }
 
     fn mark_tests(&mut self) {
@@ -180,7 +146,6 @@ fn walk(root: &Path, subdir: &Path) -> Result<Vec<PathBuf>> {
 struct StrippedSource {
     code: String,
     comment: Vec<usize>,
-    doc: Vec<usize>,
 }
 
 fn line_flags(lines: usize, set: &[usize]) -> Vec<bool> {
@@ -195,11 +160,7 @@ fn line_flags(lines: usize, set: &[usize]) -> Vec<bool> {
 
 /// Blanks out comments and literals, preserving newlines.
 fn strip_comments_and_literals(text: &str) -> StrippedSource {
-    let mut out = StrippedSource {
-        code: String::with_capacity(text.len()),
-        comment: Vec::new(),
-        doc: Vec::new(),
-    };
+    let mut out = StrippedSource { code: String::with_capacity(text.len()), comment: Vec::new() };
     let bytes = text.as_bytes();
     let mut at = 0;
     let mut line = 0;
@@ -237,14 +198,7 @@ fn record_comment(before: &str, comment: &str, line: usize, out: &mut StrippedSo
         return;
     }
 
-    let is_doc = ["///", "//!", "/*!", "/**"].iter().any(|marker| comment.starts_with(marker))
-        && !comment.starts_with("////");
-    for covered in line..=line + count_newlines(comment) {
-        out.comment.push(covered);
-        if is_doc {
-            out.doc.push(covered);
-        }
-    }
+    out.comment.extend(line..=line + count_newlines(comment));
 }
 
 /// Returns the length in bytes of the comment or literal that starts at `at`, if there is one.
@@ -327,21 +281,6 @@ fn count_newlines(text: &str) -> usize {
     text.matches('\n').count()
 }
 
-/// Finds the opening brace of the function whose name starts at `at`. Returns `None` if it has no body.
-fn body_start(code: &str, at: usize) -> Option<usize> {
-    let mut depth = 0_i32;
-    for (i, byte) in code[at..].bytes().enumerate() {
-        match byte {
-            b'(' | b'[' => depth += 1,
-            b')' | b']' => depth -= 1,
-            b'{' if depth == 0 => return Some(at + i),
-            b';' if depth == 0 => return None,
-            _ => {}
-        }
-    }
-    None
-}
-
 /// Finds the closing brace that matches the one at `open`, or the end of the text if there is none.
 fn matching_brace(code: &str, open: usize) -> usize {
     let mut depth = 0_i32;
@@ -369,12 +308,10 @@ mod tests {
     #[test]
     fn braces_in_literals_and_comments_are_ignored() {
         let source = parse(
-            "//! Head.\nfn one() {\n    let a = \"}\"; // }\n    let b = '}';\n    r#\"}\"#;\n}\nfn two() {}\n",
+            "//! Head.\n#[cfg(test)]\nfn one() {\n    let a = \"}\"; // }\n    let b = '}';\n    r#\"}\"#;\n}\nfn two() {}\n",
         );
-        let functions = source.functions();
-        let lengths: Vec<_> = functions.iter().map(|f| (f.name.as_str(), f.lines)).collect();
-        assert_eq!(lengths, [("one", 5), ("two", 1)]);
-        assert!(source.comment[0] && source.doc[0] && !source.comment[2]);
+        assert_eq!(source.test, [false, true, true, true, true, true, true, false]);
+        assert!(source.comment[0] && !source.comment[3]);
     }
 
     #[test]
@@ -389,14 +326,13 @@ mod tests {
     #[test]
     fn lifetimes_are_not_character_literals() {
         let source = parse("fn f<'a>(x: &'a str) -> &'a str {\n    x\n}\n");
-        assert_eq!(source.functions()[0].lines, 3);
+        assert_eq!(source.code, source.text);
     }
 
     #[test]
     fn tests_are_not_production() {
         let source = parse("fn ships() {}\n#[cfg(test)]\nmod tests {\n    fn helper() {}\n}\n");
-        assert_eq!(source.production_lines(), 1);
-        assert_eq!(source.functions().len(), 1);
+        assert_eq!(source.production_code_lines(), 1);
         assert!(
             is_test_path("crates/log/tests/crash.rs") && !is_test_path("crates/log/src/log.rs")
         );

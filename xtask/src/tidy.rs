@@ -11,8 +11,6 @@ use anyhow::{Result, bail};
 use crate::source;
 use crate::workspace;
 
-pub(crate) use rules::find_unfinished_marker;
-
 pub(crate) struct Violation {
     /// `path:line`, or a path.
     pub(crate) location: String,

@@ -98,7 +98,7 @@ fn crate_name(source: &Source) -> Option<&str> {
 }
 
 /// Returns the marker of unfinished work in a line, if any.
-pub(crate) fn find_unfinished_marker(line: &str) -> Option<&'static str> {
+fn find_unfinished_marker(line: &str) -> Option<&'static str> {
     // Split with `concat!`, so that this rule does not flag its own source.
     const MARKS: [&str; 4] =
         [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X"), concat!("HA", "CK")];
