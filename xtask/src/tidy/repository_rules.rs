@@ -18,7 +18,7 @@ pub(super) fn check(
     check_unit_tests_enabled(workspace, sources, violations)?;
     check_dependencies_explained(&workspace.root, violations)?;
     check_unsafe_justified(&workspace.root, sources, violations)?;
-    check_clippy_configs_match(&workspace.root, violations)?;
+    check_clippy_configs_linked(&workspace.root, violations);
     check_no_scripts(&workspace.root, violations)?;
     check_no_machine_paths(&workspace.root, violations)
 }
@@ -99,22 +99,25 @@ fn external_crates(manifest: &str) -> Vec<String> {
     names.filter(|n| !n.starts_with("ottla-") && !n.starts_with('#')).map(String::from).collect()
 }
 
-/// Clippy reads only the nearest `clippy.toml`, so each pure crate needs a complete copy.
-fn check_clippy_configs_match(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
-    let path = |core: &str| format!("crates/{core}/clippy.toml");
-    let cores = dag::pure_crates();
-    let Some((first, others)) = cores.split_first() else { return Ok(()) };
-    let expected = read(root, &path(first))?;
-    for core in others {
-        if std::fs::read_to_string(root.join(path(core))).ok().as_ref() != Some(&expected) {
+/// The target of the link `clippy.toml` in each pure crate.
+const CORE_CLIPPY_CONFIG: &str = "../clippy-core.toml";
+
+/// Clippy reads only the nearest `clippy.toml`, so each pure crate needs a link to the purity rules.
+fn check_clippy_configs_linked(root: &Path, violations: &mut Vec<Violation>) {
+    for core in dag::pure_crates() {
+        let location = format!("crates/{core}/clippy.toml");
+        let link = root.join(&location);
+        let has_target =
+            std::fs::read_link(&link).is_ok_and(|target| target == Path::new(CORE_CLIPPY_CONFIG));
+
+        if !has_target || !link.is_file() {
             violations.push(Violation {
-                location: path(core),
-                problem: format!("it differs from the copy in `{first}`"),
-                advice: "make all copies identical",
+                location,
+                problem: "not a link to the purity rules".into(),
+                advice: "make it a symbolic link to ../clippy-core.toml",
             });
         }
     }
-    Ok(())
 }
 
 fn check_unsafe_justified(
@@ -201,9 +204,12 @@ mod tests {
         write("docs/decisions/dependencies.md", "| `bytes` |")?;
         write("crates/log/README.md", "")?;
         write("crates/log/Cargo.toml", "[lib]\ntest = false")?;
-        dag::pure_crates()
-            .iter()
-            .try_for_each(|it| write(&format!("crates/{it}/clippy.toml"), ""))?;
+        write("crates/clippy-core.toml", "")?;
+        for core in dag::pure_crates() {
+            let crate_dir = root.join("crates").join(core);
+            std::fs::create_dir_all(&crate_dir)?;
+            std::os::unix::fs::symlink(CORE_CLIPPY_CONFIG, crate_dir.join("clippy.toml"))?;
+        }
         content.map_or_else(|| std::fs::remove_file(root.join(path)), |it| write(path, it))?;
         let log = Package {
             short_name: "log".into(),
@@ -226,7 +232,7 @@ mod tests {
             ("crates/README.md", Some("a catalog"), "crate `log` is missing"),
             ("crates/log/README.md", None, "no README.md"),
             ("docs/decisions/dependencies.md", Some(""), "`bytes` has no row"),
-            ("crates/txn/clippy.toml", Some("x = 1"), "it differs"),
+            ("crates/txn/clippy.toml", None, "not a link"),
             ("crates/sys/src/a.rs", Some("fn f() { unsafe { g() } }"), "without a decision page"),
             ("crates/log/src/a.rs", Some("#[cfg(test)] mod tests {}"), "never run"),
             ("build.sh", Some(""), "a script"),
