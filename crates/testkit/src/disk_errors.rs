@@ -2,7 +2,6 @@
 //!
 //! The program, which may be any descendant of the test, is traced with ptrace until the call has failed.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -10,13 +9,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use nix::errno::Errno;
 use nix::libc;
+#[cfg(target_arch = "x86_64")]
 use nix::sys::ptrace;
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use crate::system_calls::attach;
+use crate::tracer::{StopReason, Tracer};
 
 /// A kind of disk access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,67 +83,42 @@ pub fn fail_disk_call(
     let code = error.raw_os_error().context("the error must be an OS error")?;
     // Use a dedicated thread, because tracing stops when that thread exits.
     std::thread::scope(|scope| {
-        let tracer = scope.spawn(|| trace_and_fail(pid, (call, skipped), code, dir, timeout));
+        let tracer = scope.spawn(|| trace_and_fail(pid, call, skipped, code, dir, timeout));
         tracer.join().unwrap_or_else(|_| bail!("the tracer panicked"))
     })
 }
 
 fn trace_and_fail(
     pid: u32,
-    (call, mut skipped): (DiskCall, u64),
+    call: DiskCall,
+    mut skipped: u64,
     code: i32,
     dir: &Path,
     timeout: Duration,
 ) -> Result<Option<PathBuf>> {
     let deadline = Instant::now() + timeout;
-    let mut threads = BTreeMap::new();
-    while attach(pid, &mut threads)? {}
+    let mut tracer = Tracer::attach(pid)?;
     let mut failing: Option<(Pid, PathBuf)> = None;
     loop {
-        // Other threads of the test may be waiting for their own children.
-        let flags = WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD;
-        let mut signal = None;
-        let thread = match waitpid(None, Some(flags))? {
-            WaitStatus::PtraceSyscall(thread) => {
-                let in_syscall = threads.entry(thread).or_insert(false);
-                *in_syscall = !*in_syscall;
-                match &failing {
-                    Some((caller, path)) if *caller == thread => {
-                        set_syscall_error(thread, code)?;
-                        return Ok(Some(path.clone()));
+        let Some(stop) = tracer.wait()? else { continue };
+        match (&failing, stop.reason) {
+            (None, StopReason::SyscallEntry) => {
+                if let Some(path) = matching_path(pid, stop.thread, call, dir)? {
+                    if skipped == 0 {
+                        skip_syscall(stop.thread)?;
+                        failing = Some((stop.thread, path));
                     }
-                    None if *in_syscall => {
-                        if let Some(path) = matching_path(pid, thread, call, dir)? {
-                            if skipped == 0 {
-                                skip_syscall(thread)?;
-                                failing = Some((thread, path));
-                            }
-                            skipped = skipped.saturating_sub(1);
-                        }
-                    }
-                    _ => {}
+                    skipped = skipped.saturating_sub(1);
                 }
-                thread
             }
-            WaitStatus::PtraceEvent(thread, ..) => thread,
-            WaitStatus::Stopped(thread, stop_signal) => {
-                signal = Some(stop_signal);
-                thread
+            (Some((caller, path)), StopReason::SyscallExit) if *caller == stop.thread => {
+                set_syscall_error(stop.thread, code)?;
+                return Ok(Some(path.clone()));
             }
-            WaitStatus::Exited(thread, _) | WaitStatus::Signaled(thread, ..) => {
-                threads.remove(&thread);
-                if u32::try_from(thread.as_raw()) == Ok(pid) {
-                    bail!("the traced process exited");
-                }
-                continue;
-            }
-            _ => continue,
-        };
-        match ptrace::syscall(thread, signal) {
-            // ESRCH means that the thread has exited; a later `waitpid` reports that.
-            Ok(()) | Err(Errno::ESRCH) => {}
-            Err(error) => return Err(error).context("PTRACE_SYSCALL"),
+            _ => {}
         }
+
+        stop.resume()?;
         if failing.is_none() && deadline < Instant::now() {
             return Ok(None);
         }

@@ -1,19 +1,15 @@
 //! Makes a disk hang for a running program: its threads block in their calls on that disk, and the others continue.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-use anyhow::{Context as _, Result, bail};
-use nix::errno::Errno;
-use nix::sys::ptrace;
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use anyhow::{Context as _, Result};
 
 use crate::disk_errors::{DiskCall, matching_path};
-use crate::system_calls::attach;
+use crate::tracer::{StopReason, Tracer};
 
 /// A hang, which ends when this value is dropped. The process is traced with ptrace until then.
 #[derive(Debug)]
@@ -37,7 +33,7 @@ impl HungDisk {
         let shared = state.clone();
         let (attached, is_attached) = mpsc::channel();
         // The blocked threads continue when the thread that traces them exits.
-        let tracer = std::thread::spawn(move || trace(pid, (&dir, calls), &shared, &attached));
+        let tracer = std::thread::spawn(move || trace(pid, &dir, calls, &shared, &attached));
         let mut hang = Self { state, tracer: Some(tracer) };
         if is_attached.recv().is_err() {
             hang.join()?;
@@ -70,45 +66,24 @@ impl Drop for HungDisk {
 
 fn trace(
     pid: u32,
-    (dir, calls): (&Path, &[DiskCall]),
+    dir: &Path,
+    calls: &[DiskCall],
     state: &State,
     attached: &mpsc::Sender<()>,
 ) -> Result<()> {
-    // For each thread, whether it is inside a system call.
-    let mut threads = BTreeMap::new();
-    while attach(pid, &mut threads)? {}
+    let mut tracer = Tracer::attach(pid)?;
     attached.send(())?;
+
     while !state.should_stop.load(Ordering::Relaxed) {
-        // Other threads of the test may be waiting for their own children.
-        let (thread, signal) =
-            match waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD))? {
-                WaitStatus::PtraceSyscall(thread) => {
-                    let in_syscall = threads.entry(thread).or_insert(false);
-                    *in_syscall = !*in_syscall;
-                    let matches = |call: &DiskCall| {
-                        matching_path(pid, thread, *call, dir).is_ok_and(|path| path.is_some())
-                    };
-                    if *in_syscall && calls.iter().any(matches) {
-                        state.blocked_threads.fetch_add(1, Ordering::Relaxed);
-                        continue;
-                    }
-                    (thread, None)
-                }
-                WaitStatus::PtraceEvent(thread, ..) => (thread, None),
-                WaitStatus::Stopped(thread, signal) => (thread, Some(signal)),
-                WaitStatus::Exited(thread, _) | WaitStatus::Signaled(thread, ..) => {
-                    threads.remove(&thread);
-                    if u32::try_from(thread.as_raw()) == Ok(pid) {
-                        bail!("the traced process exited");
-                    }
-                    continue;
-                }
-                _ => continue,
-            };
-        match ptrace::syscall(thread, signal) {
-            // ESRCH means that the thread has exited; a later `waitpid` reports that.
-            Ok(()) | Err(Errno::ESRCH) => {}
-            Err(error) => return Err(error).context("PTRACE_SYSCALL"),
+        let Some(stop) = tracer.wait()? else { continue };
+        let matches = |call: &DiskCall| {
+            matching_path(pid, stop.thread, *call, dir).is_ok_and(|path| path.is_some())
+        };
+
+        if stop.reason == StopReason::SyscallEntry && calls.iter().any(matches) {
+            state.blocked_threads.fetch_add(1, Ordering::Relaxed);
+        } else {
+            stop.resume()?;
         }
     }
     Ok(())

@@ -35,6 +35,7 @@ mod shell;
 mod small_disk;
 mod system_calls;
 mod temp_dir;
+mod tracer;
 mod usage;
 mod wait;
 pub mod wire;

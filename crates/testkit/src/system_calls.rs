@@ -4,15 +4,13 @@
 //! Tracing a child process needs no privileges or external tools, even in containers.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result, bail};
-use nix::errno::Errno;
-use nix::sys::ptrace::{self, Options};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+
+use crate::tracer::{StopReason, Tracer};
 
 /// Number of calls by name.
 pub type SystemCalls = BTreeMap<String, u64>;
@@ -41,64 +39,21 @@ pub fn count_system_calls(pid: u32, times: u64, mut request: impl FnMut()) -> Re
 }
 
 fn trace(pid: u32, counting: &AtomicBool, done: &AtomicBool) -> Result<SystemCalls> {
-    // Threads, and whether each is inside a system call.
-    let mut threads = BTreeMap::new();
-    // Repeat, because new threads may start while the list is read. Threads spawned by a traced thread are traced
-    // automatically.
-    while attach(pid, &mut threads)? {}
+    let mut tracer = Tracer::attach(pid)?;
     let mut calls = SystemCalls::new();
     loop {
-        // `__WNOTHREAD` leaves the child processes of other tests alone.
-        let status = waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD))?;
+        // Once the count is complete, it is no error that the process exits.
+        let waited = tracer.wait();
         if done.load(Ordering::SeqCst) {
             return Ok(calls);
         }
-        let (thread, signal) = match status {
-            WaitStatus::PtraceSyscall(thread) => {
-                let in_syscall = threads.entry(thread).or_insert(false);
-                *in_syscall = !*in_syscall;
-                if *in_syscall && counting.load(Ordering::SeqCst) {
-                    *calls.entry(syscall_name(pid, thread)?).or_default() += 1;
-                }
-                (thread, None)
-            }
-            WaitStatus::PtraceEvent(thread, ..) => (thread, None),
-            WaitStatus::Stopped(thread, signal) => (thread, Some(signal)),
-            WaitStatus::Exited(thread, _) | WaitStatus::Signaled(thread, ..) => {
-                threads.remove(&thread);
-                if u32::try_from(thread.as_raw()) == Ok(pid) {
-                    bail!("the traced process exited");
-                }
-                continue;
-            }
-            _ => continue,
-        };
-        match ptrace::syscall(thread, signal) {
-            // ESRCH means that the thread has exited; a later `waitpid` reports that.
-            Ok(()) | Err(Errno::ESRCH) => {}
-            Err(error) => return Err(error).context("PTRACE_SYSCALL"),
-        }
-    }
-}
 
-/// Attaches to the threads that are not traced yet; true if there were any.
-pub(crate) fn attach(pid: u32, threads: &mut BTreeMap<Pid, bool>) -> Result<bool> {
-    let mut attached_any = false;
-    for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
-        let raw = entry?.file_name().to_string_lossy().parse().context("invalid thread id")?;
-        let thread = Pid::from_raw(raw);
-        let Entry::Vacant(slot) = threads.entry(thread) else { continue };
-        match ptrace::seize(thread, Options::PTRACE_O_TRACESYSGOOD | Options::PTRACE_O_TRACECLONE) {
-            // Stop the thread, because PTRACE_SYSCALL can be applied only to a stopped thread.
-            Ok(()) => ptrace::interrupt(thread).context("PTRACE_INTERRUPT")?,
-            // The thread has exited, or is already traced because its parent thread is.
-            Err(Errno::ESRCH | Errno::EPERM) if raw > 0 && attached_any => {}
-            Err(error) => return Err(error).context("PTRACE_SEIZE"),
+        let Some(stop) = waited? else { continue };
+        if stop.reason == StopReason::SyscallEntry && counting.load(Ordering::SeqCst) {
+            *calls.entry(syscall_name(pid, stop.thread)?).or_default() += 1;
         }
-        slot.insert(false);
-        attached_any = true;
+        stop.resume()?;
     }
-    Ok(attached_any)
 }
 
 /// The name of the system call that a stopped thread is making, or its number if the name is unknown.
