@@ -22,6 +22,7 @@ mod signals;
 mod system_lookup;
 mod text_file;
 pub mod throttle;
+pub mod units;
 mod wait;
 
 pub use controller_file::ControllerFile;

@@ -6,6 +6,8 @@
 use std::ops::Range;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Utc};
+pub(crate) use ottla_cli_support::units::parse_duration;
+use ottla_cli_support::units::{HOUR_MS, MINUTE_MS, SECOND_MS, parse_size};
 use ottla_types::Timestamp;
 
 use crate::args::parse_key_value;
@@ -102,61 +104,6 @@ fn parse_explicit_millis(text: &str) -> Option<i64> {
     text.strip_suffix("ms")?.parse().ok().filter(|millis| EPOCH_SECONDS.start <= *millis)
 }
 
-/// Parses a duration with units, such as `1h30m` or `1.5d`, to milliseconds. Units are lowercase, because `1M` could
-/// mean a month.
-pub(crate) fn parse_duration(text: &str) -> Option<u64> {
-    let mut rest = text;
-    let mut total = None;
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
-        let end = after.find(|next: char| !next.is_alphabetic()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
-        let unit = match unit {
-            "ms" => 1,
-            "s" => SECOND,
-            "m" | "min" => MINUTE,
-            "h" => HOUR,
-            "d" => 24 * HOUR,
-            "w" => 7 * 24 * HOUR,
-            _ => return None,
-        };
-        total = Some(scale(number, unit)?.checked_add(total.unwrap_or(0))?);
-        rest = after;
-    }
-    total
-}
-
-const SECOND: u64 = 1000;
-const MINUTE: u64 = 60 * SECOND;
-const HOUR: u64 = 60 * MINUTE;
-
-/// Parses a size with a unit to bytes: `10MB` is 10,000,000 and `10MiB` is 10,485,760.
-fn parse_size(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
-    let unit = match unit.to_ascii_lowercase().as_str() {
-        "b" => 1,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "tb" => 1_000_000_000_000,
-        "kib" => 1 << 10,
-        "mib" => 1 << 20,
-        "gib" => 1 << 30,
-        "tib" => 1 << 40,
-        _ => return None,
-    };
-    scale(number, unit)
-}
-
-/// Multiplies a decimal number by `unit`, rounding down. Fails if a positive number would become zero.
-fn scale(number: &str, unit: u64) -> Option<u64> {
-    let (whole, fraction) = number.trim().split_once('.').unwrap_or_else(|| (number.trim(), ""));
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let scaled = u64::try_from(digits.checked_mul(unit.into())? / divisor).ok()?;
-    (scaled != 0 || digits == 0).then_some(scaled)
-}
-
 /// Parses a duration that is a whole multiple of `unit` milliseconds, and returns that multiple.
 fn parse_duration_in(text: &str, unit: u64) -> Option<u64> {
     parse_duration(text).filter(|millis| millis % unit == 0).map(|millis| millis / unit)
@@ -165,7 +112,7 @@ fn parse_duration_in(text: &str, unit: u64) -> Option<u64> {
 /// Parses an option in seconds, or a duration with units.
 pub(crate) fn parse_seconds(text: &str) -> Result<u64, String> {
     // The limit keeps deadlines from overflowing.
-    let seconds = text.parse().ok().or_else(|| parse_duration_in(text, SECOND));
+    let seconds = text.parse().ok().or_else(|| parse_duration_in(text, SECOND_MS));
     seconds
         .map(|seconds| seconds.min(u32::MAX.into()))
         .ok_or_else(|| "expected whole seconds, such as 30, 90s, 5m or 1h30m".to_owned())
@@ -216,9 +163,9 @@ impl KeyUnit {
         let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| key.ends_with(suffix));
         Some(match key.rsplit('.').next()? {
             "ms" => Self::Duration(1),
-            "seconds" => Self::Duration(SECOND),
-            "minutes" => Self::Duration(MINUTE),
-            "hours" => Self::Duration(HOUR),
+            "seconds" => Self::Duration(SECOND_MS),
+            "minutes" => Self::Duration(MINUTE_MS),
+            "hours" => Self::Duration(HOUR_MS),
             _ if ends_with(&[".bytes", "buffer.size", "batch.size", "request.size", ".memory"]) => {
                 Self::Bytes
             }

@@ -14,12 +14,13 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_cli_support::units::parse_plan_duration;
+
 use crate::dispatch::ScenarioRunner;
 use crate::error::unknown_name_error;
 use crate::plan::Plan;
 use crate::run::RunOptions;
 use crate::summary::{RunOutcome, Summary};
-use crate::units::parse_duration;
 pub(crate) use omb::OmbSeries;
 use sample_writer::{LineOutput, SampleWriter, TimeFormat};
 use series::SeriesExporter;
@@ -132,7 +133,8 @@ impl Output {
             ("fileName", name) => name.clone_into(&mut self.target),
             ("timeFormat", name) => self.time_format = name.parse()?,
             // Samples are saved at least as often as any accepted interval asks for.
-            ("saveInterval", text) if parse_duration(text) >= Some(sample_writer::INTERVAL) => {}
+            ("saveInterval", text)
+                if parse_plan_duration(text) >= Some(sample_writer::INTERVAL) => {}
             ("saveInterval", text) => {
                 return Err(format!("saveInterval `{text}` is not a time of at least 200ms"));
             }
@@ -169,33 +171,28 @@ impl Outputs {
             reports: Vec::new(),
         };
 
-        for (at, output @ Output { format, target, .. }) in options.outputs.iter().enumerate() {
+        for (index, output) in options.outputs.iter().enumerate() {
+            let Output { format, target, .. } = output;
             let is_target = |path: &Path| output.is_file() && is_same_file(target, path);
-            if let Some(input) =
-                plan.files.iter().chain(&options.protected_files).find(|it| is_target(it))
-            {
+
+            let mut inputs = plan.files.iter().chain(&options.protected_files);
+            if let Some(input) = inputs.find(|input| is_target(input)) {
                 return Err(format!(
                     "the output {target} would overwrite the input file {}",
                     input.display()
                 ));
             }
 
-            if options
-                .outputs
-                .iter()
-                .take(at)
-                .any(|it| it.target == *target || is_target(it.target.as_ref()))
-            {
+            let mut earlier = options.outputs.iter().take(index);
+            if earlier.any(|other| other.target == *target || is_target(other.target.as_ref())) {
                 return Err("two outputs write to the same file or address".to_owned());
             }
 
             match format {
-                OutputFormat::Json | OutputFormat::Csv => all.lines.push(LineOutput::new(
-                    output,
-                    Sink::open(target)?,
-                    plan,
-                    options.xk6_names,
-                )),
+                OutputFormat::Json | OutputFormat::Csv => {
+                    let sink = Sink::open(target)?;
+                    all.lines.push(LineOutput::new(output, sink, plan, options.xk6_names));
+                }
                 OutputFormat::Html | OutputFormat::Omb | OutputFormat::Summary => {
                     all.reports.push((*format, Sink::open(target)?))
                 }

@@ -1,7 +1,10 @@
 //! k6 thresholds, such as `p(99)<200` on `kafka_e2e_latency{scenario:orders}`.
 
 use std::cmp::Ordering::{self, Equal, Greater, Less};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use ottla_cli_support::units::parse_plan_duration;
 
 use crate::aggregate::{Aggregate, Stat};
 use crate::check::Check;
@@ -9,7 +12,7 @@ use crate::error::unknown_name_error;
 use crate::measurements::{Measurements, Tags};
 use crate::metric::{Metric, MetricKind};
 use crate::plan::Scenario;
-use crate::units::{millis, parse_duration};
+use crate::units::millis;
 
 /// A metric, optionally filtered by tags, and the conditions that it must meet.
 #[derive(Clone, Debug)]
@@ -40,47 +43,14 @@ impl Threshold {
             unknown_name_error("metric", metric_name, Metric::ALL.iter().map(|it| it.name()))
         })?;
 
-        let clean = |text: &str| text.trim().trim_matches(['"', '\'']).to_owned();
-        let pair = |pair: &str| pair.split_once(':').map(|(tag, value)| (clean(tag), clean(value)));
-        let tags =
-            tags.strip_suffix('}').and_then(|all| all.split_terminator(',').map(pair).collect());
-        let tags: Tags = tags.ok_or("tags must have the form {name:value,name:value}")?;
-
+        let tags = parse_tags(tags).ok_or("tags must have the form {name:value,name:value}")?;
         for (tag, value) in &tags {
-            let known: Vec<&str> = match metric.specific_tag().filter(|specific| specific == tag) {
-                Some("check") => Check::ALL.map(Check::name).into(),
-                Some(_) => crate::action::error_codes().collect(),
-                None => {
-                    scenarios.iter().filter_map(|it| it.tags.get(tag)).map(String::as_str).collect()
-                }
-            };
-            if known.is_empty() {
-                let all = scenarios
-                    .iter()
-                    .flat_map(|it| it.tags.keys())
-                    .map(String::as_str)
-                    .chain(metric.specific_tag());
-                return Err(unknown_name_error(
-                    "tag",
-                    tag,
-                    all.collect::<std::collections::BTreeSet<_>>(),
-                ));
-            }
-            if !known.contains(&value.as_str()) {
-                return Err(unknown_name_error(tag, value, known));
-            }
+            check_tag_exists(metric, tag, value, scenarios)?;
         }
 
         let is_match = |scenario: &Scenario| {
-            let has_tag = |(tag, value): (&String, &String)| match metric
-                .specific_tag()
-                .filter(|specific| specific == tag)
-            {
-                Some("check") => scenario.checks().iter().any(|check| check.name() == value),
-                Some(_) => true,
-                None => scenario.tags.get(tag) == Some(value),
-            };
-            scenario.has_metric(metric) && tags.iter().all(has_tag)
+            scenario.has_metric(metric)
+                && tags.iter().all(|(tag, value)| can_report_tag(scenario, metric, tag, value))
         };
         let scenarios: Vec<_> =
             scenarios.iter().enumerate().filter(|(_, it)| is_match(it)).map(|(at, _)| at).collect();
@@ -153,6 +123,55 @@ impl Threshold {
     }
 }
 
+/// Parses the text after the opening brace: `name:value,name:value}`.
+fn parse_tags(text: &str) -> Option<Tags> {
+    let unquote = |text: &str| text.trim().trim_matches(['"', '\'']).to_owned();
+
+    let mut tags = Tags::new();
+    for pair in text.strip_suffix('}')?.split_terminator(',') {
+        let (tag, value) = pair.split_once(':')?;
+        tags.insert(unquote(tag), unquote(value));
+    }
+    Some(tags)
+}
+
+fn check_tag_exists(
+    metric: Metric,
+    tag: &str,
+    value: &str,
+    scenarios: &[Scenario],
+) -> Result<(), String> {
+    let known_values: Vec<&str> = if metric.specific_tag() != Some(tag) {
+        scenarios.iter().filter_map(|scenario| scenario.tags.get(tag)).map(String::as_str).collect()
+    } else if tag == "check" {
+        Check::ALL.map(Check::name).into()
+    } else {
+        crate::action::error_codes().collect()
+    };
+
+    if known_values.is_empty() {
+        let scenario_tags = scenarios.iter().flat_map(|scenario| scenario.tags.keys());
+        let known_tags: BTreeSet<_> =
+            scenario_tags.map(String::as_str).chain(metric.specific_tag()).collect();
+        return Err(unknown_name_error("tag", tag, known_tags));
+    }
+    if !known_values.contains(&value) {
+        return Err(unknown_name_error(tag, value, known_values));
+    }
+    Ok(())
+}
+
+fn can_report_tag(scenario: &Scenario, metric: Metric, tag: &str, value: &str) -> bool {
+    if metric.specific_tag() != Some(tag) {
+        scenario.tags.get(tag).is_some_and(|own| own == value)
+    } else if tag == "check" {
+        scenario.checks().iter().any(|check| check.name() == value)
+    } else {
+        // Any scenario can get any error code.
+        true
+    }
+}
+
 impl Condition {
     pub(crate) fn parse(text: &str, kind: MetricKind) -> Result<Self, String> {
         const OPERATORS: [(&str, &[Ordering]); 7] = [
@@ -186,7 +205,7 @@ impl Condition {
 
         let number = limit.parse().ok().filter(|limit: &f64| limit.is_finite());
         let number = number.or_else(|| match kind {
-            MetricKind::Trend => parse_duration(limit).map(millis),
+            MetricKind::Trend => parse_plan_duration(limit).map(millis),
             _ => None,
         });
         let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is not a number"))?;

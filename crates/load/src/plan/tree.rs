@@ -7,10 +7,10 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
+use ottla_cli_support::units::{parse_plan_duration, parse_plan_size};
 use serde_json::Value;
 
 use crate::error::unknown_name_error;
-use crate::units::{parse_duration, parse_size};
 
 pub(super) type ParseResult<T> = Result<T, String>;
 
@@ -169,11 +169,11 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn duration(&self) -> ParseResult<Duration> {
-        self.parse_scalar("a time such as 250ms, 30s or 1h15m", parse_duration)
+        self.parse_scalar("a time such as 250ms, 30s or 1h15m", parse_plan_duration)
     }
 
     pub(super) fn size(&self) -> ParseResult<u64> {
-        self.parse_scalar("a size such as 512, 1KiB or 2MB", parse_size)
+        self.parse_scalar("a size such as 512, 1KiB or 2MB", parse_plan_size)
     }
 
     pub(super) fn boolean(&self) -> ParseResult<bool> {
