@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::check::Journal;
 use crate::clock::Clock;
-use crate::dispatch::ScenarioRunner;
+use crate::dispatch::{FinishedIteration, ScenarioRunner};
 use crate::metric::Metric;
 use crate::pacer::Iteration;
 use crate::plan::{Action, AdminCall, Scenario};
@@ -118,7 +118,7 @@ impl Worker {
             let is_rebalance = result.as_ref().is_err_and(is_caused_by_rebalance);
             runner.records.lock().rebalance_aborts += u64::from(is_rebalance);
             let has_failed = result.is_err() && !is_rebalance;
-            runner.finish_iterations(&[(iteration, has_failed)], runner.now());
+            runner.finish_iterations(&[FinishedIteration { iteration, has_failed }], runner.now());
             tokio::task::coop::consume_budget().await;
         }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use ottla_client::ConsumedRecord;
 use ottla_record::{TimestampType, crc32c};
 
-pub(crate) use journal::Journal;
+pub(crate) use journal::{Journal, RecordPosition};
 pub(crate) use read_back::read_back;
 pub(crate) use verify::CheckResults;
 

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::action::{RunContext, Worker, error_tag, start_readers};
 use crate::check::share_group::AcceptedOffsets;
 use crate::deliveries::Deliveries;
-use crate::measurements::Meter;
+use crate::measurements::{Meter, SeriesKey};
 use crate::metric::Metric;
 use crate::pacer::{Iteration, Pacer, PacerCommand};
 use crate::plan::{Action, BacklogPhase, Scenario};
@@ -108,6 +108,11 @@ impl Progress {
             ("dropped", self.dropped),
         ]
     }
+}
+
+pub(crate) struct FinishedIteration {
+    pub(crate) iteration: Iteration,
+    pub(crate) has_failed: bool,
 }
 
 impl ScenarioRunner {
@@ -321,7 +326,7 @@ impl ScenarioRunner {
         }
         outcomes.unfinished += 1;
         let mut meter = self.meter.lock();
-        meter.add((Metric::IterationFailed, None), now, 1.0, 1);
+        meter.add(SeriesKey::untagged(Metric::IterationFailed), now, 1.0, 1);
         for metric in [Metric::IterationDuration, Metric::Transaction, Metric::Admin, Metric::Join]
         {
             if self.scenario.has_metric(metric) {
@@ -330,11 +335,10 @@ impl ScenarioRunner {
         }
     }
 
-    /// Records finished iterations, each with whether it failed. Then starts any that are due, now that their VUs are
-    /// idle.
+    /// Records finished iterations. Then starts any that are due, now that their VUs are idle.
     pub(crate) fn finish_iterations(
         self: &Arc<Self>,
-        iterations: &[(Iteration, bool)],
+        iterations: &[FinishedIteration],
         now: Duration,
     ) {
         let mut state = self.state.lock();
@@ -342,7 +346,11 @@ impl ScenarioRunner {
 
         let mut complete = 0;
         let mut failed = 0;
-        for (iteration, has_failed) in iterations.iter().filter(|it| state.pacer.complete(it.0)) {
+        for FinishedIteration { iteration, has_failed } in iterations {
+            if !state.pacer.complete(*iteration) {
+                continue;
+            }
+
             meter.record_latency(Metric::IterationDuration, now, iteration.due, 1);
             complete += 1;
             failed += u64::from(*has_failed);
@@ -351,8 +359,8 @@ impl ScenarioRunner {
         state.outcomes.succeeded += complete - failed;
         state.outcomes.failed += failed;
         meter.increment_counter(Metric::Iterations, now, complete);
-        meter.add((Metric::IterationFailed, None), now, 0.0, complete - failed);
-        meter.add((Metric::IterationFailed, None), now, 1.0, failed);
+        meter.add(SeriesKey::untagged(Metric::IterationFailed), now, 0.0, complete - failed);
+        meter.add(SeriesKey::untagged(Metric::IterationFailed), now, 1.0, failed);
         drop(meter);
 
         if complete > 0 && self.dispatch_due_iterations(&mut state).is_none() {
@@ -397,7 +405,7 @@ impl ScenarioRunner {
     pub(crate) fn record_error(&self, error: &ClientError) {
         let code = error_tag(error);
         let mut meter = self.meter.lock();
-        meter.add((Metric::Errors, Some(code)), self.now(), 1.0, 1);
+        meter.add(SeriesKey::tagged(Metric::Errors, code), self.now(), 1.0, 1);
         meter.errors.entry(code).or_insert_with(|| error.to_string());
     }
 
@@ -427,7 +435,7 @@ impl ScenarioRunner {
         for (metric, value) in
             all.into_iter().filter(|(metric, _)| self.scenario.has_metric(*metric))
         {
-            self.meter.lock().add((metric, None), self.now(), value as f64, 1);
+            self.meter.lock().add(SeriesKey::untagged(metric), self.now(), value as f64, 1);
         }
     }
 }

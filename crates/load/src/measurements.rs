@@ -8,9 +8,25 @@ use crate::aggregate::{Aggregate, Stat};
 use crate::metric::{Metric, MetricKind};
 use crate::units::millis;
 
-/// A metric and the value of its [metric-specific tag](Metric::specific_tag).
-pub(crate) type SeriesKey = (Metric, Option<&'static str>);
 pub(crate) type Tags = BTreeMap<String, String>;
+
+/// Identifies a series within one scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SeriesKey {
+    pub(crate) metric: Metric,
+    /// The value of the [metric-specific tag](Metric::specific_tag).
+    pub(crate) tag_value: Option<&'static str>,
+}
+
+impl SeriesKey {
+    pub(crate) fn untagged(metric: Metric) -> Self {
+        Self { metric, tag_value: None }
+    }
+
+    pub(crate) fn tagged(metric: Metric, tag_value: &'static str) -> Self {
+        Self { metric, tag_value: Some(tag_value) }
+    }
+}
 
 /// A single measurement, for outputs that write one line per sample.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +59,10 @@ impl Meter {
     }
 
     pub(crate) fn add_unsampled(&mut self, key: SeriesKey, value: f64, times: u64) {
-        self.values.entry(key).or_insert_with(|| Aggregate::new(key.0.kind())).add(value, times);
+        self.values
+            .entry(key)
+            .or_insert_with(|| Aggregate::new(key.metric.kind()))
+            .add(value, times);
     }
 
     pub(crate) fn buffer_sample(&mut self, sample: Sample) {
@@ -56,7 +75,7 @@ impl Meter {
 
     pub(crate) fn increment_counter(&mut self, metric: Metric, now: Duration, count: u64) {
         if count > 0 {
-            self.add((metric, None), now, count as f64, 1);
+            self.add(SeriesKey::untagged(metric), now, count as f64, 1);
         }
     }
 
@@ -68,7 +87,7 @@ impl Meter {
         since: Duration,
         times: u64,
     ) {
-        self.add((metric, None), now, millis(now.saturating_sub(since)), times);
+        self.add(SeriesKey::untagged(metric), now, millis(now.saturating_sub(since)), times);
     }
 }
 
@@ -102,7 +121,7 @@ impl Measurements {
     pub(crate) fn advance_to(&mut self, now: Duration) {
         self.to = now;
         for metric in Metric::ALL.iter().filter(|metric| metric.kind() == MetricKind::Gauge) {
-            let all = self.series.iter().filter(|((key, _), _)| key.0 == *metric);
+            let all = self.series.iter().filter(|((key, _), _)| key.metric == *metric);
             if let Some(sum) =
                 all.filter_map(|(_, it)| it.stat(Stat::Value, 1.0)).reduce(|sum, it| sum + it)
             {
@@ -144,10 +163,9 @@ impl Measurements {
         is_selected: impl Fn(usize, Option<&str>) -> bool,
     ) -> Aggregate {
         let mut all = Aggregate::new(metric.kind());
-        let selected = self
-            .series
-            .iter()
-            .filter(|((key, scenario), _)| key.0 == metric && is_selected(*scenario, key.1));
+        let selected = self.series.iter().filter(|((key, scenario), _)| {
+            key.metric == metric && is_selected(*scenario, key.tag_value)
+        });
         selected.for_each(|(_, values)| all.merge(values));
         all
     }

@@ -16,7 +16,7 @@ use crate::action::{RunContext, configure_share_group};
 use crate::check::{CheckResults, read_back, share_group};
 use crate::dispatch::{Progress, ScenarioRunner};
 use crate::error::LoadError;
-use crate::measurements::{Measurements, Sample};
+use crate::measurements::{Measurements, Sample, SeriesKey};
 use crate::metric::Metric;
 use crate::output::{OmbSeries, Output, Outputs};
 use crate::plan::{Action, Plan, Scenario};
@@ -137,7 +137,10 @@ async fn run_plan(
 
     let mut interrupt = pin!(interrupt);
     let prepared = tokio::select! {
-        prepared = timeout(setup_timeout, run.set_up()) => prepared.unwrap_or_else(|_| Err(LoadError::SetupTimeout(format_duration(millis(setup_timeout))))),
+        result = timeout(setup_timeout, run.set_up()) => match result {
+            Ok(prepared) => prepared,
+            Err(_) => Err(LoadError::SetupTimeout(format_duration(millis(setup_timeout)))),
+        },
         () = &mut interrupt => Err(LoadError::Interrupted),
     };
 
@@ -237,7 +240,7 @@ impl Run<'_> {
     async fn generate_load(
         &mut self,
         shared: &RunContext,
-        mut interrupt: Pin<&mut impl Future<Output = ()>>,
+        interrupt: Pin<&mut impl Future<Output = ()>>,
     ) {
         shared.clock.start();
         self.summary.started = shared.clock.to_unix_time(Duration::ZERO);
@@ -245,44 +248,18 @@ impl Run<'_> {
         let mut tasks: JoinSet<_> = self.scenarios.iter().map(|it| Arc::clone(it).run()).collect();
 
         let ended = watch::Sender::new(false);
-        let address = if shared.segment.is_first() { self.options.faults.as_ref() } else { None };
-        let inject = |fault: &faults::Fault| {
-            Some(fault.clone().inject(
-                address?.clone(),
-                Arc::clone(&shared.clock),
-                ended.subscribe(),
-            ))
-        };
-        let faults: JoinSet<_> = self.summary.plan.faults.iter().filter_map(inject).collect();
-
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut end = Duration::ZERO;
-        while !tasks.is_empty() {
-            tokio::select! {
-                Some(joined) = tasks.join_next() => end = end.max(joined.unwrap_or_else(|error| {
-                    self.summary.fail(RunOutcome::Failed, format!("internal error, the results are incomplete: {error}"));
-                    shared.clock.elapsed()
-                })),
-                _ = ticks.tick() => self.tick(shared.clock.elapsed()),
-                () = &mut interrupt, if self.summary.early_ending.is_none() => self.stop(RunOutcome::Interrupted),
+        let mut faults = JoinSet::new();
+        if shared.segment.is_first()
+            && let Some(address) = &self.options.faults
+        {
+            for fault in &self.summary.plan.faults {
+                let clock = Arc::clone(&shared.clock);
+                faults.spawn(fault.clone().inject(address.clone(), clock, ended.subscribe()));
             }
         }
 
-        self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
-        self.collect_measurements(end);
-        if let Some(series) = &mut self.summary.omb_series {
-            series.finish(&self.summary.totals, total_backlog(&self.scenarios));
-        }
-
-        // Omit a final period shorter than half a second, which would show as a dip in every rate chart, unless it has
-        // the records that never got a response.
-        if self.period.ends_with_failures(&self.summary.totals) {
-            self.period.advance_to(end.max(self.period.from + Duration::from_secs(1)));
-        }
-        if self.summary.timeline.is_empty() || self.period.seconds() >= 0.5 {
-            self.summary.timeline.push(self.period.to_timeline_point());
-        }
+        let end = self.wait_for_scenarios(shared, &mut tasks, interrupt).await;
+        self.finish_measurements(end);
         self.report_progress(end);
 
         ended.send_replace(true);
@@ -298,29 +275,67 @@ impl Run<'_> {
         }
     }
 
+    /// Returns the time at which the last scenario ended.
+    async fn wait_for_scenarios(
+        &mut self,
+        shared: &RunContext,
+        tasks: &mut JoinSet<Duration>,
+        mut interrupt: Pin<&mut impl Future<Output = ()>>,
+    ) -> Duration {
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
+        let mut end = Duration::ZERO;
+        while !tasks.is_empty() {
+            tokio::select! {
+                Some(joined) = tasks.join_next() => match joined {
+                    Ok(scenario_end) => end = end.max(scenario_end),
+                    Err(error) => {
+                        let reason = format!("internal error, the results are incomplete: {error}");
+                        self.summary.fail(RunOutcome::Failed, reason);
+                        end = end.max(shared.clock.elapsed());
+                    }
+                },
+                _ = ticks.tick() => self.tick(shared.clock.elapsed()),
+                () = &mut interrupt, if self.summary.early_ending.is_none() => {
+                    self.stop(RunOutcome::Interrupted);
+                }
+            }
+        }
+        end
+    }
+
+    fn finish_measurements(&mut self, end: Duration) {
+        self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
+        self.collect_measurements(end);
+        if let Some(series) = &mut self.summary.omb_series {
+            series.finish(&self.summary.totals, total_backlog(&self.scenarios));
+        }
+
+        // Omit a final period shorter than half a second, which would show as a dip in every rate chart, unless it has
+        // the records that never got a response.
+        if self.period.ends_with_failures(&self.summary.totals) {
+            self.period.advance_to(end.max(self.period.from + Duration::from_secs(1)));
+        }
+        if self.summary.timeline.is_empty() || self.period.seconds() >= 0.5 {
+            self.summary.timeline.push(self.period.to_timeline_point());
+        }
+    }
+
     fn tick(&mut self, now: Duration) {
         self.scenarios.iter().for_each(|scenario| scenario.advance_backlog_cycle());
 
-        let Summary { plan, totals, timeline, .. } = &self.summary;
-        let warmup_ends = totals.from < plan.warmup && plan.warmup <= now;
-        let is_new_second = totals.to.as_secs() < now.as_secs();
-        // Double the interval between timeline points after every 500 points, so that a week-long run needs only about
-        // 5,000 points.
-        let period = 1 << (timeline.len() / 500);
+        let Summary { plan, totals, .. } = &self.summary;
+        let warmup_ends = totals.from < plan.warmup && now >= plan.warmup;
+        let is_new_second = now.as_secs() > totals.to.as_secs();
 
         if is_new_second || warmup_ends {
             self.scenarios.iter().for_each(|scenario| scenario.sample_gauges());
             self.collect_measurements(now);
-            if self.period.from.as_secs() + period <= now.as_secs() {
-                self.summary.timeline.push(
-                    std::mem::replace(&mut self.period, Measurements::starting_at(now))
-                        .to_timeline_point(),
-                );
-            }
-
+            self.add_timeline_point_if_due(now);
             self.outputs.publish(&self.summary);
-            let Summary { plan, totals, omb_series, .. } = &mut self.summary;
-            if let Some(series) = omb_series {
+
+            if let Some(series) = &mut self.summary.omb_series {
                 if warmup_ends {
                     *series = OmbSeries::starting_at(now);
                 }
@@ -328,22 +343,38 @@ impl Run<'_> {
             }
 
             if warmup_ends {
-                *totals = Measurements::starting_at(now);
-            } else if let Some(crossed) =
-                plan.thresholds.iter().find(|it| plan.warmup <= now && it.should_abort(totals))
-            {
-                let reason = format!(
-                    "stopping the run early: a threshold on {} with abortOnFail was crossed",
-                    crossed.name
-                );
-                if self.summary.early_ending.is_none() {
-                    self.summary.warnings.push(reason);
-                }
-                self.stop(RunOutcome::Crossed);
+                self.summary.totals = Measurements::starting_at(now);
+            } else if now >= self.summary.plan.warmup {
+                self.stop_if_threshold_crossed();
             }
         }
 
         self.report_progress(now);
+    }
+
+    fn add_timeline_point_if_due(&mut self, now: Duration) {
+        // Double the interval between timeline points after every 500 points, so that a week-long run needs only about
+        // 5,000 points.
+        let interval_seconds = 1 << (self.summary.timeline.len() / 500);
+        if now.as_secs() >= self.period.from.as_secs() + interval_seconds {
+            let period = std::mem::replace(&mut self.period, Measurements::starting_at(now));
+            self.summary.timeline.push(period.to_timeline_point());
+        }
+    }
+
+    fn stop_if_threshold_crossed(&mut self) {
+        let Summary { plan, totals, .. } = &self.summary;
+        let Some(crossed) = plan.thresholds.iter().find(|it| it.should_abort(totals)) else {
+            return;
+        };
+
+        if self.summary.early_ending.is_none() {
+            self.summary.warnings.push(format!(
+                "stopping the run early: a threshold on {} with abortOnFail was crossed",
+                crossed.name
+            ));
+        }
+        self.stop(RunOutcome::Crossed);
     }
 
     fn stop(&mut self, ending: RunOutcome) {
@@ -451,7 +482,7 @@ impl Run<'_> {
             let Some(mut meter) = self.scenarios.get(scenario).map(|it| it.meter.lock()) else {
                 continue;
             };
-            let key = (Metric::Checks, Some(check.name()));
+            let key = SeriesKey::tagged(Metric::Checks, check.name());
             meter.add_unsampled(key, 1.0, checked.saturating_sub(failed));
             meter.add_unsampled(key, 0.0, failed);
             meter.buffer_sample(Sample { key, time: end, value: f64::from(failed == 0), times: 1 });

@@ -156,8 +156,8 @@ impl Summary {
                 .totals
                 .series
                 .keys()
-                .filter(|(key, _)| metric == Metric::Errors && key.0 == metric)
-                .filter_map(|(key, _)| key.1)
+                .filter(|(key, _)| metric == Metric::Errors && key.metric == metric)
+                .filter_map(|(key, _)| key.tag_value)
             {
                 submetrics.insert(
                     format!("{}{{code:{code}}}", metric.name()),
@@ -201,29 +201,46 @@ impl Summary {
 
     /// Formats the summary like k6's end-of-test summary. `color` enables ANSI colors for the pass and fail marks.
     pub fn text(&self, color: bool) -> String {
-        let mark = |holds| match (holds, color) {
-            (true, false) => "✓",
-            (false, false) => "✗",
-            (true, true) => "\x1b[32m✓\x1b[0m",
-            (false, true) => "\x1b[31m✗\x1b[0m",
-        };
+        let marks = if color { COLORED_MARKS } else { PLAIN_MARKS };
 
-        let thresholds = self.threshold_results();
-        let mut text =
-            String::from(if self.failures().is_empty() { "" } else { "\n  █ FAILURES\n\n" });
-        text.extend(self.failures().iter().map(|it| format!("    {} {it}\n", mark(false))));
+        let mut text = self.format_failures(marks);
+        text += &self.format_thresholds(marks);
+        text += "\n  █ TOTAL RESULTS\n";
+        text += &self.format_checks(marks);
+        text + &self.format_metrics()
+    }
 
-        text += if thresholds.is_empty() { "" } else { "\n  █ THRESHOLDS\n" };
-        for group in thresholds.chunk_by(|one, next| one.name == next.name) {
-            text.extend(group.first().map(|it| format!("\n    {}\n", it.name)));
-            text.extend(
-                group
-                    .iter()
-                    .map(|it| format!("    {} '{}' {}\n", mark(it.holds), it.condition, it.actual)),
-            );
+    fn format_failures(&self, marks: Marks) -> String {
+        if self.failures().is_empty() {
+            return String::new();
         }
 
-        text += "\n  █ TOTAL RESULTS\n";
+        let mut text = String::from("\n  █ FAILURES\n\n");
+        for failure in self.failures() {
+            text += &format!("    {} {failure}\n", marks.failed);
+        }
+        text
+    }
+
+    fn format_thresholds(&self, marks: Marks) -> String {
+        let results = self.threshold_results();
+        if results.is_empty() {
+            return String::new();
+        }
+
+        let mut text = String::from("\n  █ THRESHOLDS\n");
+        for group in results.chunk_by(|one, next| one.name == next.name) {
+            let Some(first) = group.first() else { continue };
+            text += &format!("\n    {}\n", first.name);
+            for ConditionResult { holds, condition, actual, .. } in group {
+                text += &format!("    {} '{condition}' {actual}\n", marks.select(*holds));
+            }
+        }
+        text
+    }
+
+    fn format_checks(&self, marks: Marks) -> String {
+        let mut text = String::new();
         let checks = self.totals.total(Metric::Checks);
         if checks.count > 0 {
             let all = checks.count as f64;
@@ -241,113 +258,52 @@ impl Summary {
         }
 
         for (check, passed, failed) in self.checks() {
-            text += &format!("    {} {}\n", mark(failed == 0), check.name());
+            text += &format!("    {} {}\n", marks.select(failed == 0), check.name());
             if failed > 0 {
-                text += &format!(
-                    "      ↳  {}% — ✓ {passed} / ✗ {failed}\n",
-                    passed * 100 / (passed + failed)
-                );
+                let percent = passed * 100 / (passed + failed);
+                text += &format!("      ↳  {percent}% — ✓ {passed} / ✗ {failed}\n");
             }
-            text.extend(
-                self.examples
-                    .get(&check)
-                    .into_iter()
-                    .flatten()
-                    .map(|it| format!("         {it}\n")),
-            );
+            for example in self.examples.get(&check).into_iter().flatten() {
+                text += &format!("         {example}\n");
+            }
         }
-
-        text + &self.format_metrics()
+        text
     }
 
     fn format_metrics(&self) -> String {
-        let label = |row: &Row| {
-            row.name.split_once('{').map_or_else(
-                || row.name.clone(),
-                |(_, tags)| format!("  {{ {} }}", tags.trim_end_matches('}')),
-            )
-        };
-
-        let rows = self.rows();
-        let rows: Vec<_> = rows
-            .iter()
-            .filter(|row| row.metric != Metric::Checks)
-            .map(|row| (row.metric, label(row), self.format_cells(&row.values)))
-            .collect();
-        let dots =
-            rows.iter().map(|(_, label, _)| label.chars().count() + 3).max().unwrap_or_default();
+        let mut rows = Vec::new();
+        for row in self.rows().iter().filter(|row| row.metric != Metric::Checks) {
+            let label = match row.name.split_once('{') {
+                Some((_, tags)) => format!("  {{ {} }}", tags.trim_end_matches('}')),
+                None => row.name.clone(),
+            };
+            rows.push(TextRow { metric: row.metric, label, cells: self.format_cells(&row.values) });
+        }
+        let label_width =
+            rows.iter().map(|row| row.label.chars().count() + 3).max().unwrap_or_default();
 
         let mut text = String::new();
-        let mut last = "";
-        for (metric, label, cells) in &rows {
-            let section = match metric.kind() {
-                MetricKind::Data => "NETWORK",
-                _ if metric.name().starts_with("kafka") => "KAFKA",
-                _ => "EXECUTION",
-            };
-            if std::mem::replace(&mut last, section) != section {
+        let mut section = "";
+        for row in &rows {
+            if row.section() != section {
+                section = row.section();
                 text += &format!("\n    {section}\n");
             }
-
-            let aligned_rows = || {
-                rows.iter().filter(|(other, ..)| {
-                    (other.kind() == MetricKind::Trend) == (metric.kind() == MetricKind::Trend)
-                })
-            };
-            let width = |at: usize| {
-                aligned_rows()
-                    .filter_map(|(.., cells)| Some(cells.get(at)?.chars().count()))
-                    .max()
-                    .unwrap_or_default()
-            };
-            let cells: String = cells
-                .iter()
-                .enumerate()
-                .map(|(at, cell)| format!(" {cell:<0$}", width(at)))
-                .collect();
-            text += &format!("    {label:.<dots$}:{}\n", cells.trim_end());
+            text += &format!(
+                "    {:.<label_width$}:{}\n",
+                row.label,
+                row.align_cells(&rows).trim_end()
+            );
         }
-
         text
     }
 
     /// Formats the summary like k6's `--summary-export`. As in k6, a threshold is `true` if it failed.
     pub fn json(&self) -> Value {
         let thresholds = self.threshold_results();
-
-        let metric = |Row { name, values, .. }: Row| {
-            let trend_stats: &[Stat] =
-                if values.kind == MetricKind::Trend { &self.plan.trend_stats } else { &[] };
-            let stats = Stat::for_kind(values.kind).iter().chain(trend_stats);
-            let mut fields: Map<_, _> = stats
-                .map(|it| {
-                    (
-                        it.to_string(),
-                        json_number(values.stat(*it, self.totals.seconds()).unwrap_or_default()),
-                    )
-                })
-                .collect();
-
-            if values.kind == MetricKind::Rate
-                && let Some(rate) = fields.remove("rate")
-            {
-                let all = [
-                    ("passes", json_number(values.sum)),
-                    ("fails", json_number(values.count as f64 - values.sum)),
-                    ("value", rate),
-                ];
-                fields.extend(all.map(|(field, value)| (field.to_owned(), value)));
-            }
-
-            let threshold_results: Map<_, _> = thresholds
-                .iter()
-                .filter(|it| it.name == name)
-                .map(|it| (it.condition.to_owned(), json!(!it.holds)))
-                .collect();
-            if !threshold_results.is_empty() {
-                fields.insert("thresholds".to_owned(), threshold_results.into());
-            }
-            (name, Value::from(fields))
+        let metric = |row: Row| {
+            let fields = self.metric_json(&row, &thresholds);
+            (row.name, fields)
         };
 
         let check = |(check, passes, fails): (Check, u64, u64)| {
@@ -372,6 +328,87 @@ impl Summary {
             "failures": self.failure_reasons,
             "warnings": self.warnings,
         })
+    }
+
+    fn metric_json(&self, row: &Row, thresholds: &[ConditionResult<'_>]) -> Value {
+        let values = &row.values;
+        let trend_stats: &[Stat] =
+            if values.kind == MetricKind::Trend { &self.plan.trend_stats } else { &[] };
+
+        let mut fields = Map::new();
+        for stat in Stat::for_kind(values.kind).iter().chain(trend_stats) {
+            let value = values.stat(*stat, self.totals.seconds()).unwrap_or_default();
+            fields.insert(stat.to_string(), json_number(value));
+        }
+
+        if values.kind == MetricKind::Rate
+            && let Some(rate) = fields.remove("rate")
+        {
+            fields.insert("passes".to_owned(), json_number(values.sum));
+            fields.insert("fails".to_owned(), json_number(values.count as f64 - values.sum));
+            fields.insert("value".to_owned(), rate);
+        }
+
+        let mut conditions = Map::new();
+        for result in thresholds.iter().filter(|result| result.name == row.name) {
+            conditions.insert(result.condition.to_owned(), json!(!result.holds));
+        }
+        if !conditions.is_empty() {
+            fields.insert("thresholds".to_owned(), conditions.into());
+        }
+
+        fields.into()
+    }
+}
+
+/// The symbols in front of a threshold or a check.
+#[derive(Clone, Copy)]
+struct Marks {
+    passed: &'static str,
+    failed: &'static str,
+}
+
+const PLAIN_MARKS: Marks = Marks { passed: "✓", failed: "✗" };
+const COLORED_MARKS: Marks = Marks { passed: "\x1b[32m✓\x1b[0m", failed: "\x1b[31m✗\x1b[0m" };
+
+impl Marks {
+    fn select(self, has_passed: bool) -> &'static str {
+        if has_passed { self.passed } else { self.failed }
+    }
+}
+
+/// A metric's line in the text summary.
+struct TextRow {
+    metric: Metric,
+    label: String,
+    cells: Vec<String>,
+}
+
+impl TextRow {
+    fn section(&self) -> &'static str {
+        match self.metric.kind() {
+            MetricKind::Data => "NETWORK",
+            _ if self.metric.name().starts_with("kafka") => "KAFKA",
+            _ => "EXECUTION",
+        }
+    }
+
+    /// Trends are aligned with each other, and so are all other metrics.
+    fn align_cells(&self, rows: &[Self]) -> String {
+        let is_trend = |row: &Self| row.metric.kind() == MetricKind::Trend;
+
+        let mut text = String::new();
+        for (column, cell) in self.cells.iter().enumerate() {
+            let width = rows
+                .iter()
+                .filter(|row| is_trend(row) == is_trend(self))
+                .filter_map(|row| row.cells.get(column))
+                .map(|cell| cell.chars().count())
+                .max()
+                .unwrap_or_default();
+            text += &format!(" {cell:<width$}");
+        }
+        text
     }
 }
 

@@ -44,47 +44,46 @@ pub(crate) fn failures(
     let Progress { scheduled, failed, unfinished, dropped, .. } = *progress;
     let RecordCounts { undelivered, lagging_consumers, .. } = records;
     let hint = "; to tolerate some, set a threshold on";
-    let rules = [
-        (
-            failed > 0 && !allows_failures && !is_judged(Metric::Errors),
-            format!("{failed} of {scheduled} iterations failed{hint} iteration_failed"),
-        ),
-        (
-            unfinished > 0 && !allows_failures,
-            format!(
-                "{unfinished} of {scheduled} iterations did not finish within `gracefulStop`{hint} iteration_failed"
-            ),
-        ),
-        (
-            matches!(scenario.executor, Executor::Arrivals { .. })
-                && scheduled * DROPPED_PERCENT_MAX < dropped * 100
-                && !is_judged(Metric::Dropped),
-            format!(
-                "more than {DROPPED_PERCENT_MAX}% of the iterations were dropped, so the rate was not sustained{hint} dropped_iterations"
-            ),
-        ),
-        (
-            undelivered > 0 && !is_judged(Metric::Undelivered),
-            format!(
-                "the consumers did not receive {} within `gracefulStop`{hint} kafka_records_undelivered",
-                pluralize(undelivered, "acknowledged record")
-            ),
-        ),
-        (
-            lagging_consumers > 0 && !is_judged(Metric::Lag),
-            format!(
-                "{} did not reach the end of the log within `gracefulStop`",
-                pluralize(lagging_consumers, "consumer")
-            ),
-        ),
-    ];
 
-    let broken = rules.into_iter().filter(|(is_broken, _)| *is_broken).map(|(_, reason)| reason);
-    total_failure(scenario, progress, records)
-        .map(str::to_owned)
-        .into_iter()
-        .chain(broken)
-        .collect()
+    let mut reasons = Vec::new();
+    if let Some(reason) = total_failure(scenario, progress, records) {
+        reasons.push(reason.to_owned());
+    }
+
+    if failed > 0 && !allows_failures && !is_judged(Metric::Errors) {
+        reasons.push(format!("{failed} of {scheduled} iterations failed{hint} iteration_failed"));
+    }
+
+    if unfinished > 0 && !allows_failures {
+        reasons.push(format!(
+            "{unfinished} of {scheduled} iterations did not finish within `gracefulStop`{hint} iteration_failed"
+        ));
+    }
+
+    if matches!(scenario.executor, Executor::Arrivals { .. })
+        && dropped * 100 > scheduled * DROPPED_PERCENT_MAX
+        && !is_judged(Metric::Dropped)
+    {
+        reasons.push(format!(
+            "more than {DROPPED_PERCENT_MAX}% of the iterations were dropped, so the rate was not sustained{hint} dropped_iterations"
+        ));
+    }
+
+    if undelivered > 0 && !is_judged(Metric::Undelivered) {
+        reasons.push(format!(
+            "the consumers did not receive {} within `gracefulStop`{hint} kafka_records_undelivered",
+            pluralize(undelivered, "acknowledged record")
+        ));
+    }
+
+    if lagging_consumers > 0 && !is_judged(Metric::Lag) {
+        reasons.push(format!(
+            "{} did not reach the end of the log within `gracefulStop`",
+            pluralize(lagging_consumers, "consumer")
+        ));
+    }
+
+    reasons
 }
 
 /// Why the records that a share group has skipped fail the run, if they do.

@@ -12,7 +12,9 @@ use tokio::time::{sleep, timeout};
 
 use super::CLOSE_TIMEOUT;
 use crate::check::RecordStamp;
+use crate::deliveries::Deliveries;
 use crate::dispatch::ScenarioRunner;
+use crate::measurements::SeriesKey;
 use crate::metric::Metric;
 use crate::plan::{Action, BacklogPhase, ReaderSettings};
 use crate::topics::{POLL_INTERVAL, list_offsets};
@@ -124,7 +126,12 @@ impl Reader {
         );
         meter.increment_counter(Metric::DataReceived, now, stats.bytes - before.bytes);
         if !records.is_empty() {
-            meter.add((Metric::Fetch, None), now, millis(stats.fetch_time - before.fetch_time), 1);
+            meter.add(
+                SeriesKey::untagged(Metric::Fetch),
+                now,
+                millis(stats.fetch_time - before.fetch_time),
+                1,
+            );
         }
         Ok(records)
     }
@@ -201,13 +208,18 @@ impl Reader {
     }
 }
 
+struct StampedRecord<'a> {
+    stamp: RecordStamp,
+    record: &'a ConsumedRecord,
+}
+
 /// Updates the metrics, the journal and the deliveries for consumed records.
 pub(super) fn record_received<'a>(
     runner: &ScenarioRunner,
     records: impl ExactSizeIterator<Item = &'a ConsumedRecord>,
     subscription: Option<usize>,
 ) {
-    let ScenarioRunner { scenario, shared, settings, .. } = runner;
+    let ScenarioRunner { scenario, shared, .. } = runner;
     let now = runner.now();
     let count = records.len() as u64;
     let start = shared.clock.to_unix_time(Duration::ZERO);
@@ -215,51 +227,65 @@ pub(super) fn record_received<'a>(
     // Skip records sent before this run started. Always keep this run's own records: their send time is truncated to
     // microseconds, so it can appear to precede the start.
     let mut stamped: Vec<_> = records
-        .filter_map(|record| Some((RecordStamp::from_record(record)?, record)))
-        .filter(|(stamp, _)| stamp.run_id == shared.run_id || start <= stamp.due)
+        .filter_map(|record| {
+            Some(StampedRecord { stamp: RecordStamp::from_record(record)?, record })
+        })
+        .filter(|it| it.stamp.run_id == shared.run_id || it.stamp.due >= start)
         .collect();
 
     runner.records.lock().received += count;
     let mut meter = runner.meter.lock();
     meter.increment_counter(Metric::Received, now, count);
     if scenario.has_metric(Metric::EndToEnd) {
-        for chunk in stamped.chunk_by(|one, next| one.0.due == next.0.due) {
-            let Some((stamp, _)) = chunk.first() else { continue };
-            meter.record_latency(
-                Metric::EndToEnd,
-                now,
-                stamp.due.saturating_sub(start),
-                chunk.len() as u64,
-            );
+        for chunk in stamped.chunk_by(|one, next| one.stamp.due == next.stamp.due) {
+            let Some(first) = chunk.first() else { continue };
+            let due = first.stamp.due.saturating_sub(start);
+            meter.record_latency(Metric::EndToEnd, now, due, chunk.len() as u64);
         }
     }
     drop(meter);
 
-    stamped.retain(|(stamp, _)| stamp.run_id == shared.run_id && !stamp.is_copy);
-    if let Some((deliveries, subscription)) = runner.deliveries.as_ref().zip(subscription) {
-        let mut deliveries = deliveries.lock();
-        let is_next = |one: &RecordStamp, next: &RecordStamp| {
-            one.writer == next.writer && one.number.checked_add(1) == Some(next.number)
-        };
-        for chunk in stamped.chunk_by(|one, next| is_next(&one.0, &next.0)) {
-            let Some((stamp, _)) = chunk.first() else { continue };
-            let first = u64::from(stamp.number);
-            deliveries.record_received(
-                subscription,
-                stamp.writer,
-                first..first + chunk.len() as u64,
-            );
-        }
+    stamped.retain(|it| it.stamp.run_id == shared.run_id && !it.stamp.is_copy);
+    if let Some(deliveries) = &runner.deliveries
+        && let Some(subscription) = subscription
+    {
+        record_deliveries(&mut deliveries.lock(), subscription, &stamped);
+    }
+    if scenario.is_checked {
+        record_in_journal(runner, &stamped);
+    }
+}
+
+fn record_deliveries(
+    deliveries: &mut Deliveries,
+    subscription: usize,
+    records: &[StampedRecord<'_>],
+) {
+    let is_next = |one: &RecordStamp, next: &RecordStamp| {
+        one.writer == next.writer && one.number.checked_add(1) == Some(next.number)
+    };
+
+    for chunk in records.chunk_by(|one, next| is_next(&one.stamp, &next.stamp)) {
+        let Some(StampedRecord { stamp, .. }) = chunk.first() else { continue };
+        let first = u64::from(stamp.number);
+        deliveries.record_received(subscription, stamp.writer, first..first + chunk.len() as u64);
+    }
+}
+
+fn record_in_journal(runner: &ScenarioRunner, records: &[StampedRecord<'_>]) {
+    // Compute the checksums before taking the lock, which all scenarios share.
+    let changed: Vec<_> = records.iter().filter(|it| !it.stamp.matches(it.record)).collect();
+
+    let mut journal = runner.shared.journal.lock();
+    for record in changed {
+        journal.record_changed(record.stamp);
     }
 
-    if scenario.is_checked {
-        let changed: Vec<_> =
-            stamped.iter().filter(|(stamp, record)| !stamp.matches(record)).collect();
-        let mut journal = shared.journal.lock();
-        changed.into_iter().for_each(|(stamp, _)| journal.record_changed(*stamp));
-        // A share group's isolation level is a group config, which this client does not know.
-        if settings.consumer.read_committed && !matches!(scenario.action, Action::Share { .. }) {
-            stamped.iter().for_each(|(stamp, _)| journal.record_consumed(*stamp));
+    // A share group's isolation level is a group config, which this client does not know.
+    let is_share_group = matches!(runner.scenario.action, Action::Share { .. });
+    if runner.settings.consumer.read_committed && !is_share_group {
+        for record in records {
+            journal.record_consumed(record.stamp);
         }
     }
 }
@@ -297,19 +323,22 @@ pub(crate) async fn start_readers(
         }
     }
 
-    // Wait until every consumer has joined (`usize::MAX` means not yet) and all partitions are assigned, or until the
-    // setup timeout. If the load is split into segments, skip the partition count: other machines own some partitions.
-    let partitions: usize =
-        scenario.topics.iter().filter_map(|it| Some(shared.start_offsets.get(it)?.len())).sum();
-    let assigned = || {
-        assigned_counts
-            .iter()
-            .fold(0_usize, |sum, assigned| sum.saturating_add(assigned.load(Relaxed)))
+    let partitions: usize = scenario
+        .topics
+        .iter()
+        .filter_map(|topic| Some(shared.start_offsets.get(topic)?.len()))
+        .sum();
+    let is_ready = || {
+        let counts = assigned_counts.iter().map(|count| count.load(Relaxed));
+        let assigned = counts.fold(0, usize::saturating_add);
+        // `usize::MAX` means that a consumer has not joined yet. If the load is split into segments, other machines own
+        // some of the partitions.
+        assigned != usize::MAX
+            && (!shared.segment.is_full() || assigned == partitions * subscriptions)
     };
 
-    while assigned() == usize::MAX
-        || (shared.segment.is_full() && assigned() != partitions * subscriptions)
-    {
+    // The setup timeout bounds this wait.
+    while !is_ready() {
         sleep(POLL_INTERVAL / 5).await;
     }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_client::ClientError;
+use ottla_client::{ClientError, ConsumedRecord};
 use ottla_history::Outcome;
 
 use super::reader::Reader;
@@ -49,22 +49,9 @@ impl TransactionWorker {
         let mut result = match &mut self.reader {
             None => self.writer.send_generated_records(iteration).await,
             Some(reader) => {
-                let mut records = Vec::new();
-                while records.is_empty() {
-                    if reader.is_done().await? {
-                        return Ok(());
-                    }
-                    records = reader.poll().await?;
-                }
-
+                let Some(records) = next_records(reader).await? else { return Ok(()) };
                 iteration.due = self.runner.now();
-                match (self.writer.send_copies(iteration, &records).await, reader.group_consumer())
-                {
-                    (Ok(()), Some(member)) => {
-                        self.writer.producer.send_offsets(&member.position()).await
-                    }
-                    (copied, _) => copied,
-                }
+                copy_records(&mut self.writer, reader, iteration, &records).await
             }
         };
 
@@ -118,5 +105,30 @@ impl TransactionWorker {
         if let Some(reader) = self.reader {
             reader.close().await;
         }
+    }
+}
+
+/// Polls until there are records. Returns `None` if the reader is done.
+async fn next_records(reader: &mut Reader) -> Result<Option<Vec<ConsumedRecord>>, ClientError> {
+    while !reader.is_done().await? {
+        let records = reader.poll().await?;
+        if !records.is_empty() {
+            return Ok(Some(records));
+        }
+    }
+    Ok(None)
+}
+
+/// Adds copies of the records, and the reader's offsets, to the transaction.
+async fn copy_records(
+    writer: &mut Writer,
+    reader: &mut Reader,
+    iteration: Iteration,
+    records: &[ConsumedRecord],
+) -> Result<(), ClientError> {
+    writer.send_copies(iteration, records).await?;
+    match reader.group_consumer() {
+        Some(member) => writer.producer.send_offsets(&member.position()).await,
+        None => Ok(()),
     }
 }

@@ -13,9 +13,9 @@ use ottla_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::check::RecordStamp;
-use crate::dispatch::ScenarioRunner;
-use crate::measurements::Meter;
+use crate::check::{RecordPosition, RecordStamp};
+use crate::dispatch::{FinishedIteration, ScenarioRunner};
+use crate::measurements::{Meter, SeriesKey};
 use crate::metric::Metric;
 use crate::pacer::Iteration;
 use crate::payload::{KeySequence, RecordGenerator};
@@ -135,46 +135,55 @@ impl Writer {
 
     /// Sends the records of each incoming iteration without waiting for acknowledgements.
     pub(super) async fn run(mut self, mut inbox: UnboundedReceiver<Iteration>) {
-        let mut iterations = Vec::new();
-        while inbox.recv_many(&mut iterations, 256).await > 0 && !inbox.is_closed() {
-            iterations.reverse();
-            let send_all = async {
-                while let Some(iteration) = iterations.pop() {
-                    if let Err(error) = self.send_generated_records(iteration).await {
-                        self.tracker.runner.record_error(&error);
-                    }
-                }
-            };
-
-            // Abort the sends when the inbox closes. With a full buffer and no reachable broker, a send would otherwise
-            // keep blocking.
-            let inbox_closed = async {
-                while !inbox.is_closed() {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-            };
-            tokio::select! {
-                biased;
-                () = send_all => {}
-                () = inbox_closed => break,
-            }
-        }
+        let unsent = self.send_until_closed(&mut inbox).await;
 
         // The records of iterations that were still queued also have no response.
-        for iteration in iterations.into_iter().chain(std::iter::from_fn(|| inbox.try_recv().ok()))
-        {
-            self.begin_iteration(iteration, self.tracker.runner.scenario.records);
+        let records = self.tracker.runner.scenario.records;
+        for iteration in unsent {
+            self.begin_iteration(iteration, records);
+        }
+        while let Ok(iteration) = inbox.try_recv() {
+            self.begin_iteration(iteration, records);
         }
         self.tracker.abandon();
 
         if self.tracker.runner.settings.producer.acks == Acks::None {
-            let wait = async {
-                for topic in &self.topics {
-                    ottla_cli_support::wait_until_sent(&self.client, topic).await;
-                }
-            };
             // The consumers and the checks report an unresponsive cluster.
-            let _ = tokio::time::timeout(super::CLOSE_TIMEOUT, wait).await;
+            let _ = tokio::time::timeout(super::CLOSE_TIMEOUT, self.wait_until_sent()).await;
+        }
+    }
+
+    /// Returns the iterations that it has taken from the inbox, but not begun.
+    async fn send_until_closed(
+        &mut self,
+        inbox: &mut UnboundedReceiver<Iteration>,
+    ) -> Vec<Iteration> {
+        let mut iterations = Vec::new();
+        while inbox.recv_many(&mut iterations, 256).await > 0 && !inbox.is_closed() {
+            // Abort the sends when the inbox closes. With a full buffer and no reachable broker, a send would otherwise
+            // keep blocking.
+            tokio::select! {
+                biased;
+                () = self.send_iterations(&mut iterations) => {}
+                () = wait_until_closed(inbox) => break,
+            }
+        }
+        iterations
+    }
+
+    /// Sends the iterations in order. If it is cancelled, `iterations` holds those not begun, in reverse order.
+    async fn send_iterations(&mut self, iterations: &mut Vec<Iteration>) {
+        iterations.reverse();
+        while let Some(iteration) = iterations.pop() {
+            if let Err(error) = self.send_generated_records(iteration).await {
+                self.tracker.runner.record_error(&error);
+            }
+        }
+    }
+
+    async fn wait_until_sent(&self) {
+        for topic in &self.topics {
+            ottla_cli_support::wait_until_sent(&self.client, topic).await;
         }
     }
 
@@ -270,6 +279,12 @@ impl Writer {
     }
 }
 
+async fn wait_until_closed(inbox: &UnboundedReceiver<Iteration>) {
+    while !inbox.is_closed() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 impl ReceiptTracker {
     fn on_receipt(&self, receipt: &Receipt) {
         let runner = &self.runner;
@@ -286,10 +301,10 @@ impl ReceiptTracker {
 
         if runner.scenario.is_checked {
             let mut journal = runner.shared.journal.lock();
-            let position = (
-                journal.get_or_add_partition(&receipt.topic, receipt.partition),
-                receipt.result.clone().ok().flatten(),
-            );
+            let position = RecordPosition {
+                log: journal.get_or_add_partition(&receipt.topic, receipt.partition),
+                offset: receipt.result.clone().ok().flatten(),
+            };
             journal.record_batch_result(self.writer, &receipt.tags, position, outcome);
         }
 
@@ -329,7 +344,7 @@ impl ReceiptTracker {
             self.runner.records.lock().failed += entry.in_flight;
             let mut meter = self.runner.meter.lock();
             entry.record_latencies(&mut meter, now, entry.in_flight);
-            meter.add((Metric::ProduceFailed, None), now, 1.0, entry.in_flight);
+            meter.add(SeriesKey::untagged(Metric::ProduceFailed), now, 1.0, entry.in_flight);
         }
     }
 
@@ -347,9 +362,11 @@ impl ReceiptTracker {
         while let Some(first) = numbers.peek() {
             let at = pending.partition_point(|it| it.numbers.end <= *first);
             let Some(entry) = pending.get_mut(at) else { break };
-            let end = entry.numbers.end;
-            let count =
-                std::iter::from_fn(|| numbers.next_if(|number| *number < end)).count() as u64;
+
+            let mut count = 0;
+            while numbers.next_if(|number| *number < entry.numbers.end).is_some() {
+                count += 1;
+            }
             if result != ProduceResult::Rejected {
                 entry.record_latencies(&mut meter, now, count);
             }
@@ -358,13 +375,16 @@ impl ReceiptTracker {
             entry.in_flight -= count;
             entry.has_failed |= has_failed;
             if entry.in_flight == 0 {
-                ended.push((entry.iteration, entry.has_failed));
+                ended.push(FinishedIteration {
+                    iteration: entry.iteration,
+                    has_failed: entry.has_failed,
+                });
             }
         }
 
         while pending.pop_front_if(|it| it.in_flight == 0).is_some() {}
 
-        meter.add((Metric::ProduceFailed, None), now, f64::from(has_failed), total);
+        meter.add(SeriesKey::untagged(Metric::ProduceFailed), now, f64::from(has_failed), total);
         match result {
             ProduceResult::Acknowledged(bytes) if total > 0 => {
                 meter.increment_counter(Metric::Sent, now, total);
@@ -374,7 +394,8 @@ impl ReceiptTracker {
             }
             _ => runner.records.lock().failed += total,
         }
-        drop((pending, meter));
+        drop(pending);
+        drop(meter);
 
         if !self.is_transactional && !ended.is_empty() {
             runner.finish_iterations(&ended, now);

@@ -11,8 +11,13 @@ use super::RecordStamp;
 use crate::payload::KeySequence;
 use crate::range_set::RangeSet;
 
-/// Where a record is: an index into `Journal::logs` (not a Kafka partition number), and the offset if it is known.
-pub(crate) type RecordPosition = (PartitionIndex, Option<Offset>);
+/// Where a record is.
+#[derive(Clone, Copy)]
+pub(crate) struct RecordPosition {
+    /// An index into `Journal::logs`, not a Kafka partition number.
+    pub(crate) log: PartitionIndex,
+    pub(crate) offset: Option<Offset>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
@@ -92,7 +97,11 @@ impl RecordEntry {
         (self.offset != u64::MAX).then_some(Offset(self.offset))
     }
 
-    fn set_position(&mut self, (log, offset): RecordPosition) {
+    pub(super) fn position(&self) -> RecordPosition {
+        RecordPosition { log: self.log, offset: self.offset() }
+    }
+
+    fn set_position(&mut self, log: PartitionIndex, offset: Option<Offset>) {
         if let Some(offset) = offset {
             self.has_wrong_offset |=
                 self.offset().is_some_and(|previous| (self.log, previous) != (log, offset));
@@ -142,12 +151,13 @@ impl Journal {
         &mut self,
         writer: u32,
         numbers: &[u64],
-        (log, base): RecordPosition,
+        first: RecordPosition,
         outcome: Outcome,
     ) {
+        let RecordPosition { log, offset: base } = first;
         for (number, at) in numbers.iter().zip(0..) {
             let Some(entry) = self.entry(writer, *number) else { break };
-            entry.set_position((log, base.map(|base| base.plus(at))));
+            entry.set_position(log, base.map(|base| base.plus(at)));
             entry.outcome = outcome;
         }
         if let Some((log, base)) = self.logs.get_mut(log.0 as usize).zip(base) {
@@ -202,7 +212,7 @@ impl Journal {
             writer.duplicates.insert(stamp.number, (log, offset));
         } else {
             entry.observation = ReadStatus::ReadBack;
-            entry.set_position((log, Some(offset)));
+            entry.set_position(log, Some(offset));
         }
         entry.has_wrong_offset |= previous_end.is_some_and(|previous_end| offset < previous_end);
     }

@@ -45,11 +45,13 @@ pub(crate) async fn read_back(
     let mut is_intact = BTreeMap::new();
     for topic in checked().flat_map(|(_, it)| &it.topics).collect::<BTreeSet<_>>() {
         match reader.read_topic(&Arc::from(topic.as_str())).await {
-            Ok(intact) => drop(is_intact.insert(topic, intact)),
+            Ok(intact) => {
+                is_intact.insert(topic, intact);
+            }
             Err(error) => {
-                reader
-                    .partition_states(topic)
-                    .for_each(|log| log.verifiable_from = Offset(u64::MAX));
+                for log in reader.partition_states(topic) {
+                    log.verifiable_from = Offset(u64::MAX);
+                }
                 verdict.add_example(Check::Readable, || error.to_string());
                 // If the cluster is down, do not wait for the full timeout on every topic.
                 reader.stall_timeout = reader.stall_timeout.min(SETTLE_TIMEOUT);
@@ -65,17 +67,18 @@ pub(crate) async fn read_back(
         let can_count_copies = shared.segment.is_full()
             && scenario.topics.iter().all(|it| is_intact.get(it) == Some(&true));
         match admin.group_offsets(&shared.group_id(scenario)).await {
-            Ok(committed) if can_count_copies => reader.partition_states(source).for_each(|log| {
-                log.copied_by = Some((
-                    number,
-                    committed
-                        .get(&(source.clone(), log.index))
-                        .map_or(Offset::ZERO, |it| it.offset),
-                ));
-            }),
-            _ => verdict
-                .warnings
-                .push(format!("could not count the records copied by scenario {}", scenario.name)),
+            Ok(committed) if can_count_copies => {
+                for log in reader.partition_states(source) {
+                    let commit = committed.get(&(source.clone(), log.index));
+                    let offset = commit.map_or(Offset::ZERO, |commit| commit.offset);
+                    log.copied_by = Some((number, offset));
+                }
+            }
+            _ => {
+                let warning =
+                    format!("could not count the records copied by scenario {}", scenario.name);
+                verdict.warnings.push(warning);
+            }
         }
     }
 
@@ -90,30 +93,9 @@ impl TopicReader<'_> {
 
     /// Reads a topic into the journal. Returns false if retention or compaction may have removed this run's records.
     async fn read_topic(&mut self, topic: &Arc<str>) -> Result<bool, ClientError> {
-        // With acks=1, the last records become visible shortly after they are acknowledged.
-        let settle_deadline = Instant::now() + SETTLE_TIMEOUT;
-        let mut ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
-        while self.partition_states(topic).any(|log| ends.get(&log.index) < Some(&log.acked_end))
-            && Instant::now() < settle_deadline
-        {
-            sleep(POLL_INTERVAL).await;
-            ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
-        }
-
+        let ends = self.settled_end_offsets(topic).await?;
         let starts = self.shared.start_offsets.get(&**topic).cloned().unwrap_or_default();
-        let policy = self
-            .admin
-            .describe_configs(
-                &ConfigResource { kind: ResourceType::Topic, name: topic.to_string() },
-                Some(&["cleanup.policy"]),
-                false,
-            )
-            .await;
-        let is_compacted = policy
-            .iter()
-            .flatten()
-            .any(|config| config.value.as_ref().is_some_and(|value| value.contains("compact")));
-
+        let is_compacted = self.is_compacted(topic).await;
         for log in self.partition_states(topic) {
             log.last_offsets = is_compacted.then(HashMap::new);
         }
@@ -123,21 +105,45 @@ impl TopicReader<'_> {
         if is_compacted {
             // Records that another client has appended meanwhile were not read, but may have superseded ours.
             let new_ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
-            verifiable_from
-                .extend(ends.iter().filter(|(index, end)| Some(*end) < new_ends.get(index)));
+            for (index, end) in &ends {
+                if new_ends.get(index) > Some(end) {
+                    verifiable_from.insert(*index, *end);
+                }
+            }
         }
 
-        let start_has_advanced = |index, first: &Offset| starts.get(&index) < Some(first);
+        // Only an offset beyond the start of this run can hide any of its records.
+        verifiable_from.retain(|index, first| Some(&*first) > starts.get(index));
         for log in self.partition_states(topic) {
-            log.verifiable_from = verifiable_from
-                .get(&log.index)
-                .copied()
-                .filter(|it| start_has_advanced(log.index, it))
-                .unwrap_or_default();
+            log.verifiable_from = verifiable_from.get(&log.index).copied().unwrap_or_default();
         }
 
-        Ok(!is_compacted
-            && !verifiable_from.iter().any(|(index, first)| start_has_advanced(*index, first)))
+        Ok(!is_compacted && verifiable_from.is_empty())
+    }
+
+    /// With acks=1, the last records become visible shortly after they are acknowledged, so this waits for them.
+    async fn settled_end_offsets(&mut self, topic: &str) -> Result<Offsets, ClientError> {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        loop {
+            let ends = self.list_offsets(topic, OffsetSpec::Latest).await?;
+            let is_behind =
+                self.partition_states(topic).any(|log| ends.get(&log.index) < Some(&log.acked_end));
+            if !is_behind || Instant::now() >= deadline {
+                return Ok(ends);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns false if the topic's configs cannot be read.
+    async fn is_compacted(&self, topic: &str) -> bool {
+        let resource = ConfigResource { kind: ResourceType::Topic, name: topic.to_owned() };
+        let configs =
+            self.admin.describe_configs(&resource, Some(&["cleanup.policy"]), false).await;
+        configs
+            .iter()
+            .flatten()
+            .any(|config| config.value.as_ref().is_some_and(|value| value.contains("compact")))
     }
 
     fn record_read(&mut self, log: PartitionIndex, record: &ConsumedRecord) {
@@ -182,28 +188,26 @@ impl TopicReader<'_> {
         options.read_committed = true;
         options.reset = Some(OffsetSpec::Earliest);
         let mut consumer = Consumer::new(self.admin.client().clone(), options);
-        ends.keys().for_each(|index| {
-            consumer.assign(topic, *index, starts.get(index).copied().unwrap_or_default())
-        });
+        for index in ends.keys() {
+            consumer.assign(topic, *index, starts.get(index).copied().unwrap_or_default());
+        }
 
         let sent = self.journal.writers.iter().map(|it| it.entries.len() as u64).sum();
         let mut deadline = Instant::now() + self.stall_timeout;
         let mut furthest = 0;
 
-        while consumer.positions().filter(|(_, index, next)| ends.get(index) <= Some(next)).count()
-            < ends.len()
-        {
+        while !has_reached_ends(&consumer, ends) {
             let records = match consumer.poll(POLL_INTERVAL).await {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => continue,
                 polled => polled?,
             };
 
             for batch in records.chunk_by(|one, next| one.partition == next.partition) {
-                let log = self.journal.get_or_add_partition(
-                    topic,
-                    batch.first().map(|it| it.partition).unwrap_or_default(),
-                );
-                batch.iter().for_each(|record| self.record_read(log, record));
+                let Some(first) = batch.first() else { continue };
+                let log = self.journal.get_or_add_partition(topic, first.partition);
+                for record in batch {
+                    self.record_read(log, record);
+                }
             }
             (self.progress)(self.read, sent);
 
@@ -211,21 +215,31 @@ impl TopicReader<'_> {
                 .positions()
                 .map(|(_, index, next)| ends.get(&index).map_or(0, |end| end.0.min(next.0)))
                 .sum();
-            if furthest < reached {
+            if reached > furthest {
                 deadline = Instant::now() + self.stall_timeout;
                 furthest = reached;
             } else if deadline < Instant::now() {
-                let reason = consumer
-                    .fetch_stall()
-                    .map_or_else(|| "a transaction may be open".to_owned(), |it| it.to_string());
-                return Err(ClientError::TimedOut {
-                    what: format!("reading topic {topic} to its end ({reason})"),
-                    last: None,
-                });
+                return Err(stall_error(&consumer, topic));
             }
         }
 
         Ok(())
+    }
+}
+
+fn has_reached_ends(consumer: &Consumer, ends: &Offsets) -> bool {
+    let finished = consumer.positions().filter(|(_, index, next)| Some(next) >= ends.get(index));
+    finished.count() >= ends.len()
+}
+
+fn stall_error(consumer: &Consumer, topic: &str) -> ClientError {
+    let reason = match consumer.fetch_stall() {
+        Some(stall) => stall.to_string(),
+        None => "a transaction may be open".to_owned(),
+    };
+    ClientError::TimedOut {
+        what: format!("reading topic {topic} to its end ({reason})"),
+        last: None,
     }
 }
 

@@ -41,6 +41,91 @@ impl CheckResults {
     }
 }
 
+#[derive(Clone, Copy)]
+struct NumberedEntry<'a> {
+    /// The record's number among those of its writer.
+    number: u32,
+    entry: &'a RecordEntry,
+}
+
+/// A chunk of a writer's records, as input for the `history` crate.
+struct ChunkHistory {
+    operations: [Operation; 4],
+    /// The number of records that must be in the log.
+    expected: usize,
+    /// The number of records that were found.
+    read_back: usize,
+}
+
+impl ChunkHistory {
+    /// `last_reads` holds each partition's last record from earlier chunks, so that ordering is also checked across
+    /// chunks.
+    fn new(
+        writer: &WriterState,
+        chunk: &[NumberedEntry<'_>],
+        last_reads: &mut BTreeMap<PartitionIndex, Read>,
+    ) -> Self {
+        let to_sent = |read: &Read| Sent {
+            partition: read.partition,
+            value: read.value,
+            offset: Some(read.offset),
+        };
+
+        let mut reads: Vec<Read> = last_reads.values().copied().collect();
+        let mut acked = Vec::from_iter(reads.iter().map(to_sent));
+        let mut failed = Vec::new();
+        let mut unknown = Vec::new();
+        let carried = acked.len();
+        let mut read_back = 0;
+
+        for &NumberedEntry { number, entry } in chunk {
+            let read = Read {
+                partition: entry.log,
+                offset: entry.offset().unwrap_or(Offset::ZERO),
+                value: Value(number.into()),
+            };
+            let sent = to_sent(&read);
+
+            match (entry.outcome, entry.observation) {
+                (Outcome::Failed, _) => failed.push(sent),
+                (Outcome::Unknown, ReadStatus::None | ReadStatus::ReadBack) => unknown.push(sent),
+                (Outcome::Acked, ReadStatus::ReadBack) => {
+                    acked.push(sent);
+                    last_reads.insert(entry.log, read);
+                }
+                // The record was acknowledged or consumed, so it must be in the log, but it was not read back. Omit its
+                // offset, which may now belong to another record.
+                _ => acked.push(Sent { offset: None, ..sent }),
+            }
+
+            let is_aborted_read =
+                entry.outcome == Outcome::Failed && entry.observation == ReadStatus::Consumed;
+            if entry.observation == ReadStatus::ReadBack || is_aborted_read {
+                read_back += 1;
+                reads.push(read);
+                if let Some(&(partition, offset)) = writer.duplicates.get(&number) {
+                    reads.push(Read { partition, offset, ..read });
+                }
+            }
+        }
+
+        let expected = acked.len() - carried;
+        let kinds = [
+            OperationKind::Send(acked, Outcome::Acked),
+            OperationKind::Send(failed, Outcome::Failed),
+            OperationKind::Send(unknown, Outcome::Unknown),
+            OperationKind::Poll(reads),
+        ];
+        let operations = kinds.map(|kind| Operation {
+            client: ClientId(0),
+            begun: MonoTime::ZERO,
+            ended: MonoTime::ZERO,
+            deed: kind,
+        });
+        Self { operations, expected, read_back }
+    }
+}
+
 impl Journal {
     pub(super) fn verify(&self, verdict: &mut CheckResults) {
         let mut skipped = 0;
@@ -50,13 +135,19 @@ impl Journal {
                 let mut checked: Vec<_> = (first..)
                     .zip(chunk)
                     .filter(|(_, entry)| !self.is_unverifiable(entry))
+                    .map(|(number, entry)| NumberedEntry { number, entry })
                     .collect();
                 skipped += chunk.len() - checked.len();
-                checked.retain(|(number, entry)| !self.is_superseded(writer, *number, entry));
-                self.verify_chunk(writer, &checked, &mut last_reads, verdict);
+                checked.retain(|record| !self.is_superseded(writer, record.number, record.entry));
+
+                let history = ChunkHistory::new(writer, &checked, &mut last_reads);
+                self.verify_history(writer, &history, verdict);
+                verdict.add_counts(writer.scenario, Check::Offsets, history.read_back, 0);
+                self.verify_offsets(writer, &checked, verdict);
             }
             self.verify_unchanged(writer, verdict);
-            self.verify_exactly_once(writer, verdict);
+            self.verify_transactions(writer, verdict);
+            self.verify_copies(writer, verdict);
         }
 
         if skipped > 0 {
@@ -92,7 +183,7 @@ impl Journal {
                 let problem =
                     "was read or copied with another key, value or timestamp than was sent";
                 verdict.add_example(Check::Unchanged, || {
-                    self.describe_failure((entry.log, entry.offset()), problem)
+                    self.describe_failure(entry.position(), problem)
                 });
             }
             if is_changed || entry.observation != ReadStatus::None {
@@ -106,88 +197,15 @@ impl Journal {
         entry.observation != ReadStatus::ReadBack && Some(entry.offset().unwrap_or_default()) < from
     }
 
-    /// Verifies one chunk of a writer's records. `last_reads` holds each partition's last record from earlier chunks,
-    /// so that ordering is also checked across chunks.
-    fn verify_chunk(
+    fn verify_history(
         &self,
         writer: &WriterState,
-        chunk: &[(u32, &RecordEntry)],
-        last_reads: &mut BTreeMap<PartitionIndex, Read>,
+        history: &ChunkHistory,
         verdict: &mut CheckResults,
     ) {
-        let mut reads: Vec<Read> = last_reads.values().copied().collect();
-        let sent = |read: &Read| Sent {
-            partition: read.partition,
-            value: read.value,
-            offset: Some(read.offset),
-        };
-        let mut acked = Vec::from_iter(reads.iter().map(sent));
-        let mut failed = Vec::new();
-        let mut unknown = Vec::new();
-        let carried = acked.len();
-        let mut read_back = 0;
+        let report = ottla_history::check(&history.operations);
+        let ChunkHistory { expected, read_back, .. } = *history;
 
-        for (number, entry) in chunk {
-            let read = Read {
-                partition: entry.log,
-                offset: entry.offset().unwrap_or(Offset::ZERO),
-                value: Value((*number).into()),
-            };
-            match (entry.outcome, entry.observation) {
-                (Outcome::Failed, _) => failed.push(sent(&read)),
-                (Outcome::Unknown, ReadStatus::None | ReadStatus::ReadBack) => {
-                    unknown.push(sent(&read))
-                }
-                (Outcome::Acked, ReadStatus::ReadBack) => {
-                    acked.push(sent(&read));
-                    last_reads.insert(entry.log, read);
-                }
-                // The record was acknowledged or consumed, so it must be in the log, but it was not read back. Omit its
-                // offset, which may now belong to another record.
-                _ => acked.push(Sent { offset: None, ..sent(&read) }),
-            }
-
-            if entry.observation == ReadStatus::ReadBack
-                || (entry.outcome, entry.observation) == (Outcome::Failed, ReadStatus::Consumed)
-            {
-                read_back += 1;
-                reads.push(read);
-                reads.extend(writer.duplicates.get(number).map(|&(partition, offset)| Read {
-                    partition,
-                    offset,
-                    ..read
-                }));
-            }
-        }
-
-        let expected = acked.len() - carried;
-        let operations = [
-            OperationKind::Send(acked, Outcome::Acked),
-            OperationKind::Send(failed, Outcome::Failed),
-            OperationKind::Send(unknown, Outcome::Unknown),
-            OperationKind::Poll(reads),
-        ];
-
-        let report = ottla_history::check(&operations.map(|deed| Operation {
-            client: ClientId(0),
-            begun: MonoTime::ZERO,
-            ended: MonoTime::ZERO,
-            deed,
-        }));
-        self.add_chunk_results(writer, chunk, &report, expected, read_back, verdict);
-    }
-
-    /// Adds a chunk's results to the verdict. `expected` is the number of records that must be in the log, and
-    /// `read_back` the number found.
-    fn add_chunk_results(
-        &self,
-        writer: &WriterState,
-        chunk: &[(u32, &RecordEntry)],
-        report: &ottla_history::Report,
-        expected: usize,
-        read_back: usize,
-        verdict: &mut CheckResults,
-    ) {
         for (check, checked, anomaly, problem) in [
             (
                 Check::NoLoss,
@@ -212,36 +230,30 @@ impl Journal {
             verdict.add_counts(writer.scenario, check, checked, report.count(anomaly));
             for found in report.examples().iter().filter(|found| found.anomaly == anomaly) {
                 let acked_offset = || writer.entries.get(found.value?.0 as usize)?.offset();
-                verdict.add_example(check, || {
-                    self.describe_failure(
-                        (found.partition, found.offset.or_else(acked_offset)),
-                        problem,
-                    )
-                });
+                let offset = found.offset.or_else(acked_offset);
+                let position = RecordPosition { log: found.partition, offset };
+                verdict.add_example(check, || self.describe_failure(position, problem));
             }
         }
+    }
 
-        verdict.add_counts(writer.scenario, Check::Offsets, read_back, 0);
-        for (_, entry) in chunk.iter().filter(|(_, entry)| entry.has_wrong_offset) {
+    fn verify_offsets(
+        &self,
+        writer: &WriterState,
+        chunk: &[NumberedEntry<'_>],
+        verdict: &mut CheckResults,
+    ) {
+        let problem = "was acknowledged with another offset, or read after a higher offset";
+        for record in chunk.iter().filter(|record| record.entry.has_wrong_offset) {
             verdict.add_counts(writer.scenario, Check::Offsets, 0, 1);
-            let problem = "was acknowledged with another offset, or read after a higher offset";
             verdict.add_example(Check::Offsets, || {
-                self.describe_failure((entry.log, entry.offset()), problem)
+                self.describe_failure(record.entry.position(), problem)
             });
         }
     }
 
-    fn verify_exactly_once(&self, writer: &WriterState, verdict: &mut CheckResults) {
-        let mut record_result =
-            |scenario, entry: &RecordEntry, passed: bool, problem: &dyn Fn() -> String| {
-                verdict.add_counts(scenario, Check::ExactlyOnce, 1, u64::from(!passed));
-                if !passed {
-                    verdict.add_example(Check::ExactlyOnce, || {
-                        self.describe_failure((entry.log, entry.offset()), &problem())
-                    });
-                }
-            };
-
+    /// Checks that each transaction is either fully visible or absent.
+    fn verify_transactions(&self, writer: &WriterState, verdict: &mut CheckResults) {
         for numbers in &writer.transactions {
             let entries = writer.entries.get(numbers.clone()).unwrap_or_default();
             let Some(first) = entries.first() else { continue };
@@ -256,36 +268,52 @@ impl Journal {
             let is_complete =
                 once == entries.len() && twice == 0 && first.outcome != Outcome::Failed;
             let is_absent = once == 0 && first.outcome != Outcome::Acked;
-            let problem = || {
-                format!(
-                    "starts a transaction of {} records, of which {} are visible",
-                    entries.len(),
-                    once + twice
-                )
-            };
-            record_result(writer.scenario, first, is_complete || is_absent, &problem);
-        }
 
-        let numbered = (0..).zip(&writer.entries);
-        for (_, entry) in numbered.filter(|(number, it)| !self.may_be_missing(writer, *number, it))
-        {
-            let Some((scenario, end)) =
-                self.logs.get(entry.log.0 as usize).and_then(|log| log.copied_by)
-            else {
-                continue;
-            };
-
-            let expected =
-                u8::from(entry.observation == ReadStatus::ReadBack && entry.offset() < Some(end));
-            if expected.max(entry.copies) > 0 {
-                record_result(scenario, entry, entry.copies == expected, &|| {
-                    format!("was copied {} times instead of {expected}", entry.copies)
+            let has_failed = !is_complete && !is_absent;
+            verdict.add_counts(writer.scenario, Check::ExactlyOnce, 1, has_failed.into());
+            if has_failed {
+                verdict.add_example(Check::ExactlyOnce, || {
+                    let problem = format!(
+                        "starts a transaction of {} records, of which {} are visible",
+                        entries.len(),
+                        once + twice
+                    );
+                    self.describe_failure(first.position(), &problem)
                 });
             }
         }
     }
 
-    fn describe_failure(&self, (log, offset): RecordPosition, problem: &str) -> String {
+    /// Checks that a `txn` scenario has copied each record below its committed offset once, and no other record.
+    fn verify_copies(&self, writer: &WriterState, verdict: &mut CheckResults) {
+        for (number, entry) in (0..).zip(&writer.entries) {
+            if self.may_be_missing(writer, number, entry) {
+                continue;
+            }
+            let copied_by = self.logs.get(entry.log.0 as usize).and_then(|log| log.copied_by);
+            let Some((scenario, committed)) = copied_by else { continue };
+
+            let is_due =
+                entry.observation == ReadStatus::ReadBack && entry.offset() < Some(committed);
+            let expected = u8::from(is_due);
+            if expected == 0 && entry.copies == 0 {
+                continue;
+            }
+
+            let has_failed = entry.copies != expected;
+            verdict.add_counts(scenario, Check::ExactlyOnce, 1, has_failed.into());
+            if has_failed {
+                verdict.add_example(Check::ExactlyOnce, || {
+                    let problem =
+                        format!("was copied {} times instead of {expected}", entry.copies);
+                    self.describe_failure(entry.position(), &problem)
+                });
+            }
+        }
+    }
+
+    fn describe_failure(&self, position: RecordPosition, problem: &str) -> String {
+        let RecordPosition { log, offset } = position;
         let name = self
             .logs
             .get(log.0 as usize)
@@ -338,7 +366,7 @@ mod tests {
         journal.record_batch_result(
             0,
             &Vec::from_iter(0..records),
-            (LOG, Some(Offset::ZERO)),
+            RecordPosition { log: LOG, offset: Some(Offset::ZERO) },
             Outcome::Acked,
         );
         read.iter()

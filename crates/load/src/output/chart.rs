@@ -4,16 +4,35 @@ use super::html::escape_html;
 
 pub(super) struct Chart {
     pub(super) title: String,
-    /// Each data point's x position (from 0 to `width`) and tooltip label.
-    pub(super) positions: Vec<(f64, String)>,
+    /// The x position and tooltip label of each data point.
+    pub(super) positions: Vec<Mark>,
+    /// The x position of the right edge. The left edge is at 0.
     pub(super) width: f64,
-    pub(super) ticks: Vec<(f64, String)>,
-    /// Shaded x ranges, each with a label.
-    pub(super) spans: Vec<(f64, f64, String)>,
-    pub(super) lines: Vec<(String, Vec<Option<f64>>)>,
+    pub(super) ticks: Vec<Mark>,
+    pub(super) spans: Vec<Span>,
+    pub(super) lines: Vec<Line>,
     pub(super) limits: Vec<Limit>,
     pub(super) format_value: fn(f64) -> String,
     pub(super) is_logarithmic: bool,
+}
+
+/// A labeled position on the x axis.
+pub(super) struct Mark {
+    pub(super) x: f64,
+    pub(super) label: String,
+}
+
+/// A shaded range of the x axis.
+pub(super) struct Span {
+    pub(super) from: f64,
+    pub(super) to: f64,
+    pub(super) label: String,
+}
+
+pub(super) struct Line {
+    pub(super) name: String,
+    /// One value for each of [`Chart::positions`].
+    pub(super) values: Vec<Option<f64>>,
 }
 
 /// A threshold, drawn as a horizontal line.
@@ -21,6 +40,20 @@ pub(super) struct Limit {
     pub(super) value: f64,
     pub(super) label: String,
     pub(super) is_crossed: bool,
+}
+
+/// Converts values to vertical positions.
+struct YAxis {
+    is_logarithmic: bool,
+    /// The values at the bottom and at the top of the plot.
+    low: f64,
+    high: f64,
+}
+
+/// A position in the plot, in percent of its width and height.
+struct Point {
+    left: f64,
+    top: f64,
 }
 
 /// The tick interval: 1, 2 or 5 times a power of ten, so that about four intervals cover the range.
@@ -36,80 +69,119 @@ pub(super) fn tick_interval(range: f64) -> f64 {
 impl Chart {
     /// Renders the chart. Returns an empty string if no value is above zero.
     pub(super) fn render_html(mut self) -> String {
-        self.lines.retain(|(_, values)| values.iter().flatten().any(|value| *value > 0.0));
+        self.lines.retain(|line| line.values.iter().flatten().any(|value| *value > 0.0));
         if self.lines.is_empty() {
             return String::new();
         }
 
         let grid_lines = self.grid_lines();
-        let scale = |value: f64| if self.is_logarithmic { value.max(1e-3).log10() } else { value };
-        let [low, high] = [grid_lines.first(), grid_lines.last()]
-            .map(|level| scale(level.copied().unwrap_or_default()));
-        let y = |value| 100.0 - 100.0 * (scale(value) - low) / (high - low);
-        let x = |position: f64| (100.0 * position / self.width).min(100.0);
+        let y_axis = YAxis {
+            is_logarithmic: self.is_logarithmic,
+            low: grid_lines.first().copied().unwrap_or_default(),
+            high: grid_lines.last().copied().unwrap_or_default(),
+        };
 
-        let mut html = format!("<figure><figcaption><h3>{}</h3>", self.title);
-        html.extend(
-            self.lines
-                .iter()
-                .zip(0..)
-                .map(|((name, _), at)| format!("<span class='key c{at}'>{name}</span>")),
-        );
-        html += "</figcaption><div class=plot>";
+        let mut html = String::from("<figure>");
+        html += &self.render_caption();
 
-        for (from, to, name) in &self.spans {
-            html += &format!(
-                "<div class=span style='left:{:.2}%;width:{:.2}%'>{}</div>",
-                x(*from),
-                x(*to) - x(*from),
-                escape_html(name)
-            );
+        html += "<div class=plot>";
+        html += &self.render_spans();
+        html += &self.render_axes(&grid_lines, &y_axis);
+        for limit in &self.limits {
+            html += &limit.render_html(y_axis.top_percent(limit.value));
         }
-        html.extend(grid_lines.iter().map(|it| {
-            format!(
-                "<div class=level style='top:{:.2}%'><span>{}</span></div>",
-                y(*it),
-                (self.format_value)(*it)
-            )
-        }));
-        html.extend(self.ticks.iter().map(|(position, name)| {
-            format!("<span class=tick style='left:{:.2}%'>{name}</span>", x(*position))
-        }));
-        html.extend(self.limits.iter().map(|it| it.render_html(y(it.value))));
 
         html += &format!(
             "<svg viewBox='0 0 100 100' preserveAspectRatio=none role=img aria-label='{}'>",
             self.title
         );
+        html += &self.render_lines(&y_axis);
+        html += &self.render_tooltips();
+        html + "</svg></div></figure>\n"
+    }
 
-        // The maximum goes below the other lines, which it would hide wherever they are equal.
-        let mut lines: Vec<_> = self.lines.iter().zip(0..).collect();
-        lines.sort_by_key(|((name, _), _)| name != "max");
-        for ((name, values), at) in lines {
-            let class = if name == "max" { " max" } else { "" };
-            let points = self.positions.iter().zip(values);
-            let points = points.map(|((position, _), value)| Some((x(*position), y((*value)?))));
-            html += &render_line(&format!("c{at}{class}"), &Vec::from_iter(points));
+    fn render_caption(&self) -> String {
+        let mut html = format!("<figcaption><h3>{}</h3>", self.title);
+        for (color, line) in self.lines.iter().enumerate() {
+            html += &format!("<span class='key c{color}'>{}</span>", line.name);
+        }
+        html + "</figcaption>"
+    }
+
+    fn render_spans(&self) -> String {
+        let mut html = String::new();
+        for span in &self.spans {
+            let left = self.left_percent(span.from);
+            let width = self.left_percent(span.to) - left;
+            let label = escape_html(&span.label);
+            html +=
+                &format!("<div class=span style='left:{left:.2}%;width:{width:.2}%'>{label}</div>");
+        }
+        html
+    }
+
+    fn render_axes(&self, grid_lines: &[f64], y_axis: &YAxis) -> String {
+        let mut html = String::new();
+        for value in grid_lines {
+            let top = y_axis.top_percent(*value);
+            let label = (self.format_value)(*value);
+            html += &format!("<div class=level style='top:{top:.2}%'><span>{label}</span></div>");
         }
 
+        for tick in &self.ticks {
+            let left = self.left_percent(tick.x);
+            html += &format!("<span class=tick style='left:{left:.2}%'>{}</span>", tick.label);
+        }
+        html
+    }
+
+    fn render_lines(&self, y_axis: &YAxis) -> String {
+        // The maximum goes below the other lines, which it would hide wherever they are equal.
+        let mut lines: Vec<_> = self.lines.iter().enumerate().collect();
+        lines.sort_by_key(|(_, line)| line.name != "max");
+
+        let mut svg = String::new();
+        for (color, line) in lines {
+            let mut points = Vec::new();
+            for (position, value) in self.positions.iter().zip(&line.values) {
+                let left = self.left_percent(position.x);
+                points.push(value.map(|value| Point { left, top: y_axis.top_percent(value) }));
+            }
+
+            let max_class = if line.name == "max" { " max" } else { "" };
+            svg += &render_line(&format!("c{color}{max_class}"), &points);
+        }
+        svg
+    }
+
+    /// One column around each position, whose tooltip lists the values of all lines.
+    fn render_tooltips(&self) -> String {
         let width = 100.0 / self.positions.len() as f64;
-        for (at, (position, name)) in self.positions.iter().enumerate() {
-            let values = self.lines.iter().filter_map(|(line, values)| {
-                Some(format!("\n{line}: {}", (self.format_value)((*values.get(at)?)?)))
-            });
-            let left = (x(*position) - width / 2.0).clamp(0.0, 100.0 - width);
-            let values = values.collect::<String>();
-            html += &format!(
-                "<rect x={left:.2} width={width:.2} height=100><title>{name}{values}</title></rect>"
+
+        let mut svg = String::new();
+        for (index, position) in self.positions.iter().enumerate() {
+            let mut tooltip = position.label.clone();
+            for line in &self.lines {
+                if let Some(Some(value)) = line.values.get(index) {
+                    tooltip += &format!("\n{}: {}", line.name, (self.format_value)(*value));
+                }
+            }
+
+            let left = (self.left_percent(position.x) - width / 2.0).clamp(0.0, 100.0 - width);
+            svg += &format!(
+                "<rect x={left:.2} width={width:.2} height=100><title>{tooltip}</title></rect>"
             );
         }
+        svg
+    }
 
-        html + "</svg></div></figure>\n"
+    fn left_percent(&self, x: f64) -> f64 {
+        (100.0 * x / self.width).min(100.0)
     }
 
     /// The values of the horizontal grid lines, ascending; at least two.
     fn grid_lines(&self) -> Vec<f64> {
-        let lines = || self.lines.iter().flat_map(|(_, values)| values.iter().flatten().copied());
+        let lines = || self.lines.iter().flat_map(|line| line.values.iter().flatten().copied());
         let values = || lines().chain(self.limits.iter().map(|it| it.value));
         let max_value = values().fold(1e-3, f64::max);
         if !self.is_logarithmic {
@@ -124,6 +196,14 @@ impl Chart {
     }
 }
 
+impl YAxis {
+    fn top_percent(&self, value: f64) -> f64 {
+        let scale = |value: f64| if self.is_logarithmic { value.max(1e-3).log10() } else { value };
+        let low = scale(self.low);
+        100.0 - 100.0 * (scale(value) - low) / (scale(self.high) - low)
+    }
+}
+
 impl Limit {
     fn render_html(&self, top: f64) -> String {
         let (class, mark) = if self.is_crossed { ("bad", "✗") } else { ("good", "✓") };
@@ -135,11 +215,12 @@ impl Limit {
 }
 
 /// SVG paths through the points, with a gap for each missing one and a dot for each isolated one.
-fn render_line(class: &str, points: &[Option<(f64, f64)>]) -> String {
+fn render_line(class: &str, points: &[Option<Point>]) -> String {
     let mut lines = String::new();
     let mut dots = String::new();
     for run in points.split(Option::is_none) {
-        let run: Vec<_> = run.iter().flatten().map(|(x, y)| format!("{x:.2} {y:.2}")).collect();
+        let run: Vec<_> =
+            run.iter().flatten().map(|Point { left, top }| format!("{left:.2} {top:.2}")).collect();
         match &run[..] {
             [] => {}
             [only] => dots += &format!("M{only}h0"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::chart::{Chart, Limit, tick_interval};
+use super::chart::{Chart, Limit, Line, Mark, Span, tick_interval};
 use super::format_date;
 use crate::aggregate::Stat;
 use crate::dispatch::Progress;
@@ -92,32 +92,35 @@ fn summary_tiles(summary: &Summary) -> String {
         }
     }
 
-    let first = LATENCIES
-        .iter()
-        .map(|(metric, name)| (totals.total(*metric), *metric, name))
-        .find(|(values, ..)| values.count > 0);
-    if let Some((values, metric, name)) = first {
-        let [p99, median, max_latency] = [Stat::Percentile(99.0), Stat::Med, Stat::Max]
-            .map(|stat| summary.format_cell(&values, stat));
-        let is_crossed = limits(summary, metric).iter().any(|it| it.is_crossed);
-        html += &tile(
-            &format!("{name}, p99"),
-            &p99,
-            &format!("median {median} · max {max_latency}"),
-            is_crossed,
-        );
-    }
+    html + &latency_tile(summary) + &failures_tile(summary)
+}
 
-    let [errors, failed, undelivered] =
-        [Metric::Errors, Metric::ProduceFailed, Metric::Undelivered].map(|it| totals.total(it).sum);
+/// Shows the first of [`LATENCIES`] that has values. Returns an empty string if none has.
+fn latency_tile(summary: &Summary) -> String {
+    for (metric, name) in LATENCIES {
+        let values = summary.totals.total(metric);
+        if values.count == 0 {
+            continue;
+        }
+
+        let p99 = summary.format_cell(&values, Stat::Percentile(99.0));
+        let median = summary.format_cell(&values, Stat::Med);
+        let max = summary.format_cell(&values, Stat::Max);
+        let note = format!("median {median} · max {max}");
+        let is_crossed = limits(summary, metric).iter().any(|limit| limit.is_crossed);
+        return tile(&format!("{name}, p99"), &p99, &note, is_crossed);
+    }
+    String::new()
+}
+
+fn failures_tile(summary: &Summary) -> String {
+    let errors = summary.totals.total(Metric::Errors).sum;
+    let failed = summary.totals.total(Metric::ProduceFailed).sum;
+    let undelivered = summary.totals.total(Metric::Undelivered).sum;
+
     let note =
         format!("{} undelivered · {} errors", format_count(undelivered), format_count(errors));
-    html + &tile(
-        "Failed records",
-        &format_count(failed),
-        &note,
-        errors + failed + undelivered > 0.0,
-    )
+    tile("Failed records", &format_count(failed), &note, errors + failed + undelivered > 0.0)
 }
 
 fn iterations_tile(summary: &Summary) -> String {
@@ -198,124 +201,115 @@ fn threshold_and_check_tables(summary: &Summary) -> String {
         + &render_table(&["Log checks", "passed", "failed"], checks)
 }
 
+/// A line of a chart over time.
+struct TimeSeries {
+    name: &'static str,
+    metric: Metric,
+    stat: Stat,
+}
+
 fn render_charts(summary: &Summary) -> String {
-    let mut all = Vec::new();
+    let mut charts = Vec::new();
     for (metric, name) in LATENCIES {
-        let lines = [
-            ("median", metric, Stat::Percentile(50.0)),
-            ("p99", metric, Stat::Percentile(99.0)),
-            ("max", metric, Stat::Max),
+        let series = [
+            TimeSeries { name: "median", metric, stat: Stat::Percentile(50.0) },
+            TimeSeries { name: "p99", metric, stat: Stat::Percentile(99.0) },
+            TimeSeries { name: "max", metric, stat: Stat::Max },
         ];
-        all.push(Chart {
+        charts.push(Chart {
             is_logarithmic: true,
             limits: limits(summary, metric),
-            ..time_chart(summary, &format!("{name} latency"), format_duration, &lines)
+            ..time_chart(summary, &format!("{name} latency"), format_duration, &series)
         });
     }
+    charts.push(percentile_chart(summary));
 
-    all.push(percentile_chart(summary));
+    let rate = |name, metric| TimeSeries { name, metric, stat: Stat::Rate };
+    let gauge = |name, metric| TimeSeries { name, metric, stat: Stat::Value };
+    let records = [rate("sent", Metric::Sent), rate("received", Metric::Received)];
+    let bytes = [rate("sent", Metric::DataSent), rate("received", Metric::DataReceived)];
+    let gauges = [gauge("busy VUs", Metric::Vus), gauge("consumer lag", Metric::Lag)];
+    let failures = [rate("errors", Metric::Errors), rate("dropped iterations", Metric::Dropped)];
+    charts.extend([
+        time_chart(summary, "Records per second", format_count, &records),
+        time_chart(summary, "Bytes per second", format_size, &bytes),
+        time_chart(summary, "Busy VUs and consumer lag", format_count, &gauges),
+        time_chart(summary, "Failures per second", format_count, &failures),
+    ]);
 
-    let rates = |title, format_value, lines: [(&str, Metric); 2]| {
-        time_chart(
-            summary,
-            title,
-            format_value,
-            &lines.map(|(name, metric)| (name, metric, Stat::Rate)),
-        )
-    };
-    all.push(rates(
-        "Records per second",
-        format_count,
-        [("sent", Metric::Sent), ("received", Metric::Received)],
-    ));
-    all.push(rates(
-        "Bytes per second",
-        format_size,
-        [("sent", Metric::DataSent), ("received", Metric::DataReceived)],
-    ));
-    all.push(time_chart(
-        summary,
-        "Busy VUs and consumer lag",
-        format_count,
-        &[("busy VUs", Metric::Vus, Stat::Value), ("consumer lag", Metric::Lag, Stat::Value)],
-    ));
-    all.push(rates(
-        "Failures per second",
-        format_count,
-        [("errors", Metric::Errors), ("dropped iterations", Metric::Dropped)],
-    ));
-
-    all.into_iter().map(Chart::render_html).collect()
+    charts.into_iter().map(Chart::render_html).collect()
 }
 
 fn time_chart(
     summary: &Summary,
     title: &str,
     format_value: fn(f64) -> String,
-    lines: &[(&str, Metric, Stat)],
+    series: &[TimeSeries],
 ) -> Chart {
-    let labeled = |seconds: f64| (seconds, format_duration(seconds * 1e3));
-    let width = summary.timeline.last().map_or(1.0, |last| last.end.as_secs_f64()).max(1e-3);
-    let base = [3600.0, 60.0].into_iter().find(|base| 2.5 * base < width).unwrap_or(1.0);
-
-    let ticks = (0..)
-        .map(|at| f64::from(at) * tick_interval(width / base * 0.95) * base)
-        .take_while(|tick| *tick <= width);
-
-    let faults = summary.faults.iter().map(|it| {
-        (
-            it.start.as_secs_f64(),
-            (it.start + it.duration).as_secs_f64(),
-            format!("{} node {}", it.kind, it.node),
-        )
-    });
-    let warmup = summary.totals.from.as_secs_f64();
-
-    let line = |(name, metric, stat): &(&str, Metric, Stat)| {
-        ((*name).to_owned(), summary.timeline.iter().map(|it| it.get(*metric, *stat)).collect())
+    let timeline = &summary.timeline;
+    let mark = |seconds: f64| Mark { x: seconds, label: format_duration(seconds * 1e3) };
+    let line = |series: &TimeSeries| Line {
+        name: series.name.to_owned(),
+        values: timeline.iter().map(|period| period.get(series.metric, series.stat)).collect(),
     };
+
+    // The ticks are round numbers of hours, minutes or seconds.
+    let width = timeline.last().map_or(1.0, |last| last.end.as_secs_f64()).max(1e-3);
+    let unit_seconds = [3600.0, 60.0].into_iter().find(|unit| width > 2.5 * unit).unwrap_or(1.0);
+    let interval = tick_interval(width / unit_seconds * 0.95);
+    let ticks = (0..)
+        .map(|index| f64::from(index) * interval * unit_seconds)
+        .take_while(|tick| *tick <= width);
 
     Chart {
         title: title.to_owned(),
-        positions: summary
-            .timeline
-            .iter()
-            .map(|period| labeled(period.end.as_secs_f64()))
-            .collect(),
+        positions: timeline.iter().map(|period| mark(period.end.as_secs_f64())).collect(),
         width,
-        ticks: ticks.map(labeled).collect(),
-        spans: faults.chain((warmup > 0.0).then(|| (0.0, warmup, "warm-up".to_owned()))).collect(),
-        lines: lines.iter().map(line).collect(),
+        ticks: ticks.map(mark).collect(),
+        spans: fault_and_warmup_spans(summary),
+        lines: series.iter().map(line).collect(),
         limits: Vec::new(),
         format_value,
         is_logarithmic: false,
     }
 }
 
+fn fault_and_warmup_spans(summary: &Summary) -> Vec<Span> {
+    let mut spans = Vec::new();
+    for fault in &summary.faults {
+        spans.push(Span {
+            from: fault.start.as_secs_f64(),
+            to: (fault.start + fault.duration).as_secs_f64(),
+            label: format!("{} node {}", fault.kind, fault.node),
+        });
+    }
+
+    let warmup = summary.totals.from.as_secs_f64();
+    if warmup > 0.0 {
+        spans.push(Span { from: 0.0, to: warmup, label: "warm-up".to_owned() });
+    }
+    spans
+}
+
 /// The latency percentile chart. Each x-axis step adds a nine: 90%, 99%, 99.9% and so on.
 fn percentile_chart(summary: &Summary) -> Chart {
     let percent = |nines: f64| 100.0 - 100.0 * 0.1_f64.powf(nines);
-    let labeled = |nines| (nines, format!("{}%", format_number(percent(nines), 3)));
-    let positions: Vec<_> = (0..=80).map(|at| labeled(f64::from(at) / 20.0)).collect();
+    let mark = |nines| Mark { x: nines, label: format!("{}%", format_number(percent(nines), 3)) };
+    let positions: Vec<_> = (0..=80).map(|step| mark(f64::from(step) / 20.0)).collect();
 
-    let line = |(metric, name): (Metric, &str)| {
-        let values = summary.totals.total(metric);
-        (
-            name.to_lowercase(),
-            positions
-                .iter()
-                .map(|(nines, _)| values.stat(Stat::Percentile(percent(*nines)), 1.0))
-                .collect(),
-        )
-    };
+    let mut lines = Vec::new();
+    for (metric, name) in LATENCIES {
+        let total = summary.totals.total(metric);
+        let values =
+            positions.iter().map(|mark| total.stat(Stat::Percentile(percent(mark.x)), 1.0));
+        lines.push(Line { name: name.to_lowercase(), values: values.collect() });
+    }
 
-    let lines = LATENCIES.map(line).into();
-    let ticks = [0.0, 1.0, 2.0, 3.0, 4.0].map(labeled).into();
     Chart {
         title: "Percentiles".to_owned(),
         positions,
         width: 4.0,
-        ticks,
+        ticks: [0.0, 1.0, 2.0, 3.0, 4.0].map(mark).into(),
         spans: Vec::new(),
         lines,
         limits: Vec::new(),

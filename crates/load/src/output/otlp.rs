@@ -27,8 +27,9 @@ pub(super) fn encode(summary: &Summary, xk6_names: bool) -> Vec<u8> {
 
     let all: Vec<_> = summary.totals.series.iter().collect();
     let mut metrics = Vec::new();
-    for series in all.chunk_by(|((one, _), _), ((next, _), _)| one.0 == next.0) {
-        let Some((((kind, _), _), _)) = series.first() else { continue };
+    for series in all.chunk_by(|((one, _), _), ((next, _), _)| one.metric == next.metric) {
+        let Some(((first_key, _), _)) = series.first() else { continue };
+        let kind = first_key.metric;
         let mut metric = Metric::default();
         for ((key, scenario), values) in series {
             let tags = summary.plan.scenarios.get(*scenario).map(|it| series_tags(it, *key));
@@ -62,6 +63,20 @@ fn attributes(tags: Tags) -> Vec<KeyValue> {
         .collect()
 }
 
+/// The number of values in each bucket of [`BOUNDS`], followed by the number above the last bound.
+fn bucket_counts(values: &Aggregate) -> Vec<u64> {
+    let mut counts = Vec::new();
+    let mut below = 0;
+    for bound in BOUNDS {
+        let total = values.count_up_to(bound);
+        counts.push(total - below);
+        below = total;
+    }
+
+    counts.push(values.count - below);
+    counts
+}
+
 impl Metric {
     fn add_series(&mut self, tags: Tags, values: &Aggregate, start: u64, time: u64) {
         let point = |tags, value| NumberPoint {
@@ -90,9 +105,6 @@ impl Metric {
                 }
             }
             MetricKind::Trend => {
-                let mut below = 0;
-                let totals =
-                    BOUNDS.iter().map(|bound| values.count_up_to(*bound)).chain([values.count]);
                 let histogram = self.histogram.get_or_insert_default();
                 histogram.temporality = CUMULATIVE;
                 histogram.points.push(HistogramPoint {
@@ -101,9 +113,7 @@ impl Metric {
                     time,
                     count: values.count,
                     sum: Some(values.sum),
-                    bucket_counts: totals
-                        .map(|total| total - std::mem::replace(&mut below, total))
-                        .collect(),
+                    bucket_counts: bucket_counts(values),
                     bounds: BOUNDS.into(),
                     min: values.stat(Stat::Min, 1.0),
                     max: values.stat(Stat::Max, 1.0),

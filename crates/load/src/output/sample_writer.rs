@@ -65,8 +65,9 @@ pub(super) struct LineOutput {
     declared: BTreeSet<&'static str>,
     /// The serialized tags of each series.
     tags: BTreeMap<(SeriesKey, usize), String>,
-    /// The most recently written second and its formatted timestamp.
-    second: (u64, String),
+    /// The most recently written second since the Unix epoch.
+    second: u64,
+    formatted_second: String,
     buffer: String,
 }
 
@@ -139,7 +140,8 @@ impl LineOutput {
             xk6_names,
             declared: BTreeSet::new(),
             tags: BTreeMap::new(),
-            second: Default::default(),
+            second: 0,
+            formatted_second: String::new(),
             buffer,
         }
     }
@@ -147,17 +149,21 @@ impl LineOutput {
     fn write_sample(
         &mut self,
         scenario: &ScenarioRunner,
-        &Sample { key, time, value, times }: &Sample,
+        sample: &Sample,
         started: Duration,
     ) -> Result<(), String> {
-        let time = started + time;
-        if self.second.0 != time.as_secs() {
-            self.second = (time.as_secs(), format_date(time, "%Y-%m-%dT%H:%M:%S").to_string());
+        let Sample { key, value, times, .. } = *sample;
+        let time = started + sample.time;
+        if self.second != time.as_secs() {
+            self.second = time.as_secs();
+            self.formatted_second = format_date(time, "%Y-%m-%dT%H:%M:%S").to_string();
         }
-        for name in key.0.names(self.xk6_names) {
+
+        for name in key.metric.names(self.xk6_names) {
             if self.format == OutputFormat::Json && self.declared.insert(name) {
-                self.buffer += &format!("{}\n", self.metric_declaration(key.0, name));
+                self.buffer += &format!("{}\n", self.metric_declaration(key.metric, name));
             }
+
             let tags = self.tags.entry((key, scenario.index)).or_insert_with(|| {
                 let tags = super::series::series_tags(&scenario.scenario, key);
                 if self.format == OutputFormat::Json {
@@ -166,9 +172,10 @@ impl LineOutput {
                     csv_tag_columns(tags)
                 }
             });
-            let (_, timestamp) = &self.second;
+
+            let timestamp = &self.formatted_second;
             let nanos = time.subsec_nanos();
-            let from = self.buffer.len();
+            let line_start = self.buffer.len();
             // Writing to a String cannot fail.
             let _ = match (self.format, self.time_format) {
                 (OutputFormat::Json, _) => writeln!(
@@ -182,8 +189,9 @@ impl LineOutput {
                     writeln!(self.buffer, "{name},{},{value:.6},{tags},", format_date(time, format))
                 }
             };
+
             if times > 1 {
-                let line = self.buffer.split_off(from);
+                let line = self.buffer.split_off(line_start);
                 for _ in 0..times {
                     self.buffer += &line;
                     self.flush_if_full()?;

@@ -155,10 +155,12 @@ fn unsupported_variables(format: OutputFormat) -> impl Iterator<Item = String> {
         .map(|name| format!("the environment variable {name} is not supported and has no effect"))
 }
 
-pub(super) fn series_tags(scenario: &Scenario, (metric, specific): SeriesKey) -> Tags {
-    let specific =
-        metric.specific_tag().zip(specific).map(|(tag, value)| (tag.to_owned(), value.to_owned()));
-    scenario.tags.clone().into_iter().chain(specific).collect()
+pub(super) fn series_tags(scenario: &Scenario, key: SeriesKey) -> Tags {
+    let mut tags = scenario.tags.clone();
+    if let Some((tag, value)) = key.metric.specific_tag().zip(key.tag_value) {
+        tags.insert(tag.to_owned(), value.to_owned());
+    }
+    tags
 }
 
 fn collect_points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
@@ -189,7 +191,7 @@ fn collect_points(summary: &Summary, xk6_names: bool) -> Vec<Point> {
 
         for (stat, suffix) in stats {
             let Some(value) = values.stat(stat, summary.totals.seconds()) else { continue };
-            points.extend(key.0.names(xk6_names).map(|name| Point {
+            points.extend(key.metric.names(xk6_names).map(|name| Point {
                 name: format!("k6_{name}{suffix}"),
                 is_counter: stat == Stat::Count,
                 labels: labels.clone(),

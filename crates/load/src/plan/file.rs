@@ -12,6 +12,7 @@ use super::tree::{Node, ParseResult};
 use super::{Plan, Scenario};
 use crate::aggregate::Stat;
 use crate::error::unknown_name_error;
+use crate::faults::Fault;
 use crate::measurements::Tags;
 use crate::metric::{Metric, MetricKind};
 use crate::threshold::{Condition, Threshold};
@@ -37,29 +38,7 @@ pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseR
         dir: path.parent().unwrap_or(path),
     };
 
-    let mut scenarios = Vec::<Scenario>::new();
-    let mut faults = Vec::new();
-    for (name, node) in root.child("scenarios").entries()? {
-        if node.child("action").text().is_ok_and(|action| action.eq_ignore_ascii_case("fault")) {
-            faults.push(scenario::parse_fault(name, &node)?);
-            continue;
-        }
-
-        let read = scenario::parse_scenario(name, &node, &inherited)?;
-        if read.source_topic().is_some()
-            && scenarios.iter().any(|other| other.source_topic() == read.source_topic())
-        {
-            return Err(node.error("another scenario already has the same `from` topic"));
-        }
-        scenarios.push(read);
-    }
-
-    if !(1..=SCENARIOS_MAX).contains(&scenarios.len()) {
-        return Err(format!(
-            "`scenarios` must contain 1 to {SCENARIOS_MAX} scenarios, not counting faults"
-        ));
-    }
-    mark_shared_groups(&mut scenarios);
+    let ScenarioList { scenarios, faults } = parse_scenarios(&root.child("scenarios"), &inherited)?;
 
     let warmup = root.child("warmup").parse_or(Duration::ZERO, Node::duration)?;
     if scenarios.iter().all(|it| it.start + it.executor.duration() <= warmup) {
@@ -93,6 +72,39 @@ pub(super) fn parse_plan(tree: &Value, path: &Path, extra_tags: &Tags) -> ParseR
         trend_stats: parse_trend_stats(&root.child("summaryTrendStats"))?,
         warnings: unitless_durations(&root),
     })
+}
+
+/// The entries of `scenarios`, where a fault is written like a scenario.
+struct ScenarioList {
+    scenarios: Vec<Scenario>,
+    faults: Vec<Fault>,
+}
+
+fn parse_scenarios(list: &Node<'_>, inherited: &ScenarioDefaults<'_>) -> ParseResult<ScenarioList> {
+    let mut scenarios = Vec::<Scenario>::new();
+    let mut faults = Vec::new();
+    for (name, node) in list.entries()? {
+        if node.child("action").text().is_ok_and(|action| action.eq_ignore_ascii_case("fault")) {
+            faults.push(scenario::parse_fault(name, &node)?);
+            continue;
+        }
+
+        let scenario = scenario::parse_scenario(name, &node, inherited)?;
+        let source = scenario.source_topic();
+        if source.is_some() && scenarios.iter().any(|other| other.source_topic() == source) {
+            return Err(node.error("another scenario already has the same `from` topic"));
+        }
+        scenarios.push(scenario);
+    }
+
+    if !(1..=SCENARIOS_MAX).contains(&scenarios.len()) {
+        return Err(format!(
+            "`scenarios` must contain 1 to {SCENARIOS_MAX} scenarios, not counting faults"
+        ));
+    }
+
+    mark_shared_groups(&mut scenarios);
+    Ok(ScenarioList { scenarios, faults })
 }
 
 fn mark_shared_groups(scenarios: &mut [Scenario]) {

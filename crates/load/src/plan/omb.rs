@@ -176,10 +176,12 @@ fn translate_workload(
         "value": translate_payload(root, path, size)?,
         "key": keys.map(|distribution| json!({"count": 10_000, "distribution": distribution})),
     })];
-    parts.push(match rate == 0.0 || rate >= UNLIMITED_RATE {
-        true => json!({"vus": producers * 64, "records": (64_u64 << 10).div_ceil(size)}),
-        false => json!({"rate": rate, "maxVUs": 1_000_000}),
-    });
+
+    if rate == 0.0 || rate >= UNLIMITED_RATE {
+        parts.push(json!({"vus": producers * 64, "records": (64_u64 << 10).div_ceil(size)}));
+    } else {
+        parts.push(json!({"rate": rate, "maxVUs": 1_000_000}));
+    }
 
     if subscriptions * consumers > 0 {
         // Paused members would be removed from their groups, so a backlog test assigns the partitions manually.

@@ -57,31 +57,18 @@ pub(super) fn parse_scenario(
     let (action_name, action_keys) = node
         .child("action")
         .parse_or(ACTIONS[0], |it| it.parse_choice("action", &ACTIONS.map(|it| (it.0, it))))?;
-
-    // If `executor` is not set, infer it from the first of these keys that is. The numbers are indexes into
-    // `EXECUTORS`.
-    let implied = [("iterations", 4), ("startVUs", 3), ("vus", 2), ("stages", 1)];
-    let implied = implied
-        .iter()
-        .find(|(key, _)| node.child(key).is_set())
-        .and_then(|(_, at)| EXECUTORS.get(*at));
-    let parse_executor =
-        |it: &Node<'_>| it.parse_choice("executor", &EXECUTORS.map(|it| (it.0, it)));
-    let (kind, executor_keys) =
-        node.child("executor").parse_or(*implied.unwrap_or(&EXECUTORS[0]), parse_executor)?;
-
+    let (kind, executor_keys) = select_executor(node)?;
     node.reject_unknown_keys(&format!(
         "action executor topic {executor_keys} {action_keys} startTime gracefulStop tags client"
     ))?;
 
     let action = parse_action(action_name, node)?;
     let shares_clients = matches!(action, Action::Produce { .. });
-    if kind.ends_with("rate")
-        && matches!(
-            action,
-            Action::Consume | Action::Share { .. } | Action::Transaction { from: Some(_), .. }
-        )
-    {
+    let is_consumer = matches!(
+        action,
+        Action::Consume | Action::Share { .. } | Action::Transaction { from: Some(_), .. }
+    );
+    if is_consumer && kind.ends_with("rate") {
         return Err(node.error("consumers must keep reading: set `vus` instead of a rate"));
     }
 
@@ -90,8 +77,11 @@ pub(super) fn parse_scenario(
 
     let topics =
         node.child("topic").items().iter().map(Node::text).collect::<ParseResult<Vec<_>>>()?;
-    if topics.is_empty() && !matches!(action, Action::Admin(call) if call != AdminCall::ListOffsets)
-    {
+    let needs_topic = match action {
+        Action::Admin(call) => call == AdminCall::ListOffsets,
+        _ => true,
+    };
+    if needs_topic && topics.is_empty() {
         return Err(node.child("topic").error("a value is required"));
     }
 
@@ -130,6 +120,25 @@ pub(super) fn parse_scenario(
     })
 }
 
+/// Returns the scenario's entry of [`EXECUTORS`]. If `executor` is not set, the scenario's other keys imply it.
+fn select_executor(node: &Node<'_>) -> ParseResult<(&'static str, &'static str)> {
+    let [constant_rate, ramping_rate, constant_vus, ramping_vus, shared_iterations, _] = EXECUTORS;
+    let implied = if node.child("iterations").is_set() {
+        shared_iterations
+    } else if node.child("startVUs").is_set() {
+        ramping_vus
+    } else if node.child("vus").is_set() {
+        constant_vus
+    } else if node.child("stages").is_set() {
+        ramping_rate
+    } else {
+        constant_rate
+    };
+
+    let choices = EXECUTORS.map(|(name, keys)| (name, (name, keys)));
+    node.child("executor").parse_or(implied, |it| it.parse_choice("executor", &choices))
+}
+
 fn check_has_iterations(executor: &Executor, node: &Node<'_>) -> ParseResult<()> {
     if executor.duration().is_zero() {
         return Err(node.error("`duration` or `stages` must be longer than 0s"));
@@ -160,10 +169,6 @@ pub(super) fn parse_fault(name: &str, node: &Node<'_>) -> ParseResult<Fault> {
 }
 
 fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
-    let count = |key, max| {
-        node.child(key).parse_or(1, |it| it.integer(1..=max)).map(|count| count as usize)
-    };
-
     Ok(match name {
         "consume" => Action::Consume,
         "share" => Action::Share {
@@ -189,39 +194,43 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
             )
         }
         _ => {
-            let has_group_per_topic = node.child("groupPerTopic").parse_or(false, Node::boolean)?;
-            if has_group_per_topic && !node.child("group").is_set() {
-                return Err(node.error("`groupPerTopic` needs `group`"));
-            }
-
-            let groups =
-                if has_group_per_topic { node.child("topic").items().len().max(1) } else { 1 };
-            let subscriptions = count("subscriptions", CLIENTS_MAX)?;
-            let consumers = count("consumers", CLIENTS_MAX)?;
-            if (subscriptions * groups * consumers) as u64 > CLIENTS_MAX {
-                return Err(
-                    node.error(format!("a scenario can have at most {CLIENTS_MAX} consumers"))
-                );
-            }
-
-            let readers = ReaderSettings {
-                subscriptions,
-                consumers,
-                has_group_per_topic,
-                backlog: node.child("backlog").parse_or(0, Node::size)?,
-            };
-            if readers.backlog > 0 && node.child("group").is_set() {
-                return Err(node.error(
-                    "`backlog` cannot be combined with `group`: consumers would be removed from the group while \
-                     they wait for the backlog to build up",
-                ));
-            }
+            let readers = parse_reader_settings(node)?;
             Action::Produce {
-                producers: count("producers", CLIENTS_MAX)?,
+                producers: parse_client_count(&node.child("producers"))?,
                 readers: (name == "e2e").then_some(readers),
             }
         }
     })
+}
+
+fn parse_reader_settings(node: &Node<'_>) -> ParseResult<ReaderSettings> {
+    let has_group = node.child("group").is_set();
+    let has_group_per_topic = node.child("groupPerTopic").parse_or(false, Node::boolean)?;
+    if has_group_per_topic && !has_group {
+        return Err(node.error("`groupPerTopic` needs `group`"));
+    }
+
+    let groups = if has_group_per_topic { node.child("topic").items().len().max(1) } else { 1 };
+    let subscriptions = parse_client_count(&node.child("subscriptions"))?;
+    let consumers = parse_client_count(&node.child("consumers"))?;
+    if (subscriptions * groups * consumers) as u64 > CLIENTS_MAX {
+        return Err(node.error(format!("a scenario can have at most {CLIENTS_MAX} consumers")));
+    }
+
+    let backlog = node.child("backlog").parse_or(0, Node::size)?;
+    if backlog > 0 && has_group {
+        return Err(node.error(
+            "`backlog` cannot be combined with `group`: consumers would be removed from the group while \
+             they wait for the backlog to build up",
+        ));
+    }
+
+    Ok(ReaderSettings { subscriptions, consumers, has_group_per_topic, backlog })
+}
+
+fn parse_client_count(node: &Node<'_>) -> ParseResult<usize> {
+    let count = node.parse_or(1, |it| it.integer(1..=CLIENTS_MAX))?;
+    Ok(count as usize)
 }
 
 fn parse_executor_settings(
@@ -231,13 +240,6 @@ fn parse_executor_settings(
 ) -> ParseResult<Executor> {
     let vus_max = if shares_clients { VUS_MAX } else { CLIENTS_MAX };
     let vus = node.child("vus").parse_or(1, |it| it.integer(1..=vus_max))?;
-    let constant = |level| {
-        Ok::<_, String>(vec![Ramp {
-            from: level,
-            to: level,
-            duration: node.child("duration").duration()?,
-        }])
-    };
 
     if kind.ends_with("iterations") {
         return Ok(Executor::Iterations {
@@ -255,7 +257,7 @@ fn parse_executor_settings(
     if kind.ends_with("vus") {
         let level = |it: &Node<'_>| it.integer(0..=vus_max).map(|vus| vus as f64);
         let ramps = if kind == "constant-vus" {
-            constant(vus as f64)?
+            parse_constant_level(node, vus as f64)?
         } else {
             parse_stages(node, node.child("startVUs").parse_or(1.0, level)?, level)?
         };
@@ -265,6 +267,16 @@ fn parse_executor_settings(
         });
     }
 
+    let default_max_vus = if shares_clients { 100_000 } else { 100 };
+    parse_arrivals(kind, node, vus_max, default_max_vus)
+}
+
+fn parse_arrivals(
+    kind: &str,
+    node: &Node<'_>,
+    vus_max: u64,
+    default_max_vus: u64,
+) -> ParseResult<Executor> {
     let unit =
         node.child("timeUnit").parse_or(Duration::from_secs(1), Node::duration)?.as_secs_f64();
     if unit == 0.0 {
@@ -273,7 +285,7 @@ fn parse_executor_settings(
 
     let level = |it: &Node<'_>| it.number(RATE_MAX * unit).map(|rate| rate / unit);
     let ramps = if kind == "constant-arrival-rate" {
-        constant(level(&node.child("rate"))?)?
+        parse_constant_level(node, level(&node.child("rate"))?)?
     } else {
         parse_stages(node, node.child("startRate").parse_or(0.0, level)?, level)?
     };
@@ -281,7 +293,7 @@ fn parse_executor_settings(
     let preallocated =
         node.child("preAllocatedVUs").parse_optional(|it| it.integer(1..=vus_max))?;
     // As in k6, `maxVUs` defaults to `preAllocatedVUs` if that is set.
-    let default_max_vus = preallocated.unwrap_or(if shares_clients { 100_000 } else { 100 });
+    let default_max_vus = preallocated.unwrap_or(default_max_vus);
     let preallocated = preallocated.unwrap_or(1);
     Ok(Executor::Arrivals {
         ramps,
@@ -290,6 +302,11 @@ fn parse_executor_settings(
             .child("maxVUs")
             .parse_or(default_max_vus, |it| it.integer(preallocated..=vus_max))?,
     })
+}
+
+fn parse_constant_level(node: &Node<'_>, level: f64) -> ParseResult<Vec<Ramp>> {
+    let duration = node.child("duration").duration()?;
+    Ok(vec![Ramp { from: level, to: level, duration }])
 }
 
 fn parse_stages(
