@@ -319,6 +319,7 @@ fn compact<S: Storage>(
     let threads = u64::from(limits.threads.max(1));
     let per_thread = |bytes: u64| usize::try_from(bytes / threads).unwrap_or(usize::MAX);
     job.set_buffer(per_thread(limits.io_buffer_bytes) / 2);
+
     let seed = u64::from_be_bytes(ottla_sys::random_bytes());
     let settings =
         MapSettings { memory: per_thread(limits.dedupe_bytes), load: limits.load_factor, seed };
@@ -331,20 +332,21 @@ fn compact<S: Storage>(
     }
 
     // Abort any other pass before it uses up the free space that producers need.
-    let mut low_on_space = false;
+    let mut is_aborted_for_space = false;
     let mut pace = |bytes| {
         let is_low = partition.is_low_on_space();
         // Producers resume once the pass has freed enough.
         is_limited &= is_low;
-        low_on_space = is_low && !is_limited;
-        if low_on_space || !cleaner.wait_for_throttle(bytes) {
+        is_aborted_for_space = is_low && !is_limited;
+        if is_aborted_for_space || !cleaner.wait_for_throttle(bytes) {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     };
     let replaced = replace_segments(cleaner, partition, &mut job, &mut map, &mut pace);
-    if low_on_space {
+
+    if is_aborted_for_space {
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
     if is_limited && matches!(replaced, Err(CompactionError::Write(_))) {

@@ -403,104 +403,133 @@ impl<S: Storage> LogDirectories<S> {
     /// Returns false if a write failed during this call. Directories that are full or were already offline do not count.
     pub fn shut_down(&self, epoch: Option<BrokerEpoch>, unclean: Option<&Path>) -> bool {
         let was_online: Vec<bool> = self.dirs.iter().map(|dir| !dir.is_offline()).collect();
-        let mut failed = BTreeSet::new();
         let must_omit_epoch =
             epoch.is_some() && (self.has_lost_replicas_in_elr() || self.has_refetching_replicas());
         let epoch = if must_omit_epoch { None } else { epoch };
 
+        let mut status = self.close_logs(unclean);
+        self.close_journals(&mut status);
+        // A log whose deletion still fails was never closed, and the next startup will find it under its original name.
+        status.unclean.extend(self.finish_deletions());
+
+        for dir_index in 0..self.dirs.len() {
+            self.write_checkpoints(dir_index);
+        }
+        for (dir_index, dir) in self.dirs.iter().enumerate() {
+            if status.is_clean(dir_index) && !self.mark_as_clean(dir_index, dir, epoch) {
+                status.record_failure(dir_index);
+            }
+        }
+
+        let has_succeeded = |dir_index: usize, dir: &DataDir<S>| {
+            let is_full = dir.handle.shortage() == Some(Shortage::Space);
+            !dir.is_offline() && (is_full || !status.failed.contains(&dir_index))
+        };
+        let mut dirs = self.dirs.iter().enumerate().zip(was_online);
+        dirs.all(|((dir_index, dir), was_online)| !was_online || has_succeeded(dir_index, dir))
+    }
+
+    /// Closes the moves and partitions, and finds the directories that must not get a clean-shutdown marker.
+    fn close_logs(&self, unclean: Option<&Path>) -> ShutdownStatus {
         self.close_moves();
         for dir in &self.dirs {
             dir.handle.close();
         }
 
-        let may_be_clean = |dir: &DataDir<S>| {
-            !dir.is_offline()
-                && !dir.has_unclosed_log.load(Ordering::Acquire)
-                && Some(Path::new(&dir.path)) != unclean
-        };
-        let mut clean: Vec<bool> = self.dirs.iter().map(may_be_clean).collect();
+        let mut status = ShutdownStatus::default();
+        for (dir_index, dir) in self.dirs.iter().enumerate() {
+            if dir.is_offline()
+                || dir.has_unclosed_log.load(Ordering::Acquire)
+                || Some(Path::new(&dir.path)) == unclean
+            {
+                status.unclean.insert(dir_index);
+            }
+        }
 
-        for (dir, _) in
-            self.shortages().into_iter().filter(|(_, shortage)| *shortage == Shortage::Space)
-        {
-            tracing::warn!(
-                dir,
-                "the disk is full: records are synced, but the next startup will recover the logs as after an \
-                 unclean shutdown"
-            );
+        for (dir, shortage) in self.shortages() {
+            if shortage == Shortage::Space {
+                tracing::warn!(
+                    dir,
+                    "the disk is full: records are synced, but the next startup will recover the logs as after an \
+                     unclean shutdown"
+                );
+            }
         }
 
         for dir_index in self.close_partitions() {
-            failed.insert(dir_index);
-            if let Some(clean) = clean.get_mut(dir_index) {
-                *clean = false;
-            }
+            status.record_failure(dir_index);
         }
 
-        // Partitions that failed to open need the same checks at the next startup, so their directories get no marker.
-        for dir_index in self.offline.lock().values().filter_map(OfflinePartition::dir_index) {
-            if let Some(clean) = clean.get_mut(dir_index) {
-                *clean = false;
-            }
-        }
+        // Partitions that failed to open need the same checks at the next startup.
+        status.unclean.extend(self.offline.lock().values().filter_map(OfflinePartition::dir_index));
 
         // The marker would also hide a power loss that no election has taken into account yet.
-        for (dir, clean) in self.dirs.iter().zip(&mut clean) {
-            *clean &= !(dir.lost_power && self.has_incomplete_replicas());
-        }
-
-        for ((dir_index, dir), clean) in
-            self.dirs.iter().enumerate().zip(&mut clean).filter(|(_, clean)| **clean)
-        {
-            if let Err(error) = dir.handle.close_journal() {
-                tracing::error!(dir = dir.path, %error, "failed to remove the journal");
-                failed.insert(dir_index);
-                *clean = false;
+        for (dir_index, dir) in self.dirs.iter().enumerate() {
+            if dir.lost_power && self.has_incomplete_replicas() {
+                status.unclean.insert(dir_index);
             }
         }
+        status
+    }
 
-        // A log whose deletion still fails was never closed, and the next startup will find it under its original name.
-        // So its directory gets no marker.
-        for dir_index in self.finish_deletions() {
-            if let Some(clean) = clean.get_mut(dir_index) {
-                *clean = false;
-            }
-        }
-
-        (0..self.dirs.len()).for_each(|dir_index| self.write_checkpoints(dir_index));
-
-        for ((dir_index, dir), _) in
-            self.dirs.iter().enumerate().zip(clean).filter(|(_, clean)| *clean)
-        {
-            // A directory stays unclean if it has logs that the metadata has not mentioned yet, because they were never
-            // checked.
-            let checked =
-                self.has_metadata.load(Ordering::Acquire) && dir.are_all_logs_accounted_for();
-            // The next startup trusts the checkpoints if it finds the marker, so they must have been written.
-            let done = checked && dir.checkpoints.lock().last_writes_succeeded();
-            if checked && !done {
-                failed.insert(dir_index);
-            }
-            let Some(log) = dir.if_online() else { continue };
-            if !done {
-                continue;
-            }
-
-            if let Err(error) = self.store_sizes(dir_index, log, epoch) {
-                tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
-            }
-            if let Err(error) =
-                log.write_clean_shutdown_marker(CleanShutdown { broker_epoch: epoch })
+    /// Removes the journals of the directories that are still clean.
+    fn close_journals(&self, status: &mut ShutdownStatus) {
+        for (dir_index, dir) in self.dirs.iter().enumerate() {
+            if status.is_clean(dir_index)
+                && let Err(error) = dir.handle.close_journal()
             {
-                tracing::error!(dir = dir.path, %error, "failed to write the clean-shutdown marker");
-                failed.insert(dir_index);
+                tracing::error!(dir = dir.path, %error, "failed to remove the journal");
+                status.record_failure(dir_index);
             }
         }
+    }
 
-        self.dirs.iter().enumerate().zip(was_online).all(|((dir_index, dir), was_online)| {
-            let is_full = dir.handle.shortage() == Some(Shortage::Space);
-            !was_online || !dir.is_offline() && (is_full || !failed.contains(&dir_index))
-        })
+    /// Writes a directory's log sizes and clean-shutdown marker, if the next startup can trust it. Returns false if
+    /// writing the checkpoints or the marker failed.
+    fn mark_as_clean(
+        &self,
+        dir_index: usize,
+        dir: &DataDir<S>,
+        epoch: Option<BrokerEpoch>,
+    ) -> bool {
+        // Logs that the metadata has not mentioned yet were never checked.
+        if !self.has_metadata.load(Ordering::Acquire) || !dir.are_all_logs_accounted_for() {
+            return true;
+        }
+        // The next startup trusts the checkpoints if it finds the marker, so they must have been written.
+        if !dir.checkpoints.lock().last_writes_succeeded() {
+            return false;
+        }
+        let Some(log) = dir.if_online() else { return true };
+
+        if let Err(error) = self.store_sizes(dir_index, log, epoch) {
+            tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
+        }
+        if let Err(error) = log.write_clean_shutdown_marker(CleanShutdown { broker_epoch: epoch }) {
+            tracing::error!(dir = dir.path, %error, "failed to write the clean-shutdown marker");
+            return false;
+        }
+        true
+    }
+}
+
+/// What a shutdown has found so far, by directory index.
+#[derive(Default)]
+struct ShutdownStatus {
+    /// The directories that get no clean-shutdown marker.
+    unclean: BTreeSet<usize>,
+    /// The directories in which a write failed.
+    failed: BTreeSet<usize>,
+}
+
+impl ShutdownStatus {
+    fn is_clean(&self, dir_index: usize) -> bool {
+        !self.unclean.contains(&dir_index)
+    }
+
+    fn record_failure(&mut self, dir_index: usize) {
+        self.unclean.insert(dir_index);
+        self.failed.insert(dir_index);
     }
 }
 

@@ -131,31 +131,15 @@ impl<S: Storage> FetcherTask<S> {
             self.pause_throttled_partitions(now);
             self.pause_hung_partitions(now);
 
-            let leader = self.leader;
-            let partitions = &self.partitions;
-            let read_ahead = &self.read_ahead;
             let mut unsynced = Vec::new();
-            let position = |key| {
-                let log_end = || {
-                    let partition = partitions.get(&key)?;
-                    let (position, durable) = partition.fetch_progress(leader)?;
-                    unsynced.extend((durable < position.offset).then(|| partition.clone()));
-                    Some(position)
-                };
-                read_ahead.durable_position(key).or_else(log_end)
-            };
-            let plan = self.core.plan(now, position);
-            let Some(plan) = plan else {
+            let Some(plan) = self.plan_fetch(now, &mut unsynced) else {
                 self.wait_for_work().await;
                 continue;
             };
 
             // A partition can have left and rejoined this leader since the inbox was read.
             wait_until_durable(&unsynced).await;
-            let is_durable = |partition: &Arc<Partition<S>>| {
-                partition.fetch_progress(leader).is_some_and(|(at, durable)| at.offset <= durable)
-            };
-            if !unsynced.iter().all(is_durable) {
+            if !unsynced.iter().all(|partition| self.is_durable(partition)) {
                 // A sync has failed, so the planned fetch offsets would acknowledge records that may be lost.
                 self.restart_after_backoff().await;
                 continue;
@@ -183,6 +167,31 @@ impl<S: Storage> FetcherTask<S> {
                 }
             }
         }
+    }
+
+    /// Plans the next fetch. Adds the partitions whose fetch offset is not durable yet to `unsynced`.
+    fn plan_fetch(
+        &mut self,
+        now: MonoTime,
+        unsynced: &mut Vec<Arc<Partition<S>>>,
+    ) -> Option<FetchPlan<Key>> {
+        self.core.plan(now, |key| {
+            if let Some(position) = self.read_ahead.durable_position(key) {
+                return Some(position);
+            }
+
+            let partition = self.partitions.get(&key)?;
+            let (log_end, durable) = partition.fetch_progress(self.leader)?;
+            if durable < log_end.offset {
+                unsynced.push(partition.clone());
+            }
+            Some(log_end)
+        })
+    }
+
+    fn is_durable(&self, partition: &Partition<S>) -> bool {
+        let progress = partition.fetch_progress(self.leader);
+        progress.is_some_and(|(log_end, durable)| log_end.offset <= durable)
     }
 
     /// A single failure is normal after a leader has died. A leader that stays unreachable is worth one warning.
@@ -329,46 +338,16 @@ impl<S: Storage> FetcherTask<S> {
     /// Appends a fetch response to the logs and, unless the next fetch reads ahead, waits until the records are durable.
     async fn process_response(&mut self, response: FetchResponse, fetch_time: Duration) {
         self.core.advance_session(response.session_id);
-        let mut reads_ahead = self.should_read_ahead(&response, fetch_time);
-        let mut to_sync = Vec::new();
-        let mut diverged = Vec::new();
-        let mut out_of_range = Vec::new();
-        let mut to_restart = Vec::new();
-        let mut compacted = Vec::new();
-        let mut pending = Vec::new();
-        for topic in response.responses {
-            for data in topic.partitions {
-                let Some(index) = PartitionIndex::from_wire(data.partition_index) else { continue };
-                let key = (TopicId(topic.topic_id), index);
-                let found =
-                    self.partitions.get(&key).cloned().zip(self.core.last_sent_position(key));
-                let Some((partition, sent)) = found else { continue };
-                let read_position = self.read_ahead.read_position(key);
-                if read_position.is_some_and(|from| !self.continues_read_ahead(&data, &from)) {
-                    reads_ahead = false;
-                    continue;
-                }
-                let sent = read_position.unwrap_or(sent);
-                match self.process_partition(key, &partition, &sent, data) {
-                    FetchOutcome::Nothing => {}
-                    FetchOutcome::Appended if reads_ahead && partition.start_sync() => {
-                        self.read_ahead.record_append(key, sent);
-                    }
-                    FetchOutcome::Appended => to_sync.push(partition),
-                    FetchOutcome::Diverged(epoch_end) => {
-                        diverged.push((partition, sent, epoch_end))
-                    }
-                    FetchOutcome::OutOfRange => out_of_range.push((partition, sent)),
-                    FetchOutcome::Compacted => compacted.push((partition, sent)),
-                    FetchOutcome::NeedsEpochs(search, fetched) => {
-                        pending.push(PendingAppend { partition, sent, fetched, search })
-                    }
-                    FetchOutcome::RestartAt(first, fetched) => {
-                        to_restart.push((partition, sent, first, fetched))
-                    }
-                }
-            }
-        }
+        let reads_ahead = self.should_read_ahead(&response, fetch_time);
+        let FollowUps {
+            mut reads_ahead,
+            mut to_sync,
+            mut diverged,
+            out_of_range,
+            to_restart,
+            compacted,
+            pending,
+        } = self.append_response(response, reads_ahead);
 
         reads_ahead &= pending.is_empty() && compacted.is_empty();
         if !pending.is_empty() {
@@ -380,9 +359,8 @@ impl<S: Storage> FetcherTask<S> {
         }
 
         // Sync truncated logs again, because a truncation invalidates any sync in progress.
-        let truncated = diverged.iter().map(|(partition, ..)| partition);
-        to_sync
-            .extend(truncated.chain(out_of_range.iter().map(|(partition, _)| partition)).cloned());
+        to_sync.extend(diverged.iter().map(|(partition, ..)| partition.clone()));
+        to_sync.extend(out_of_range.iter().map(|(partition, _)| partition.clone()));
         if !diverged.is_empty() {
             self.truncate_diverged(diverged).await;
         }
@@ -392,11 +370,52 @@ impl<S: Storage> FetcherTask<S> {
         if !to_restart.is_empty() {
             to_sync.extend(self.restart_logs(to_restart, &[]).await);
         }
+
         if !reads_ahead {
             to_sync.extend(self.stop_read_ahead());
         }
         wait_until_durable(&to_sync).await;
         self.hand_over_moved(to_sync.iter());
+    }
+
+    /// Appends the records that need no further step, and sorts the other partitions by what they need.
+    fn append_response(&mut self, response: FetchResponse, reads_ahead: bool) -> FollowUps<S> {
+        let mut next = FollowUps::new(reads_ahead);
+        for topic in response.responses {
+            for data in topic.partitions {
+                let Some(index) = PartitionIndex::from_wire(data.partition_index) else { continue };
+                let key = (TopicId(topic.topic_id), index);
+                let Some(partition) = self.partitions.get(&key).cloned() else { continue };
+                let Some(sent) = self.core.last_sent_position(key) else { continue };
+
+                let read_position = self.read_ahead.read_position(key);
+                if read_position.is_some_and(|from| !self.continues_read_ahead(&data, &from)) {
+                    next.reads_ahead = false;
+                    continue;
+                }
+
+                let sent = read_position.unwrap_or(sent);
+                match self.process_partition(key, &partition, &sent, data) {
+                    FetchOutcome::Nothing => {}
+                    FetchOutcome::Appended if next.reads_ahead && partition.start_sync() => {
+                        self.read_ahead.record_append(key, sent);
+                    }
+                    FetchOutcome::Appended => next.to_sync.push(partition),
+                    FetchOutcome::Diverged(epoch_end) => {
+                        next.diverged.push((partition, sent, epoch_end))
+                    }
+                    FetchOutcome::OutOfRange => next.out_of_range.push((partition, sent)),
+                    FetchOutcome::Compacted => next.compacted.push((partition, sent)),
+                    FetchOutcome::NeedsEpochs(search, fetched) => {
+                        next.pending.push(PendingAppend { partition, sent, fetched, search })
+                    }
+                    FetchOutcome::RestartAt(first, fetched) => {
+                        next.to_restart.push((partition, sent, first, fetched))
+                    }
+                }
+            }
+        }
+        next
     }
 
     fn hand_over_moved<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Partition<S>>>) {
@@ -523,6 +542,32 @@ enum FetchOutcome {
     /// The log must be fully truncated and restarted at this offset before these records are appended: their first
     /// batch begins before the local or the leader's log start offset, or all local records have been deleted.
     RestartAt(Offset, LeaderFetchResponse),
+}
+
+/// The work that remains after a fetch response has been appended. A `Position` is that of the fetch.
+struct FollowUps<S: Storage> {
+    /// Whether the next fetch may still read ahead.
+    reads_ahead: bool,
+    to_sync: Vec<Arc<Partition<S>>>,
+    diverged: Vec<(Arc<Partition<S>>, Position, Option<EpochEnd>)>,
+    out_of_range: Vec<(Arc<Partition<S>>, Position)>,
+    to_restart: Vec<(Arc<Partition<S>>, Position, Offset, LeaderFetchResponse)>,
+    compacted: Vec<(Arc<Partition<S>>, Position)>,
+    pending: Vec<PendingAppend<S>>,
+}
+
+impl<S: Storage> FollowUps<S> {
+    fn new(reads_ahead: bool) -> Self {
+        Self {
+            reads_ahead,
+            to_sync: Vec::new(),
+            diverged: Vec::new(),
+            out_of_range: Vec::new(),
+            to_restart: Vec::new(),
+            compacted: Vec::new(),
+            pending: Vec::new(),
+        }
+    }
 }
 
 /// Waits until all records of these partitions are as durable as configured.

@@ -183,6 +183,29 @@ pub(super) struct FoundLog {
     pub(super) has_changed: bool,
 }
 
+/// What the previous run left in a directory.
+#[derive(Default)]
+struct PreviousRun {
+    unclaimed: UnclaimedLogs,
+    checkpoints: Checkpoints,
+    /// Without it, a power loss would go unnoticed.
+    boot_id: Option<Vec<u8>>,
+}
+
+impl PreviousRun {
+    /// Also removes the logs of deleted partitions. `path` is the directory's path as configured.
+    fn read<S: Storage>(log: &LogDirectory<S>, path: &str) -> Result<Self, DirectoryError> {
+        let mut checkpoints = Checkpoints::read(log)?;
+        let mut unclaimed = scan_logs(log, &mut checkpoints)?;
+        unclaimed.sizes = log.read_sizes()?;
+
+        let boot_id = log.storage().read_small(&log.path().join(BOOT_FILE));
+        let boot_id =
+            boot_id.map_err(|source| DirectoryError::Disk { path: PathBuf::from(path), source })?;
+        Ok(Self { unclaimed, checkpoints, boot_id })
+    }
+}
+
 impl<S: Storage> DataDir<S> {
     pub(super) fn new(
         dir_index: usize,
@@ -197,32 +220,31 @@ impl<S: Storage> DataDir<S> {
             setup.max_open_partitions,
         );
         let handle = Arc::new(handle.map_err(disk)?);
+
         let read = found.map_err(disk).and_then(|opened| {
-            let mut checkpoints = Checkpoints::read(&opened.log)?;
-            let mut unclaimed = scan_logs(&opened.log, &mut checkpoints)?;
-            unclaimed.sizes = opened.log.read_sizes()?;
-            // Without it, a power loss would go unnoticed.
-            let boot_file = opened.log.path().join(BOOT_FILE);
-            let stored_boot_id = opened.log.storage().read_small(&boot_file).map_err(disk)?;
+            let previous = PreviousRun::read(&opened.log, &path)?;
             // Allocate the reserve last, so that it can use the space that `scan_logs` freed by removing deleted logs.
             opened.log.reserve().allocate_at_startup().map_err(disk)?;
-            Ok((opened, (unclaimed, checkpoints, stored_boot_id)))
+            Ok((opened, previous))
         });
-        let (opened, (mut unclaimed, checkpoints, stored)) = match read {
-            Ok((opened, read)) => (Some(opened), read),
+        let (opened, previous) = match read {
+            Ok((opened, previous)) => (Some(opened), previous),
             Err(DirectoryError::Disk { source, .. }) if Shortage::of(&source).is_none() => {
                 handle.report_error(&source);
-                (None, Default::default())
+                (None, PreviousRun::default())
             }
             Err(other) => {
                 handle.close();
                 return Err(other);
             }
         };
+        let PreviousRun { mut unclaimed, checkpoints, boot_id: stored_boot_id } = previous;
+
         let clean_marker = opened.as_ref().and_then(|opened| opened.clean_marker);
         let log = opened.map(|opened| opened.log);
-        let boot_id = setup.boot_id.filter(|id| stored.as_deref() != Some(id)).map(<[u8]>::to_vec);
-        let is_new = log.is_some() && stored.is_none() && setup.boot_id.is_some();
+        let new_boot_id = setup.boot_id.filter(|id| stored_boot_id.as_deref() != Some(id));
+        let has_rebooted = stored_boot_id.is_some() && new_boot_id.is_some();
+        let is_new = log.is_some() && stored_boot_id.is_none() && setup.boot_id.is_some();
         let may_exist = |name| {
             log.as_ref().is_some_and(|log| {
                 !matches!(log.storage().read_small(&log.path().join(name)), Ok(None))
@@ -237,8 +259,8 @@ impl<S: Storage> DataDir<S> {
             id: log.as_ref().and_then(|log| log.meta()?.directory_id),
             log,
             handle,
-            lost_power: stored.is_some() && boot_id.is_some() && clean_marker.is_none(),
-            boot_id: Mutex::new(boot_id),
+            lost_power: has_rebooted && clean_marker.is_none(),
+            boot_id: Mutex::new(new_boot_id.map(<[u8]>::to_vec)),
             truncated_at_gap: Mutex::default(),
             clean: clean_marker.is_some(),
             is_new,
@@ -406,35 +428,29 @@ impl<S: Storage> DataDir<S> {
         let partition = &found.info.partition;
         let is_or_was_compacted = found.info.config.compact
             || self.checkpoints.lock().get(Checkpoint::CleanerOffsets, partition).is_some();
-        match opened {
-            Ok(mut log) => {
-                // Refetch a compacted log entirely: the leader may have removed the tombstones and transaction markers
-                // that apply to the remaining records.
-                if let Some(log) = &mut log
-                    && is_or_was_compacted
-                {
-                    let emptied = log.quarantine_from(Offset::ZERO, found.info.now);
-                    emptied.map_err(|error| match error {
-                        LogError::Disk(source) => {
-                            OpenError::Disk { path: log.dir().into(), source }
-                        }
-                        other => {
-                            unreachable!("quarantining a whole log hit a non-disk error: {other}")
-                        }
-                    })?;
-                }
-
-                if let Some(end) = log.as_ref().map(PartitionLog::end_offset) {
-                    tracing::warn!(%partition, %end, "truncated the corrupt part of the log; re-replicating from the leader");
-                }
-                Ok(log)
-            }
-            Err(error @ OpenError::Disk { .. }) => Err(error),
+        let mut log = match opened {
+            Ok(Some(log)) => log,
+            Ok(None) => return Ok(None),
+            Err(error @ OpenError::Disk { .. }) => return Err(error),
             Err(error) => {
                 tracing::warn!(%partition, %error, "abandoning the corrupt log; re-replicating from the leader");
-                Ok(None)
+                return Ok(None);
             }
+        };
+
+        // Refetch a compacted log entirely: the leader may have removed the tombstones and transaction markers that
+        // apply to the remaining records.
+        if is_or_was_compacted {
+            let emptied = log.quarantine_from(Offset::ZERO, found.info.now);
+            emptied.map_err(|error| match error {
+                LogError::Disk(source) => OpenError::Disk { path: log.dir().into(), source },
+                other => unreachable!("quarantining a whole log hit a non-disk error: {other}"),
+            })?;
         }
+
+        let end = log.end_offset();
+        tracing::warn!(%partition, %end, "truncated the corrupt part of the log; re-replicating from the leader");
+        Ok(Some(log))
     }
 
     /// Locates a partition directory after a failed attempt to open it, which may have renamed it. Returns `None` if it

@@ -32,56 +32,19 @@ pub(super) enum LogOnDisk<S: Storage> {
 impl<S: Storage> LogDirectories<S> {
     /// Finds and claims the directory that the previous run left for a partition.
     pub(super) fn find_log(&self, request: &OpenRequest<'_>) -> LogOnDisk<S> {
-        // A disk failure during a move may leave two logs; the one in the directory known to the controller has all
-        // records.
         let assigned = request.state.directory(self.node.id());
         let assigned_index = assigned.and_then(|id| self.dir_index_of_assignment(id));
-        let others = (0..self.dirs.len()).filter(|dir_index| Some(*dir_index) != assigned_index);
-        let dirs = assigned_index
-            .into_iter()
-            .chain(others)
-            .filter_map(|index| Some((index, self.dirs.get(index)?)));
 
-        if let Some((_, dir)) =
-            dirs.clone().find(|(_, dir)| dir.unclaimed.lock().unreachable.contains(&request.name))
-        {
-            let path = Path::new(&dir.path).join(request.name.to_string());
-            return LogOnDisk::Failed(OpenError::Exists { path }, None);
+        for (_, dir) in self.dirs_in_search_order(assigned_index) {
+            if dir.unclaimed.lock().unreachable.contains(&request.name) {
+                let path = Path::new(&dir.path).join(request.name.to_string());
+                return LogOnDisk::Failed(OpenError::Exists { path }, None);
+            }
         }
 
-        let is_replicated = request.state.replicas.len() > 1;
-        let candidate = |future: bool, dir_index: usize, dir: &DataDir<S>| {
-            let path = dir.unclaimed.lock().logs(future).get(&request.name)?.clone();
-            let info = dir.build_open_info(
-                request.name.clone(),
-                request.id.0,
-                &request.config,
-                self.node.clock.wall(),
-            );
-            Some(FoundLog {
-                dir_index,
-                path,
-                info,
-                future,
-                is_replicated,
-                is_tiered: request.config.tiering.is_some(),
-                has_shrunk: false,
-                has_changed: false,
-            })
+        let Some(found) = self.best_candidate(request, assigned_index) else {
+            return LogOnDisk::Missing;
         };
-
-        let candidates =
-            [false, true].into_iter().flat_map(|future| dirs.clone().map(move |dir| (future, dir)));
-        let mut candidates: Vec<_> =
-            candidates.filter_map(|(future, (index, dir))| candidate(future, index, dir)).collect();
-
-        // Prefer a log with records. The others, left by a deleted topic or failed creation, become `-stray` later.
-        if candidates.len() > 1
-            && let Some(best) = candidates.iter().position(|found| self.may_have_records(found))
-        {
-            candidates.swap(0, best);
-        }
-        let Some(found) = candidates.into_iter().next() else { return LogOnDisk::Missing };
 
         // If this is a future log or the remains of a failed creation, the real log may be in an offline directory.
         let is_misplaced = request.log_expected && assigned_index != Some(found.dir_index);
@@ -92,7 +55,7 @@ impl<S: Storage> LogDirectories<S> {
         }
 
         let Some(dir) = self.dirs.get(found.dir_index) else { return LogOnDisk::Missing };
-        if is_replicated && !found.future && dir.was_emptied(&found) {
+        if found.is_replicated && !found.future && dir.was_emptied(&found) {
             return LogOnDisk::Missing;
         }
 
@@ -101,7 +64,7 @@ impl<S: Storage> LogDirectories<S> {
             .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
         if found.future && has_assigned_dir && assigned_index != Some(found.dir_index) {
             tracing::error!(partition = %request.name, path = %found.path.display(), "the log is missing; only the incomplete future log of a move remains");
-            if is_replicated {
+            if found.is_replicated {
                 if let Err(error) = dir.rename_to_stray(&request.name, &found.path) {
                     return LogOnDisk::Failed(error, None);
                 }
@@ -112,6 +75,57 @@ impl<S: Storage> LogDirectories<S> {
 
         dir.unclaimed.lock().logs(found.future).remove(&request.name);
         LogOnDisk::Unrecovered(Box::new(found))
+    }
+
+    /// The directories and their indexes, beginning with the one known to the controller: a disk failure during a move
+    /// may leave two logs, and the one there has all records.
+    fn dirs_in_search_order(
+        &self,
+        assigned_index: Option<usize>,
+    ) -> impl Iterator<Item = (usize, &DataDir<S>)> {
+        let others = (0..self.dirs.len()).filter(move |index| Some(*index) != assigned_index);
+        let indexes = assigned_index.into_iter().chain(others);
+        indexes.filter_map(|index| Some((index, self.dirs.get(index)?)))
+    }
+
+    /// Chooses among the unclaimed logs with the partition's name. Future logs come last.
+    fn best_candidate(
+        &self,
+        request: &OpenRequest<'_>,
+        assigned_index: Option<usize>,
+    ) -> Option<FoundLog> {
+        let mut candidates = Vec::new();
+        for future in [false, true] {
+            for (dir_index, dir) in self.dirs_in_search_order(assigned_index) {
+                let path = dir.unclaimed.lock().logs(future).get(&request.name).cloned();
+                let Some(path) = path else { continue };
+
+                let info = dir.build_open_info(
+                    request.name.clone(),
+                    request.id.0,
+                    &request.config,
+                    self.node.clock.wall(),
+                );
+                candidates.push(FoundLog {
+                    dir_index,
+                    path,
+                    info,
+                    future,
+                    is_replicated: request.state.replicas.len() > 1,
+                    is_tiered: request.config.tiering.is_some(),
+                    has_shrunk: false,
+                    has_changed: false,
+                });
+            }
+        }
+
+        // Prefer a log with records. The others, left by a deleted topic or failed creation, become `-stray` later.
+        if candidates.len() > 1
+            && let Some(best) = candidates.iter().position(|found| self.may_have_records(found))
+        {
+            candidates.swap(0, best);
+        }
+        candidates.into_iter().next()
     }
 
     /// Opens the future log of an open partition, so that its move can resume.

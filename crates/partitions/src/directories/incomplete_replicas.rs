@@ -27,6 +27,7 @@ impl<S: Storage> LogDirectories<S> {
         if !request.log_expected {
             return false;
         }
+
         let state = request.state;
         let node = self.node.id();
         let end = log.map_or(Offset::ZERO, |(_, log)| log.end_offset());
@@ -34,16 +35,17 @@ impl<S: Storage> LogDirectories<S> {
         let is_short = end < checkpointed;
         let was_trusted =
             state.is_leader_or_in_isr_or_elr(node) || state.last_known_elr.contains(&node);
+
         // If a log was created after the last checkpoint, only the metadata can reveal that it is missing.
         let incomplete = match log {
             Some(_) => is_short && (was_trusted || state.leader.is_none()),
-            None => was_trusted || is_short && state.leader.is_none(),
+            None => was_trusted || (is_short && state.leader.is_none()),
         };
         // A lost replica need not stay offline if another broker is already leader. It would never come back online:
         // Kafka's controller leaves it in the ELR, so no further metadata change would trigger a retry.
         let is_lost = state.directory(node) == Some(DirectoryId::LOST);
-        let is_replaced = is_lost && can_refetch_from_leader(state, node);
-        if incomplete && state.replicas.len() > 1 && !request.accepts_loss && !is_replaced {
+        let has_other_leader = is_lost && can_refetch_from_leader(state, node);
+        if incomplete && state.replicas.len() > 1 && !request.accepts_loss && !has_other_leader {
             tracing::error!(
                 partition = %request.name, missing = log.is_none(), %end, %checkpointed,
                 "the replica has lost records; it stays offline until another replica becomes leader or, with \
@@ -52,11 +54,14 @@ impl<S: Storage> LogDirectories<S> {
             );
             return true;
         }
+
         if is_lost && log.is_some() && !is_short && !request.is_retry {
             self.mark_restored(request.id);
         }
+
         let is_local_dir = |id| self.dir_index_of_assignment(id).is_some();
-        let replaced = state.directory(node).is_some_and(|id| id.is_real() && !is_local_dir(id));
+        let is_dir_replaced =
+            state.directory(node).is_some_and(|id| id.is_real() && !is_local_dir(id));
         let dir = log.and_then(|(dir_index, _)| self.dirs.get(dir_index));
         let lost_unsynced_data = dir.is_some_and(|dir| dir.lost_power || dir.has_failed_writes());
         let has_gap = dir.is_some_and(|dir| dir.truncated_at_gap.lock().remove(&request.name));
@@ -69,9 +74,10 @@ impl<S: Storage> LogDirectories<S> {
             && state.replicas.len() > 1
             && dir.is_some_and(DataDir::is_restored);
 
-        if is_short || request.accepts_loss || log.is_none() && replaced || may_be_restored {
+        if is_short || request.accepts_loss || (log.is_none() && is_dir_replaced) || may_be_restored
+        {
             self.incomplete.lock().insert(request.id, LogCondition::Incomplete);
-        } else if has_gap || lost_unsynced_data && request.config.durability == Durability::Os {
+        } else if has_gap || (lost_unsynced_data && request.config.durability == Durability::Os) {
             self.incomplete.lock().insert(request.id, LogCondition::Uncertain);
         } else if log.is_none() && state.leader.is_some() {
             // The replica may have been eligible until this restart, with records that no checkpoint had covered yet.

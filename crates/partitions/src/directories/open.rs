@@ -42,6 +42,16 @@ pub(super) struct OpenRequest<'a> {
 /// A partition's log, and the index of its log directory.
 type PlacedLog<S> = (usize, PartitionLog<S>);
 
+/// The log with which a partition is served.
+#[allow(clippy::large_enum_variant, reason = "not boxed for the same reason as `LogOnDisk`")]
+enum LogToServe<S: Storage> {
+    Existing(PlacedLog<S>),
+    /// A log must be created.
+    New,
+    /// The partition is not served.
+    Offline,
+}
+
 impl<S: Storage> LogDirectories<S> {
     /// Opens or creates the partitions assigned to this broker, and returns those that can be served.
     pub(crate) fn open_partitions<'a>(
@@ -53,10 +63,49 @@ impl<S: Storage> LogDirectories<S> {
         if changes.is_empty() {
             return Vec::new();
         }
+
         let previously_waiting = self.count_awaiting_resources();
+
+        let (requests, mut on_disk) = self.find_openable_logs(changes, image, log_expected);
+        self.recover_all(&mut on_disk);
+        let logs = self.choose_logs(&requests, on_disk);
+
+        // Retries are not reported, because a full disk causes one every second.
+        let new_logs = requests
+            .iter()
+            .zip(&logs)
+            .filter(|(request, log)| !request.is_retry && matches!(log, LogToServe::New));
+        let progress = Progress::start("creating logs", new_logs.count());
+        let opened = self.create_and_serve_logs(requests, logs, &progress);
+
+        self.replace_preserved_checkpoints(opened.iter().map(|(partition, _)| &**partition));
+        for (partition, _) in &opened {
+            self.rename_duplicates(partition.topic_partition());
+        }
+
+        let replicas = self.count_awaiting_resources();
+        if replicas > previously_waiting {
+            tracing::error!(
+                replicas,
+                "replicas are offline until disk space or file descriptors become available"
+            );
+        } else if replicas == 0 && previously_waiting > 0 {
+            tracing::info!("replicas are no longer waiting for disk space or file descriptors");
+        }
+        opened
+    }
+
+    /// Returns the partitions that may be opened now and, in the same order, what the directories hold for them.
+    fn find_openable_logs<'a>(
+        &self,
+        changes: &[(&'a PartitionDelta, &'a PartitionState)],
+        image: &ClusterImage,
+        log_expected: bool,
+    ) -> (Vec<OpenRequest<'a>>, Vec<LogOnDisk<S>>) {
         let mut configs = PartitionConfigCache::default();
         let mut requests = Vec::new();
         let mut on_disk = Vec::new();
+
         for (changed, state) in changes {
             let mut request = OpenRequest {
                 id: (changed.topic.id, changed.partition),
@@ -78,101 +127,112 @@ impl<S: Storage> LogDirectories<S> {
                 None => {}
             }
         }
-        self.recover_all(&mut on_disk);
-        // Decide for all partitions which log to serve before creating any log. A single checkpoint rewrite then
-        // removes the stale entries of all logs that must be created.
-        let assessed = on_disk.into_iter().zip(&requests);
-        let mut logs: Vec<_> =
-            assessed.map(|(found, request)| self.log_to_serve(request, found)).collect();
-        let served = requests.iter().zip(&logs).filter(|(_, log)| log.is_some());
-        self.forget_sizes(served.map(|(request, _)| &request.name));
-        self.sync_recovered(
-            logs.iter_mut().flatten().flatten().map(|(dir_index, log)| (*dir_index, log)),
-        );
-        // Retries are not reported, because a full disk causes one every second.
-        let new_logs = requests.iter().zip(&logs).filter(|(request, _)| !request.is_retry);
-        let new_logs = new_logs.filter(|(_, log)| matches!(log, Some(None))).count();
-        let progress = Progress::start("creating logs", new_logs);
-        let assessed =
-            requests.into_iter().zip(logs).filter_map(|(request, log)| Some((request, log?)));
-        let open = |(request, log): (OpenRequest<'a>, Option<PlacedLog<S>>)| {
-            let create = || {
-                let created = self.create_log(&request);
-                if !request.is_retry {
-                    progress.advance_with(created.is_ok());
-                }
-                created
-            };
-            let placed = log.map_or_else(create, Ok);
-            let placed =
-                placed.map_err(|error| self.handle_open_failure(&request, &error, None)).ok()?;
-            Some((self.start_serving(&request, placed)?, request.state))
-        };
-        let opened: Vec<_> = assessed.filter_map(open).collect();
-        self.replace_preserved_checkpoints(opened.iter().map(|(partition, _)| &**partition));
-        opened.iter().for_each(|(it, _)| self.rename_duplicates(it.topic_partition()));
+        (requests, on_disk)
+    }
 
-        match self.count_awaiting_resources() {
-            replicas if previously_waiting < replicas => {
-                tracing::error!(
-                    replicas,
-                    "replicas are offline until disk space or file descriptors become available"
-                );
+    /// Decides for all partitions which log to serve, before any log is created. A single checkpoint rewrite then
+    /// removes the stale entries of all logs that must be created.
+    fn choose_logs(
+        &self,
+        requests: &[OpenRequest<'_>],
+        on_disk: Vec<LogOnDisk<S>>,
+    ) -> Vec<LogToServe<S>> {
+        let recovered = on_disk.into_iter().zip(requests);
+        let mut logs: Vec<_> =
+            recovered.map(|(found, request)| self.log_to_serve(request, found)).collect();
+
+        let served =
+            requests.iter().zip(&logs).filter(|(_, log)| !matches!(log, LogToServe::Offline));
+        self.forget_sizes(served.map(|(request, _)| &request.name));
+
+        self.sync_recovered(logs.iter_mut().filter_map(|log| match log {
+            LogToServe::Existing((dir_index, log)) => Some((*dir_index, log)),
+            LogToServe::New | LogToServe::Offline => None,
+        }));
+        logs
+    }
+
+    /// Creates the missing logs, and starts serving each partition that has a log.
+    fn create_and_serve_logs<'a>(
+        &self,
+        requests: Vec<OpenRequest<'a>>,
+        logs: Vec<LogToServe<S>>,
+        progress: &Progress,
+    ) -> Vec<(Arc<Partition<S>>, &'a PartitionState)> {
+        let mut opened = Vec::new();
+        for (request, log) in requests.into_iter().zip(logs) {
+            let placed = match log {
+                LogToServe::Existing(placed) => Ok(placed),
+                LogToServe::New => {
+                    let created = self.create_log(&request);
+                    if !request.is_retry {
+                        progress.advance_with(created.is_ok());
+                    }
+                    created
+                }
+                LogToServe::Offline => continue,
+            };
+
+            match placed {
+                Ok(placed) => {
+                    if let Some(partition) = self.start_serving(&request, placed) {
+                        opened.push((partition, request.state));
+                    }
+                }
+                Err(error) => self.handle_open_failure(&request, &error, None),
             }
-            0 if previously_waiting > 0 => {
-                tracing::info!("replicas are no longer waiting for disk space or file descriptors")
-            }
-            _ => {}
         }
         opened
     }
 
-    /// Chooses the log to serve: `Some(Some(log))` for an existing log, `Some(None)` if a new log must be created, and
-    /// `None` if the partition is offline.
-    fn log_to_serve(
-        &self,
-        request: &OpenRequest<'_>,
-        found: LogOnDisk<S>,
-    ) -> Option<Option<PlacedLog<S>>> {
+    /// Chooses a partition's log, or takes the partition offline.
+    fn log_to_serve(&self, request: &OpenRequest<'_>, found: LogOnDisk<S>) -> LogToServe<S> {
         let log = match found {
             LogOnDisk::Failed(error, found) => {
                 self.handle_open_failure(request, &error, found);
-                return None;
+                return LogToServe::Offline;
             }
             LogOnDisk::Unrecovered(_) => unreachable!("all logs were recovered"),
             LogOnDisk::Log(dir_index, log) => Some((dir_index, log)),
             LogOnDisk::Missing => {
-                // The directory that the controller has assigned may be offline.
-                let assigned_dir_unavailable =
-                    request.state.directory(self.node.id()).is_some_and(|id| {
-                        id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING
-                    }) && self.assigned_dir_index(request).is_none();
-                // A sole replica may be in an offline directory even without an assignment: a broker accepts records
-                // before the controller knows the directory.
-                let is_sole_replica = request.log_expected && request.state.replicas.len() == 1;
-                if (assigned_dir_unavailable || is_sole_replica)
+                if self.may_be_in_offline_dir(request)
                     && let Err(error) = self.ensure_all_dirs_online()
                 {
                     self.handle_open_failure(request, &error, None);
-                    return None;
+                    return LogToServe::Offline;
                 }
                 None
             }
         };
 
-        if self
-            .check_for_lost_records(request, log.as_ref().map(|(dir_index, log)| (*dir_index, log)))
-        {
+        let borrowed = log.as_ref().map(|(dir_index, log)| (*dir_index, log));
+        if self.check_for_lost_records(request, borrowed) {
             let log = log.map(|(dir_index, log)| (dir_index, Box::new(log)));
             let reason = OfflineReason::Incomplete { log, confirmed: false };
             self.set_offline(request, request.to_offline_partition(reason, None));
-            return None;
+            return LogToServe::Offline;
         }
 
-        if log.is_none() {
-            self.stop_preserving_checkpoints(&request.name);
+        match log {
+            Some(placed) => LogToServe::Existing(placed),
+            None => {
+                self.stop_preserving_checkpoints(&request.name);
+                LogToServe::New
+            }
         }
-        Some(log)
+    }
+
+    /// Whether a log that was not found could be in a directory that is offline, if there is one.
+    fn may_be_in_offline_dir(&self, request: &OpenRequest<'_>) -> bool {
+        let assigned = request.state.directory(self.node.id());
+        let has_assigned_dir = assigned
+            .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
+        if has_assigned_dir && self.assigned_dir_index(request).is_none() {
+            return true;
+        }
+
+        // A sole replica needs no assignment: a broker accepts records before the controller knows the directory.
+        request.log_expected && request.state.replicas.len() == 1
     }
 
     fn handle_open_failure(
@@ -400,7 +460,7 @@ impl<S: Storage> LogDirectories<S> {
         }
         self.lower_checkpoints(dir_index, name, |_| None).map_err(to_open_error)?;
 
-        let create = || {
+        let create_files = || {
             let storage = opened.storage().clone();
             let config = request.config.log.clone();
             let id = Some(request.id.0);
@@ -415,10 +475,13 @@ impl<S: Storage> LogDirectories<S> {
                 now,
             )
         };
-        let create = || dir.handle.running_syncs().track(create);
-        let create = || match may_use_reserve(&name.topic) {
-            true => dir.handle.with_reserve(Priority::InternalTopic, create),
-            false => create(),
+        let create_tracked = || dir.handle.running_syncs().track(create_files);
+        let create = || {
+            if may_use_reserve(&name.topic) {
+                dir.handle.with_reserve(Priority::InternalTopic, create_tracked)
+            } else {
+                create_tracked()
+            }
         };
 
         let path = opened.partition_path(name);

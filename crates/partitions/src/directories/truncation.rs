@@ -45,45 +45,53 @@ impl Truncation {
             Self::RebuildEpochs => None,
         }
     }
+
+    /// Whether the log is emptied and continues at another offset.
+    fn empties_log(&self, fetch_position: &Position) -> bool {
+        match self {
+            Self::FullyAndStartAt(start) => *start != fetch_position.offset,
+            Self::RestartAfterRemote { .. } => true,
+            Self::To(_) | Self::RebuildEpochs => false,
+        }
+    }
 }
 
 impl<S: Storage> LogDirectories<S> {
     /// Applies the truncations and returns the partitions for which they failed. Blocks on disk I/O.
     pub fn truncate_logs(&self, truncations: Truncations<S>) -> Vec<Arc<Partition<S>>> {
         // Set the checkpoint limits of all partitions first, so that each checkpoint file is written only once.
-        let announce = |(partition, fetch_position, truncation): &(
-            Arc<Partition<S>>,
-            Position,
-            Truncation,
-        )| {
-            let empties = match truncation {
-                Truncation::FullyAndStartAt(start) => *start != fetch_position.offset,
-                Truncation::RestartAfterRemote { .. } => true,
-                Truncation::To(_) | Truncation::RebuildEpochs => false,
-            };
-            Some(partition.prepare_truncation(truncation.max_end_offset(fetch_position)?, empties))
-        };
-        let limits: Vec<_> = truncations.iter().map(announce).collect();
+        let limits: Vec<_> = truncations
+            .iter()
+            .map(|(partition, fetch_position, truncation)| {
+                let end = truncation.max_end_offset(fetch_position)?;
+                Some(partition.prepare_truncation(end, truncation.empties_log(fetch_position)))
+            })
+            .collect();
         let now = self.node.clock.wall();
-        let mut failed = Vec::new();
-        let tiered = truncations.iter().filter(|(partition, _, truncation)| {
-            partition.is_tiered() && !matches!(truncation, Truncation::RebuildEpochs)
-        });
-        let tiered: Vec<_> = tiered.map(|(partition, ..)| partition.clone()).collect();
 
+        let mut tiered = Vec::new();
+        for (partition, _, truncation) in &truncations {
+            if partition.is_tiered() && !matches!(truncation, Truncation::RebuildEpochs) {
+                tiered.push(partition.clone());
+            }
+        }
+
+        let mut failed = Vec::new();
         for ((partition, fetch_position, truncation), limits) in truncations.into_iter().zip(limits)
         {
+            if limits.is_some_and(|limits| !self.prepare_truncation(&partition, limits)) {
+                failed.push(partition);
+                continue;
+            }
+
             let result = match truncation {
-                _ if limits.is_some_and(|it| !self.prepare_truncation(&partition, it)) => {
-                    Err(FollowError::Failed)
-                }
                 Truncation::To(to) => partition.truncate(&fetch_position, to, now),
                 Truncation::FullyAndStartAt(start) => {
                     partition.truncate_fully_and_start_at(&fetch_position, start, now)
                 }
                 Truncation::RestartAfterRemote { log_start, state } => {
-                    partition.apply_truncation(|it| {
-                        it.restart_after_remote(&fetch_position, log_start, *state, now)
+                    partition.apply_truncation(|replica| {
+                        replica.restart_after_remote(&fetch_position, log_start, *state, now)
                     })
                 }
                 Truncation::RebuildEpochs => {
@@ -96,6 +104,7 @@ impl<S: Storage> LogDirectories<S> {
                 failed.push(partition);
             }
         }
+
         // The first segment of a tiered log does not show where it starts. After a crash with an older checkpoint, it
         // would adopt remote segments that may not precede the records that it is about to fetch.
         let dir_indexes =

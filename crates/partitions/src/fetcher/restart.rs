@@ -43,6 +43,7 @@ impl<S: Storage> FetcherTask<S> {
             }
             return Ok(None);
         };
+
         let mut pending = 0;
         let mut epoch_ends = BTreeMap::new();
         for segment in candidates {
@@ -52,22 +53,22 @@ impl<S: Storage> FetcherTask<S> {
                 None => self.fetch_leader_epoch_end(partition, sent, last).await?,
             };
             epoch_ends.insert(last, end);
-            if end.is_some_and(|(epoch, end)| segment.is_within(epoch, end)) {
-                let state = match storage.restart_state(&log.partition, &segment) {
-                    Poll::Ready(Ok(state)) => state,
-                    // The storage logs and counts a failed download.
-                    Poll::Ready(Err(_)) => continue,
-                    Poll::Pending if pending + 1 == DOWNLOADS_MAX => return Ok(None),
-                    Poll::Pending => {
-                        pending += 1;
-                        continue;
-                    }
-                };
-                tracing::info!(partition = %name, offset = %state.offset(), "restarting the log after a remote segment");
-                return Ok(Some(Truncation::RestartAfterRemote {
-                    log_start: remote.start,
-                    state: Box::new(state),
-                }));
+            if !end.is_some_and(|(epoch, end)| segment.is_within(epoch, end)) {
+                continue;
+            }
+
+            match storage.restart_state(&log.partition, &segment) {
+                Poll::Ready(Ok(state)) => {
+                    tracing::info!(partition = %name, offset = %state.offset(), "restarting the log after a remote segment");
+                    return Ok(Some(Truncation::RestartAfterRemote {
+                        log_start: remote.start,
+                        state: Box::new(state),
+                    }));
+                }
+                // The storage logs and counts a failed download.
+                Poll::Ready(Err(_)) => {}
+                Poll::Pending if pending + 1 == DOWNLOADS_MAX => return Ok(None),
+                Poll::Pending => pending += 1,
             }
         }
         if pending > 0 {

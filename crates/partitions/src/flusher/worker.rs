@@ -243,6 +243,7 @@ impl<S: Storage> FlushWorker<S> {
         if !is_worthwhile {
             return entries.drain(..).for_each(|(partition, _)| self.sync_alone(partition));
         }
+
         let start_time = threads::now();
         let appends = || entries.iter().map(|(_, append)| append);
         let committed = self.inner.track(|| journal.commit(appends()));
@@ -260,6 +261,7 @@ impl<S: Storage> FlushWorker<S> {
                 });
                 self.disk.record_commit(bytes, elapsed);
                 self.uses_journal = true;
+
                 let file_partitions = self.partitions_by_file.entry(file).or_default();
                 for ((partition, append), first) in entries.iter().zip(first) {
                     if first {
@@ -269,6 +271,7 @@ impl<S: Storage> FlushWorker<S> {
                         self.syncers.queue_sync(partition.clone());
                     }
                 }
+
                 self.inner.track(|| appends().for_each(JournalAppend::start_writeback));
                 entries.clear();
             }

@@ -101,6 +101,18 @@ enum SpacePolicy {
     Reserved,
 }
 
+/// The batches of one append, after the `min.insync.replicas` check.
+struct CheckedBatches {
+    /// One result per batch, in the original order.
+    checks: InlineVec<Result<(), Rejection>>,
+    /// The batches whose check succeeded.
+    admitted: InlineVec<PreparedAppend>,
+    /// Whether an admitted batch is acknowledged only after its commit (`acks=all`).
+    has_acks_all: bool,
+    /// Whether an admitted batch may be acknowledged before its commit (`acks=0` or `acks=1`).
+    has_early_ack: bool,
+}
+
 impl<S: Storage> Partition<S> {
     /// Appends client batches and returns one result per batch. Consecutive batches are written together.
     ///
@@ -226,6 +238,7 @@ impl<S: Storage> Partition<S> {
         results.pop().unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into()))
     }
 
+    /// Appends prepared batches and returns one result per batch. A batch that is already rejected keeps its error.
     fn append(
         self: &Arc<Self>,
         batches: InlineVec<Result<(PreparedAppend, Acks), Rejection>>,
@@ -247,70 +260,77 @@ impl<S: Storage> Partition<S> {
             return reject_all(batches, ErrorCode::UnknownTopicOrPartition);
         };
 
-        let min_isr = replica.check_min_isr();
-        let mut admitted = InlineVec::with_capacity(batches.len());
-        let mut is_awaited = false;
-        let mut acks_early = false;
-        let checks: InlineVec<Result<(), Rejection>> = batches
-            .into_iter()
-            .map(|batch| {
-                let (prepared, acks) = batch?;
-                if acks == Acks::All {
-                    min_isr.map_err(|found| self.not_enough_replicas_error(found))?;
-                    is_awaited = true;
-                } else {
-                    acks_early = true;
-                }
-                admitted.push(prepared);
-                Ok(())
-            })
-            .collect();
+        let CheckedBatches { checks, admitted, has_acks_all, has_early_ack } =
+            self.check_batches(replica, batches);
 
-        let before = replica.log().end_offset();
+        let old_end = replica.log().end_offset();
         let Some((outcomes, changes)) = self.append_as_leader(replica, &admitted, space, full, now)
         else {
             return reject_all(checks, ErrorCode::NotLeaderOrFollower);
         };
-
         let log_start = replica.log().log_start_offset();
-        let flush = replica.must_sync_immediately();
-        let end = replica.log().end_offset();
+        let must_sync = replica.must_sync_immediately();
+        let new_end = replica.log().end_offset();
 
+        // Only the admitted batches have an outcome.
         let mut outcomes = outcomes.into_iter();
         let results = checks.into_iter().map(|check| {
             check?;
             match outcomes.next().unwrap_or(Err(AppendError::Failed)) {
                 Ok(info) => Ok(append_result(&info, state.truncations)),
-                Err(error) => {
-                    let mut rejection = error_code::append_rejection(&error);
-                    if error_code::includes_log_start_offset(&error) {
-                        rejection.log_start_offset = Some(log_start);
-                    }
-                    self.handle_append_error(&mut state, &error);
-                    Err(rejection)
-                }
+                Err(error) => Err(self.reject_failed_append(&mut state, &error, log_start)),
             }
         });
         let results = results.collect();
 
         if changes.grown {
             self.notify_waiters(&mut state.waiting, &changes);
-            notify_followers(&mut state, before);
-        }
-        if changes.grown && acks_early {
-            state.early_ack_end = end;
+            notify_followers(&mut state, old_end);
+            if has_early_ack {
+                state.early_ack_end = new_end;
+            }
         }
 
-        let is_urgent = if is_awaited {
+        let is_sync_urgent = if has_acks_all {
             sync_start == SyncStart::Immediate
         } else {
             state.waiting.has_waiters()
         };
         self.unlock_and_track_files(state, changes.grown);
-        if changes.grown && flush {
-            self.request_flush(is_urgent);
+        if changes.grown && must_sync {
+            self.request_flush(is_sync_urgent);
         }
         results
+    }
+
+    /// Rejects the `acks=all` batches if too few replicas are in sync, and admits the other valid batches.
+    fn check_batches(
+        &self,
+        replica: &Replica<S>,
+        batches: InlineVec<Result<(PreparedAppend, Acks), Rejection>>,
+    ) -> CheckedBatches {
+        let min_isr = replica.check_min_isr();
+        let mut checked = CheckedBatches {
+            checks: InlineVec::with_capacity(batches.len()),
+            admitted: InlineVec::with_capacity(batches.len()),
+            has_acks_all: false,
+            has_early_ack: false,
+        };
+
+        for batch in batches {
+            let check = match (batch, min_isr) {
+                (Err(rejection), _) => Err(rejection),
+                (Ok((_, Acks::All)), Err(found)) => Err(self.not_enough_replicas_error(found)),
+                (Ok((prepared, acks)), _) => {
+                    checked.has_acks_all |= acks == Acks::All;
+                    checked.has_early_ack |= acks != Acks::All;
+                    checked.admitted.push(prepared);
+                    Ok(())
+                }
+            };
+            checked.checks.push(check);
+        }
+        checked
     }
 
     /// Appends as the leader, unless the disk is known to be full. Returns `None` if this broker is not the leader.
@@ -341,6 +361,21 @@ impl<S: Storage> Partition<S> {
             }
             attempt += 1;
         }
+    }
+
+    /// Handles an error from the log, and returns the rejection for the batch that caused it.
+    fn reject_failed_append(
+        &self,
+        state: &mut PartitionInner<S>,
+        error: &AppendError,
+        log_start: Offset,
+    ) -> Rejection {
+        let mut rejection = error_code::append_rejection(error);
+        if error_code::includes_log_start_offset(error) {
+            rejection.log_start_offset = Some(log_start);
+        }
+        self.handle_append_error(state, error);
+        rejection
     }
 
     fn not_enough_replicas_error(&self, found: NotEnoughReplicas) -> Rejection {

@@ -4,7 +4,9 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use ottla_log::{AppendError, LogError, OpenError, Priority, ReadError, Shortage, Storage};
+use ottla_log::{
+    AppendError, LogError, OpenError, PartitionLog, Priority, ReadError, Shortage, Storage,
+};
 use ottla_types::{ErrorCode, Offset, WallTime};
 
 use super::{FileState, Partition, PartitionInner};
@@ -126,23 +128,10 @@ impl<S: Storage> Partition<S> {
     /// or if the log directory fails or the partition is deleted in the meantime.
     pub(crate) fn recover(&self, now: WallTime) -> Result<bool, OpenError> {
         let directory = self.directory.load_full();
-        let recover = || {
-            let prepared = self.with_log(|log| log.is_failed().then(|| log.prepare_recovery(now)));
-            let Some(unrecovered) = prepared.flatten().transpose()? else { return Ok(None) };
-            let (mut log, _) = unrecovered.recover()?;
-            // Sync the recovered log, because a follower's next fetch implies that all its records are durable.
-            log.flush().map_err(|error| OpenError::Disk {
-                path: log.dir().to_owned(),
-                source: match error {
-                    LogError::Disk(source) => source,
-                    other => io::Error::other(other),
-                },
-            })?;
-            Ok::<_, OpenError>(Some(log))
-        };
-        let Some(log) = directory.with_reserve(Priority::Housekeeping, recover)? else {
-            return Ok(false);
-        };
+        let recovered =
+            directory.with_reserve(Priority::Housekeeping, || self.recover_failed_log(now));
+        let Some(log) = recovered? else { return Ok(false) };
+
         let mut state = self.state.lock();
         state.truncations += 1;
         let PartitionInner {
@@ -160,6 +149,7 @@ impl<S: Storage> Partition<S> {
         if directory.is_failed() {
             return Ok(false);
         }
+
         let changes = replica.replace_log(log);
         self.lower_cleaned_offset(replica.log().end_offset());
 
@@ -167,11 +157,29 @@ impl<S: Storage> Partition<S> {
         replica.cancel_truncation();
         *truncating_to = None;
 
-        (*files, *needs_recovery) = (FileState::Closed, false);
+        *files = FileState::Closed;
+        *needs_recovery = false;
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         self.notify_waiters(waiting, &changes);
         waiting.replicas.mark_changed();
         Ok(true)
+    }
+
+    /// Recovers the log from its files, without holding the partition's lock. Returns `None` if the log has not failed.
+    fn recover_failed_log(&self, now: WallTime) -> Result<Option<PartitionLog<S>>, OpenError> {
+        let prepared = self.with_log(|log| log.is_failed().then(|| log.prepare_recovery(now)));
+        let Some(unrecovered) = prepared.flatten().transpose()? else { return Ok(None) };
+        let (mut log, _) = unrecovered.recover()?;
+
+        // Sync the recovered log, because a follower's next fetch implies that all its records are durable.
+        log.flush().map_err(|error| OpenError::Disk {
+            path: log.dir().to_owned(),
+            source: match error {
+                LogError::Disk(source) => source,
+                other => io::Error::other(other),
+            },
+        })?;
+        Ok(Some(log))
     }
 }
 

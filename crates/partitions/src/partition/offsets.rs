@@ -76,6 +76,7 @@ impl<S: Storage> Partition<S> {
         let high_watermark_unknown =
             isolation != FetchIsolation::LogEnd && !replica.knows_high_watermark();
         let upper = isolation.visible_end_offset(replica);
+
         let log = replica.log_mut();
         let start = log.log_start_offset();
         let local_start = log.local_log_start_offset();
@@ -110,6 +111,7 @@ impl<S: Storage> Partition<S> {
             OffsetSpec::Timestamp(time) => log.offset_for_timestamp(Timestamp(time)),
         };
         let mut found = found.map_err(|error| self.handle_read_error(&error))?;
+
         if start < local_start {
             let (storage, log) = state.remote()?;
             drop(state);
@@ -122,9 +124,11 @@ impl<S: Storage> Partition<S> {
             };
             found = ready!(remote)?.or(found);
         }
+
         if high_watermark_unknown && found.is_none_or(|found| upper <= found.offset) {
             return Poll::Ready(Err(ErrorCode::OffsetNotAvailable));
         }
+
         // Consumers must not learn of uncommitted records.
         let found = found.filter(|found| found.offset < upper);
         Poll::Ready(Ok(found.map(|found| TimestampAndOffset {

@@ -100,13 +100,19 @@ fn read_range_from_log<S: Storage>(
     result: &mut RangeRead,
 ) -> Result<(), ReadError> {
     let from = offsets.start;
+
+    // Read up to the end of the batch with the range's last offset. If that offset is in a gap, stop at the range's end.
     let mut bound = upper;
     let mut gap_end = None;
     if offsets.end < upper {
         let last = log.read(Offset(offsets.end.0.saturating_sub(1)), 0, upper, true)?;
         if last.records.is_some() {
-            gap_end = Some(last.first_offset).filter(|first| offsets.end <= *first);
-            bound = if gap_end.is_some() { offsets.end } else { last.next_offset };
+            if offsets.end <= last.first_offset {
+                gap_end = Some(last.first_offset);
+                bound = offsets.end;
+            } else {
+                bound = last.next_offset;
+            }
         }
     }
 

@@ -115,6 +115,45 @@ impl ReadOutcome {
     }
 }
 
+/// Where a reader's offset lies, relative to the log.
+#[derive(Clone, Copy)]
+enum ReadPosition {
+    Local,
+    /// Before the local log. A consumer reads from remote storage.
+    Remote,
+    /// Before the local log. A follower gets an error instead of the records.
+    MovedToTieredStorage,
+    /// The reader must truncate its log first.
+    Diverging(DivergingEpoch),
+}
+
+impl ReadPosition {
+    /// Fails if the offset is outside the log.
+    fn find<S: Storage>(replica: &Replica<S>, spec: &ReadSpec) -> Result<Self, ErrorCode> {
+        let offset = Offset::from_wire(spec.offset);
+        let last_epoch = LeaderEpoch::from_wire(spec.last_fetched_epoch);
+        match replica.check_fetch_position(offset.unwrap_or_default(), last_epoch) {
+            PositionCheck::Outside => return Err(ErrorCode::OffsetOutOfRange),
+            PositionCheck::Diverging(epoch_end) => {
+                return Ok(Self::Diverging((Some(epoch_end.epoch), Some(epoch_end.end))));
+            }
+            PositionCheck::Within => {}
+        }
+
+        if offset.is_none_or(|offset| offset >= replica.log().local_log_start_offset()) {
+            return Ok(Self::Local);
+        }
+        Ok(match spec.reader {
+            ReaderKind::Consumer { .. } => Self::Remote,
+            ReaderKind::Replica(..) => Self::MovedToTieredStorage,
+        })
+    }
+
+    fn is_readable(self) -> bool {
+        matches!(self, Self::Local | Self::Remote)
+    }
+}
+
 impl<S: Storage> Partition<S> {
     /// Reads batches for a client.
     ///
@@ -126,76 +165,44 @@ impl<S: Storage> Partition<S> {
     ) -> Result<ReadOutcome, ErrorCode> {
         let mut state = self.lock_for_read()?;
         let PartitionInner { replica, waiting, ineligible_followers, .. } = &mut *state;
-        let replica = match spec.reader {
-            ReaderKind::Consumer { may_read_follower: true } => {
-                let replica = usable_replica(replica)?;
-                check_epoch(replica.role().epoch(), spec.current_leader_epoch)?;
-                replica
-            }
-            _ => leader_replica(replica, spec.current_leader_epoch)?,
-        };
+        let replica = readable_replica(replica, spec)?;
+        let position = ReadPosition::find(replica, spec)?;
 
-        let offset = Offset::from_wire(spec.offset);
-        let last = LeaderEpoch::from_wire(spec.last_fetched_epoch);
-        let diverging = match replica.check_fetch_position(offset.unwrap_or_default(), last) {
-            PositionCheck::Outside => return Err(ErrorCode::OffsetOutOfRange),
-            PositionCheck::Diverging(epoch_end) => {
-                Some((Some(epoch_end.epoch), Some(epoch_end.end)))
-            }
-            PositionCheck::Within => None,
-        };
-        let is_remote = diverging.is_none()
-            && offset.is_some_and(|offset| offset < replica.log().local_log_start_offset());
-        let is_moved = is_remote && matches!(spec.reader, ReaderKind::Replica(..));
-
+        // Record a follower's fetch first, because it may advance the high watermark that the outcome reports.
         let needs_isr_change = match spec.reader {
-            ReaderKind::Replica(node, Some((mut fetched, now)))
-                if diverging.is_none() && !is_moved =>
-            {
+            ReaderKind::Replica(node, Some((mut fetched, now))) if position.is_readable() => {
                 fetched.eligible &= !ineligible_followers.contains(&node);
-                let has_epoch = spec.current_leader_epoch >= 0;
-                let read_offset = offset.unwrap_or(fetched.offset);
-                let changes = replica.on_read_ahead_fetch(&fetched, read_offset, now);
-                let changes = changes.map_err(|_| unknown_follower_error(has_epoch))?;
+                let read_offset = Offset::from_wire(spec.offset).unwrap_or(fetched.offset);
+                let changes = replica
+                    .on_read_ahead_fetch(&fetched, read_offset, now)
+                    .map_err(|_| unknown_follower_error(spec.current_leader_epoch >= 0))?;
                 self.notify_waiters(waiting, &changes);
                 changes.isr_wanted
             }
             _ => false,
         };
 
-        let mut outcome = ReadOutcome {
-            topic: self.topic_partition.topic.clone(),
-            high_watermark: replica.high_watermark(),
-            last_stable: replica.last_stable_offset(),
-            log_start: replica.log().log_start_offset(),
-            diverging,
-            is_moved_to_tiered_storage: is_moved,
-            records: RecordData::default(),
-            uncached_range: None,
-            full: false,
-            aborted: (spec.isolation == FetchIsolation::LastStable).then(Vec::new),
-            needs_isr_change,
-            throttled: false,
-            is_reassignment: false,
-            preferred_read_replica: None,
-            caught_up: false,
-        };
-        if diverging.is_some() || is_moved {
+        let mut outcome = self.outcome_without_records(replica, spec.isolation, position);
+        outcome.needs_isr_change = needs_isr_change;
+        if !position.is_readable() {
             return Ok(outcome);
         }
 
-        let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;
+        let offset = Offset::from_wire(spec.offset).ok_or(ErrorCode::OffsetOutOfRange)?;
         let upper = spec.isolation.visible_end_offset(replica);
-        if let (ReaderKind::Replica(node, _), Some(leader)) = (spec.reader, replica.leader()) {
-            outcome.caught_up = offset == upper && leader.is_stable_isr_member(node);
-            if outcome.caught_up {
-                outcome.caught_up = state.forced_follower_reads == 0;
-                state.forced_follower_reads = state.forced_follower_reads.saturating_sub(1);
-                return Ok(outcome);
-            }
+        if let ReaderKind::Replica(node, _) = spec.reader
+            && offset == upper
+            && replica.leader().is_some_and(|leader| leader.is_stable_isr_member(node))
+        {
+            outcome.caught_up = state.forced_follower_reads == 0;
+            state.forced_follower_reads = state.forced_follower_reads.saturating_sub(1);
+            return Ok(outcome);
+        }
+        if offset >= upper {
+            return Ok(outcome);
         }
 
-        if offset < upper && is_remote {
+        if matches!(position, ReadPosition::Remote) {
             let read = self.prepare_remote_read(
                 &mut state,
                 offset..upper,
@@ -207,14 +214,40 @@ impl<S: Storage> Partition<S> {
             return self.read_remote(&read, spec, buffers, outcome);
         }
 
-        if offset < upper {
-            let read =
-                self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome);
-            // If `needs_isr_change` is set, ignore a read error and let the next fetch report it. The flag is set only
-            // once, and returning the error would lose it.
-            read.or_else(|code| if needs_isr_change { Ok(()) } else { Err(code) })?;
+        match self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome) {
+            Ok(()) => Ok(outcome),
+            // The flag is set only once, and returning the error would lose it. The next fetch reports the error.
+            Err(_) if needs_isr_change => Ok(outcome),
+            Err(code) => Err(code),
         }
-        Ok(outcome)
+    }
+
+    fn outcome_without_records(
+        &self,
+        replica: &mut Replica<S>,
+        isolation: FetchIsolation,
+        position: ReadPosition,
+    ) -> ReadOutcome {
+        ReadOutcome {
+            topic: self.topic_partition.topic.clone(),
+            high_watermark: replica.high_watermark(),
+            last_stable: replica.last_stable_offset(),
+            log_start: replica.log().log_start_offset(),
+            diverging: match position {
+                ReadPosition::Diverging(epoch) => Some(epoch),
+                _ => None,
+            },
+            is_moved_to_tiered_storage: matches!(position, ReadPosition::MovedToTieredStorage),
+            records: RecordData::default(),
+            uncached_range: None,
+            full: false,
+            aborted: (isolation == FetchIsolation::LastStable).then(Vec::new),
+            needs_isr_change: false,
+            throttled: false,
+            is_reassignment: false,
+            preferred_read_replica: None,
+            caught_up: false,
+        }
     }
 
     /// A pending read finds no records, so the fetch waits for the partition as if it were at its end.
@@ -277,6 +310,21 @@ impl<S: Storage> Partition<S> {
             };
         }
         Ok(())
+    }
+}
+
+/// Returns the replica if its role and leader epoch allow this read.
+fn readable_replica<'a, S: Storage>(
+    replica: &'a mut Option<Replica<S>>,
+    spec: &ReadSpec,
+) -> Result<&'a mut Replica<S>, ErrorCode> {
+    match spec.reader {
+        ReaderKind::Consumer { may_read_follower: true } => {
+            let replica = usable_replica(replica)?;
+            check_epoch(replica.role().epoch(), spec.current_leader_epoch)?;
+            Ok(replica)
+        }
+        _ => leader_replica(replica, spec.current_leader_epoch),
     }
 }
 

@@ -262,19 +262,20 @@ impl<S: Storage> Partition<S> {
         if full {
             fetched.records.clear();
         }
+
         let mut state = self.state.lock();
         let replica = state.replica.as_mut().ok_or(FollowError::Moved)?;
         let mut attempt = 0;
         let appended = loop {
-            let stored = if full {
+            let checkpointed = if full {
                 Ok(())
             } else {
                 checkpoint_gap_epochs(replica, fetch_position, gap_epochs)
             };
+            let appended = checkpointed
+                .and_then(|()| replica.append_from_leader(fetch_position, fetched.clone(), now));
 
-            match stored
-                .and_then(|()| replica.append_from_leader(fetch_position, fetched.clone(), now))
-            {
+            match appended {
                 Err(FollowError::Refused(error))
                     if internal
                         && self.release_reserve_for(&error, Priority::InternalTopic, attempt) => {}
@@ -282,6 +283,7 @@ impl<S: Storage> Partition<S> {
             }
             attempt += 1;
         };
+
         let error = match appended {
             Ok(changes) => {
                 if changes.grown
@@ -301,6 +303,7 @@ impl<S: Storage> Partition<S> {
             Err(FollowError::Refused(error)) => error,
             Err(error) => return Err(error),
         };
+
         self.handle_append_error(&mut state, &error);
         Err(match error {
             AppendError::Disk { .. } | AppendError::Failed => FollowError::Failed,
