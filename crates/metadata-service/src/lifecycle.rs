@@ -215,7 +215,8 @@ impl LifecycleTask {
                         self.node.registration.phase.send_replace(BrokerPhase::Stopped);
                         return;
                     }
-                    self.wait_while_unregistered(!std::mem::replace(&mut unregistered, true)).await;
+                    self.wait_while_unregistered(!unregistered).await;
+                    unregistered = true;
                 }
                 Err(error) => {
                     tracing::debug!(%error, "broker heartbeat failed");
@@ -479,15 +480,14 @@ impl LifecycleTask {
         }
         let is_starting = !image.is_active(self.node.id());
         // After a stall, the metadata stays stale at least until it shows the fencing.
-        let is_stale = is_stalled || was_stalled && !is_starting;
+        let is_stale = is_stalled || (was_stalled && !is_starting);
+        let is_unready = || is_starting && (is_unreachable || replicas.must_stay_fenced(&image));
 
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: self.node.id().to_wire(),
             broker_epoch: epoch,
             current_metadata_offset: published - 1,
-            want_fence: !stopping
-                && (is_stale
-                    || is_starting && (is_unreachable || replicas.must_stay_fenced(&image))),
+            want_fence: !stopping && (is_stale || is_unready()),
             want_shut_down: stopping,
             offline_log_dirs: ids(replicas.directories.offline_directories()),
             cordoned_log_dirs: supports_cordoning

@@ -138,19 +138,7 @@ impl PeerContext {
                             open
                         }
                         Err(error) => {
-                            tracing::debug!(%to, %error, "failed to connect to peer controller");
-                            self.controllers.forget_address(to);
-
-                            // A late message of a leader that has exited makes this node follow it again.
-                            let is_refused = connect_error_kind(&error)
-                                == Some(io::ErrorKind::ConnectionRefused);
-                            if is_refused && backoff < BACKOFF_MAX {
-                                let _ = self.commands.send(Command::PeerExited(to));
-                            } else if backoff == BACKOFF {
-                                // If the peer is exiting, there may be no further message to find that out.
-                                connection = self.reconnect_or_report_exit(to).await;
-                            }
-
+                            connection = self.handle_connect_error(to, &error, backoff).await;
                             tokio::time::sleep(backoff).await;
                             backoff = (backoff * 2).min(BACKOFF_MAX);
                             // Messages queued during the backoff are stale.
@@ -162,11 +150,8 @@ impl PeerContext {
             };
 
             let bytes = message.len();
-            match open
-                .outbound
-                .send_only(|correlation| encode_frame(correlation, RAFT_MESSAGE_VERSION, message))
-                .await
-            {
+            let frame = |correlation| encode_frame(correlation, RAFT_MESSAGE_VERSION, message);
+            match open.outbound.send_only(frame).await {
                 Ok(()) => {
                     connection = Some(open);
                     backoff = BACKOFF;
@@ -178,6 +163,27 @@ impl PeerContext {
                 }
             }
         }
+    }
+
+    /// Reports the peer's exit if the error shows it. Returns a connection if a second attempt succeeds.
+    async fn handle_connect_error(
+        &self,
+        to: NodeId,
+        error: &ClientError,
+        backoff: Duration,
+    ) -> Option<PeerConnection> {
+        tracing::debug!(%to, %error, "failed to connect to peer controller");
+        self.controllers.forget_address(to);
+
+        // A late message of a leader that has exited makes this node follow it again.
+        let is_refused = connect_error_kind(error) == Some(io::ErrorKind::ConnectionRefused);
+        if is_refused && backoff < BACKOFF_MAX {
+            let _ = self.commands.send(Command::PeerExited(to));
+            return None;
+        }
+
+        // If the peer is exiting, there may be no further message to find that out.
+        if backoff == BACKOFF { self.reconnect_or_report_exit(to).await } else { None }
     }
 
     /// Reconnects to a peer whose connection has closed. If connections are refused, reports to the quorum that the

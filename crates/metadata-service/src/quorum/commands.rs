@@ -1,5 +1,6 @@
 //! Passes the commands that other threads send to the quorum and controller state machines.
 
+use bytes::Bytes;
 use ottla_metadata::controller::Response;
 use ottla_quorum::{Input, Now};
 use ottla_types::{ErrorCode, ErrorOrigin};
@@ -52,24 +53,7 @@ impl QuorumDriver {
                 self.quorum.record_observer_fetch(now, key, end);
             }
             Command::Migration(command) => self.handle_handover(*command),
-            Command::PeerMessage(message) => {
-                if self.voter_changes.is_in_progress() {
-                    // This message may show that a new voter has caught up, and the quorum then appends control records
-                    // at the next offset. Propose the controller's pending batches first: their offsets are fixed.
-                    self.propose_decisions();
-                }
-
-                match self.quorum.handle(now, Input::Message(message)) {
-                    Ok(()) => {}
-                    Err(error) => match error.blame() {
-                        ErrorOrigin::Client => tracing::debug!(%error, "rejected a quorum message"),
-                        ErrorOrigin::Operator | ErrorOrigin::Disk | ErrorOrigin::Bug => {
-                            tracing::warn!(%error, "rejected a quorum message from a controller");
-                        }
-                    },
-                }
-                self.skip_control_records();
-            }
+            Command::PeerMessage(message) => self.handle_peer_message(message, now),
             Command::PeerExited(node) => {
                 if self.quorum.leader().is_some_and(|leader| leader.node == node) {
                     tracing::info!(%node, "the metadata quorum leader is down");
@@ -112,5 +96,23 @@ impl QuorumDriver {
         }
         self.pending_responses.insert(token, responder);
         self.recorder.record_request(at, now, self.clock.now());
+    }
+
+    fn handle_peer_message(&mut self, message: Bytes, now: Now) {
+        if self.voter_changes.is_in_progress() {
+            // This message may show that a new voter has caught up, and the quorum then appends control records at the
+            // next offset. Propose the controller's pending batches first: their offsets are fixed.
+            self.propose_decisions();
+        }
+
+        if let Err(error) = self.quorum.handle(now, Input::Message(message)) {
+            match error.blame() {
+                ErrorOrigin::Client => tracing::debug!(%error, "rejected a quorum message"),
+                ErrorOrigin::Operator | ErrorOrigin::Disk | ErrorOrigin::Bug => {
+                    tracing::warn!(%error, "rejected a quorum message from a controller");
+                }
+            }
+        }
+        self.skip_control_records();
     }
 }

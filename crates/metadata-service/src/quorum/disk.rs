@@ -188,8 +188,10 @@ impl MetadataDisk {
         let root = root.path();
         check_not_superseded(root)?;
         let directory = log_path(root);
+
         settle_quorum_files(&storage, root)?;
         let mut disk = read_quorum_files(&storage, root)?;
+
         snapshot::delete_partial(&storage, &directory)?;
         let snapshots = snapshot::list(&storage, &directory)?;
         let newest = snapshots.last().map(|(id, _)| *id);
@@ -197,39 +199,29 @@ impl MetadataDisk {
             Some(id) => snapshot::load(&storage, &directory, id)?,
             None => LoadedSnapshot::empty(),
         };
-        // Start the log at the oldest snapshot: a power loss may have brought back deleted segments below it.
-        let oldest = snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end);
         let snapshot_end = newest.map_or(Offset::ZERO, |id| id.end);
 
-        // The log is not synced before a commit. A voter has the batches in its write-ahead log. Brokers and standbys
-        // fetch them again, but truncate nothing that a snapshot has synced: a quorum recovery may need their copy.
-        let replaceable_from = if clean {
-            None
-        } else if !is_controller || (disk.wal.is_none() && role::is_standby(root)?) {
-            Some(snapshot_end)
-        } else {
-            disk.wal_start_offset()
-        };
         let options = LogOpenOptions {
             clean,
-            replaceable_from,
-            log_start_offset: oldest,
+            replaceable_from: if clean {
+                None
+            } else {
+                first_replaceable_offset(root, &disk, is_controller, snapshot_end)?
+            },
+            // Start the log at the oldest snapshot: a power loss may have brought back deleted segments below it.
+            log_start_offset: snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end),
             config: Arc::new(config),
             now: now.wall,
         };
-        let log = space.write_using_reserve(|| MetadataLog::open(&storage, root, &options))?;
-        if log.shared.lock().end_offset() < snapshot_end {
-            // The process crashed after fetching a snapshot but before truncating the log to its end offset.
-            space.write_using_reserve(|| {
-                log.modify(now.wall, |log| Ok(log.truncate_fully(snapshot_end, now.wall)?))
-            })?;
-        }
+        let log = open_log(&storage, root, &space, &options, snapshot_end)?;
+
         disk.log = replay(&mut log.shared.lock(), &mut state)?;
         let LoadedSnapshot { image, bootstrap, control, last_timestamp } = state;
         // Check only after replay, because a later record may have downgraded a feature.
         bootstrap.check_features(&image)?;
         disk.snapshot = newest;
         disk.control = control;
+
         let wal = match disk.wal {
             None => None,
             Some(_) => Some(open_wal(&storage, &root.join(WAL_FILE))?),
@@ -579,4 +571,39 @@ pub fn read_snapshot_part(
     let remaining = usize::try_from(size.saturating_sub(position)).unwrap_or(usize::MAX);
     let part = snapshot::read_exact(&file, position, remaining.min(max_bytes))?;
     Ok(Some((size, Bytes::from(part))))
+}
+
+/// The offset from which the log's batches can be restored after an unclean shutdown.
+///
+/// The log is not synced before a commit. A voter has the batches in its write-ahead log. Brokers and standbys fetch
+/// them again, but truncate nothing that a snapshot has synced: a quorum recovery may need their copy.
+fn first_replaceable_offset(
+    root: &Path,
+    disk: &DiskContents,
+    is_controller: bool,
+    snapshot_end: Offset,
+) -> Result<Option<Offset>, MetadataDiskError> {
+    if !is_controller || (disk.wal.is_none() && role::is_standby(root)?) {
+        return Ok(Some(snapshot_end));
+    }
+    Ok(disk.wal_start_offset())
+}
+
+/// Opens the metadata log, and makes sure that it does not end before the newest snapshot.
+fn open_log(
+    storage: &Arc<FsStorage>,
+    root: &Path,
+    space: &MetadataSpace,
+    options: &LogOpenOptions,
+    snapshot_end: Offset,
+) -> Result<MetadataLog, MetadataDiskError> {
+    let log = space.write_using_reserve(|| MetadataLog::open(storage, root, options))?;
+    if log.shared.lock().end_offset() < snapshot_end {
+        // The process crashed after fetching a snapshot but before truncating the log to its end offset.
+        let now = options.now;
+        space.write_using_reserve(|| {
+            log.modify(now, |log| Ok(log.truncate_fully(snapshot_end, now)?))
+        })?;
+    }
+    Ok(log)
 }

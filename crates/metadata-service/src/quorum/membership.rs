@@ -278,18 +278,14 @@ impl MembershipTask {
         let MembershipArgs { node, controllers, .. } = &self.args;
         let addresses = controllers.all_addresses(node);
         self.discovery_attempts = self.discovery_attempts.wrapping_add(1);
-        let Some(address) =
-            self.discovery_attempts.checked_rem(addresses.len()).and_then(|at| addresses.get(at))
-        else {
-            return;
-        };
+        let index = self.discovery_attempts.checked_rem(addresses.len());
+        let Some(address) = index.and_then(|index| addresses.get(index)) else { return };
+
         // Only the leader's id is needed, and the response to a Fetch without an epoch contains it.
         let position = MetadataFetchPosition::default();
-        let fetched = match self
-            .fetcher
-            .fetch(address.clone(), Some(self.local_voter.key), position)
-            .await
-        {
+        let fetched =
+            self.fetcher.fetch(address.clone(), Some(self.local_voter.key), position).await;
+        let fetched = match fetched {
             Ok(fetched) => fetched,
             Err(error) => {
                 tracing::debug!(%address, %error, "failed to discover the leader from a controller");
@@ -304,14 +300,16 @@ impl MembershipTask {
                 return;
             }
         };
+
         // Do not ask the leader on the other side of a forced recovery to replicate to this node.
         let status = self.args.quorum.status();
         let epoch = fetched.response.epoch;
         if is_recovery_between(epoch, status.epoch)
-            || is_recovery_between(status.epoch, epoch) && !status.voters.is_empty()
+            || (is_recovery_between(status.epoch, epoch) && !status.voters.is_empty())
         {
             return;
         }
+
         let leader = fetched.response.leader.filter(|leader| *leader != self.local_voter.key.node);
         let found = fetched.endpoints.into_iter().find(|(node, _)| Some(*node) == leader);
         let Some((leader, address)) = found else {

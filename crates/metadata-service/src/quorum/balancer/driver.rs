@@ -48,6 +48,12 @@ struct BrokerUsage {
     requested_at: Option<MonoTime>,
 }
 
+/// The config changes for the throttles of one step.
+struct ThrottleChanges {
+    released: Changes,
+    applied: Changes,
+}
+
 impl Driver {
     pub(super) fn new(node: Arc<NodeContext>, handle: BalancerHandle) -> Self {
         let layers = node.layers.load_full();
@@ -258,47 +264,51 @@ impl Driver {
             .inspect(|_| tracing::info!("removing the throttles of completed moves"))
     }
 
+    /// Runs the balancer once. Returns its requests for the controller, in the order in which they must be applied.
     fn balance(
         &mut self,
         now: MonoTime,
         image: &ClusterImage,
         to_brokers: &mut BTreeMap<NodeId, UsageRequest>,
     ) -> Vec<Request> {
-        let mut cluster =
-            snapshot::cluster(image, |id| Some(&self.brokers.get(&id)?.report.as_ref()?.1));
-        cluster.disk_threshold_percent = self.config.disk_threshold_percent;
+        let cluster = self.describe_cluster(image);
+        let output = self.balancer.step(now, &cluster, &known_brokers(image), &self.rules());
 
-        let mut rules = BalancerRules::default();
-        rules.delay = self.config.delay;
-        rules.dead_timeout = self.config.dead_timeout;
-        rules.dead_brokers_max = self.config.dead_brokers_max as usize;
-        rules.moves_per_broker = self.config.moves_per_broker as usize;
-
-        let known =
-            image.config(&ConfigResource::every_broker()).and_then(|it| it.get(KNOWN_BROKERS_KEY));
-        let known = BTreeSet::from_iter(known.into_iter().flat_map(|list| parse_broker_ids(list)));
-
-        let output = self.balancer.step(now, &cluster, &known, &rules);
         output.events.iter().for_each(log_event);
         if output.events.iter().any(|event| matches!(event, BalancerEvent::Finished(..))) {
             // The next plan must not use sizes from before this one.
             self.brokers.clear();
         }
 
-        for (name, placement) in &output.actions.place {
-            let entry = image
-                .topic(&name.topic)
-                .map(|topic| ((topic.id, name.partition), placement.path.as_str().into()));
-            to_brokers.entry(placement.broker).or_default().0.extend(entry);
-        }
+        request_placements(image, &output.actions, to_brokers);
+        let throttles = self.throttle_changes(image, &cluster, &output.actions);
 
-        let known = output
-            .known_brokers
-            .map(|ids| (None, vec![(KNOWN_BROKERS_KEY, Change::Set(format_broker_ids(ids)))]));
-        let [released, applied] = self.throttle_changes(image, &cluster, &output.actions);
-        let configs =
-            [Changes::from_iter(known), released, applied].into_iter().filter_map(alter_configs);
-        configs.chain(partition_requests(&output.actions)).collect()
+        let mut requests = Vec::new();
+        requests.extend(output.known_brokers.and_then(store_known_brokers));
+        requests.extend(alter_configs(throttles.released));
+        requests.extend(alter_configs(throttles.applied));
+        requests.extend(partition_requests(&output.actions));
+        requests
+    }
+
+    /// The metadata and the brokers' latest reports, as the balancer's input.
+    fn describe_cluster(&self, image: &ClusterImage) -> Cluster {
+        let report_of = |id| {
+            let (_, report) = self.brokers.get(&id)?.report.as_ref()?;
+            Some(report)
+        };
+        let mut cluster = snapshot::cluster(image, report_of);
+        cluster.disk_threshold_percent = self.config.disk_threshold_percent;
+        cluster
+    }
+
+    fn rules(&self) -> BalancerRules {
+        let mut rules = BalancerRules::default();
+        rules.delay = self.config.delay;
+        rules.dead_timeout = self.config.dead_timeout;
+        rules.dead_brokers_max = self.config.dead_brokers_max as usize;
+        rules.moves_per_broker = self.config.moves_per_broker as usize;
+        rules
     }
 
     fn throttle_changes(
@@ -306,31 +316,28 @@ impl Driver {
         image: &ClusterImage,
         cluster: &Cluster,
         actions: &Actions,
-    ) -> [Changes; 2] {
+    ) -> ThrottleChanges {
         let (throttles, mut in_use) = snapshot::throttles(image);
         let scheduler = self.balancer.scheduler();
-        let is_foreign =
-            |name: &TopicPartition| !scheduler.as_ref().is_some_and(|it| it.contains(name));
+        // Whether any move of this partition is outside the balancer's current plan.
+        let is_foreign = |name: &TopicPartition| {
+            !scheduler.as_ref().is_some_and(|scheduler| scheduler.contains(name))
+        };
+
+        let has_foreign_moves = |traffic| match traffic {
+            Traffic::Replication => {
+                throttles.throttles_any(in_use.iter().filter(|name| is_foreign(name)))
+            }
+            _ => cluster.partitions.iter().any(|(name, partition)| {
+                partition.logs.iter().any(|log| log.is_future) && is_foreign(name)
+            }),
+        };
         let applied =
-            throttles.apply(
-                &actions.throttle,
-                self.config.bytes_per_second,
-                |traffic| match traffic {
-                    Traffic::Replication => {
-                        throttles.throttles_any(in_use.iter().filter(|it| is_foreign(it)))
-                    }
-                    _ => cluster.partitions.iter().any(|(name, it)| {
-                        it.logs.iter().any(|log| log.is_future) && is_foreign(name)
-                    }),
-                },
-            );
-        in_use.extend(
-            throttles
-                .managed_partitions()
-                .into_iter()
-                .filter(|it| is_foreign(it) && !actions.ended.contains(it)),
-        );
-        [throttles.release_replicas(&in_use), applied]
+            throttles.apply(&actions.throttle, self.config.bytes_per_second, has_foreign_moves);
+
+        let managed = throttles.managed_partitions().into_iter();
+        in_use.extend(managed.filter(|name| is_foreign(name) && !actions.ended.contains(name)));
+        ThrottleChanges { released: throttles.release_replicas(&in_use), applied }
     }
 }
 
@@ -341,6 +348,31 @@ impl BrokerUsage {
 
     fn recent_report(&self, now: MonoTime, age_max: Duration) -> Option<&UsageReport> {
         self.report.as_ref().filter(|(at, _)| now.since(*at) < age_max).map(|(_, report)| report)
+    }
+}
+
+fn known_brokers(image: &ClusterImage) -> BTreeSet<NodeId> {
+    let configs = image.config(&ConfigResource::every_broker());
+    let list = configs.and_then(|configs| configs.get(KNOWN_BROKERS_KEY));
+    list.into_iter().flat_map(|list| parse_broker_ids(list)).collect()
+}
+
+fn store_known_brokers(ids: BTreeSet<NodeId>) -> Option<Request> {
+    let change = (KNOWN_BROKERS_KEY, Change::Set(format_broker_ids(ids)));
+    alter_configs(Changes::from([(None, vec![change])]))
+}
+
+/// Asks the brokers to put replicas into the log directories that the plan has chosen.
+fn request_placements(
+    image: &ClusterImage,
+    actions: &Actions,
+    to_brokers: &mut BTreeMap<NodeId, UsageRequest>,
+) {
+    for (name, placement) in &actions.place {
+        let UsageRequest(placements) = to_brokers.entry(placement.broker).or_default();
+        if let Some(topic) = image.topic(&name.topic) {
+            placements.push(((topic.id, name.partition), placement.path.as_str().into()));
+        }
     }
 }
 
