@@ -143,14 +143,16 @@ impl ClientIdentity {
     }
 }
 
+/// Login modules by mechanism name.
+type LoginModules = BTreeMap<String, Vec<JaasModule>>;
+
 /// The authentication setup of one listener.
 #[derive(Debug)]
 pub(crate) struct ListenerAuth {
     /// The settings that this was built from.
     settings: ListenerSecurity,
     mechanisms: Vec<Mechanism>,
-    /// Login modules by mechanism name.
-    modules: BTreeMap<String, Vec<JaasModule>>,
+    modules: LoginModules,
     /// This broker's Kerberos credentials, if GSSAPI is enabled.
     kerberos: Option<KerberosAcceptor>,
     /// The identity provider for OAUTHBEARER. Without one, unsecured tokens are accepted.
@@ -167,74 +169,35 @@ impl ListenerAuth {
         old: Option<&Self>,
     ) -> Result<Self, String> {
         let sasl = &security.sasl;
-        let invalid = |key: &str, error: &dyn std::fmt::Display| {
-            format!("invalid {key} for listener {listener}: {error}")
-        };
-
-        let with_sasl = security.protocol.has_sasl();
-        let mechanisms = sasl.mechanisms.iter().map(|name| {
-            let supported = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI";
-            Mechanism::from_name(name).ok_or_else(|| {
-                let error =
-                    format!("{name} is not supported; the supported mechanisms are {supported}");
-                invalid("sasl.enabled.mechanisms", &error)
-            })
-        });
-        let modules = sasl.jaas.iter().map(|(mechanism, text)| {
-            let modules = JaasModule::parse_all(text.expose());
-            let modules = modules.map_err(|error| invalid("sasl.jaas.config", &error))?;
-            Ok::<_, String>((mechanism.clone(), modules))
-        });
-
-        let principal_rules = TlsNameRules::parse(&security.tls.principal_rules);
-        let mechanisms: Vec<Mechanism> =
-            if with_sasl { mechanisms.collect::<Result<_, _>>()? } else { Vec::new() };
-        let modules: BTreeMap<String, Vec<JaasModule>> =
-            if with_sasl { modules.collect::<Result<_, _>>()? } else { BTreeMap::new() };
-        for name in mechanisms.iter().map(|mechanism| mechanism.name()) {
-            // Omit the class name from the error: with a misplaced quote, part of a password is parsed as the class.
-            if modules.get(name).is_some_and(|modules| !modules.iter().all(is_built_in)) {
-                let known = LOGIN_MODULES.join(", ");
-                let problem = format!(
-                    "{name} has a custom login module; Ottla supports only Kafka's and Java's {known}"
-                );
-                return Err(invalid("sasl.jaas.config", &problem));
-            }
+        let mut mechanisms = Vec::new();
+        let mut modules = BTreeMap::new();
+        let mut issuer = Ok(None);
+        if security.protocol.has_sasl() {
+            mechanisms = parse_mechanisms(listener, security)?;
+            modules = parse_login_modules(listener, security, &mechanisms)?;
+            issuer = Self::build_issuer(listener, security, &modules, old);
         }
-
-        let module = |mechanism: Mechanism| modules.get(mechanism.name())?.first();
-        // Reuse an unchanged issuer to keep its cached JWKS, because the identity provider may be unreachable now.
-        let is_same = |old: &&Self| {
-            old.settings.sasl.issuer == sasl.issuer
-                && old.modules(Mechanism::OAuth).first() == module(Mechanism::OAuth)
-        };
-        let reused = old.filter(is_same).and_then(|old| old.issuer.clone());
-        let issuer = match (&sasl.issuer, reused) {
-            (Some(_), Some(reused)) if with_sasl => Some(Ok(reused)),
-            (Some(issuer), None) if with_sasl => {
-                let fetches_crls = sasl.own_tokens.contains_key(RevocationConfig::FETCH_KEY);
-                let issuer = Issuer::new(listener, issuer, module(Mechanism::OAuth), fetches_crls);
-                Some(issuer.map(Arc::new))
-            }
-            _ => None,
-        };
 
         let kerberos = mechanisms.contains(&Mechanism::Kerberos).then(|| {
             let missing = "GSSAPI requires a login module with this node's principal and keytab";
-            KerberosAcceptor::new(module(Mechanism::Kerberos).ok_or(missing)?, &sasl.kerberos_rules)
+            let module = first_module(&modules, Mechanism::Kerberos).ok_or(missing)?;
+            KerberosAcceptor::new(module, &sasl.kerberos_rules)
         });
-        let kerberos = kerberos.transpose();
+        let kerberos = kerberos
+            .transpose()
+            .map_err(|error: String| invalid_setting(listener, "sasl.jaas.config", &error));
+        let principal_rules = TlsNameRules::parse(&security.tls.principal_rules)
+            .map_err(|error| invalid_setting(listener, "ssl.principal.mapping.rules", &error));
 
         let auth = Self {
             settings: security.clone(),
-            issuer: issuer.transpose()?,
-            kerberos: kerberos.map_err(|error: String| invalid("sasl.jaas.config", &error))?,
+            issuer: issuer?,
+            kerberos: kerberos?,
             mechanisms,
             modules,
             max_reauth: sasl.max_reauth.clone(),
             receive_max: sasl.receive_max,
-            principal_rules: principal_rules
-                .map_err(|error| invalid("ssl.principal.mapping.rules", &error))?,
+            principal_rules: principal_rules?,
         };
 
         if auth.mechanisms.contains(&Mechanism::OAuth) && auth.issuer.is_none() {
@@ -251,6 +214,30 @@ impl ListenerAuth {
         }
 
         Ok(auth)
+    }
+
+    /// The listener's identity provider, if it has one.
+    fn build_issuer(
+        listener: &str,
+        security: &ListenerSecurity,
+        modules: &LoginModules,
+        old: Option<&Self>,
+    ) -> Result<Option<Arc<Issuer>>, String> {
+        let sasl = &security.sasl;
+        let Some(config) = &sasl.issuer else { return Ok(None) };
+        let module = first_module(modules, Mechanism::OAuth);
+
+        // Reuse an unchanged issuer to keep its cached JWKS, because the identity provider may be unreachable now.
+        if let Some(old) = old
+            && old.issuer.is_some()
+            && old.settings.sasl.issuer == sasl.issuer
+            && old.modules(Mechanism::OAuth).first() == module
+        {
+            return Ok(old.issuer.clone());
+        }
+
+        let fetches_crls = sasl.own_tokens.contains_key(RevocationConfig::FETCH_KEY);
+        Ok(Some(Arc::new(Issuer::new(listener, config, module, fetches_crls)?)))
     }
 
     /// The mechanism names, as returned in the SaslHandshake response.
@@ -465,6 +452,52 @@ impl Authentication {
             self.replaced.notified().await;
         }
     }
+}
+
+fn parse_mechanisms(listener: &str, security: &ListenerSecurity) -> Result<Vec<Mechanism>, String> {
+    let supported = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI";
+    let mechanisms = security.sasl.mechanisms.iter().map(|name| {
+        Mechanism::from_name(name).ok_or_else(|| {
+            let error =
+                format!("{name} is not supported; the supported mechanisms are {supported}");
+            invalid_setting(listener, "sasl.enabled.mechanisms", &error)
+        })
+    });
+    mechanisms.collect()
+}
+
+/// Parses the JAAS configs. Fails if one of the enabled `mechanisms` has a custom login module.
+fn parse_login_modules(
+    listener: &str,
+    security: &ListenerSecurity,
+    mechanisms: &[Mechanism],
+) -> Result<LoginModules, String> {
+    let mut modules = LoginModules::new();
+    for (mechanism, text) in &security.sasl.jaas {
+        let parsed = JaasModule::parse_all(text.expose())
+            .map_err(|error| invalid_setting(listener, "sasl.jaas.config", &error))?;
+        modules.insert(mechanism.clone(), parsed);
+    }
+
+    for name in mechanisms.iter().map(|mechanism| mechanism.name()) {
+        // Omit the class name from the error: with a misplaced quote, part of a password is parsed as the class.
+        if modules.get(name).is_some_and(|modules| !modules.iter().all(is_built_in)) {
+            let known = LOGIN_MODULES.join(", ");
+            let problem = format!(
+                "{name} has a custom login module; Ottla supports only Kafka's and Java's {known}"
+            );
+            return Err(invalid_setting(listener, "sasl.jaas.config", &problem));
+        }
+    }
+    Ok(modules)
+}
+
+fn first_module(modules: &LoginModules, mechanism: Mechanism) -> Option<&JaasModule> {
+    modules.get(mechanism.name())?.first()
+}
+
+fn invalid_setting(listener: &str, key: &str, error: &dyn std::fmt::Display) -> String {
+    format!("invalid {key} for listener {listener}: {error}")
 }
 
 #[cfg(test)]

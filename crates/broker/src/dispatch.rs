@@ -29,7 +29,7 @@ use crate::api;
 use crate::authentication::{AuthOutcome, AuthState, is_allowed_before_auth};
 use crate::authorization::Authorization;
 use crate::node::wait_until_listener_may_open;
-use crate::parts::{FromParts, NodeParts};
+use crate::parts::{Handler, NodeParts};
 use crate::request::{ListenerKind, Reply, RequestContext};
 use crate::request_timer::RequestTimer;
 
@@ -421,14 +421,13 @@ impl Dispatcher {
 }
 
 /// Decodes the body, calls `handler`, and encodes its response; used by every route.
-pub(crate) fn serve<'a, P, Q, R>(
+pub(crate) fn serve<'a, Uses, Q, R>(
     parts: &'a Arc<NodeParts>,
     ctx: RequestContext,
     body: Reader,
-    handler: impl FnOnce(P, &RequestContext, Q) -> Reply<R>,
+    handler: impl Handler<'a, Uses, Q, R>,
 ) -> Handled
 where
-    P: FromParts<'a>,
     Q: Message,
     R: Message + Send + 'static,
 {
@@ -436,15 +435,14 @@ where
 }
 
 /// Like [`serve`], for APIs whose metrics distinguish clients from followers.
-pub(crate) fn serve_with_sender<'a, P, Q, R>(
+pub(crate) fn serve_with_sender<'a, Uses, Q, R>(
     parts: &'a Arc<NodeParts>,
     ctx: RequestContext,
     mut body: Reader,
     sender: impl FnOnce(&RequestContext, &Q) -> RequestSender,
-    handler: impl FnOnce(P, &RequestContext, Q) -> Reply<R>,
+    handler: impl Handler<'a, Uses, Q, R>,
 ) -> Handled
 where
-    P: FromParts<'a>,
     Q: Message,
     R: Message + Send + 'static,
 {
@@ -458,7 +456,7 @@ where
     };
     drop(body);
     let timer = RequestTimer::start(parts, &ctx, sender(&ctx, &request));
-    let reply = handler(P::from_parts(parts), &ctx, request);
+    let reply = handler.call(parts, &ctx, request);
     reply_to_handled(ctx, reply, timer)
 }
 

@@ -302,7 +302,7 @@ mod tests {
 
     pub(super) fn open(cache: &FetchSessionCache, now: MonoTime, id: i32, partitions: i32) -> i32 {
         let targets = (0..partitions).map(|p| target(p, 0)).collect();
-        let context = cache.resolve_context(now, (0, 0), false, targets, &[]).unwrap();
+        let context = cache.resolve_context(now, 0, 0, false, targets, &[]).unwrap();
         let summaries: Vec<_> = (0..partitions).map(|p| (key(p), summary(5, false))).collect();
         cache.open_session_if_requested(now, &context, &summaries, None, || id)
     }
@@ -313,7 +313,7 @@ mod tests {
         let now = MonoTime::ZERO;
         assert_eq!(open(&cache, now, 7, 3), 7);
         let context = cache
-            .resolve_context(now, (7, 1), false, InlineVec::from_buf([target(1, 9)]), &[key(2)])
+            .resolve_context(now, 7, 1, false, InlineVec::from_buf([target(1, 9)]), &[key(2)])
             .unwrap();
         let offsets: Vec<_> = context.targets().iter().map(|t| t.params.fetch_offset).collect();
         assert_eq!(offsets, [0, 9]);
@@ -325,7 +325,7 @@ mod tests {
         assert!(context.record_and_check_inclusion(&key(0), summary(6, true)), "records");
         assert_eq!(cache.open_session_if_requested(now, &context, &[], None, || 0), 7);
         // The partition that returned records now comes last.
-        let context = cache.resolve_context(now, (7, 2), false, InlineVec::new(), &[]).unwrap();
+        let context = cache.resolve_context(now, 7, 2, false, InlineVec::new(), &[]).unwrap();
         let order: Vec<_> = context.targets().iter().map(|t| t.key.1).collect();
         assert_eq!(order, [1, 0]);
     }
@@ -336,7 +336,7 @@ mod tests {
         let now = MonoTime::ZERO;
         let changed = ChangedPartitions::new(NodeId(2), now);
         let context = cache
-            .resolve_context(now, (0, 0), false, (0..1000).map(|p| target(p, 0)).collect(), &[])
+            .resolve_context(now, 0, 0, false, (0..1000).map(|p| target(p, 0)).collect(), &[])
             .unwrap();
         // The follower is behind on one partition.
         let summaries: Vec<_> = (0..1000).map(|p| (key(p), summary(5, p == 7))).collect();
@@ -348,7 +348,7 @@ mod tests {
             context.targets().iter().map(|target| target.key.1).collect()
         };
         let listed = InlineVec::from_buf([target(9, 1)]);
-        let context = cache.resolve_context(now, (7, 1), false, listed, &[]).unwrap();
+        let context = cache.resolve_context(now, 7, 1, false, listed, &[]).unwrap();
         assert_eq!(
             partitions_read(&context),
             [9, 7],
@@ -359,7 +359,7 @@ mod tests {
         changed.add(key(500));
         changed.add(key(501));
         let mut context =
-            cache.resolve_context(now, (7, 2), false, InlineVec::new(), &[key(501)]).unwrap();
+            cache.resolve_context(now, 7, 2, false, InlineVec::new(), &[key(501)]).unwrap();
         assert_eq!(partitions_read(&context), [500], "partition 501 was removed from the session");
         changed.add(key(2));
         context.add_changed_partitions();
@@ -372,8 +372,8 @@ mod tests {
         let cache = FetchSessionCache::new(10, Duration::from_secs(120));
         let now = MonoTime::ZERO;
         open(&cache, now, 7, 1);
-        let error_for = |session, ids| {
-            cache.resolve_context(now, session, ids, InlineVec::new(), &[]).unwrap_err()
+        let error_for = |(id, epoch), ids| {
+            cache.resolve_context(now, id, epoch, ids, InlineVec::new(), &[]).unwrap_err()
         };
         assert_eq!(error_for((8, 1), false), ErrorCode::FetchSessionIdNotFound);
         assert_eq!(error_for((7, 2), false), ErrorCode::InvalidFetchSessionEpoch);
@@ -386,13 +386,12 @@ mod tests {
         let now = MonoTime::ZERO;
         open(&cache, now, 7, 1);
         let context = cache
-            .resolve_context(now, (7, -1), false, InlineVec::from_buf([target(0, 0)]), &[])
+            .resolve_context(now, 7, -1, false, InlineVec::from_buf([target(0, 0)]), &[])
             .unwrap();
         assert!(matches!(context, FetchContext::Sessionless(targets) if targets.len() == 1));
         assert_eq!(cache.stats().open, 0);
         open(&cache, now, 8, 1);
-        let context =
-            cache.resolve_context(now, (8, 1), false, InlineVec::new(), &[key(0)]).unwrap();
+        let context = cache.resolve_context(now, 8, 1, false, InlineVec::new(), &[key(0)]).unwrap();
         assert_eq!((context.targets().len(), cache.stats().open), (0, 0));
     }
 
@@ -403,10 +402,10 @@ mod tests {
         open(&cache, at(0), 1, 5);
         open(&cache, at(0), 2, 1);
         assert_eq!(open(&cache, at(1), 3, 9), 0, "both sessions are too recent to evict");
-        cache.resolve_context(at(130), (1, 1), false, InlineVec::new(), &[]).unwrap();
+        cache.resolve_context(at(130), 1, 1, false, InlineVec::new(), &[]).unwrap();
         assert_eq!(open(&cache, at(130), 3, 1), 3, "session 2 was idle");
-        cache.resolve_context(at(251), (1, 2), false, InlineVec::new(), &[]).unwrap();
-        cache.resolve_context(at(251), (3, 1), false, InlineVec::new(), &[]).unwrap();
+        cache.resolve_context(at(251), 1, 2, false, InlineVec::new(), &[]).unwrap();
+        cache.resolve_context(at(251), 3, 1, false, InlineVec::new(), &[]).unwrap();
         assert_eq!(open(&cache, at(251), 4, 2), 4, "session 3 is smaller");
         assert_eq!((cache.stats().evictions, cache.stats().partitions), (2, 7));
     }

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Layers, Loaded, Lookup, NoLookup};
+use ottla_config::{BrokerConfig, Layers, Loaded, Lookup, NoLookup};
+use ottla_log::{FsStorage, LogDirectory};
 use ottla_metadata_service::lifecycle::Lifecycle;
 use ottla_metadata_service::publisher::{Publisher, PublisherThread};
 use ottla_metadata_service::quorum::{MetadataDiskError, QuorumThread};
@@ -190,6 +191,18 @@ fn load_config_files(
     Ok((security, RemoteStore::open(&loaded.config, &texts, lookup)?))
 }
 
+/// Reads the node's identity from its log directories, and chooses a new incarnation id.
+fn identify_node(
+    config: &BrokerConfig,
+    directories: &mut [LogDirectory<FsStorage>],
+    requested_cluster_id: Option<&str>,
+) -> Result<NodeIdentity, StorageError> {
+    let (cluster_id, directory) =
+        format::identify_directories(config, directories, requested_cluster_id)?;
+    let incarnation = IncarnationId(storage::random_uuid());
+    Ok(NodeIdentity { cluster_id, node_id: config.node_id, incarnation, directory })
+}
+
 /// A running node.
 pub struct Node {
     parts: Arc<NodeParts>,
@@ -241,24 +254,15 @@ impl Node {
             BoundHttpPort::bind(&config, certificates::http_certificate(&certificates), optional)?;
 
         let requested_id = options.cluster_id.as_deref();
-        let format_options = options.formatting;
-        if (options.format || requested_id.is_some() || format_options.is_some())
-            && failed.is_empty()
-        {
-            format::format_if_new(&config, &mut usable, requested_id, format_options, clock)?;
+        let is_format_requested =
+            options.format || requested_id.is_some() || options.formatting.is_some();
+        if is_format_requested && failed.is_empty() {
+            format::format_if_new(&config, &mut usable, requested_id, options.formatting, clock)?;
         }
-        let (cluster_id, directory) =
-            format::identify_directories(&config, &mut usable, requested_id)?;
+        let identity = identify_node(&config, &mut usable, requested_id)?;
 
         let layers = Layers::new(settings.texts());
         let directories = format::take_clean_shutdown_markers(&config, usable, &mut failed)?;
-        let identity = NodeIdentity {
-            cluster_id,
-            node_id: config.node_id,
-            incarnation: IncarnationId(storage::random_uuid()),
-            directory,
-        };
-
         let cluster = &identity.cluster_id;
         let metadata =
             metadata::open_metadata(&config, &listeners, &directories, cluster, &layers, clock)
@@ -285,9 +289,7 @@ impl Node {
 
         // Capture the static listeners now, because the publisher applies dynamic configs once it starts.
         let static_listeners = StaticListeners::capture(&parts);
-        let publisher_parts = parts.clone();
-        let apply = move |last: &_, image: &_| metadata::apply_image(&publisher_parts, last, image);
-        let publisher_thread = publisher.start(parts.node.clone(), apply)?;
+        let publisher_thread = Self::start_publisher(&parts, &publisher)?;
 
         let (server, lifecycle, mut tasks) =
             Self::serve(&parts, &control_plane, listeners, static_listeners);
@@ -315,6 +317,16 @@ impl Node {
     #[cfg(test)]
     pub(crate) fn parts(&self) -> &Arc<NodeParts> {
         &self.parts
+    }
+
+    fn start_publisher(
+        parts: &Arc<NodeParts>,
+        publisher: &Publisher,
+    ) -> Result<PublisherThread, StartError> {
+        let node = parts.node.clone();
+        let parts = parts.clone();
+        let apply = move |last: &_, image: &_| metadata::apply_image(&parts, last, image);
+        Ok(publisher.start(node, apply)?)
     }
 
     /// Registers with the controller and serves the static listeners in `bound`.

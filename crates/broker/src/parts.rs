@@ -29,6 +29,7 @@ use crate::fetch_session::FetchSessionCache;
 use crate::log_levels::LogLevels;
 use crate::node::Certificates;
 use crate::quotas::Quotas;
+use crate::request::{Reply, RequestContext};
 use crate::topic_creation::AutoTopicCreator;
 
 /// A handle to the components of a running node. Requests clone the `Arc` around it, so each connection has its own
@@ -114,8 +115,31 @@ pub(crate) struct NodeComponents {
     pub(crate) stop: tokio::sync::Notify,
 }
 
-/// Extracts the components that a handler uses: none, one, several or all. The type of the handler's first parameter
-/// selects them.
+/// A request handler: a function that takes one to three [components](FromParts), the context and the request.
+///
+/// `Uses` is the tuple of the components' types. It is inferred, and only keeps the implementations apart.
+pub(crate) trait Handler<'a, Uses, Q, R> {
+    fn call(self, parts: &'a Arc<NodeParts>, ctx: &RequestContext, request: Q) -> Reply<R>;
+}
+
+macro_rules! impl_handler {
+    ($($part:ident),+) => {
+        impl<'a, F, Q, R, $($part: FromParts<'a>),+> Handler<'a, ($($part,)+), Q, R> for F
+        where
+            F: FnOnce($($part,)+ &RequestContext, Q) -> Reply<R>,
+        {
+            fn call(self, parts: &'a Arc<NodeParts>, ctx: &RequestContext, request: Q) -> Reply<R> {
+                self($($part::from_parts(parts),)+ ctx, request)
+            }
+        }
+    };
+}
+
+impl_handler!(A);
+impl_handler!(A, B);
+impl_handler!(A, B, C);
+
+/// Extracts a component that a handler uses, or all of them. The type of the handler's parameter selects it.
 pub(crate) trait FromParts<'a> {
     fn from_parts(parts: &'a Arc<NodeParts>) -> Self;
 }
@@ -144,18 +168,6 @@ uses! {
     &'a Arc<Telemetry>: |parts| &parts.telemetry,
     &'a Arc<Quotas>: |parts| &parts.quotas,
     Option<&'a Arc<dyn LogLevels>>: |parts| parts.log_levels.as_ref(),
-}
-
-impl<'a, A: FromParts<'a>, B: FromParts<'a>> FromParts<'a> for (A, B) {
-    fn from_parts(parts: &'a Arc<NodeParts>) -> Self {
-        (A::from_parts(parts), B::from_parts(parts))
-    }
-}
-
-impl<'a, A: FromParts<'a>, B: FromParts<'a>, C: FromParts<'a>> FromParts<'a> for (A, B, C) {
-    fn from_parts(parts: &'a Arc<NodeParts>) -> Self {
-        (A::from_parts(parts), B::from_parts(parts), C::from_parts(parts))
-    }
 }
 
 /// A node's endpoint, as reported to clients.

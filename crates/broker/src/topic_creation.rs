@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
+use ottla_config::BrokerConfig;
 use ottla_coordinator_service::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use ottla_node_context::{Forwarder, NodeContext};
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -115,61 +116,55 @@ impl AutoTopicCreator {
 
     fn topic_definitions(&self, topics: &[TopicName]) -> Vec<CreatableTopic> {
         let config = self.node.config.load();
-        let topics = topics.iter().map(|name| {
-            if &**name == OFFSETS_TOPIC {
-                let offsets = &config.groups.offsets_topic;
-                let segment = offsets.segment_bytes.to_string();
-                return creatable_topic(
-                    name,
-                    offsets.partitions,
-                    offsets.replication_factor,
-                    &[
-                        ("cleanup.policy", "compact"),
-                        ("compression.type", "producer"),
-                        ("segment.bytes", &segment),
-                    ],
-                );
-            }
-            if &**name == SHARE_TOPIC {
-                return share_state_topic(name, &config.topics.share_log);
-            }
-            if &**name == TRANSACTION_TOPIC {
-                let topic = &config.topics.transaction_log;
-                let segment = topic.segment_bytes.to_string();
-                let min_isr = topic.min_insync_replicas.to_string();
-                return creatable_topic(
-                    name,
-                    topic.partitions,
-                    topic.replication_factor,
-                    &[
-                        ("cleanup.policy", "compact"),
-                        ("compression.type", "uncompressed"),
-                        ("min.insync.replicas", &min_isr),
-                        ("segment.bytes", &segment),
-                        ("unclean.leader.election.enable", "false"),
-                    ],
-                );
-            }
-
-            // The controller's defaults apply unless this broker sets its own (KIP-1211).
-            let mut topic = creatable_topic(
-                name,
-                config.topics.partitions,
-                config.topics.replication_factor,
-                &[],
-            );
-            let layers = self.node.layers.load();
-            if !layers.texts().contains_key("num.partitions") {
-                topic.num_partitions = -1;
-            }
-            if !layers.texts().contains_key("default.replication.factor") {
-                topic.replication_factor = -1;
-            }
-
-            topic
+        let topics = topics.iter().map(|name| match name.as_str() {
+            OFFSETS_TOPIC => offsets_topic(name, &config),
+            SHARE_TOPIC => share_state_topic(name, &config.topics.share_log),
+            TRANSACTION_TOPIC => transaction_state_topic(name, &config),
+            _ => self.user_topic(name, &config),
         });
         topics.collect()
     }
+
+    /// The controller's defaults apply unless this broker sets its own (KIP-1211).
+    fn user_topic(&self, name: &TopicName, config: &BrokerConfig) -> CreatableTopic {
+        let defaults = &config.topics;
+        let mut topic =
+            creatable_topic(name, defaults.partitions, defaults.replication_factor, &[]);
+
+        let layers = self.node.layers.load();
+        if !layers.texts().contains_key("num.partitions") {
+            topic.num_partitions = -1;
+        }
+        if !layers.texts().contains_key("default.replication.factor") {
+            topic.replication_factor = -1;
+        }
+        topic
+    }
+}
+
+fn offsets_topic(name: &TopicName, config: &BrokerConfig) -> CreatableTopic {
+    let topic = &config.groups.offsets_topic;
+    let segment_bytes = topic.segment_bytes.to_string();
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "producer"),
+        ("segment.bytes", &segment_bytes),
+    ];
+    creatable_topic(name, topic.partitions, topic.replication_factor, &configs)
+}
+
+fn transaction_state_topic(name: &TopicName, config: &BrokerConfig) -> CreatableTopic {
+    let topic = &config.topics.transaction_log;
+    let segment_bytes = topic.segment_bytes.to_string();
+    let min_isr = topic.min_insync_replicas.to_string();
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "uncompressed"),
+        ("min.insync.replicas", &min_isr),
+        ("segment.bytes", &segment_bytes),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    creatable_topic(name, topic.partitions, topic.replication_factor, &configs)
 }
 
 /// Defines the share state topic. It has no retention limit, because share coordinators delete old records themselves.

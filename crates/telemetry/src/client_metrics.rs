@@ -131,7 +131,8 @@ impl ClientMetrics {
     pub fn validate_push(
         &self,
         image: &ClusterImage,
-        (id, attributes): (Uuid, ClientAttributes),
+        id: Uuid,
+        attributes: ClientAttributes,
         subscription: i32,
         terminating: bool,
         now: MonoTime,
@@ -466,7 +467,8 @@ mod tests {
         let push = |id, terminating, seconds| {
             clients.validate_push(
                 &initial,
-                (Uuid::ONE, java_client_attributes()),
+                Uuid::ONE,
+                java_client_attributes(),
                 id,
                 terminating,
                 at(seconds),

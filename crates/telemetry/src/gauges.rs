@@ -54,43 +54,8 @@ fn sum_over_partitions(telemetry: &Telemetry, metric: impl Fn(&PartitionStats) -
 }
 
 fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
-    register_gauge(telemetry, &names::PARTITION_COUNT, &[], |s| {
-        usize_to_f64(PartitionOverview::current(s).partitions.len())
-    });
-    register_gauge(telemetry, &names::LEADER_COUNT, &[], |s| {
-        sum_over_partitions(s, |stats| stats.is_leader.into())
-    });
-    register_gauge(telemetry, &names::OFFLINE_REPLICAS, &[], |s| {
-        usize_to_f64(crate::storage::offline_replica_count(s))
-    });
-
-    let leader: [(_, LeaderPredicate); 4] = [
-        (&names::UNDER_REPLICATED_PARTITIONS, |leader| leader.isr < leader.replicas),
-        (&names::UNDER_MIN_ISR, |leader| leader.isr < leader.min_isr),
-        (&names::AT_MIN_ISR, |leader| leader.isr == leader.min_isr),
-        (&names::REASSIGNING, |leader| leader.reassigning),
-    ];
-    for (definition, predicate) in leader {
-        register_gauge(telemetry, definition, &[], move |s| {
-            usize_to_f64(
-                PartitionOverview::current(s)
-                    .led_partitions()
-                    .filter(|(_, leader)| predicate(leader))
-                    .count(),
-            )
-        });
-    }
-
-    for definition in [&names::PURGATORY_SIZE, &names::DELAYED_OPERATIONS] {
-        let purgatory = label::DelayedOperation { operation: "Produce" }.pairs();
-        register_gauge(telemetry, definition, &purgatory, |s| {
-            sum_over_partitions(s, |f| f.waiting_produce)
-        });
-        let purgatory = label::DelayedOperation { operation: "Fetch" }.pairs();
-        register_gauge(telemetry, definition, &purgatory, |s| {
-            sum_over_partitions(s, |f| f.waiting_fetch)
-        });
-    }
+    register_partition_counts(telemetry);
+    register_purgatories(telemetry);
 
     register_gauge(
         telemetry,
@@ -109,26 +74,7 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
         let _ = telemetry.node.metrics.meter(changes, &[]);
     }
 
-    let fetchers = label::Fetcher { client: "Replica" }.pairs();
-    register_gauge(telemetry, &names::FETCHER_MAX_LAG, &fetchers, |s| {
-        u64_to_f64(
-            PartitionOverview::current(s)
-                .partitions
-                .iter()
-                .map(|snapshot| snapshot.stats.lag)
-                .max()
-                .unwrap_or_default(),
-        )
-    });
-    register_gauge(telemetry, &names::FETCHER_FAILED, &fetchers, |s| {
-        sum_over_partitions(s, |stats| (stats.failed && !stats.is_leader).into())
-    });
-    register_gauge(telemetry, &names::FETCHER_MIN_RATE, &fetchers, |s| {
-        s.replicas.fetchers.min_fetch_rate(s.node.clock.now())
-    });
-    register_gauge(telemetry, &names::FETCHER_DEAD, &fetchers, |s| {
-        usize_to_f64(s.replicas.fetchers.dead_fetcher_count())
-    });
+    register_replica_fetchers(telemetry);
 
     register_gauge_table(telemetry, &PARTITIONS.definitions(), |s| {
         PARTITIONS.columns(&PartitionOverview::current(s).partitions, Scrape::current(s).detail)
@@ -158,6 +104,71 @@ fn register_replica_metrics(telemetry: &Arc<Telemetry>) {
     });
     register_gauge(telemetry, &names::FETCH_SESSION_PARTITIONS, &[], |s| {
         usize_to_f64(s.server.fetch_sessions().partitions)
+    });
+}
+
+fn register_partition_counts(telemetry: &Arc<Telemetry>) {
+    register_gauge(telemetry, &names::PARTITION_COUNT, &[], |s| {
+        usize_to_f64(PartitionOverview::current(s).partitions.len())
+    });
+    register_gauge(telemetry, &names::LEADER_COUNT, &[], |s| {
+        sum_over_partitions(s, |stats| stats.is_leader.into())
+    });
+    register_gauge(telemetry, &names::OFFLINE_REPLICAS, &[], |s| {
+        usize_to_f64(crate::storage::offline_replica_count(s))
+    });
+
+    let leader: [(_, LeaderPredicate); 4] = [
+        (&names::UNDER_REPLICATED_PARTITIONS, |leader| leader.isr < leader.replicas),
+        (&names::UNDER_MIN_ISR, |leader| leader.isr < leader.min_isr),
+        (&names::AT_MIN_ISR, |leader| leader.isr == leader.min_isr),
+        (&names::REASSIGNING, |leader| leader.reassigning),
+    ];
+    for (definition, predicate) in leader {
+        register_gauge(telemetry, definition, &[], move |s| {
+            usize_to_f64(
+                PartitionOverview::current(s)
+                    .led_partitions()
+                    .filter(|(_, leader)| predicate(leader))
+                    .count(),
+            )
+        });
+    }
+}
+
+fn register_purgatories(telemetry: &Arc<Telemetry>) {
+    for definition in [&names::PURGATORY_SIZE, &names::DELAYED_OPERATIONS] {
+        let purgatory = label::DelayedOperation { operation: "Produce" }.pairs();
+        register_gauge(telemetry, definition, &purgatory, |s| {
+            sum_over_partitions(s, |f| f.waiting_produce)
+        });
+        let purgatory = label::DelayedOperation { operation: "Fetch" }.pairs();
+        register_gauge(telemetry, definition, &purgatory, |s| {
+            sum_over_partitions(s, |f| f.waiting_fetch)
+        });
+    }
+}
+
+fn register_replica_fetchers(telemetry: &Arc<Telemetry>) {
+    let fetchers = label::Fetcher { client: "Replica" }.pairs();
+    register_gauge(telemetry, &names::FETCHER_MAX_LAG, &fetchers, |s| {
+        u64_to_f64(
+            PartitionOverview::current(s)
+                .partitions
+                .iter()
+                .map(|snapshot| snapshot.stats.lag)
+                .max()
+                .unwrap_or_default(),
+        )
+    });
+    register_gauge(telemetry, &names::FETCHER_FAILED, &fetchers, |s| {
+        sum_over_partitions(s, |stats| (stats.failed && !stats.is_leader).into())
+    });
+    register_gauge(telemetry, &names::FETCHER_MIN_RATE, &fetchers, |s| {
+        s.replicas.fetchers.min_fetch_rate(s.node.clock.now())
+    });
+    register_gauge(telemetry, &names::FETCHER_DEAD, &fetchers, |s| {
+        usize_to_f64(s.replicas.fetchers.dead_fetcher_count())
     });
 }
 

@@ -28,44 +28,8 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
         });
     }
 
-    let groups: [(_, GroupMetric); 4] = [
-        ("Empty", |metrics| metrics.empty),
-        ("PreparingRebalance", |metrics| metrics.preparing_rebalance),
-        ("CompletingRebalance", |metrics| metrics.completing_rebalance),
-        ("Stable", |metrics| metrics.stable),
-    ];
-    for (state, metric) in groups {
-        let labels = label::State { state }.pairs();
-        register_gauge(telemetry, &names::CLASSIC_GROUP_COUNT, &labels, move |s| {
-            usize_to_f64(metric(&group_metrics(s)))
-        });
-    }
-    register_gauge(
-        telemetry,
-        &names::GROUP_COUNT,
-        &label::Protocol { protocol: "classic" }.pairs(),
-        move |s| usize_to_f64(group_metrics(s).classic_group_count()),
-    );
-
-    let groups: [(_, GroupMetric); 4] = [
-        ("Empty", |metrics| metrics.consumer_empty),
-        ("Assigning", |metrics| metrics.consumer_assigning),
-        ("Reconciling", |metrics| metrics.consumer_reconciling),
-        ("Stable", |metrics| metrics.consumer_stable),
-    ];
-    for (state, metric) in groups {
-        let labels = label::State { state }.pairs();
-        register_gauge(telemetry, &names::CONSUMER_GROUP_COUNT, &labels, move |s| {
-            usize_to_f64(metric(&group_metrics(s)))
-        });
-    }
-    register_gauge(
-        telemetry,
-        &names::GROUP_COUNT,
-        &label::Protocol { protocol: "consumer" }.pairs(),
-        move |s| usize_to_f64(group_metrics(s).consumer_group_count()),
-    );
-
+    register_classic_groups(telemetry);
+    register_consumer_groups(telemetry);
     register_share_groups(telemetry);
     register_streams_groups(telemetry);
     crate::shares::register(telemetry);
@@ -96,6 +60,48 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
             u64_to_f64(counter(&group_metrics(s).counters))
         });
     }
+}
+
+fn register_classic_groups(telemetry: &Arc<Telemetry>) {
+    let groups: [(_, GroupMetric); 4] = [
+        ("Empty", |metrics| metrics.empty),
+        ("PreparingRebalance", |metrics| metrics.preparing_rebalance),
+        ("CompletingRebalance", |metrics| metrics.completing_rebalance),
+        ("Stable", |metrics| metrics.stable),
+    ];
+    for (state, metric) in groups {
+        let labels = label::State { state }.pairs();
+        register_gauge(telemetry, &names::CLASSIC_GROUP_COUNT, &labels, move |s| {
+            usize_to_f64(metric(&group_metrics(s)))
+        });
+    }
+    register_gauge(
+        telemetry,
+        &names::GROUP_COUNT,
+        &label::Protocol { protocol: "classic" }.pairs(),
+        move |s| usize_to_f64(group_metrics(s).classic_group_count()),
+    );
+}
+
+fn register_consumer_groups(telemetry: &Arc<Telemetry>) {
+    let groups: [(_, GroupMetric); 4] = [
+        ("Empty", |metrics| metrics.consumer_empty),
+        ("Assigning", |metrics| metrics.consumer_assigning),
+        ("Reconciling", |metrics| metrics.consumer_reconciling),
+        ("Stable", |metrics| metrics.consumer_stable),
+    ];
+    for (state, metric) in groups {
+        let labels = label::State { state }.pairs();
+        register_gauge(telemetry, &names::CONSUMER_GROUP_COUNT, &labels, move |s| {
+            usize_to_f64(metric(&group_metrics(s)))
+        });
+    }
+    register_gauge(
+        telemetry,
+        &names::GROUP_COUNT,
+        &label::Protocol { protocol: "consumer" }.pairs(),
+        move |s| usize_to_f64(group_metrics(s).consumer_group_count()),
+    );
 }
 
 fn register_share_groups(telemetry: &Arc<Telemetry>) {

@@ -31,7 +31,8 @@ use crate::request::{Reply, RequestContext};
 const FIRST_BROKER_VERSION: i16 = 4;
 
 pub(crate) fn handle(
-    (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
+    node: &Arc<NodeContext>,
+    coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
     request: AddPartitionsToTxnRequest,
 ) -> Reply<AddPartitionsToTxnResponse> {
@@ -50,34 +51,30 @@ pub(crate) fn handle(
         return Reply::Now(error_response(version, &transactions, code));
     }
 
-    let (pending, resolved): (Vec<_>, Vec<_>) = transactions
-        .into_iter()
-        .map(|transaction| {
-            let partitions = resolve_partitions(&node.image.load(), ctx, &transaction.topics);
-            let pending = match &partitions {
-                Ok(partitions) => {
-                    send_to_coordinator(coordinators, version, &transaction, partitions.clone())
-                }
-                // Skip the coordinator if any partition of the transaction is unknown or unauthorized.
-                Err(_) => CoordinatorResponse::Ready(Response::AddPartitions(Ok(()))),
-            };
-            (pending, (transaction, partitions))
-        })
-        .unzip();
+    let mut pending = Vec::with_capacity(transactions.len());
+    let mut resolved = Vec::with_capacity(transactions.len());
+    for transaction in transactions {
+        let partitions = resolve_partitions(&node.image.load(), ctx, &transaction.topics);
+        pending.push(match &partitions {
+            Ok(partitions) => {
+                send_to_coordinator(coordinators, version, &transaction, partitions.clone())
+            }
+            // Skip the coordinator if any partition of the transaction is unknown or unauthorized.
+            Err(_) => CoordinatorResponse::Ready(Response::AddPartitions(Ok(()))),
+        });
+        resolved.push((transaction, partitions));
+    }
 
     reply_all(pending, move |responses| {
         let results = resolved.into_iter().zip(responses);
-        let mut results = results.map(|((transaction, partitions), response)| {
-            let outcomes = partitions.map(|partitions| partition_errors(&partitions, response));
-            transaction_result(version, &transaction, |partition| match &outcomes {
-                Ok(outcomes) => partition.and_then(|partition| outcomes.get(&partition).copied()),
-                Err(failed) => Some(match partition {
-                    None => ErrorCode::UnknownTopicOrPartition,
-                    Some(partition) => {
-                        failed.get(&partition).copied().unwrap_or(ErrorCode::OperationNotAttempted)
-                    }
-                }),
-            })
+        let mut results = results.map(|((transaction, partitions), response)| match partitions {
+            Ok(partitions) => {
+                let errors = partition_errors(&partitions, response);
+                transaction_result(version, &transaction, |name| errors.get(&name?).copied())
+            }
+            Err(failed) => transaction_result(version, &transaction, |name| {
+                Some(unattempted_error(name, &failed))
+            }),
         });
 
         if version < FIRST_BROKER_VERSION {
@@ -88,6 +85,17 @@ pub(crate) fn handle(
             ..Default::default()
         }
     })
+}
+
+/// The error for a partition of a transaction that was not sent to its coordinator. `name` is `None` if it is invalid.
+fn unattempted_error(
+    name: Option<TopicPartition>,
+    failed: &BTreeMap<TopicPartition, ErrorCode>,
+) -> ErrorCode {
+    match name {
+        Some(name) => failed.get(&name).copied().unwrap_or(ErrorCode::OperationNotAttempted),
+        None => ErrorCode::UnknownTopicOrPartition,
+    }
 }
 
 /// Authorizes the sender: a client needs Write on its transactional id, and a broker ClusterAction on the cluster.

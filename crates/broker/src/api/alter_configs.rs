@@ -260,46 +260,60 @@ fn preprocess(
     mode: AlterMode,
     validate_only: bool,
 ) -> Vec<LocalResult> {
-    let same = |first: &AlteredResource<'_>, other: &AlteredResource<'_>| {
-        (first.kind, first.name) == (other.kind, other.name)
+    let process = |resource: &AlteredResource<'_>| {
+        let is_same = |other: &&AlteredResource<'_>| {
+            other.kind == resource.kind && other.name == resource.name
+        };
+        if resources.iter().filter(is_same).count() > 1 {
+            return Err(invalid_request("Each resource must appear at most once.".to_owned()));
+        }
+        preprocess_resource(parts, ctx, resource, mode, validate_only)
     };
 
-    resources
-        .iter()
-        .map(|resource| {
-            if resources.iter().filter(|other| same(resource, other)).count() > 1 {
-                return Err(invalid_request("Each resource must appear at most once.".to_owned()));
-            }
-            check_changes(&resource.changes)?;
+    let to_result = |resource| match process(resource) {
+        Ok(Preprocessed::Done) => Some((ErrorCode::None.code(), None)),
+        Ok(Preprocessed::Forward) => None,
+        Err(rejection) => Some((rejection.code.code(), rejection.message().map(Str::from))),
+    };
+    resources.iter().map(to_result).collect()
+}
 
-            match ConfigKind::from_code(resource.kind) {
-                Some(ConfigKind::BrokerLogger) if mode == AlterMode::Incremental => {
-                    // Authorize logger changes here, because they are not forwarded to the controller, which authorizes
-                    // the other resource types.
-                    let authorized = ctx.check_cluster();
-                    authorized
-                        .map_err(|code| Rejection::with_static_message(code, code.message()))?;
-                    let name = resource.name;
-                    let changes = &resource.changes;
-                    broker_loggers::alter(parts, ctx, name, changes, validate_only).map(|()| true)
-                }
-                Some(ConfigKind::Broker) => {
-                    validate_broker_configs(parts, ctx, resource, mode).map(|()| false)
-                }
-                Some(ConfigKind::Topic | ConfigKind::ClientMetrics | ConfigKind::Group) => {
-                    Ok(false)
-                }
-                Some(ConfigKind::BrokerLogger) | None => {
-                    Err(invalid_request(format!("Unknown resource type {}", resource.kind)))
-                }
-            }
-        })
-        .map(|outcome: Result<bool, Rejection>| match outcome {
-            Ok(true) => Some((ErrorCode::None.code(), None)),
-            Ok(false) => None,
-            Err(rejection) => Some((rejection.code.code(), rejection.message().map(Str::from))),
-        })
-        .collect()
+/// What remains to be done for a resource that this broker has accepted.
+enum Preprocessed {
+    Done,
+    /// The controller applies the changes.
+    Forward,
+}
+
+fn preprocess_resource(
+    parts: &NodeParts,
+    ctx: &RequestContext,
+    resource: &AlteredResource<'_>,
+    mode: AlterMode,
+    validate_only: bool,
+) -> Result<Preprocessed, Rejection> {
+    check_changes(&resource.changes)?;
+
+    match ConfigKind::from_code(resource.kind) {
+        Some(ConfigKind::BrokerLogger) if mode == AlterMode::Incremental => {
+            // Authorize logger changes here, because they are not forwarded to the controller, which authorizes the
+            // other resource types.
+            ctx.check_cluster()
+                .map_err(|code| Rejection::with_static_message(code, code.message()))?;
+            broker_loggers::alter(parts, ctx, resource.name, &resource.changes, validate_only)?;
+            Ok(Preprocessed::Done)
+        }
+        Some(ConfigKind::Broker) => {
+            validate_broker_configs(parts, ctx, resource, mode)?;
+            Ok(Preprocessed::Forward)
+        }
+        Some(ConfigKind::Topic | ConfigKind::ClientMetrics | ConfigKind::Group) => {
+            Ok(Preprocessed::Forward)
+        }
+        Some(ConfigKind::BrokerLogger) | None => {
+            Err(invalid_request(format!("Unknown resource type {}", resource.kind)))
+        }
+    }
 }
 
 fn check_changes(changes: &[ConfigChange<'_>]) -> Result<(), Rejection> {

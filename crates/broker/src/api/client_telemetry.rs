@@ -33,15 +33,17 @@ pub(crate) fn handle_frame(
 ) -> Handled {
     let software = session.client.software().cloned();
     match ctx.api {
-        ApiKey::PushTelemetry => serve(parts, ctx, body, |parts: &Arc<NodeParts>, ctx, request| {
-            let error_code = match push(&parts.node, &parts.telemetry, ctx, software, request) {
-                Ok(()) => ErrorCode::None,
-                Err(error) => error,
-            };
-            let error_code = error_code.code();
-            Reply::Now(PushTelemetryResponse { error_code, ..Default::default() })
-        }),
-        _ => serve(parts, ctx, body, |parts: &Arc<NodeParts>, ctx, request| {
+        ApiKey::PushTelemetry => {
+            serve(parts, ctx, body, |parts: &Arc<NodeParts>, ctx: &RequestContext, request| {
+                let error_code = match push(&parts.node, &parts.telemetry, ctx, software, request) {
+                    Ok(()) => ErrorCode::None,
+                    Err(error) => error,
+                };
+                let error_code = error_code.code();
+                Reply::Now(PushTelemetryResponse { error_code, ..Default::default() })
+            })
+        }
+        _ => serve(parts, ctx, body, |parts: &Arc<NodeParts>, ctx: &RequestContext, request| {
             Reply::Now(get_subscriptions(&parts.node, &parts.telemetry, ctx, software, &request))
         }),
     }
@@ -92,12 +94,13 @@ fn push(
         return Err(ErrorCode::InvalidRequest);
     }
 
-    let client = (id, client_properties(ctx, id, software));
+    let attributes = client_properties(ctx, id, software);
     let image = node.image.load();
     let clients = &telemetry.client_metrics;
     clients.validate_push(
         &image,
-        client,
+        id,
+        attributes,
         request.subscription_id,
         request.terminating,
         node.clock.now(),

@@ -25,7 +25,8 @@ const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 pub(crate) fn handle(
-    (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
+    node: &Arc<NodeContext>,
+    coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
     request: ConsumerGroupDescribeRequest,
 ) -> Reply<ConsumerGroupDescribeResponse> {

@@ -26,7 +26,8 @@ use crate::request::{Reply, RequestContext};
 const CLIENT_MEMBER_ID_VERSION: i16 = 1;
 
 pub(crate) fn handle(
-    (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
+    node: &Arc<NodeContext>,
+    coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Reply<ConsumerGroupHeartbeatResponse> {

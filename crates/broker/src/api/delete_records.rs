@@ -19,7 +19,8 @@ use ottla_types::{ErrorCode, MonoTime, Offset};
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn handle(
-    (node, replicas): (&Arc<NodeContext>, &Arc<ReplicaManager>),
+    node: &Arc<NodeContext>,
+    replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,
     request: DeleteRecordsRequest,
 ) -> Reply<DeleteRecordsResponse> {

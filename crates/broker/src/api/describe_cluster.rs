@@ -14,7 +14,9 @@ use super::metadata::any_alive_broker;
 use crate::request::{ListenerKind, Reply, RequestContext};
 
 pub(crate) fn handle(
-    (node, quorum, controllers): (&Arc<NodeContext>, &QuorumHandle, &Arc<ControllerView>),
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
+    controllers: &Arc<ControllerView>,
     ctx: &RequestContext,
     request: DescribeClusterRequest,
 ) -> Reply<DescribeClusterResponse> {

@@ -21,7 +21,8 @@ use crate::log_levels::LogLevels;
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn handle(
-    (telemetry, log_levels): (&Arc<Telemetry>, Option<&Arc<dyn LogLevels>>),
+    telemetry: &Arc<Telemetry>,
+    log_levels: Option<&Arc<dyn LogLevels>>,
     ctx: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> Reply<DescribeConfigsResponse> {
@@ -31,10 +32,10 @@ pub(crate) fn handle(
     };
 
     // As in Kafka, a single unknown resource type fails the whole request.
-    let unknown_type = |resource: &&DescribeConfigsResource| {
+    let has_unknown_type = |resource: &&DescribeConfigsResource| {
         ConfigKind::from_code(resource.resource_type).is_none()
     };
-    let unknown_type = request.resources.iter().find(unknown_type).map(|resource| {
+    let unknown_type = request.resources.iter().find(has_unknown_type).map(|resource| {
         let text = format!("Unexpected resource type for resource {}", resource.resource_name);
         Rejection::with_message(ErrorCode::InvalidRequest, text)
     });
@@ -44,41 +45,46 @@ pub(crate) fn handle(
     let (allowed, denied): (Vec<_>, Vec<_>) =
         checked.partition(|(_, authorized)| authorized.is_ok());
 
-    let results = allowed
-        .into_iter()
-        .chain(denied)
-        .map(|(resource, authorized)| {
-            let mut result = DescribeConfigsResult {
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.detached(),
-                error_message: None,
-                ..Default::default()
-            };
-            let described = match &unknown_type {
-                Some(rejection) => Err(rejection.clone()),
-                None => authorized.and_then(|()| {
-                    // Status pages are large, so a request gets at most one.
-                    if request.resources.len() == 1
-                        && let Some(page) = status::describe(telemetry, ctx, resource)
-                    {
-                        return Ok(page);
-                    }
-                    describe(&telemetry.node, log_levels, resource, options)
-                }),
-            };
+    let describe_resource = |resource: &DescribeConfigsResource| {
+        // Status pages are large, so a request gets at most one.
+        if request.resources.len() == 1
+            && let Some(page) = status::describe(telemetry, ctx, resource)
+        {
+            return Ok(page);
+        }
+        describe(&telemetry.node, log_levels, resource, options)
+    };
 
-            match described {
-                Ok(configs) => result.configs = retain_requested(configs, resource),
-                Err(rejection) => {
-                    result.error_code = rejection.code.code();
-                    result.error_message = rejection.message().map(Str::from);
-                }
-            }
-            result
-        })
-        .collect();
+    let mut results = Vec::with_capacity(request.resources.len());
+    for (resource, authorized) in allowed.into_iter().chain(denied) {
+        let described = match &unknown_type {
+            Some(rejection) => Err(rejection.clone()),
+            None => authorized.and_then(|()| describe_resource(resource)),
+        };
+        results.push(resource_result(resource, described));
+    }
 
     Reply::Now(DescribeConfigsResponse { results, ..Default::default() })
+}
+
+fn resource_result(
+    resource: &DescribeConfigsResource,
+    described: Result<Vec<DescribeConfigsResourceResult>, Rejection>,
+) -> DescribeConfigsResult {
+    let mut result = DescribeConfigsResult {
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.detached(),
+        error_message: None,
+        ..Default::default()
+    };
+    match described {
+        Ok(configs) => result.configs = retain_requested(configs, resource),
+        Err(rejection) => {
+            result.error_code = rejection.code.code();
+            result.error_message = rejection.message().map(Str::from);
+        }
+    }
+    result
 }
 
 /// Checks that the client may describe a resource's configs. Unknown resource types are rejected elsewhere.

@@ -47,10 +47,17 @@ pub(crate) fn handle(
 ) -> Reply<FetchResponse> {
     let uses_ids = ctx.version >= 13;
     let (targets, forgotten) = parse_targets(&request, uses_ids);
-    let session = (request.session_id, request.session_epoch);
     let now = parts.node.clock.now();
-    let context = match parts.sessions.resolve_context(now, session, uses_ids, targets, &forgotten)
-    {
+    let FetchRequest { session_id, session_epoch, .. } = request;
+    let context = parts.sessions.resolve_context(
+        now,
+        session_id,
+        session_epoch,
+        uses_ids,
+        targets,
+        &forgotten,
+    );
+    let context = match context {
         Ok(context) => context,
         Err(code) => return Reply::Now(error_response(code)),
     };
@@ -103,16 +110,8 @@ pub(crate) fn handle(
             None => fetch.wait_for_data(watch, deadline).await,
         };
 
-        // Authorize again: the client chooses how long to wait, and its permissions may have been revoked meanwhile.
-        let targets = fetch.context.targets();
-        let denied = DeniedTopics::authorize(
-            &fetch.parts.node,
-            &fetch.ctx,
-            fetch.replica.is_some(),
-            targets,
-        );
-        if denied != fetch.denied {
-            fetch.denied = denied;
+        // The client chooses how long to wait, and its permissions may have been revoked meanwhile.
+        if fetch.reauthorize() {
             read = fetch.read(false);
         }
 
@@ -425,6 +424,17 @@ impl PendingFetch {
             });
         read.preferred_read_replica = preferred;
         Ok(read)
+    }
+
+    /// Authorizes the topics again, and returns whether the result has changed.
+    fn reauthorize(&mut self) -> bool {
+        let is_replica = self.replica.is_some();
+        let targets = self.context.targets();
+        let denied = DeniedTopics::authorize(&self.parts.node, &self.ctx, is_replica, targets);
+
+        let has_changed = denied != self.denied;
+        self.denied = denied;
+        has_changed
     }
 
     /// Reads a partition so that the response holds no file descriptor that the broker needs.

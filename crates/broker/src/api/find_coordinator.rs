@@ -27,11 +27,9 @@ const BATCHED_VERSION: i16 = 4;
 const SHARE_VERSION: i16 = 6;
 
 pub(crate) fn handle(
-    (node, coordinators, topic_creation): (
-        &Arc<NodeContext>,
-        &Arc<Coordinators>,
-        &Arc<AutoTopicCreator>,
-    ),
+    node: &Arc<NodeContext>,
+    coordinators: &Arc<Coordinators>,
+    topic_creation: &Arc<AutoTopicCreator>,
     ctx: &RequestContext,
     request: FindCoordinatorRequest,
 ) -> Reply<FindCoordinatorResponse> {

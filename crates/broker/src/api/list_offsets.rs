@@ -39,25 +39,12 @@ pub(crate) fn handle(
     mut request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
     let replicas = &parts.replicas;
-    let mut denied = Vec::new();
-    request.topics.retain_mut(|topic| {
-        let authorized = ctx.check_topic(&topic.name);
-        if let Err(code) = authorized {
-            denied.push((std::mem::take(topic), code));
-        }
-        authorized.is_ok()
-    });
-    let denied =
-        denied.iter().map(|(topic, code)| topic_error(ctx.version, topic, *code)).collect();
+    let denied = remove_unauthorized(ctx, &mut request);
 
     let hosted = request.topics.iter().filter_map(|topic| {
         let hosted = replicas.partitions.find(None, &topic.name)?;
-        Some(
-            topic
-                .partitions
-                .iter()
-                .filter_map(move |requested| hosted.partition_from_wire(requested.partition_index)),
-        )
+        let indexes = topic.partitions.iter().map(|requested| requested.partition_index);
+        Some(indexes.filter_map(move |index| hosted.partition_from_wire(index)))
     });
     let Some(pending) = PendingCommits::for_unsynced(hosted.flatten()) else {
         let (response, remote) = look_up_offsets(replicas, ctx, &request, denied);
@@ -80,6 +67,22 @@ pub(crate) fn handle(
         let (response, remote) = look_up_offsets(&parts.replicas, &ctx, &request, denied);
         wait_for_remote(parts, ctx, request, response, remote).await
     })
+}
+
+/// Removes the topics that the client may not describe from the request, and returns their responses.
+fn remove_unauthorized(
+    ctx: &RequestContext,
+    request: &mut ListOffsetsRequest,
+) -> Vec<ListOffsetsTopicResponse> {
+    let mut denied = Vec::new();
+    request.topics.retain(|topic| match ctx.check_topic(&topic.name) {
+        Ok(()) => true,
+        Err(code) => {
+            denied.push(topic_error(ctx.version, topic, code));
+            false
+        }
+    });
+    denied
 }
 
 /// Repeats the pending lookups until they finish. Those that time out keep their error in the response.

@@ -19,7 +19,8 @@ use ottla_types::{ErrorCode, PartitionIndex, TopicName, TopicPartition};
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn describe(
-    (node, replicas): (&Arc<NodeContext>, &Arc<ReplicaManager>),
+    node: &Arc<NodeContext>,
+    replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> Reply<DescribeLogDirsResponse> {
@@ -28,19 +29,10 @@ pub(crate) fn describe(
         return Reply::Now(DescribeLogDirsResponse { error_code, ..Default::default() });
     }
 
-    let is_requested = |topic: &str, partition: i32| match &request.topics {
-        None => true,
-        Some(topics) => topics
-            .iter()
-            .any(|requested| requested.topic == topic && requested.partitions.contains(&partition)),
-    };
-
     let views = replicas.directories.directory_views();
     // Before metadata.version 4.3-IV0, the controller does not support cordoned directories.
     let version = node.image.load().metadata_version();
     let reports_cordoned = version.is_some_and(|version| version.supports_cordoned_directories());
-    let is_offline = |(dir_index, view): (usize, &DirectoryView)| view.offline.then_some(dir_index);
-    let offline: Vec<usize> = views.iter().enumerate().filter_map(is_offline).collect();
 
     let mut results: Vec<_> = views
         .into_iter()
@@ -54,9 +46,33 @@ pub(crate) fn describe(
         })
         .collect();
 
-    let mut topics: BTreeMap<(usize, String), Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+    for ((dir_index, name), mut partitions) in describe_replicas(replicas, &request) {
+        let Some(result) = results.get_mut(dir_index) else { continue };
+        // An offline directory lists no replicas.
+        if result.error_code == 0 {
+            partitions.sort_by_key(|partition| partition.partition_index);
+            result.topics.push(DescribeLogDirsTopic { name: Str::from(name), partitions });
+        }
+    }
+
+    Reply::Now(DescribeLogDirsResponse { results, ..Default::default() })
+}
+
+/// The requested replicas and their future logs, by directory index and topic.
+fn describe_replicas(
+    replicas: &ReplicaManager,
+    request: &DescribeLogDirsRequest,
+) -> BTreeMap<(usize, String), Vec<DescribeLogDirsPartition>> {
+    let is_requested = |topic: &str, partition: i32| match &request.topics {
+        None => true,
+        Some(topics) => topics
+            .iter()
+            .any(|requested| requested.topic == topic && requested.partitions.contains(&partition)),
+    };
+
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
     let mut add = |dir_index: usize, topic: &str, described: DescribeLogDirsPartition| {
-        if !offline.contains(&dir_index) && is_requested(topic, described.partition_index) {
+        if is_requested(topic, described.partition_index) {
             topics.entry((dir_index, topic.to_owned())).or_default().push(described);
         }
     };
@@ -85,14 +101,7 @@ pub(crate) fn describe(
         add(target, &name.topic, described);
     }
 
-    for ((directory, name), mut partitions) in topics {
-        partitions.sort_by_key(|partition| partition.partition_index);
-        if let Some(result) = results.get_mut(directory) {
-            result.topics.push(DescribeLogDirsTopic { name: Str::from(name), partitions });
-        }
-    }
-
-    Reply::Now(DescribeLogDirsResponse { results, ..Default::default() })
+    topics
 }
 
 /// Handles AlterReplicaLogDirs. Starts moving an existing replica, or records the preferred directory for a replica

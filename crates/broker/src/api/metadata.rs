@@ -22,7 +22,8 @@ use crate::request::{Reply, RequestContext};
 use crate::topic_creation::AutoTopicCreator;
 
 pub(crate) fn handle(
-    (node, topic_creation): (&Arc<NodeContext>, &Arc<AutoTopicCreator>),
+    node: &Arc<NodeContext>,
+    topic_creation: &Arc<AutoTopicCreator>,
     ctx: &RequestContext,
     request: MetadataRequest,
 ) -> Reply<MetadataResponse> {

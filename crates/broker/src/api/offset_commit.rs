@@ -34,7 +34,8 @@ const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
 const LAST_RETENTION_VERSION: i16 = 4;
 
 pub(crate) fn handle(
-    (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
+    node: &Arc<NodeContext>,
+    coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
     request: OffsetCommitRequest,
 ) -> Reply<OffsetCommitResponse> {

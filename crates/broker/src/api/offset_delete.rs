@@ -19,7 +19,8 @@ use crate::request::{Reply, RequestContext};
 type TopicResults = ResponseTopics<String, OffsetDeleteResponseTopic>;
 
 pub(crate) fn handle(
-    (node, coordinators): (&Arc<NodeContext>, &Arc<Coordinators>),
+    node: &Arc<NodeContext>,
+    coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
     request: OffsetDeleteRequest,
 ) -> Reply<OffsetDeleteResponse> {

@@ -43,17 +43,15 @@ pub(crate) fn handle(
     let version = ctx.version;
     let image = node.image.load_full();
     let require_stable = request.require_stable;
-    let pending = into_requested_groups(request, version).into_iter();
-    let plans: Vec<GroupPlan> = pending.map(|group| plan_group(&image, group, ctx)).collect();
+    let groups = into_requested_groups(request, version).into_iter();
+    let plans: Vec<GroupPlan> = groups.map(|group| plan_group(&image, group, ctx)).collect();
 
-    let mut unconfirmed = Vec::new();
-    if require_stable && !node.registration.has_lease(ctx.received) {
-        let allowed = plans.iter().filter(|plan| plan.denied.is_none());
-        unconfirmed
-            .extend(allowed.map(|plan| parts.coordinators.groups.partition_for(&plan.group)));
-        unconfirmed.sort_unstable();
-        unconfirmed.dedup();
-    }
+    // Without a lease, this broker must confirm that it is still the coordinator before it returns stable offsets.
+    let unconfirmed = if require_stable && !node.registration.has_lease(ctx.received) {
+        coordinator_partitions(parts, &plans)
+    } else {
+        Vec::new()
+    };
 
     let coordinators = parts.coordinators.clone();
     let received = ctx.received;
@@ -101,6 +99,16 @@ pub(crate) fn handle(
             reply => reply,
         }
     }))
+}
+
+/// The distinct offsets topic partitions of the authorized groups.
+fn coordinator_partitions(parts: &NodeParts, plans: &[GroupPlan]) -> Vec<PartitionIndex> {
+    let groups = &parts.coordinators.groups;
+    let allowed = plans.iter().filter(|plan| plan.denied.is_none());
+    let mut partitions: Vec<_> = allowed.map(|plan| groups.partition_for(&plan.group)).collect();
+    partitions.sort_unstable();
+    partitions.dedup();
+    partitions
 }
 
 /// Extracts the groups from a request of any version.

@@ -196,22 +196,22 @@ impl ProduceState {
             false => ctx.check_topic_by_id_or_name(&parts.node, id, &topic.name),
         };
 
+        let validate = |index: i32, records: Option<Bytes>| -> Result<_, Rejection> {
+            let acks = acks.ok_or_else(|| Rejection::new(ErrorCode::InvalidRequiredAcks))?;
+            authorized?;
+            let partition = replicas.partition_or_error(found.as_ref(), id, &topic.name, index)?;
+            // Only coordinators may write to internal topics.
+            if is_internal(partition.topic()) && ctx.client_id_or_empty() != ADMIN_CLIENT {
+                return Err(ErrorCode::InvalidTopicException.into());
+            }
+            Ok((partition, client_batch(ctx, acks, records)?))
+        };
+
         let mut entries = InlineVec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let size = data.records.as_ref().map_or(0, ottla_codec::RecordData::len);
             let records = data.records.and_then(|records| records.as_bytes().cloned());
-            let target = acks
-                .ok_or_else(|| Rejection::new(ErrorCode::InvalidRequiredAcks))
-                .and_then(|acks| {
-                    authorized?;
-                    let partition =
-                        replicas.partition_or_error(found.as_ref(), id, &topic.name, data.index)?;
-                    // Only coordinators may write to internal topics.
-                    if is_internal(partition.topic()) && ctx.client_id_or_empty() != ADMIN_CLIENT {
-                        return Err(ErrorCode::InvalidTopicException.into());
-                    }
-                    Ok((partition, client_batch(ctx, acks, records)?))
-                });
+            let target = validate(data.index, records);
 
             let mut entry = PartitionProduceResponse { index: data.index, ..Default::default() };
             match target {

@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use ottla_codec::Reader;
 use ottla_net::{Handled, ServiceResponse};
-use ottla_node_context::Forwarder;
 use ottla_protocol::*;
 
 use crate::api;
 use crate::api::controller::{
     cluster, configs, fetch, partitions, quorum, reassign, registration, scram, topics, voters,
 };
-use crate::api::forward::forward as forward_request;
 use crate::api::forward_errors::ForwardedRequest;
 use crate::dispatch::{serve, serve_with_sender};
 use crate::parts::NodeParts;
@@ -27,6 +25,7 @@ pub(crate) fn route(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -
 
 fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {
     match ctx.api {
+        // Records, partitions and cluster metadata.
         ApiKey::Produce => serve(parts, ctx, body, api::produce::handle),
         ApiKey::Fetch => {
             serve_with_sender(parts, ctx, body, api::fetch::request_sender, api::fetch::handle)
@@ -44,6 +43,8 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         ApiKey::DescribeTopicPartitions => {
             serve(parts, ctx, body, api::describe_topic_partitions::handle)
         }
+
+        // Consumer groups.
         ApiKey::OffsetCommit => serve(parts, ctx, body, api::offset_commit::handle),
         ApiKey::OffsetFetch => serve(parts, ctx, body, api::offset_fetch::handle),
         ApiKey::FindCoordinator => serve(parts, ctx, body, api::find_coordinator::handle),
@@ -53,12 +54,16 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         ApiKey::SyncGroup => serve(parts, ctx, body, api::sync_group::handle),
         ApiKey::DescribeGroups => serve(parts, ctx, body, api::describe_groups::handle),
         ApiKey::ListGroups => serve(parts, ctx, body, api::list_groups::handle),
+        ApiKey::DeleteGroups => serve(parts, ctx, body, api::delete_groups::handle),
+        ApiKey::OffsetDelete => serve(parts, ctx, body, api::offset_delete::handle),
         ApiKey::ConsumerGroupHeartbeat => {
             serve(parts, ctx, body, api::consumer_group_heartbeat::handle)
         }
         ApiKey::ConsumerGroupDescribe => {
             serve(parts, ctx, body, api::consumer_group_describe::handle)
         }
+
+        // Transactions.
         ApiKey::InitProducerId => serve(parts, ctx, body, api::init_producer_id::handle),
         ApiKey::AddPartitionsToTxn => serve(parts, ctx, body, api::add_partitions_to_txn::handle),
         ApiKey::AddOffsetsToTxn => serve(parts, ctx, body, api::add_offsets_to_txn::handle),
@@ -67,8 +72,8 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         ApiKey::WriteTxnMarkers => serve(parts, ctx, body, api::write_txn_markers::handle),
         ApiKey::DescribeTransactions => serve(parts, ctx, body, api::describe_transactions::handle),
         ApiKey::ListTransactions => serve(parts, ctx, body, api::list_transactions::handle),
-        ApiKey::DeleteGroups => serve(parts, ctx, body, api::delete_groups::handle),
-        ApiKey::OffsetDelete => serve(parts, ctx, body, api::offset_delete::handle),
+
+        // Configs, security and quotas.
         ApiKey::IncrementalAlterConfigs => {
             serve(parts, ctx, body, api::alter_configs::handle::<IncrementalAlterConfigsRequest>)
         }
@@ -88,6 +93,8 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         | ApiKey::DescribeDelegationToken => route_tokens(parts, ctx, body),
         ApiKey::DescribeClientQuotas => serve(parts, ctx, body, api::client_quotas::handle),
         ApiKey::ListConfigResources => serve(parts, ctx, body, api::list_config_resources::handle),
+
+        // Share groups.
         ApiKey::ShareGroupHeartbeat => serve(parts, ctx, body, api::share::members::heartbeat),
         ApiKey::ShareGroupDescribe => serve(parts, ctx, body, api::share::members::describe),
         ApiKey::ShareFetch => serve(parts, ctx, body, api::share::fetch::handle),
@@ -100,6 +107,8 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         ApiKey::DescribeShareGroupOffsets => serve(parts, ctx, body, api::share::offsets::describe),
         ApiKey::AlterShareGroupOffsets => serve(parts, ctx, body, api::share::offsets::alter),
         ApiKey::DeleteShareGroupOffsets => serve(parts, ctx, body, api::share::offsets::delete),
+
+        // Streams groups.
         ApiKey::StreamsGroupHeartbeat => {
             serve(parts, ctx, body, api::streams_group_heartbeat::handle)
         }
@@ -109,6 +118,7 @@ fn route_broker(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Ha
         ApiKey::StreamsGroupTopologyDescriptionUpdate => {
             serve(parts, ctx, body, api::streams_topology_description::handle)
         }
+
         // These are forwarded unchanged to the active controller.
         ApiKey::CreateTopics => forward::<CreateTopicsRequest>(parts, ctx, body),
         ApiKey::DeleteTopics => forward::<DeleteTopicsRequest>(parts, ctx, body),
@@ -161,9 +171,7 @@ fn forward<Q: ForwardedRequest>(
     ctx: RequestContext,
     body: Reader,
 ) -> Handled {
-    serve(parts, ctx, body, |forwarder: &Forwarder, ctx, request: Q| {
-        forward_request(forwarder, ctx, request)
-    })
+    serve(parts, ctx, body, api::forward::forward::<Q>)
 }
 
 fn route_controller(parts: &Arc<NodeParts>, ctx: RequestContext, body: Reader) -> Handled {

@@ -243,6 +243,7 @@ async fn create_topics(
     let unauthorized = Vec::from_iter(
         missing.iter().map(|topic| topic.name.as_str()).filter(|name| !ctx.may_create(name)),
     );
+
     let reason = if unauthorized.is_empty() {
         let config = |config: TopicConfig| CreatableTopicConfig {
             name: config.key,
@@ -251,21 +252,19 @@ async fn create_topics(
         let topics = missing.into_iter().map(|topic| CreatableTopic {
             name: topic.name,
             num_partitions: topic.partitions,
-            replication_factor: if topic.replication_factor == 0 {
-                -1
-            } else {
-                topic.replication_factor
+            replication_factor: match topic.replication_factor {
+                0 => -1,
+                factor => factor,
             },
             configs: topic.topic_configs.into_iter().map(config).collect(),
             ..Default::default()
         });
 
-        let failures = tokio::time::timeout(
-            assignment.interval,
-            parts.topic_creation.create(topics.collect(), Some(ctx)),
-        );
-        let Some((name, reason)) = failures.await.ok().and_then(|all| all.into_iter().next())
-        else {
+        let creation = parts.topic_creation.create(topics.collect(), Some(ctx));
+        let failures =
+            tokio::time::timeout(assignment.interval, creation).await.unwrap_or_default();
+
+        let Some((name, reason)) = failures.into_iter().next() else {
             assignment.interval = assignment.interval.min(TOPIC_CREATION_INTERVAL);
             return;
         };

@@ -41,7 +41,9 @@ const IMPLICIT_ADD_VERSION: i16 = 5;
 const TOPIC_IDS_VERSION: i16 = 6;
 
 pub(crate) fn handle(
-    (node, replicas, coordinators): (&Arc<NodeContext>, &Arc<ReplicaManager>, &Arc<Coordinators>),
+    node: &Arc<NodeContext>,
+    replicas: &Arc<ReplicaManager>,
+    coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
     request: TxnOffsetCommitRequest,
 ) -> Reply<TxnOffsetCommitResponse> {

@@ -14,7 +14,8 @@ use ottla_types::ErrorCode;
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn handle(
-    (replicas, coordinators): (&Arc<ReplicaManager>, &Arc<Coordinators>),
+    replicas: &Arc<ReplicaManager>,
+    coordinators: &Arc<Coordinators>,
     ctx: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> Reply<WriteTxnMarkersResponse> {

@@ -57,7 +57,8 @@ impl FetchSessionCache {
     pub(crate) fn resolve_context(
         &self,
         now: MonoTime,
-        (id, epoch): (i32, i32),
+        id: i32,
+        epoch: i32,
         uses_ids: bool,
         targets: InlineVec<FetchTarget>,
         forget: &[PartitionKey],
@@ -251,7 +252,8 @@ mod tests {
     fn resize(cache: &FetchSessionCache, now: MonoTime, session: (i32, i32), from: i32, to: i32) {
         let added = (from..to).map(|partition| target(partition, 0)).collect();
         let forgotten: Vec<_> = (to..from).map(key).collect();
-        let context = cache.resolve_context(now, session, false, added, &forgotten).unwrap();
+        let context =
+            cache.resolve_context(now, session.0, session.1, false, added, &forgotten).unwrap();
         let id = cache.open_session_if_requested(now, &context, &[], None, || unreachable!());
         assert_eq!(id, if to == 0 { 0 } else { session.0 });
     }
@@ -278,7 +280,7 @@ mod tests {
                 resize(&cache, at(200), (7, epoch), from, to);
             }
             let targets = InlineVec::from_buf([target(0, 0)]);
-            let context = cache.resolve_context(at(200), (0, -1), false, targets, &[]).unwrap();
+            let context = cache.resolve_context(at(200), 0, -1, false, targets, &[]).unwrap();
             assert_eq!(cache.open_session_if_requested(at(200), &context, &[], None, || 8), 0);
         });
     }
@@ -329,7 +331,7 @@ mod tests {
             if let Some(id) = existing.filter(|_| !random.once_in(3)) {
                 let session = model.get_mut(&id).unwrap();
                 if size == 0 && random.once_in(2) {
-                    cache.resolve_context(now, (id, -1), false, InlineVec::new(), &[]).unwrap();
+                    cache.resolve_context(now, id, -1, false, InlineVec::new(), &[]).unwrap();
                 } else {
                     resize(&cache, now, (id, session.epoch), session.priority.1, size);
                 }

@@ -5,13 +5,15 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use ottla_config::Lookup;
+use ottla_config::{BrokerConfig, Lookup};
 use ottla_coordinator_service::Coordinators;
 use ottla_log::ReadBuffers;
 use ottla_metadata_service::controller_registration;
 use ottla_metadata_service::lifecycle::{self, AdvertisedListener, Lifecycle};
 use ottla_metadata_service::publisher::Publisher;
-use ottla_metadata_service::quorum::{MembershipArgs, QuorumThread, spawn_membership_task};
+use ottla_metadata_service::quorum::{
+    MembershipArgs, QuorumHandle, QuorumThread, spawn_membership_task,
+};
 use ottla_net::{BoundListener, LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{ConfiguredDirectory, HostInfo, ReplicaManager};
@@ -99,27 +101,11 @@ pub(super) fn assemble(
         start_quorum(&node, &controllers, metadata, publisher)?
     };
 
-    let metadata_log = quorum.clone();
-    let find_removed_topics = Arc::new(move |offsets| {
-        metadata_log.find_removed_topics(offsets).map_err(std::io::Error::other)
-    });
-    let tiering = remote_store
-        .map(|store| TieredStorage::start(store, &replicas, &forwarder, find_removed_topics))
-        .transpose()?;
-
-    let requests = RequestStats::new(&node.metrics, Arc::default(), request_memory(&config));
-    let metrics_source = ServerMetricsSource {
-        node: node.clone(),
-        quotas: quotas.clone(),
-        sessions: sessions.clone(),
+    let tiering = match remote_store {
+        Some(store) => Some(start_tiering(store, &replicas, &forwarder, quorum.clone())?),
+        None => None,
     };
-    let telemetry = Telemetry::new(
-        replicas.clone(),
-        coordinators.clone(),
-        quorum.clone(),
-        requests,
-        Arc::new(metrics_source),
-    );
+    let telemetry = build_telemetry(&config, &replicas, &coordinators, &quorum, &quotas, &sessions);
 
     let components = NodeComponents {
         controllers,
@@ -151,6 +137,42 @@ pub(super) fn assemble(
         node,
     };
     Ok((NodeParts::new(components), thread))
+}
+
+fn start_tiering(
+    store: RemoteStore,
+    replicas: &Arc<ReplicaManager>,
+    forwarder: &Forwarder,
+    quorum: QuorumHandle,
+) -> Result<TieredStorage, StartError> {
+    let find_removed_topics =
+        Arc::new(move |offsets| quorum.find_removed_topics(offsets).map_err(std::io::Error::other));
+    Ok(TieredStorage::start(store, replicas, forwarder, find_removed_topics)?)
+}
+
+fn build_telemetry(
+    config: &BrokerConfig,
+    replicas: &Arc<ReplicaManager>,
+    coordinators: &Arc<Coordinators>,
+    quorum: &QuorumHandle,
+    quotas: &Arc<Quotas>,
+    sessions: &Arc<FetchSessionCache>,
+) -> Telemetry {
+    let node = &replicas.node;
+    let requests = RequestStats::new(&node.metrics, Arc::default(), request_memory(config));
+    let metrics_source = ServerMetricsSource {
+        node: node.clone(),
+        quotas: quotas.clone(),
+        sessions: sessions.clone(),
+    };
+
+    Telemetry::new(
+        replicas.clone(),
+        coordinators.clone(),
+        quorum.clone(),
+        requests,
+        Arc::new(metrics_source),
+    )
 }
 
 /// Starts the broker lifecycle and the other tasks that report this node's state to the controller. Each has its

@@ -66,14 +66,6 @@ pub(super) fn open_metadata(
     let replica_key = ReplicaKey::new(config.node_id, id.unwrap_or_default());
 
     let now = clock.mono_and_wall();
-    let log = LogConfig {
-        segment_bytes: config.controller.segment_bytes.into(),
-        segment_age_max: config.controller.segment_age,
-        retention: None,
-        retention_bytes: None,
-        max_message_bytes: u32::MAX,
-        ..LogConfig::default()
-    };
     let snapshots = &config.controller;
     let retention = Retention { bytes: snapshots.retention_bytes, age: snapshots.retention_age };
     let open_disk = || {
@@ -84,7 +76,7 @@ pub(super) fn open_metadata(
             &directory.log,
             clean,
             config.roles.controller,
-            log,
+            metadata_log_config(config),
             now,
             trigger,
             retention,
@@ -111,23 +103,41 @@ pub(super) fn open_metadata(
         tracing::info!("taking over a metadata log written by Kafka or by `ottla quorum recover`");
     }
 
+    let controller = new_controller(config, cluster_id, layers);
+    let bootstrap = Some(read_bootstrap_or_default(root, config)?);
+    let role = QuorumRole::Member { role, config: Box::new(quorum_config), controller, bootstrap };
+    Ok(OpenedMetadata { disk: files, replica_key, role })
+}
+
+fn metadata_log_config(config: &BrokerConfig) -> LogConfig {
+    LogConfig {
+        segment_bytes: config.controller.segment_bytes.into(),
+        segment_age_max: config.controller.segment_age,
+        retention: None,
+        retention_bytes: None,
+        max_message_bytes: u32::MAX,
+        ..LogConfig::default()
+    }
+}
+
+fn new_controller(config: &BrokerConfig, cluster_id: &str, layers: &Layers) -> Box<Controller> {
     let rules = Box::new(NodeConfigRules::new(layers.clone()));
     let mut controller = Box::new(Controller::new(controller_config(config, cluster_id), rules));
     controller.set_static_voters(static_voters(config).keys().map(|key| key.node).collect());
     if FailureDetectionConfig::read(layers.texts()).detects_crashes {
         controller.enable_crash_detection(&config.listeners.inter_broker);
     }
+    controller
+}
 
-    let bootstrap = match storage::read_bootstrap(root)? {
-        Some(bootstrap) => Some(bootstrap),
-        // As in Kafka, a directory without bootstrap records gets the default feature levels.
-        None => Bootstrap::new(None, &Default::default(), config.quorum.voters.is_empty())
-            .map_err(StorageError::from)
-            .map(Some)?,
-    };
+fn read_bootstrap_or_default(root: &Path, config: &BrokerConfig) -> Result<Bootstrap, StartError> {
+    if let Some(bootstrap) = storage::read_bootstrap(root)? {
+        return Ok(bootstrap);
+    }
 
-    let role = QuorumRole::Member { role, config: Box::new(quorum_config), controller, bootstrap };
-    Ok(OpenedMetadata { disk: files, replica_key, role })
+    // As in Kafka, a directory without bootstrap records gets the default feature levels.
+    let is_dynamic = config.quorum.voters.is_empty();
+    Ok(Bootstrap::new(None, &Default::default(), is_dynamic).map_err(StorageError::from)?)
 }
 
 /// Decides from a controller's files whether it resumes Raft or starts as a standby. Changes no file.
@@ -295,8 +305,8 @@ pub(super) fn spawn_reserved_space_task(directory: &OpenedDirectory) -> JoinHand
     let reserve = directory.log.reserve().clone();
     let dir = directory.log.path().display().to_string();
     tokio::spawn(essential::task("metadata disk reserve", async move {
-        let (mut action, mut was_full): (fn(&Reserve<_>) -> _, _) =
-            (Reserve::allocate_at_startup, false);
+        let mut action: fn(&Reserve<_>) -> _ = Reserve::allocate_at_startup;
+        let mut was_full = false;
         loop {
             let task_reserve = reserve.clone();
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || action(&task_reserve)).await

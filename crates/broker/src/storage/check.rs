@@ -64,7 +64,8 @@ fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
         return Ok(notes);
     }
 
-    match MetadataCopy::read(root) {
+    let copy = match MetadataCopy::read(root) {
+        Ok(copy) => copy,
         Err(MetadataDiskError::Io { path, source })
             if matches!(
                 source.kind(),
@@ -72,20 +73,18 @@ fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
             ) =>
         {
             notes.push(format!("{} was not checked: {source}", path.display()));
+            return Ok(notes);
         }
-        copy => {
-            let copy = copy?;
-            check_metadata(config, root, meta, &copy)?;
+        Err(error) => return Err(error.into()),
+    };
 
-            if copy.has_unreadable_tail {
-                notes.push(format!(
-                    "the metadata log is unreadable from offset {}; a start truncates it there, or fails if that could lose a commit",
-                    copy.image.end()
-                ));
-            }
-        }
+    check_metadata(config, root, meta, &copy)?;
+    if copy.has_unreadable_tail {
+        notes.push(format!(
+            "the metadata log is unreadable from offset {}; a start truncates it there, or fails if that could lose a commit",
+            copy.image.end()
+        ));
     }
-
     Ok(notes)
 }
 

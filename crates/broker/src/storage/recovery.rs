@@ -183,25 +183,29 @@ impl<'a> StoppedNode<'a> {
 
         quorum::check_not_superseded(self.root.path())?;
         match self.read_source(self.root.path(), &mut skipped) {
-            Err(error) if ignore_local || !others.is_empty() && is_corruption(&error) => {
+            Err(error) if ignore_local || (!others.is_empty() && is_corruption(&error)) => {
                 skipped.push((local, Some(error)));
             }
             Ok(own) if ignore_local => {
                 local_epoch = own.end().epoch;
                 skipped.push((format!("{local} in {}", own.describe()), None));
             }
-            own => sources.extend(Some(own?).filter(RecoverySource::has_metadata)),
+            Ok(own) if own.has_metadata() => sources.push(own),
+            Ok(_) => {}
+            Err(error) => return Err(error),
         }
 
         for path in others {
-            let source = self.read_source(path, &mut skipped).and_then(|source| {
-                if is_recovery_between(source.end().epoch, local_epoch) {
-                    return Err(RecoveryError::PredatesRecovery);
-                }
-                Some(source).filter(RecoverySource::has_metadata).ok_or(RecoveryError::EmptyCopy)
-            });
-            sources
-                .push(source.map_err(|error| RecoveryError::Source(path.clone(), error.into()))?);
+            let in_source =
+                |error: RecoveryError| RecoveryError::Source(path.clone(), error.into());
+            let source = self.read_source(path, &mut skipped).map_err(in_source)?;
+            if is_recovery_between(source.end().epoch, local_epoch) {
+                return Err(in_source(RecoveryError::PredatesRecovery));
+            }
+            if !source.has_metadata() {
+                return Err(in_source(RecoveryError::EmptyCopy));
+            }
+            sources.push(source);
         }
 
         // The sort is stable, so this node's own copy wins a tie.

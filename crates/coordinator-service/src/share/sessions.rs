@@ -84,7 +84,8 @@ impl ShareSessions {
     /// validated.
     pub fn update(
         &self,
-        (id, epoch): (&(Group, Member), i32),
+        id: &(Group, Member),
+        epoch: i32,
         requested: impl Iterator<Item = TopicIdPartition>,
         forgotten: impl Iterator<Item = TopicIdPartition>,
     ) -> Vec<(TopicIdPartition, bool)> {
@@ -156,15 +157,15 @@ mod tests {
         let (sessions, id) = (ShareSessions::default(), ("g".into(), "m".into()));
         let [first, second] = [0, 1].map(|index| (TopicId::default(), index));
         sessions.open(&id, 7, 1).unwrap();
-        sessions.update((&id, 0), [first].into_iter(), std::iter::empty());
+        sessions.update(&id, 0, [first].into_iter(), std::iter::empty());
         let index = sessions.index.lock();
         sessions.advance_epoch(&id, 1).unwrap();
-        let partitions = sessions.update((&id, 1), [first, second].into_iter(), std::iter::empty());
+        let partitions = sessions.update(&id, 1, [first, second].into_iter(), std::iter::empty());
         assert_eq!(partitions, [(second, true), (first, false)]);
         assert!(sessions.contains(&id));
         drop(index);
         sessions.open(&id, 7, 1).unwrap();
-        assert_eq!(sessions.update((&id, 1), [first].into_iter(), std::iter::empty()), []);
+        assert_eq!(sessions.update(&id, 1, [first].into_iter(), std::iter::empty()), []);
         let other = ("g".into(), "other".into());
         assert_eq!(sessions.open(&other, 8, 1), Err(ErrorCode::ShareSessionLimitReached));
         sessions.remove(&id);

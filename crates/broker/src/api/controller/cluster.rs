@@ -22,7 +22,9 @@ use crate::request::{Reply, RequestContext};
 
 /// Handles DescribeCluster. Unlike a broker, a controller requires the Alter permission on the cluster.
 pub(crate) fn describe(
-    parts: (&Arc<NodeContext>, &QuorumHandle, &Arc<ControllerView>),
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
+    controllers: &Arc<ControllerView>,
     ctx: &RequestContext,
     request: DescribeClusterRequest,
 ) -> Reply<DescribeClusterResponse> {
@@ -34,11 +36,12 @@ pub(crate) fn describe(
             ..Default::default()
         });
     }
-    api::describe_cluster::handle(parts, ctx, request)
+    api::describe_cluster::handle(node, quorum, controllers, ctx, request)
 }
 
 pub(crate) fn update_features(
-    (controller, quorum): (Option<&ControllerHandle>, &QuorumHandle),
+    controller: Option<&ControllerHandle>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: UpdateFeaturesRequest,
 ) -> Reply<UpdateFeaturesResponse> {

@@ -34,18 +34,17 @@ pub(crate) fn incremental_alter(
     ctx: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> Reply<IncrementalAlterConfigsResponse> {
-    let mut resources = Vec::new();
-    let controller = parts.controller.as_ref();
     if request.resources.iter().any(is_malformed) {
         return Reply::Now(malformed_response(&request));
     }
 
     let mut rejected = remove_invalid_security_changes(parts, ctx, &mut request);
+    let mut resources = Vec::new();
     let mut loggers = Vec::new();
-    for (at, resource) in request.resources.iter().enumerate() {
+    for resource in &request.resources {
         let resource_key = (resource.resource_type, resource.resource_name.detached());
         match ConfigKind::from_code(resource_key.0) {
-            Some(ConfigKind::BrokerLogger) => loggers.push((at, resource_key)),
+            Some(ConfigKind::BrokerLogger) => loggers.push((resource_key, resource)),
             Some(kind) => {
                 let ops = parse_config_ops(resource).unwrap_or_default();
                 let resource = ConfigResource::new(kind, &*resource_key.1);
@@ -58,18 +57,14 @@ pub(crate) fn incremental_alter(
         }
     }
 
-    let logger_results: Vec<(ResourceKey, ResourceResult)> = loggers
-        .into_iter()
-        .filter_map(|(at, resource_key)| {
-            let resource = request.resources.get(at)?;
-            let alter = |()| alter_loggers(parts, ctx, resource, request.validate_only);
-            Some((
-                resource_key,
-                authorize_cluster_operation(ctx, Operation::ClusterAction)
-                    .map_or_else(|e| error_fields(&e), alter),
-            ))
-        })
-        .collect();
+    let mut logger_results = Vec::new();
+    for (resource_key, resource) in loggers {
+        let result = match authorize_cluster_operation(ctx, Operation::ClusterAction) {
+            Ok(()) => alter_loggers(parts, ctx, resource, request.validate_only),
+            Err(error) => error_fields(&error),
+        };
+        logger_results.push((resource_key, result));
+    }
 
     let controller_request = Request::AlterConfigs(AlterConfigs {
         resources: resources.clone(),
@@ -80,7 +75,7 @@ pub(crate) fn incremental_alter(
     let subject = audit_subject(ctx, request.validate_only);
     let requested = resources.into_iter().map(|(resource, ops)| (resource, names(ops))).collect();
 
-    send_audited(Ok(()), controller, controller_request, move |response| {
+    send_audited(Ok(()), parts.controller.as_ref(), controller_request, move |response| {
         let mut all_results = rejected;
         all_results.extend(resource_results(response, requested, subject.as_ref()));
         all_results.extend(logger_results);
@@ -261,61 +256,52 @@ pub(crate) fn alter_quotas(
     ctx: &RequestContext,
     request: AlterClientQuotasRequest,
 ) -> Reply<AlterClientQuotasResponse> {
-    let text = |name: &Option<Str>| name.as_ref().map(ToString::to_string);
-    let entries: Vec<QuotaChange> = request
-        .entries
-        .iter()
-        .map(|entry| QuotaChange {
-            entity: entry
-                .entity
-                .iter()
-                .map(|part| (part.entity_type.to_string(), text(&part.entity_name)))
-                .collect(),
-            ops: entry
-                .ops
-                .iter()
-                .map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)))
-                .collect(),
-        })
-        .collect();
-
+    let entries: Vec<QuotaChange> = request.entries.iter().map(to_quota_change).collect();
     let requested: Vec<_> = entries.iter().map(|change| change.entity.clone()).collect();
     let validate_only = request.validate_only;
     let subject = audit_subject(ctx, validate_only);
     let controller_request = Request::AlterQuotas(AlterQuotas { entries, validate_only });
 
     send_audited(authorize_cluster(ctx), controller, controller_request, move |response| {
-        use alter_client_quotas_response::{EntityData, EntryData};
-        let results: Vec<(NameValues, ResourceResult)> = match response {
-            Ok(Response::QuotasAltered(altered)) => altered
-                .into_iter()
-                .inspect(|(entity, result)| {
-                    if let (Some(subject), Ok(())) = (&subject, result) {
+        let mut entries = Vec::new();
+        match response {
+            Ok(Response::QuotasAltered(altered)) => {
+                for (entity, result) in altered {
+                    if let (Some(subject), Ok(())) = (&subject, &result) {
                         subject.log_change(format_args!("changed the quotas of {entity}"));
                     }
-                })
-                .map(|(entity, result)| (entity.0.into_iter().collect(), outcome_fields(&result)))
-                .collect(),
+                    entries.push(quota_result(entity.0, outcome_fields(&result)));
+                }
+            }
             other => {
                 let error = other.err().unwrap_or_else(unexpected_response);
-                requested.into_iter().map(|entity| (entity, error_fields(&error))).collect()
+                for entity in requested {
+                    entries.push(quota_result(entity, error_fields(&error)));
+                }
             }
-        };
-
-        let entries = results
-            .into_iter()
-            .map(|(entity, (error_code, error_message))| EntryData {
-                error_code,
-                error_message,
-                entity: entity
-                    .into_iter()
-                    .map(|(kind, name)| EntityData {
-                        entity_type: Str::from(kind),
-                        entity_name: name.map(Str::from),
-                    })
-                    .collect(),
-            })
-            .collect();
+        }
         AlterClientQuotasResponse { entries, ..Default::default() }
     })
+}
+
+fn to_quota_change(entry: &alter_client_quotas_request::EntryData) -> QuotaChange {
+    let entity = entry.entity.iter().map(|part| {
+        (part.entity_type.to_string(), part.entity_name.as_ref().map(ToString::to_string))
+    });
+    let ops = entry.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
+    QuotaChange { entity: entity.collect(), ops: ops.collect() }
+}
+
+fn quota_result(
+    entity: impl IntoIterator<Item = (String, Option<String>)>,
+    result: ResourceResult,
+) -> alter_client_quotas_response::EntryData {
+    use alter_client_quotas_response::{EntityData, EntryData};
+
+    let (error_code, error_message) = result;
+    let entity = entity.into_iter().map(|(kind, name)| EntityData {
+        entity_type: Str::from(kind),
+        entity_name: name.map(Str::from),
+    });
+    EntryData { error_code, error_message, entity: entity.collect() }
 }

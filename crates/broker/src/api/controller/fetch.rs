@@ -317,7 +317,8 @@ fn required_snapshot(
 }
 
 pub(crate) fn fetch_snapshot(
-    (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: FetchSnapshotRequest,
 ) -> Reply<FetchSnapshotResponse> {

@@ -19,8 +19,6 @@ use ottla_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Uuid};
 use super::authorize_raft_client;
 use crate::request::{Reply, RequestContext};
 
-type Parts<'a> = (&'a Arc<NodeContext>, &'a QuorumHandle);
-
 /// The only partition of a request, if that is the metadata partition.
 macro_rules! metadata_partition {
     ($request:expr) => {
@@ -57,7 +55,8 @@ macro_rules! respond {
 }
 
 pub(crate) fn vote(
-    parts: Parts<'_>,
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: VoteRequest,
 ) -> Reply<VoteResponse> {
@@ -70,7 +69,7 @@ pub(crate) fn vote(
         ))
     });
     respond!(
-        handle(parts, ctx, request.cluster_id, parsed),
+        handle(node, quorum, ctx, request.cluster_id, parsed),
         vote_response,
         VoteResponse,
         vote_granted
@@ -78,7 +77,8 @@ pub(crate) fn vote(
 }
 
 pub(crate) fn begin_epoch(
-    parts: Parts<'_>,
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: BeginQuorumEpochRequest,
 ) -> Reply<BeginQuorumEpochResponse> {
@@ -90,12 +90,13 @@ pub(crate) fn begin_epoch(
             replica_key(request.voter_id, it.voter_directory_id),
         ))
     });
-    let outcome = handle(parts, ctx, request.cluster_id, parsed);
+    let outcome = handle(node, quorum, ctx, request.cluster_id, parsed);
     respond!(outcome, begin_quorum_epoch_response, BeginQuorumEpochResponse)
 }
 
 pub(crate) fn end_epoch(
-    parts: Parts<'_>,
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: EndQuorumEpochRequest,
 ) -> Reply<EndQuorumEpochResponse> {
@@ -104,7 +105,7 @@ pub(crate) fn end_epoch(
         let epoch = LeaderEpoch::from_wire(it.leader_epoch)?;
         Some((KraftRequest::End(leader, epoch), None))
     });
-    let outcome = handle(parts, ctx, request.cluster_id, parsed);
+    let outcome = handle(node, quorum, ctx, request.cluster_id, parsed);
     respond!(outcome, end_quorum_epoch_response, EndQuorumEpochResponse)
 }
 
@@ -116,7 +117,8 @@ fn replica_key(node: i32, directory: Uuid) -> Option<ReplicaKey> {
 /// `parsed` is the request and the voter that it is meant for, or `None` if it is invalid. The error is for the whole
 /// response.
 fn handle(
-    (node, quorum): Parts<'_>,
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     cluster_id: Option<Str>,
     parsed: Option<(KraftRequest, Option<ReplicaKey>)>,

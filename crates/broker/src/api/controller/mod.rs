@@ -27,6 +27,7 @@ use ottla_metadata_service::quorum::{ControllerHandle, LeaderHint, MutationQuota
 use ottla_node_context::NodeContext;
 use ottla_types::{ErrorCode, NodeId};
 
+use crate::parts::{FromParts, NodeParts};
 use crate::quotas::{ClientMutationQuota, Quotas};
 use crate::request::{Reply, RequestContext};
 
@@ -82,13 +83,22 @@ pub(crate) fn send_audited<R: Send + 'static>(
 }
 
 /// The node parts needed by handlers that enforce the controller mutation quota.
-pub(super) type MutationParts<'a> =
-    (Option<&'a ControllerHandle>, &'a Arc<NodeContext>, &'a Arc<Quotas>);
+pub(crate) struct MutationParts<'a> {
+    controller: Option<&'a ControllerHandle>,
+    node: &'a NodeContext,
+    quotas: &'a Arc<Quotas>,
+}
+
+impl<'a> FromParts<'a> for MutationParts<'a> {
+    fn from_parts(parts: &'a Arc<NodeParts>) -> Self {
+        Self { controller: parts.controller.as_ref(), node: &parts.node, quotas: &parts.quotas }
+    }
+}
 
 /// Sends an authorized request to the controller under the client's controller mutation quota (KIP-599). Requests older
 /// than version `strict_since` are throttled instead of rejected.
 pub(super) fn send_within_quota<R: Message + Send + 'static>(
-    (controller, node, quotas): MutationParts<'_>,
+    MutationParts { controller, node, quotas }: MutationParts<'_>,
     ctx: &RequestContext,
     strict_since: i16,
     request: Request,

@@ -129,24 +129,24 @@ pub(crate) fn elect(
             }
         };
 
-        let not_needed = ErrorCode::ElectionNotNeeded.code();
-        let replica_election_results = elected
-            .into_iter()
-            .map(|(topic, partitions)| ReplicaElectionResult {
-                topic: Str::from(topic),
-                partition_result: partitions
-                    .into_iter()
-                    .map(|(partition, result)| {
-                        let (error_code, error_message) = outcome_fields(&result);
-                        let partition_id = partition.to_wire();
-                        PartitionResult { partition_id, error_code, error_message }
-                    })
-                    // A request for all partitions omits the partitions that needed no election.
-                    .filter(|result| !(all_partitions && result.error_code == not_needed))
-                    .collect(),
-            })
-            .filter(|topic| !topic.partition_result.is_empty())
-            .collect();
+        let mut replica_election_results = Vec::new();
+        for (topic, partitions) in elected {
+            let mut partition_result = Vec::new();
+            for (partition, result) in partitions {
+                let (error_code, error_message) = outcome_fields(&result);
+                // A request for all partitions omits the partitions that needed no election.
+                if all_partitions && error_code == ErrorCode::ElectionNotNeeded.code() {
+                    continue;
+                }
+                let partition_id = partition.to_wire();
+                partition_result.push(PartitionResult { partition_id, error_code, error_message });
+            }
+
+            if !partition_result.is_empty() {
+                let topic = Str::from(topic);
+                replica_election_results.push(ReplicaElectionResult { topic, partition_result });
+            }
+        }
         ElectLeadersResponse { replica_election_results, ..Default::default() }
     })
 }

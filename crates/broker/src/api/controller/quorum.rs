@@ -17,7 +17,8 @@ use super::{authorize_cluster, error_fields};
 use crate::request::{Reply, RequestContext};
 
 pub(crate) fn describe(
-    (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> Reply<DescribeQuorumResponse> {

@@ -46,25 +46,7 @@ pub(crate) fn create(
         .collect();
 
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.detached()).collect();
-    let topics = request
-        .topics
-        .iter()
-        .map(|topic| NewTopic {
-            name: topic.name.to_string(),
-            partitions: topic.num_partitions,
-            replication_factor: topic.replication_factor,
-            assignments: topic
-                .assignments
-                .iter()
-                .map(|assignment| (assignment.partition_index, assignment.broker_ids.clone()))
-                .collect(),
-            configs: topic
-                .configs
-                .iter()
-                .map(|c| (c.name.to_string(), c.value.as_ref().map(ToString::to_string)))
-                .collect(),
-        })
-        .collect();
+    let topics = request.topics.iter().map(to_new_topic).collect();
 
     let validate_only = request.validate_only;
     let has_details = ctx.version >= 5;
@@ -90,6 +72,25 @@ pub(crate) fn create(
 
         CreateTopicsResponse { topics, ..Default::default() }
     })
+}
+
+fn to_new_topic(topic: &create_topics_request::CreatableTopic) -> NewTopic {
+    let assignments = topic
+        .assignments
+        .iter()
+        .map(|assignment| (assignment.partition_index, assignment.broker_ids.clone()));
+    let configs = topic
+        .configs
+        .iter()
+        .map(|config| (config.name.to_string(), config.value.as_ref().map(ToString::to_string)));
+
+    NewTopic {
+        name: topic.name.to_string(),
+        partitions: topic.num_partitions,
+        replication_factor: topic.replication_factor,
+        assignments: assignments.collect(),
+        configs: configs.collect(),
+    }
 }
 
 /// Removes unauthorized topics from a request and returns their names, deduplicated.
@@ -176,7 +177,7 @@ pub(crate) fn delete(
         request.topic_names.iter().map(by_name).collect()
     };
 
-    let image = parts.1.image.load();
+    let image = parts.node.image.load();
     let (selectors, denied) = split_by_authorization(&ctx.permissions, &image, selectors);
     let requested = selectors.clone();
     let is_old_version = ctx.version < 3;
@@ -226,46 +227,53 @@ fn split_by_authorization(
         return (topics, Vec::new());
     }
 
+    let mut permitted = Vec::new();
+    let mut denied = Vec::new();
+    for topic in topics {
+        match deletion_denial(permissions, image, &topic) {
+            None => permitted.push(topic),
+            Some(result) => denied.push(result),
+        }
+    }
+    (permitted, denied)
+}
+
+/// The result for a topic that the client may not delete; `None` if the controller decides.
+fn deletion_denial(
+    permissions: &Permissions,
+    image: &ClusterImage,
+    topic: &TopicSelector,
+) -> Option<DeletedTopic> {
     let is_allowed =
         |operation, name: &str| permissions.allows(operation, ResourceType::Topic, name);
-    let error = |topic: &TopicSelector| match (&topic.name, topic.id.0.is_zero()) {
-        (Some(name), true) => {
+    let deny =
+        |name, code: ErrorCode| Some(DeletedTopic { name, id: topic.id, result: Err(code.into()) });
+
+    let has_id = !topic.id.0.is_zero();
+    match &topic.name {
+        Some(name) if !has_id => {
             let may_describe = is_allowed(Operation::Describe, name);
-            let code = match may_describe && image.topic(name).is_none() {
-                true => ErrorCode::UnknownTopicOrPartition,
-                false => ErrorCode::TopicAuthorizationFailed,
-            };
             if may_describe && is_allowed(Operation::Delete, name) {
                 None
+            } else if may_describe && image.topic(name).is_none() {
+                deny(Some(name.clone()), ErrorCode::UnknownTopicOrPartition)
             } else {
-                Some((Some(name.clone()), code))
+                deny(Some(name.clone()), ErrorCode::TopicAuthorizationFailed)
             }
         }
-        (None, false) => match image.topic_by_id(topic.id) {
-            None => Some((None, ErrorCode::UnknownTopicId)),
+        None if has_id => match image.topic_by_id(topic.id) {
+            None => deny(None, ErrorCode::UnknownTopicId),
             Some(existing) if is_allowed(Operation::Delete, &existing.name) => None,
             Some(existing) => {
                 let name = existing.name.to_string();
                 let may_describe =
                     permissions.allows_silently(Operation::Describe, ResourceType::Topic, &name);
-                Some((may_describe.then_some(name), ErrorCode::TopicAuthorizationFailed))
+                deny(may_describe.then_some(name), ErrorCode::TopicAuthorizationFailed)
             }
         },
         // The controller rejects entries that have neither a name nor an id, or both.
         _ => None,
-    };
-
-    let mut permitted = Vec::new();
-    let mut denied = Vec::new();
-    for topic in topics {
-        match error(&topic) {
-            None => permitted.push(topic),
-            Some((name, code)) => {
-                denied.push(DeletedTopic { name, id: topic.id, result: Err(code.into()) });
-            }
-        }
     }
-    (permitted, denied)
 }
 
 pub(crate) fn create_partitions(

@@ -28,7 +28,8 @@ const MAJORITY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Handles AddRaftVoter. The new voter catches up first, then the voter set change is committed. The response is sent
 /// after the commit or, if `ack_when_committed` is false, once the voter has caught up.
 pub(crate) fn add(
-    (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: AddRaftVoterRequest,
 ) -> Reply<AddRaftVoterResponse> {
@@ -89,7 +90,8 @@ async fn add_voter(
 }
 
 pub(crate) fn remove(
-    (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: RemoveRaftVoterRequest,
 ) -> Reply<RemoveRaftVoterResponse> {
@@ -163,7 +165,8 @@ async fn confirm_majority_without(
 
 /// Handles UpdateRaftVoter, in which a voter reports its endpoints.
 pub(crate) fn update(
-    (node, quorum): (&Arc<NodeContext>, &QuorumHandle),
+    node: &Arc<NodeContext>,
+    quorum: &QuorumHandle,
     ctx: &RequestContext,
     request: UpdateRaftVoterRequest,
 ) -> Reply<UpdateRaftVoterResponse> {

@@ -108,15 +108,13 @@ impl PendingFetch {
             records: Some(RecordData::default()),
             ..Default::default()
         };
+
+        let stats = &self.parts.replicas.stats;
         match outcome {
             Ok(found) => {
                 match self.replica {
-                    None => self.parts.replicas.stats.record_fetch(&found),
-                    Some(_) => self
-                        .parts
-                        .replicas
-                        .stats
-                        .record_replication_out(found.bytes(), found.is_reassignment),
+                    None => stats.record_fetch(&found),
+                    Some(_) => stats.record_replication_out(found.bytes(), found.is_reassignment),
                 }
 
                 data.high_watermark = found.high_watermark.to_wire();
@@ -137,7 +135,7 @@ impl PendingFetch {
                 }
             }
             Err(code) => {
-                self.parts.replicas.stats.record_failed_fetch(code);
+                stats.record_failed_fetch(code);
                 data.error_code = downgrade_error(ApiKey::Fetch, self.ctx.version, code).code();
 
                 // As in Kafka, `aborted_transactions` is an empty list if the partition is unknown or unauthorized, and
@@ -150,27 +148,33 @@ impl PendingFetch {
                 );
                 data.aborted_transactions = failed_before_read.then(Vec::new);
 
-                if self.ctx.version >= LEADER_HINTS_VERSION
-                    && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
-                {
-                    let (id, name) = match &key.0 {
-                        TopicKey::Id(id) => (Some(*id), ""),
-                        TopicKey::Name(name) => (None, &**name),
-                    };
-                    if let Some((leader_id, leader_epoch)) =
-                        self.parts.replicas.current_leader(id, name, key.1)
-                    {
-                        data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
-                        // Followers get node endpoints from the metadata instead.
-                        if self.replica.is_none() {
-                            leaders.push(leader_id);
-                        }
+                if let Some(leader) = self.leader_hint(key, code) {
+                    // Followers get node endpoints from the metadata instead.
+                    if self.replica.is_none() {
+                        leaders.push(leader.leader_id);
                     }
+                    data.current_leader = leader;
                 }
             }
         }
 
         data
+    }
+
+    /// The partition's current leader, if the response to this error should name it.
+    fn leader_hint(&self, key: &PartitionKey, code: ErrorCode) -> Option<LeaderIdAndEpoch> {
+        let is_misdirected =
+            matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
+        if self.ctx.version < LEADER_HINTS_VERSION || !is_misdirected {
+            return None;
+        }
+
+        let (id, name) = match &key.0 {
+            TopicKey::Id(id) => (Some(*id), ""),
+            TopicKey::Name(name) => (None, &**name),
+        };
+        let (leader_id, leader_epoch) = self.parts.replicas.current_leader(id, name, key.1)?;
+        Some(LeaderIdAndEpoch { leader_id, leader_epoch })
     }
 
     fn node_endpoints(&self, leaders: &[i32]) -> Vec<NodeEndpoint> {

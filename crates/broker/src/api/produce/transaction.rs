@@ -111,13 +111,11 @@ impl PendingVerification {
             }
             _ => {
                 let text = "Transactional records contained more than one producer ID";
-                let rejection =
-                    || Rejection::with_static_message(ErrorCode::InvalidProducerIdMapping, text);
-                let appends = std::mem::take(&mut self.appends);
-                (
-                    InlineVec::new(),
-                    appends.into_iter().map(|append| (append, rejection())).collect(),
-                )
+                let code = ErrorCode::InvalidProducerIdMapping;
+                let appends = std::mem::take(&mut self.appends).into_iter();
+                let rejected =
+                    appends.map(|append| (append, Rejection::with_static_message(code, text)));
+                (InlineVec::new(), rejected.collect())
             }
         };
 

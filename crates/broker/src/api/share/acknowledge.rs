@@ -48,13 +48,8 @@ pub(crate) fn handle(
             let batches = batches
                 .map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
             let key = (TopicId(topic.topic_id), partition.partition_index);
-            acks.apply_partition_acks(
-                parts,
-                ctx,
-                &id,
-                key,
-                parse_acks(batches, request.is_renew_ack),
-            );
+            let parsed = parse_acks(batches, request.is_renew_ack);
+            acks.apply_partition_acks(parts, ctx, &id, key, parsed);
         }
     }
     acks.end_session_if_final(parts, &id, request.share_session_epoch);

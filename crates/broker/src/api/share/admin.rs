@@ -122,16 +122,15 @@ pub(super) fn force_acknowledge(
     ctx: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> Reply<ShareAcknowledgeResponse> {
-    let parsed = AdminSession::begin(parts, ctx, request.group_id.as_ref()).and_then(|session| {
+    let session = match AdminSession::begin(parts, ctx, request.group_id.as_ref()) {
+        Ok(session) => session,
+        Err(rejection) => return Reply::Now(error_response!(ShareAcknowledgeResponse, rejection)),
+    };
+    let Some((key, offsets, rejects)) = parse_single_range(&request) else {
         let text =
             "an admin request must release or reject exactly one offset range of one partition";
-        let range = parse_single_range(&request)
-            .ok_or_else(|| Rejection::with_static_message(ErrorCode::InvalidRequest, text))?;
-        Ok((session, range))
-    });
-    let (session, (key, offsets, rejects)) = match parsed {
-        Ok(parsed) => parsed,
-        Err(rejection) => return Reply::Now(error_response!(ShareAcknowledgeResponse, rejection)),
+        let rejection = Rejection::with_static_message(ErrorCode::InvalidRequest, text);
+        return Reply::Now(error_response!(ShareAcknowledgeResponse, rejection));
     };
 
     Reply::later(async move {
@@ -139,9 +138,8 @@ pub(super) fn force_acknowledge(
         let first = offsets.start;
         let config = session.parts.coordinators.shares.partitions.config(group);
         let result = session.with_share_partition(key, async move |share_partition| {
-            share_partition
-                .wait_until_persisted(share_partition.admin_acknowledge(&config, offsets, rejects)?)
-                .await?;
+            let revision = share_partition.admin_acknowledge(&config, offsets, rejects)?;
+            share_partition.wait_until_persisted(revision).await?;
             Ok(share_partition.partition.topic_partition().clone())
         });
         let result = result.await;

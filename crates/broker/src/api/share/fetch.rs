@@ -151,7 +151,7 @@ fn update_session(
     let forgotten = forgotten
         .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), *index)));
     let requested = requested_partitions(request).map(|(key, _)| key);
-    let all = sessions.update((id, request.share_session_epoch), requested, forgotten);
+    let all = sessions.update(id, request.share_session_epoch, requested, forgotten);
 
     Ok(if request.is_renew_ack || request.share_session_epoch == ShareSessions::FINAL_EPOCH {
         Vec::new()
@@ -194,51 +194,63 @@ impl PendingShareFetch {
             id,
         };
 
-        let share_partitions = &parts.coordinators.shares.partitions;
+        fetch.load_partitions(keys)?;
+        let acks = fetch.apply_acks(request);
+        Ok((fetch, acks))
+    }
+
+    /// Finds or loads the session's share-partitions, each given with whether it is new to the session. Closes the
+    /// session if too many are unknown.
+    fn load_partitions(&mut self, keys: Vec<(TopicIdPartition, bool)>) -> Result<(), Rejection> {
         let mut unknown = 0;
         for (key, is_new) in keys {
-            let authorized = ctx
-                .check_topic_by_id_or_name(&parts.node, Some(key.0), "")
-                .map_err(Rejection::from);
-            match authorized.and_then(|()| share_partitions.find_or_load(&fetch.id.0, key, true)) {
+            match self.find_partition(key) {
                 Ok(share_partition) => {
-                    fetch.revalidations.extend(share_partition.revalidate_for_fetch(is_new));
-                    fetch.share_partitions.push((key, share_partition));
+                    self.revalidations.extend(share_partition.revalidate_for_fetch(is_new));
+                    self.share_partitions.push((key, share_partition));
                 }
                 Err(rejection) => {
                     unknown += usize::from(rejection.code != ErrorCode::NotLeaderOrFollower);
-                    fetch.record_result(key, Err(rejection));
+                    self.record_result(key, Err(rejection));
                 }
             }
 
             if unknown > MAX_UNKNOWN_PARTITIONS {
-                share_partitions.end_session(&fetch.id);
+                self.parts.coordinators.shares.partitions.end_session(&self.id);
                 let text =
                     "the share session has more than 1,000 unknown or unauthorized partitions";
                 return Err(Rejection::with_static_message(ErrorCode::InvalidRequest, text));
             }
         }
+        Ok(())
+    }
 
+    fn find_partition(
+        &self,
+        key: TopicIdPartition,
+    ) -> Result<Arc<SharePartitionHandle>, Rejection> {
+        self.ctx.check_topic_by_id_or_name(&self.parts.node, Some(key.0), "")?;
+        self.parts.coordinators.shares.partitions.find_or_load(&self.id.0, key, true)
+    }
+
+    /// Applies the request's acknowledgements. Every partition in the request gets an entry in the response.
+    fn apply_acks(&mut self, request: &ShareFetchRequest) -> PendingAcks {
         let mut acks = PendingAcks::default();
         for (key, partition) in requested_partitions(request) {
-            fetch.responses.entry(key).or_default();
-            if !partition.acknowledgement_batches.is_empty() {
-                let batches = partition.acknowledgement_batches.iter();
-                let batches = batches.map(|batch| {
-                    (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..])
-                });
-                acks.apply_partition_acks(
-                    parts,
-                    ctx,
-                    &fetch.id,
-                    key,
-                    parse_acks(batches, request.is_renew_ack),
-                );
+            self.responses.entry(key).or_default();
+            if partition.acknowledgement_batches.is_empty() {
+                continue;
             }
-        }
-        acks.end_session_if_final(parts, &fetch.id, request.share_session_epoch);
 
-        Ok((fetch, acks))
+            let batches = partition.acknowledgement_batches.iter();
+            let batches = batches
+                .map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
+            let parsed = parse_acks(batches, request.is_renew_ack);
+            acks.apply_partition_acks(&self.parts, &self.ctx, &self.id, key, parsed);
+        }
+
+        acks.end_session_if_final(&self.parts, &self.id, request.share_session_epoch);
+        acks
     }
 
     /// Waits for the revalidations, and replaces the share-partitions that they have unloaded.

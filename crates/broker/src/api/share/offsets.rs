@@ -100,34 +100,17 @@ async fn describe_group(
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Rejection> {
     check_group(parts, ctx, &group.group_id)?;
 
-    let initialized = match request_state_partitions(
-        parts,
-        &group.group_id.as_str().into(),
-        ShareRequest::Partitions,
-    )
-    .await
-    {
-        Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
-        found => found?.partitions,
-    };
+    let group_id = GroupId::from(&*group.group_id);
+    let initialized =
+        match request_state_partitions(parts, &group_id, ShareRequest::Partitions).await {
+            Ok(found) => found.partitions,
+            Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => PartitionSet::new(),
+            Err(rejection) => return Err(rejection),
+        };
+    let requested = topics_to_describe(parts, ctx, group, &initialized);
 
-    let requested: Vec<(Str, Vec<i32>)> = match &group.topics {
-        Some(topics) => topics
-            .iter()
-            .map(|topic| (topic.topic_name.clone(), topic.partitions.clone()))
-            .collect(),
-        None => Vec::from_iter(initialized.iter().filter_map(|(id, indexes)| {
-            let name = Str::from(parts.node.image.load().topic_by_id(*id)?.name.as_str());
-            ctx.check_topic(&name).ok()?;
-            Some((name, indexes.iter().map(|index| index.to_wire()).collect()))
-        })),
-    };
-    let requested = Vec::from_iter(
-        requested.into_iter().map(|(name, indexes)| (find_topic(parts, ctx, &name), name, indexes)),
-    );
-
-    let keys = requested.iter().flat_map(|(id, _, all)| {
-        all.iter().filter_map(|index| find_partition(parts, id, *index).ok())
+    let keys = requested.iter().flat_map(|topic| {
+        topic.indexes.iter().filter_map(|index| find_partition(parts, &topic.id, *index).ok())
     });
     let to_summarize = to_partition_set(
         keys.filter(|(id, index)| initialized.get(id).is_some_and(|all| all.contains(index))),
@@ -146,36 +129,57 @@ async fn describe_group(
         states.into_iter().map(|(key, state)| ((key.topic, key.partition), state)).collect();
     let ends = fetch_high_watermarks(parts, &to_summarize).await;
 
-    let topics = requested.into_iter().map(|(id, topic_name, indexes)| {
-        let partition = |partition_index| {
-            let key = find_partition(parts, &id, partition_index);
+    let describe_partition = |topic: &RequestedTopic, index| {
+        let key = match find_partition(parts, &topic.id, index) {
+            Ok(key) => key,
+            Err(rejection) if rejection.code == ErrorCode::TopicAuthorizationFailed => {
+                return partition_response(index, Err(rejection), None);
+            }
             // As in Kafka, an unknown partition has no offset and no error.
-            let state = match &key {
-                Err(rejection) if rejection.code == ErrorCode::TopicAuthorizationFailed => {
-                    Err(rejection.clone())
-                }
-                key => key
-                    .as_ref()
-                    .ok()
-                    .and_then(|key| states.get(key).cloned())
-                    .unwrap_or_else(|| Ok(PersistedState::default())),
-            };
-
-            partition_response(
-                partition_index,
-                state,
-                key.ok().and_then(|key| ends.get(&key).copied()),
-            )
+            Err(_) => return partition_response(index, Ok(PersistedState::default()), None),
         };
+        let state = states.get(&key).cloned().unwrap_or_else(|| Ok(PersistedState::default()));
+        partition_response(index, state, ends.get(&key).copied())
+    };
 
-        let partitions = indexes.into_iter().map(partition).collect();
-        DescribeShareGroupOffsetsResponseTopic {
-            topic_name,
-            topic_id: id.unwrap_or_default().0,
-            partitions,
-        }
+    let topics = requested.into_iter().map(|topic| DescribeShareGroupOffsetsResponseTopic {
+        partitions: topic.indexes.iter().map(|index| describe_partition(&topic, *index)).collect(),
+        topic_name: topic.name,
+        topic_id: topic.id.unwrap_or_default().0,
     });
     Ok(topics.collect())
+}
+
+struct RequestedTopic {
+    name: Str,
+    /// An error if the topic is unknown or unauthorized.
+    id: Result<TopicId, Rejection>,
+    indexes: Vec<i32>,
+}
+
+/// The topics in the request or, if it lists none, the group's initialized topics that the client may describe.
+fn topics_to_describe(
+    parts: &NodeParts,
+    ctx: &RequestContext,
+    group: &DescribeShareGroupOffsetsRequestGroup,
+    initialized: &PartitionSet,
+) -> Vec<RequestedTopic> {
+    let topics: Vec<(Str, Vec<i32>)> = match &group.topics {
+        Some(topics) => topics
+            .iter()
+            .map(|topic| (topic.topic_name.clone(), topic.partitions.clone()))
+            .collect(),
+        None => Vec::from_iter(initialized.iter().filter_map(|(id, indexes)| {
+            let name = Str::from(parts.node.image.load().topic_by_id(*id)?.name.as_str());
+            ctx.check_topic(&name).ok()?;
+            Some((name, indexes.iter().map(|index| index.to_wire()).collect()))
+        })),
+    };
+
+    topics
+        .into_iter()
+        .map(|(name, indexes)| RequestedTopic { id: find_topic(parts, ctx, &name), name, indexes })
+        .collect()
 }
 
 /// Builds a partition's result. Its lag counts the records from the start offset to `end` whose delivery is incomplete.
@@ -293,8 +297,11 @@ async fn reset_offsets(
     let topics = topics.into_iter().map(|(id, topic)| {
         let partitions = Vec::from_iter(topic.partitions.iter().map(|partition| {
             let key = find_partition(parts, &id, partition.partition_index);
-            let (error_code, error_message) =
-                error_fields(&key.and_then(|key| failed.get(&key).cloned().map_or(Ok(()), Err)));
+            let result = key.and_then(|key| match failed.get(&key) {
+                Some(rejection) => Err(rejection.clone()),
+                None => Ok(()),
+            });
+            let (error_code, error_message) = error_fields(&result);
             AlterShareGroupOffsetsResponsePartition {
                 partition_index: partition.partition_index,
                 error_code,
@@ -346,9 +353,11 @@ pub(crate) fn delete(
             ))
         };
         let topics = topics.into_iter().map(|(id, topic_name)| {
-            let (error_code, error_message) = error_fields(
-                &id.clone().and_then(|id| results.get(&id).cloned().unwrap_or_else(no_offsets)),
-            );
+            let result = match &id {
+                Ok(id) => results.get(id).cloned().unwrap_or_else(no_offsets),
+                Err(rejection) => Err(rejection.clone()),
+            };
+            let (error_code, error_message) = error_fields(&result);
             DeleteShareGroupOffsetsResponseTopic {
                 topic_name,
                 topic_id: id.unwrap_or_default().0,
