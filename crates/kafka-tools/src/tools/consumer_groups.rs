@@ -426,7 +426,7 @@ pub(super) async fn delete_offsets(
     group: &str,
     arguments: &[&str],
 ) -> ToolResult<()> {
-    let mut results: BTreeMap<(String, Option<PartitionIndex>), Option<String>> = BTreeMap::new();
+    let mut results = DeletionResults::new();
     let mut topics: BTreeMap<String, Vec<PartitionIndex>> = BTreeMap::new();
     for argument in arguments.iter().copied() {
         if argument.contains(':') {
@@ -451,16 +451,28 @@ pub(super) async fn delete_offsets(
     let mut first_error = None;
     for (topic, indexes) in topics {
         for index in indexes {
-            let deleted = admin.delete_group_offsets(group, &topic, &[index]).await;
-            let reason = deleted.err().map(|failure| {
+            let mut reason = None;
+            if let Err(failure) = admin.delete_group_offsets(group, &topic, &[index]).await {
                 let code = failure.code().unwrap_or(ErrorCode::UnknownServerError);
-                first_error = first_error.or(Some(code));
-                EarlyExit::execution_exception(failure).into_message()
-            });
+                first_error.get_or_insert(code);
+                reason = Some(EarlyExit::execution_exception(failure).into_message());
+            }
             results.insert((topic.clone(), Some(index)), reason);
         }
     }
 
+    print_deletion_summary(group, first_error);
+    if results.values().any(Option::is_some) {
+        hint_missing_topics(admin.client(), arguments.iter().copied()).await;
+    }
+    print_line(&deletion_table(results));
+    Ok(())
+}
+
+/// By topic and partition, the error message, or `None` for a success. A topic whose lookup failed has no partition.
+type DeletionResults = BTreeMap<(String, Option<PartitionIndex>), Option<String>>;
+
+fn print_deletion_summary(group: &str, first_error: Option<ErrorCode>) {
     match first_error {
         None => print_line(&format!("Request succeeded for deleting offsets from group {group}.")),
         Some(
@@ -480,14 +492,13 @@ pub(super) async fn delete_offsets(
             print_group_error(&format!("Encountered some unknown error: {}", other.name()))
         }
     }
+}
 
+fn deletion_table(results: DeletionResults) -> String {
     let width = results.keys().map(|(topic, _)| topic.len()).max().unwrap_or(0).max(15);
     let row = |topic: &str, partition: &str, status: &str| {
         format!("\n{topic:<width$} {partition:<10} {status:<15}")
     };
-    if results.values().any(Option::is_some) {
-        hint_missing_topics(admin.client(), arguments.iter().copied()).await;
-    }
 
     let mut table = row("TOPIC", "PARTITION", "STATUS");
     let mut rows: Vec<_> = results.into_iter().collect();
@@ -500,7 +511,5 @@ pub(super) async fn delete_offsets(
             reason.map_or_else(|| "Successful".to_owned(), |reason| format!("Error: {reason}"));
         table.push_str(&row(&topic, &partition, &status));
     }
-
-    print_line(&table);
-    Ok(())
+    table
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::{Election, TopicPartition};
+use ottla_client::{Admin, Election, PartitionOutcome, TopicPartition};
 use ottla_types::ErrorCode;
 use serde_json::Value;
 
@@ -72,13 +72,7 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
 
     let (election, name) =
         parse_election_type(options.value("election-type")?.unwrap_or_default())?;
-    let partitions = match options.value("path-to-json-file")? {
-        Some(path) => Some(load_partitions(path)?),
-        None => match (options.value("topic")?, options.number::<i32>("partition")?) {
-            (Some(topic), Some(partition)) => Some(vec![topic_partition(topic, partition)?]),
-            _ => None,
-        },
-    };
+    let partitions = requested_partitions(&options)?;
 
     let file = if options.has("admin.config") {
         print_line(
@@ -100,6 +94,26 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
         partition_hash(&topic_partition.topic, topic_partition.partition)
     });
 
+    print_outcomes(&admin, name, outcomes).await
+}
+
+/// The partitions to elect leaders for; `None` means all.
+fn requested_partitions(options: &Options) -> ToolResult<Option<Vec<TopicPartition>>> {
+    if let Some(path) = options.value("path-to-json-file")? {
+        return load_partitions(path).map(Some);
+    }
+    match (options.value("topic")?, options.number::<i32>("partition")?) {
+        (Some(topic), Some(partition)) => Ok(Some(vec![topic_partition(topic, partition)?])),
+        _ => Ok(None),
+    }
+}
+
+/// Prints the outcomes of the election type `name`, and fails if any election failed.
+async fn print_outcomes(
+    admin: &Admin,
+    name: &str,
+    outcomes: Vec<PartitionOutcome>,
+) -> ToolResult<()> {
     let mut succeeded = Vec::new();
     let mut not_needed = Vec::new();
     let mut failed = Vec::new();

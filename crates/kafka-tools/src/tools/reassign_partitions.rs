@@ -420,40 +420,10 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
     }
 
     let live = live_brokers(admin).await?;
-    let mut brokers: Vec<i32> = plan
-        .partitions
-        .iter()
-        .flat_map(|(_, ids)| ids)
-        .copied()
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .collect();
-    sort_in_hash_map_order_by(&mut brokers, 16, |id| id.cast_unsigned());
-    if let Some(unknown) = brokers.iter().find(|id| !live.contains_key(id)) {
-        let exit = command_failed(format!("Unknown broker id {unknown}"));
-        return Err(plan.locate(exit, |_, replicas| replicas.contains(unknown)));
-    }
-
-    let mut current = BTreeMap::new();
-    let topics = plan.topics();
-    for topic in &topics {
-        let locate = |exit| plan.locate(exit, |partition, _| partition.topic == *topic);
-        current.extend(topic_assignment(admin, topic, &topics, locate).await?);
-    }
+    check_brokers_are_live(&plan, &live)?;
 
     let targets: BTreeMap<TopicPartition, Vec<i32>> = plan.partitions.iter().cloned().collect();
-    let missing: Vec<String> = targets
-        .keys()
-        .filter(|partition| !current.contains_key(partition))
-        .map(ToString::to_string)
-        .collect();
-    if !missing.is_empty() {
-        let message = format!("Unable to find partition: {}", missing.join(", "));
-        let exit = unknown_topic_or_partition(message);
-        return Err(plan.locate(exit, |partition, _| !current.contains_key(partition)));
-    }
-    current.retain(|partition, _| targets.contains_key(partition));
-
+    let current = current_assignment(admin, &plan, &targets).await?;
     let directories = replica_directories(admin, &current, &live).await?;
     let current_json = plan::to_json(&current, &directories);
     print_line(&format!(
@@ -474,11 +444,71 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
         throttles::throttle_log_dir_moves(admin, &plan, rate).await?;
     }
 
+    let factor_may_change = !options.has("disallow-replication-factor-change");
+    start_reassignments(admin, &targets, factor_may_change).await?;
+    if plan.dirs.is_empty() {
+        return Ok(());
+    }
+    dirs::start_moves(admin, plan.dirs, timeout).await
+}
+
+fn check_brokers_are_live(
+    plan: &ReassignmentPlan,
+    live: &BTreeMap<i32, Option<String>>,
+) -> ToolResult<()> {
+    let mut brokers: Vec<i32> = plan
+        .partitions
+        .iter()
+        .flat_map(|(_, ids)| ids)
+        .copied()
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect();
+    sort_in_hash_map_order_by(&mut brokers, 16, |id| id.cast_unsigned());
+    if let Some(unknown) = brokers.iter().find(|id| !live.contains_key(id)) {
+        let exit = command_failed(format!("Unknown broker id {unknown}"));
+        return Err(plan.locate(exit, |_, replicas| replicas.contains(unknown)));
+    }
+    Ok(())
+}
+
+/// The current replicas of the partitions in `targets`. Fails if one of them does not exist.
+async fn current_assignment(
+    admin: &Admin,
+    plan: &ReassignmentPlan,
+    targets: &BTreeMap<TopicPartition, Vec<i32>>,
+) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>> {
+    let mut current = BTreeMap::new();
+    let topics = plan.topics();
+    for topic in &topics {
+        let locate = |exit| plan.locate(exit, |partition, _| partition.topic == *topic);
+        current.extend(topic_assignment(admin, topic, &topics, locate).await?);
+    }
+
+    let missing: Vec<String> = targets
+        .keys()
+        .filter(|partition| !current.contains_key(partition))
+        .map(ToString::to_string)
+        .collect();
+    if !missing.is_empty() {
+        let message = format!("Unable to find partition: {}", missing.join(", "));
+        let exit = unknown_topic_or_partition(message);
+        return Err(plan.locate(exit, |partition, _| !current.contains_key(partition)));
+    }
+
+    current.retain(|partition, _| targets.contains_key(partition));
+    Ok(current)
+}
+
+async fn start_reassignments(
+    admin: &Admin,
+    targets: &BTreeMap<TopicPartition, Vec<i32>>,
+    factor_may_change: bool,
+) -> ToolResult<()> {
     let requested = targets.iter().map(|(partition, ids)| {
         let ids = ids.iter().filter_map(|id| NodeId::from_wire(*id)).collect();
         (partition.clone(), Some(ids))
     });
-    let factor_may_change = !options.has("disallow-replication-factor-change");
     let outcomes =
         admin.alter_reassignments(&requested.collect::<Vec<_>>(), factor_may_change).await;
     let errors = partition_errors(outcomes.map_err(EarlyExit::execution_exception)?);
@@ -492,10 +522,7 @@ async fn execute(admin: &Admin, plan: ReassignmentPlan, options: &Options) -> To
     let plural = if targets.len() == 1 { "" } else { "s" };
     let list = comma_separated(targets.keys());
     print_line(&format!("Successfully started partition reassignment{plural} for {list}"));
-    if plan.dirs.is_empty() {
-        return Ok(());
-    }
-    dirs::start_moves(admin, plan.dirs, timeout).await
+    Ok(())
 }
 
 async fn cancel(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> ToolResult<()> {

@@ -252,25 +252,7 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
     }
 
     let cluster_id = args.value("cluster-id").unwrap_or_default().to_owned();
-    let scan = DirectoryScan::scan(&directories::configured_directories(&config));
-    scan.verify(&cluster_id, config.node_id.to_wire())
-        .map_err(|text| uncaught_exception(RUNTIME_EXCEPTION, &text))?;
-    if let Some(first) = scan.formatted.first()
-        && !args.has("ignore-formatted")
-    {
-        return Err(EarlyExit::fail_with_stderr(format!(
-            "Log directory {} is already formatted. Use --ignore-formatted to ignore this \
-             directory and format the others.",
-            first.path
-        )));
-    }
-
-    for path in &scan.unreadable {
-        print_line(&format!("I/O error trying to read log directory {path}. Ignoring..."));
-    }
-    if !scan.unreadable.is_empty() && scan.empty.is_empty() && scan.formatted.is_empty() {
-        return Err(EarlyExit::fail_with_stderr("No available log directories to format."));
-    }
+    let scan = scan_directories(args, &config, &cluster_id)?;
     if scan.empty.is_empty() {
         print_line("All of the log directories are already formatted.");
         return Ok(());
@@ -292,6 +274,34 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
     }
 
     Ok(())
+}
+
+/// Fails if the directories belong to another node or cluster, or if one is formatted and may not be ignored.
+fn scan_directories(
+    args: &ParsedArgs,
+    config: &BrokerConfig,
+    cluster_id: &str,
+) -> ToolResult<DirectoryScan> {
+    let scan = DirectoryScan::scan(&directories::configured_directories(config));
+    scan.verify(cluster_id, config.node_id.to_wire())
+        .map_err(|text| uncaught_exception(RUNTIME_EXCEPTION, &text))?;
+    if let Some(first) = scan.formatted.first()
+        && !args.has("ignore-formatted")
+    {
+        return Err(EarlyExit::fail_with_stderr(format!(
+            "Log directory {} is already formatted. Use --ignore-formatted to ignore this \
+             directory and format the others.",
+            first.path
+        )));
+    }
+
+    for path in &scan.unreadable {
+        print_line(&format!("I/O error trying to read log directory {path}. Ignoring..."));
+    }
+    if !scan.unreadable.is_empty() && scan.empty.is_empty() && scan.formatted.is_empty() {
+        return Err(EarlyExit::fail_with_stderr("No available log directories to format."));
+    }
+    Ok(scan)
 }
 
 fn requested_feature_levels(args: &ParsedArgs) -> ToolResult<BTreeMap<String, i16>> {

@@ -8,6 +8,7 @@ use ottla_tier::generated::{
     RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord,
     RemotePartitionDeleteMetadataRecord,
 };
+use ottla_types::Uuid;
 
 const SEGMENT_STATES: [&str; 4] = [
     "COPY_SEGMENT_STARTED",
@@ -20,82 +21,87 @@ const PARTITION_STATES: [&str; 3] =
 
 pub(super) fn format(value: Bytes) -> Result<String, Box<dyn std::error::Error>> {
     let reader = &mut Reader::new(value);
-    let state = |names: &[&'static str], code: i8| {
-        usize::try_from(code).ok().and_then(|at| names.get(at).copied()).unwrap_or("null")
-    };
-    let custom = |bytes: Option<Bytes>| {
-        bytes.map_or_else(
-            || "Optional.empty".to_owned(),
-            |bytes| format!("Optional[CustomMetadata{{{} bytes}}]", bytes.len()),
-        )
-    };
-    let segment_id = |partition: String, id| {
-        format!("remoteLogSegmentId=RemoteLogSegmentId{{topicIdPartition={partition}, id={id}}}")
-    };
-
     let frame = reader.uvarint("frame version")?;
     let kind = reader.uvarint("type")?;
     let version = reader.uvarint("version")?;
-    Ok(match (frame, kind, version) {
-        (1, 0, 0) => {
-            let record = RemoteLogSegmentMetadataRecord::decode(reader, 0)?;
-            let partition = &record.remote_log_segment_id.topic_id_partition;
-            let epochs: BTreeMap<_, _> = record
-                .segment_leader_epochs
-                .iter()
-                .map(|entry| (entry.leader_epoch, entry.offset))
-                .collect();
-            let epochs: Vec<_> =
-                epochs.iter().map(|(epoch, offset)| format!("{epoch}={offset}")).collect();
-            format!(
-                "RemoteLogSegmentMetadata{{{}, startOffset={}, endOffset={}, brokerId={}, maxTimestampMs={}, eventTimestampMs={}, \
-                 segmentLeaderEpochs={{{}}}, segmentSizeInBytes={}, customMetadata={}, state={}, txnIdxEmpty={}}}",
-                segment_id(
-                    format!("{}:{}-{}", partition.id, partition.name, partition.partition),
-                    record.remote_log_segment_id.id
-                ),
-                record.start_offset,
-                record.end_offset,
-                record.broker_id,
-                record.max_timestamp_ms,
-                record.event_timestamp_ms,
-                epochs.join(", "),
-                record.segment_size_in_bytes,
-                custom(record.custom_metadata),
-                state(&SEGMENT_STATES, record.remote_log_segment_state),
-                record.txn_index_empty,
-            )
-        }
-        (1, 1, 0) => {
-            let record = RemoteLogSegmentMetadataUpdateRecord::decode(reader, 0)?;
-            let partition = &record.remote_log_segment_id.topic_id_partition;
-            format!(
-                "RemoteLogSegmentMetadataUpdate{{{}, customMetadata={}, state={}, eventTimestampMs={}, brokerId={}}}",
-                segment_id(
-                    format!("{}:{}-{}", partition.id, partition.name, partition.partition),
-                    record.remote_log_segment_id.id
-                ),
-                custom(record.custom_metadata),
-                state(&SEGMENT_STATES, record.remote_log_segment_state),
-                record.event_timestamp_ms,
-                record.broker_id,
-            )
-        }
-        (1, 2, 0) => {
-            let record = RemotePartitionDeleteMetadataRecord::decode(reader, 0)?;
-            let partition = &record.topic_id_partition;
-            format!(
-                "RemotePartitionDeleteMetadata{{topicPartition={}:{}-{}, state={}, eventTimestampMs={}, brokerId={}}}",
-                partition.id,
-                partition.name,
-                partition.partition,
-                state(&PARTITION_STATES, record.remote_partition_delete_state),
-                record.event_timestamp_ms,
-                record.broker_id,
-            )
-        }
-        _ => {
-            return Err(ottla_tier::InvalidEvent::Unknown(frame, kind, version).into());
-        }
-    })
+
+    match (frame, kind, version) {
+        (1, 0, 0) => Ok(format_segment(RemoteLogSegmentMetadataRecord::decode(reader, 0)?)),
+        (1, 1, 0) => Ok(format_update(RemoteLogSegmentMetadataUpdateRecord::decode(reader, 0)?)),
+        (1, 2, 0) => Ok(format_deletion(RemotePartitionDeleteMetadataRecord::decode(reader, 0)?)),
+        _ => Err(ottla_tier::InvalidEvent::Unknown(frame, kind, version).into()),
+    }
+}
+
+fn format_segment(record: RemoteLogSegmentMetadataRecord) -> String {
+    let partition = &record.remote_log_segment_id.topic_id_partition;
+    let partition = format!("{}:{}-{}", partition.id, partition.name, partition.partition);
+    let segment_id = format_segment_id(&partition, record.remote_log_segment_id.id);
+
+    let epochs: BTreeMap<_, _> = record
+        .segment_leader_epochs
+        .iter()
+        .map(|entry| (entry.leader_epoch, entry.offset))
+        .collect();
+    let epochs: Vec<_> = epochs.iter().map(|(epoch, offset)| format!("{epoch}={offset}")).collect();
+
+    format!(
+        "RemoteLogSegmentMetadata{{{}, startOffset={}, endOffset={}, brokerId={}, maxTimestampMs={}, eventTimestampMs={}, \
+         segmentLeaderEpochs={{{}}}, segmentSizeInBytes={}, customMetadata={}, state={}, txnIdxEmpty={}}}",
+        segment_id,
+        record.start_offset,
+        record.end_offset,
+        record.broker_id,
+        record.max_timestamp_ms,
+        record.event_timestamp_ms,
+        epochs.join(", "),
+        record.segment_size_in_bytes,
+        format_custom_metadata(record.custom_metadata),
+        state_name(&SEGMENT_STATES, record.remote_log_segment_state),
+        record.txn_index_empty,
+    )
+}
+
+fn format_update(record: RemoteLogSegmentMetadataUpdateRecord) -> String {
+    let partition = &record.remote_log_segment_id.topic_id_partition;
+    let partition = format!("{}:{}-{}", partition.id, partition.name, partition.partition);
+    let segment_id = format_segment_id(&partition, record.remote_log_segment_id.id);
+
+    format!(
+        "RemoteLogSegmentMetadataUpdate{{{}, customMetadata={}, state={}, eventTimestampMs={}, brokerId={}}}",
+        segment_id,
+        format_custom_metadata(record.custom_metadata),
+        state_name(&SEGMENT_STATES, record.remote_log_segment_state),
+        record.event_timestamp_ms,
+        record.broker_id,
+    )
+}
+
+fn format_deletion(record: RemotePartitionDeleteMetadataRecord) -> String {
+    let partition = &record.topic_id_partition;
+    format!(
+        "RemotePartitionDeleteMetadata{{topicPartition={}:{}-{}, state={}, eventTimestampMs={}, brokerId={}}}",
+        partition.id,
+        partition.name,
+        partition.partition,
+        state_name(&PARTITION_STATES, record.remote_partition_delete_state),
+        record.event_timestamp_ms,
+        record.broker_id,
+    )
+}
+
+fn format_segment_id(partition: &str, id: Uuid) -> String {
+    format!("remoteLogSegmentId=RemoteLogSegmentId{{topicIdPartition={partition}, id={id}}}")
+}
+
+fn format_custom_metadata(bytes: Option<Bytes>) -> String {
+    match bytes {
+        Some(bytes) => format!("Optional[CustomMetadata{{{} bytes}}]", bytes.len()),
+        None => "Optional.empty".to_owned(),
+    }
+}
+
+fn state_name(names: &[&'static str], code: i8) -> &'static str {
+    let index = usize::try_from(code).ok();
+    index.and_then(|index| names.get(index).copied()).unwrap_or("null")
 }
